@@ -1,4 +1,5 @@
 """Starts, stops and kills single nodes (tools/host.c on any libdqlite) for crash tests, handovers and benchmarks."""
+import collections
 import os
 import random
 import select
@@ -11,16 +12,20 @@ import library
 import wire_client
 
 BUILD = os.path.join(library.ROOT, "target", "library")
+# A name for each port that was given out lately, which no other script can have meanwhile: a node does not listen all the time.
+CLAIMS = collections.deque(maxlen=128)
 
 
 def free_address():
     """A loopback address whose port is free, below the range the kernel hands out by itself."""
     while True:
         port = random.randrange(12000, 30000)
-        with socket.socket() as s:
+        with socket.socket() as s, socket.socket(socket.AF_UNIX) as claim:
             s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
+                claim.bind(f"\0dqlite-test-port-{port}")
                 s.bind(("127.0.0.1", port))
+                CLAIMS.append(claim.dup())
                 return f"127.0.0.1:{port}"
             except OSError:
                 continue
