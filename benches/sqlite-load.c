@@ -1,10 +1,10 @@
 /* The load of benches/load on a database of SQLite, by processes that know libsqlite3 alone.
  *
- * usage: sqlite-load DATABASE [connections=16] [seconds=5] [warmup=1] [reads=0|100] [queries=K] [statements=K]
+ * usage: sqlite-load DATABASE [connections=16] [seconds=5] [warmup=1] [reads=0|100] [queries=K] [statements=K] [keys=N cache_mib=M]
  *
  * Each connection is a process. Its statements are prepared. It writes a random row, or reads one with `reads=100`; with `queries` or
  * `statements` it reads and then writes so many in one transaction. Prints how many operations were done per second, and as `fairness` those
- * of the unluckiest process divided by the mean.
+ * of the unluckiest process divided by the mean. With `cache_mib` the table is there already, and the connections share that cache.
  */
 #define _GNU_SOURCE
 #include <sqlite3.h>
@@ -17,7 +17,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#define KEYS 10000
 #define PROCESSES_MAX 256
 
 /* What the processes share. */
@@ -29,7 +28,7 @@ struct run {
 	} each[PROCESSES_MAX];
 };
 
-static unsigned connections = 16, reads, queries, statements;
+static unsigned connections = 16, reads, queries, statements, keys = 10000, cache_mib;
 static double seconds = 5, warmup = 1;
 static sqlite3 *database;
 
@@ -85,15 +84,19 @@ static void work(const char *name, struct run *shared, unsigned number)
 	sqlite3_stmt *write = prepare("REPLACE INTO load(key, value) VALUES(?, zeroblob(100))");
 	sqlite3_stmt *begin = prepare(statements > 0 ? "BEGIN IMMEDIATE" : "BEGIN"), *commit = prepare("COMMIT");
 	unsigned short seed[3] = {(unsigned short)number};
-	/* What is measured is work on pages that are in memory, as those of a program that has run for a while. */
-	run(prepare("SELECT sum(length(value)) FROM load"), 0);
+	if (cache_mib > 0) {
+		execute(sqlite3_mprintf("PRAGMA cache_size = -%u", cache_mib * 1024 / connections));
+	} else {
+		/* What is measured is work on pages that are in memory, as those of a program that has run for a while. */
+		run(prepare("SELECT sum(length(value)) FROM load"), 0);
+	}
 	while (!shared->over) {
 		if (queries + statements == 0) {
-			run(reads > 0 ? read : write, nrand48(seed) % KEYS);
+			run(reads > 0 ? read : write, nrand48(seed) % keys);
 		} else {
 			run(begin, 0);
 			for (unsigned i = 0; i < queries + statements; i++) {
-				run(i < queries ? read : write, nrand48(seed) % KEYS);
+				run(i < queries ? read : write, nrand48(seed) % keys);
 			}
 			run(commit, 0);
 		}
@@ -105,6 +108,7 @@ static void set_option(const char *option)
 {
 	if (sscanf(option, "connections=%u", &connections) != 1 && sscanf(option, "seconds=%lf", &seconds) != 1 &&
 	    sscanf(option, "warmup=%lf", &warmup) != 1 && sscanf(option, "reads=%u", &reads) != 1 &&
+	    sscanf(option, "keys=%u", &keys) != 1 && sscanf(option, "cache_mib=%u", &cache_mib) != 1 &&
 	    sscanf(option, "queries=%u", &queries) != 1 && sscanf(option, "statements=%u", &statements) != 1) {
 		fprintf(stderr, "unknown option %s\n", option);
 		exit(2);
@@ -136,7 +140,9 @@ int main(int argc, char *argv[])
 		perror("mmap");
 		return 1;
 	}
-	create(argv[1]);
+	if (cache_mib == 0) {
+		create(argv[1]);
+	}
 	for (unsigned i = 0; i < connections; i++) {
 		if (fork() == 0) {
 			work(argv[1], shared, i);

@@ -78,7 +78,7 @@ static void before(dqlite_node *n)
     INT("connect function", 0, dqlite_node_set_connect_func(n, no_connection, NULL));
     INT("the default one", 0, dqlite_node_set_connect_func(n, NULL, NULL));
     if (is_ours()) {
-        INT("disk mode", DQLITE_ERROR, dqlite_node_enable_disk_mode(n));
+        INT("disk mode", 0, dqlite_node_enable_disk_mode(n));
     }
     INT("stop", DQLITE_MISUSE, dqlite_node_stop(n));
     INT("handover", DQLITE_MISUSE, dqlite_node_handover(n));

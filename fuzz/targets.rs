@@ -4,6 +4,7 @@
 
 use std::io::Cursor;
 
+use dqlite::base::crc::checksum;
 use dqlite::base::{EntryKind, Index, NodeId, PageNo, Payload};
 use dqlite::codec::client::{Context, Format, FrameReader, Request, Response, failure};
 use dqlite::codec::command::{Command, split};
@@ -12,6 +13,8 @@ use dqlite::codec::peer::{self, Incoming, PeerReader};
 use dqlite::disk::SimulatedDisk;
 use dqlite::engine::apply::Applier;
 use dqlite::engine::{Databases, Timeouts};
+use dqlite::format::page_file::{self, PageFileHeader};
+use dqlite::format::page_table::PageTable;
 use dqlite::format::recovery::SegmentFile;
 use dqlite::format::{lz4, metadata, segment, snapshot};
 use dqlite::session::{Reply, Session, SessionEvent};
@@ -30,6 +33,7 @@ pub const TARGETS: [(&str, Target); 11] = [
     ("configuration", configuration),
     ("metadata", metadata_file),
     ("segment", segment_file),
+    ("page_table", page_table),
     ("snapshot", snapshot_data),
     ("snapshot_meta", snapshot_meta),
     ("directory", directory),
@@ -183,6 +187,16 @@ pub fn snapshot_data(data: &[u8]) {
     let _databases = snapshot::decode_data(Cursor::new(data), data.len() as u64);
     let mut out = Limited(8 << 20);
     let _whole = lz4::decompress(Cursor::new(data), &mut out);
+}
+
+/// A page table without its checksum, which no mutation would get right. What is decoded is encoded to the same.
+pub fn page_table(data: &[u8]) {
+    let _header = PageFileHeader::decode(data);
+    let Ok(table) = PageTable::decode(&[data, &checksum(0, data).to_le_bytes()].concat()) else { return };
+    let _belongs = page_file::check(Some(&PageFileHeader { id: 1, generations: 1..2 }), 1 << 20, &table);
+    let mut again = Vec::new();
+    table.clone().encode(&mut again).expect("memory takes all");
+    assert!(PageTable::decode(&again) == Ok(table));
 }
 
 /// Takes a few MiB and then no more.

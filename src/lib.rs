@@ -10,8 +10,8 @@
 //! 2. [`codec`]: the client protocol, the peer protocol, and the payloads of log entries
 //! 3. [`mod@format`]: the files of the data directory, and the plan to recover them
 //! 4. [`disk`]: the `Disk` trait, with a real and a simulated directory
-//! 5. [`storage`]: loads the data directory, writes log and snapshots, in crash-safe order
-//! 6. [`pages`]: the versions of a database in memory
+//! 5. [`pages`]: the versions of a database, and the pages that are evicted from memory
+//! 6. [`storage`]: loads the data directory, writes log and snapshots, in crash-safe order
 //! 7. [`vfs`]: SQLite's file interface on top of these versions
 //! 8. [`sqlite`]: a safe wrapper around SQLite's C API
 //! 9. [`consensus`]: Raft, without I/O

@@ -1,5 +1,6 @@
 """Clusters of nodes on any libdqlite, without anything between them: formed, led, loaded and measured by benchmarks."""
 import os
+import re
 import socket
 import subprocess
 import time
@@ -18,10 +19,34 @@ def status_mib(pid, field):
     raise nodes.StartFailed(f"process {pid} has no {field}")
 
 
+def metrics(address, page="metrics"):
+    """The figures of the node at this abstract address, by name and labels without the node's."""
+    with socket.socket(socket.AF_UNIX) as s:
+        s.connect("\0" + address[1:])
+        s.sendall(f"GET /{page} HTTP/1.0\r\n\r\n".encode())
+        lines = [line.rpartition(" ") for line in s.makefile() if line.startswith("dqlite_")]
+    return {re.sub(r'\{node="\d+"\}|node="\d+",', "", name): float(value) for name, _, value in lines}
+
+
+def peak_of(command):
+    """Runs a command that must succeed. Returns the MiB that it had in memory at most."""
+    process, peak = subprocess.Popen(command, stdout=subprocess.DEVNULL), 0
+    while process.poll() is None:
+        try:
+            peak = status_mib(process.pid, "VmHWM")
+        except nodes.StartFailed:
+            pass  # it has just ended
+        time.sleep(0.02)
+    if process.returncode:
+        raise nodes.StartFailed(f"{command}: exit status {process.returncode}")
+    return peak
+
+
 class Cluster:
     """Nodes 1, 2, ... in directories below `base`, each on its library; node 1 founds the cluster."""
 
-    def __init__(self, program, luts, base, options=(), form=True):
+    def __init__(self, program, luts, base, options=(), form=True, environment=None):
+        self.environment = environment or {}
         self.program, self.luts, self.base, self.options = program, luts, base, list(options)
         self.addresses = [nodes.free_address() for _ in luts]
         self.hosts = [None] * len(luts)
@@ -38,21 +63,14 @@ class Cluster:
     def start(self, at, wrapper=()):
         options = [] if self.luts[at].name == "bookworm" else self.options
         self.hosts[at] = nodes.Host(self.program, self.luts[at], self.directory(at), self.addresses[at], options, node_id=at + 1, wrapper=wrapper,
-                                    environment={"LIBDQLITE_METRICS": self.metrics_name(at)})
+                                    environment={"LIBDQLITE_METRICS": self.metrics_name(at), **self.environment}, wait=120.0)
 
     def metrics_name(self, at):
         return f"@{os.path.basename(self.base)}-{at + 1}"
 
     def metrics(self, at):
         """The figures that a node of this library tells, by name and labels without the node's; empty of the C library's nodes."""
-        if self.luts[at].is_c:
-            return {}
-        with socket.socket(socket.AF_UNIX) as s:
-            s.connect("\0" + self.metrics_name(at)[1:])
-            s.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
-            page = s.makefile().read()
-        lines = [line.rpartition(" ") for line in page.splitlines() if line.startswith("dqlite_")]
-        return {name.replace(f'node="{at + 1}",', "").replace(f'{{node="{at + 1}"}}', ""): float(value) for name, _, value in lines}
+        return {} if self.luts[at].is_c else metrics(self.metrics_name(at))
 
     def kill(self, at):
         self.hosts[at].kill()

@@ -30,6 +30,13 @@ pub fn set_variable(name: &str, value: &str) {
     unsafe { std::env::set_var(name, value) };
 }
 
+/// Sets the memory budget of nodes, in MiB. As [`set_variable`].
+pub fn set_memory(mib: u32) -> anyhow::Result<()> {
+    anyhow::ensure!(matches!(mib, 0 | 16..=1_048_576), "--memory: 0, or MiB from 16 to 1048576 expected, found {mib}");
+    set_variable("LIBDQLITE_MEMORY_MIB", &mib.to_string());
+    Ok(())
+}
+
 /// As [`set_variable`], unless the user has set it.
 pub fn set_default(name: &str, value: &str) {
     if std::env::var_os(name).is_none() {

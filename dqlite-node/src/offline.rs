@@ -24,7 +24,7 @@ pub struct Recover {
     directory: PathBuf,
 }
 
-/// Prints what a start would find. The exit status says whether it would mend something, or could not be.
+/// Prints what a start would find. The exit status says whether something is damaged, or no start is possible.
 pub fn check(options: &Check) -> anyhow::Result<ExitCode> {
     // Directories of other programs do not say whose they are.
     let content = Content::of(&options.directory).unwrap_or(Content::Nothing);
@@ -33,7 +33,7 @@ pub fn check(options: &Check) -> anyhow::Result<ExitCode> {
     for (kind, text) in &found {
         print(format_args!("{kind:8}  {text}"))?;
     }
-    let repairs = found.iter().any(|(kind, _)| kind == "repair");
+    let repairs = found.iter().any(|(kind, _)| kind == "repair" || kind == "damage");
     Ok(ExitCode::from(if starts { u8::from(repairs) } else { 2 }))
 }
 

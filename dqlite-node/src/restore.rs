@@ -12,8 +12,9 @@ use crate::cancel::until_signal;
 use crate::library::offline::OfflineNode;
 use crate::serve::check_address;
 use crate::serve::directory::{Restoration, keep_only_member};
+use crate::serve::settings::Settings;
 use crate::stdio::print;
-use crate::{database_name, sqlite};
+use crate::{database_name, library, sqlite};
 
 /// The id that go-dqlite gives the first node of each cluster.
 const FIRST_ID: u64 = 3_297_041_220_608_546_238;
@@ -26,6 +27,9 @@ pub struct Options {
     /// The address under which other nodes and clients reach the node
     #[arg(long, value_name = "HOST:PORT")]
     address: String,
+    /// For databases larger than memory: the MiB that their pages may take of it, now and when the node runs
+    #[arg(long, value_name = "MIB")]
+    memory: Option<u32>,
     /// A directory that `dqlite-node backup --all` made, or databases with their SQLite files: app=app.db
     #[arg(value_name = "DIR|NAME=FILE", required = true)]
     from: Vec<String>,
@@ -33,6 +37,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
+    options.memory.map(library::set_memory).transpose()?;
     let databases = databases(&options.from)?;
     let (target, place) = (&options.new, options.new.display());
     let made = Restoration::begin(target)?;
@@ -41,6 +46,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let (directory, address, count) =
         (made.unfinished().to_owned(), options.address.clone(), databases.len());
     until_signal(move || restore(&directory, &address, &databases))?;
+    if options.memory.is_some() {
+        Settings { memory: options.memory, ..Settings::default() }.keep(made.unfinished())?;
+    }
     made.finish()?;
     print(format_args!(
         "{count} databases; start the node with --data {place}, and --cert and --key if it uses TLS"

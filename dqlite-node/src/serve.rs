@@ -7,7 +7,7 @@ mod cluster;
 pub mod directory;
 mod network;
 mod running;
-pub mod settings;
+pub pub mod settings;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -89,6 +89,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if let Some(access) = plan.settings.pages {
         library::set_variable("LIBDQLITE_PAGES", access.name());
     }
+    plan.settings.memory.map(library::set_memory).transpose()?;
     let listener = TcpListener::bind(with_port(&plan.bind))
         .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))?;
     if matches!(plan.start, Start::Join) {

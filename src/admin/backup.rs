@@ -26,7 +26,7 @@ const ADDED: &str = "# added: ";
 /// earlier recovery; `metadata` are the metadata files.
 pub fn content(
     before: Option<&[u8]>,
-    loaded: &Loaded,
+    loaded: &Loaded<()>,
     metadata: &[(String, Vec<u8>)],
     segment: &str,
 ) -> String {
@@ -36,7 +36,7 @@ pub fn content(
     }
 }
 
-fn fresh(loaded: &Loaded, metadata: &[(String, Vec<u8>)], segment: &str) -> String {
+fn fresh(loaded: &Loaded<()>, metadata: &[(String, Vec<u8>)], segment: &str) -> String {
     let (index, term) = (loaded.last_index, loaded.last_term);
     let mut text = String::from(
         "# Made by dqlite_node_recover: what this directory was before it. Nothing reads this file but people.\n\
@@ -65,7 +65,7 @@ fn fresh(loaded: &Loaded, metadata: &[(String, Vec<u8>)], segment: &str) -> Stri
 }
 
 /// The earlier content with one more segment, if nothing but recoveries has changed the log since.
-fn continued(before: &[u8], loaded: &Loaded, segment: &str) -> Option<String> {
+fn continued(before: &[u8], loaded: &Loaded<()>, segment: &str) -> Option<String> {
     let text = std::str::from_utf8(before).ok()?;
     let (index, term) = text.lines().find_map(|line| line.strip_prefix(LAST))?.split_once(", term ")?;
     let (index, term): (u64, u64) = (index.parse().ok()?, term.parse().ok()?);
@@ -124,7 +124,7 @@ mod tests {
     use crate::format::names::closed_name;
 
     /// A log with entries of these terms, the first of which are commands.
-    fn log(commands: u64, terms: &[u64]) -> Loaded {
+    fn log(commands: u64, terms: &[u64]) -> Loaded<()> {
         let server =
             |id: u64, role, address: &str| Server { id: NodeId(id), address: address.to_owned(), role };
         let servers = vec![
@@ -157,7 +157,7 @@ mod tests {
         }
     }
 
-    fn after(before: Option<&str>, loaded: &Loaded) -> String {
+    fn after(before: Option<&str>, loaded: &Loaded<()>) -> String {
         let next = loaded.last_index.next();
         let metadata = [("metadata1".to_owned(), vec![1, 0xab])];
         content(before.map(str::as_bytes), loaded, &metadata, &closed_name(next, next))

@@ -2,23 +2,21 @@
 
 use std::ffi::CStr;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use crate::base::{Entry, EntryKind, Index, NodeId};
+use crate::base::{Index, NodeId, PageNo, SLOT_BYTES, slot_offset};
 use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
-use crate::engine::apply::Applier;
-use crate::engine::{Databases, Timeouts};
-use crate::format::names::LOCK;
-use crate::runtime::node::PAGE_BYTES;
+use crate::format::names::{LOCK, PAGES};
+use crate::pages::{Database, PageError, StoredPage, View};
 use crate::runtime::os::clock;
-use crate::runtime::snapshot::check;
-use crate::sqlite::threads;
-use crate::storage::entries::read_entries;
+use crate::runtime::snapshot::pages::SnapshotPages;
+use crate::runtime::snapshot::replay::replay;
 use crate::storage::loader::{self, LoadOptions, Loaded};
 
-/// Bytes of old log entries that are read at a time.
-const PART_BYTES: usize = 4 << 20;
+/// Damaged pages that are named one by one.
+const DAMAGED_PAGES_MAX: usize = 20;
 
 /// What a finding is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +27,8 @@ pub enum Subject {
     Member,
     /// Damage that a start mends, and what is lost with that.
     Repair,
+    /// A page that stays unreadable after a start.
+    Damage,
     /// The reason why no node can start.
     Error,
 }
@@ -42,6 +42,7 @@ impl Subject {
             Self::Database => c"database",
             Self::Member => c"member",
             Self::Repair => c"repair",
+            Self::Damage => c"damage",
             Self::Error => c"error",
         }
     }
@@ -51,19 +52,10 @@ impl Subject {
 ///
 /// `id` is that of the node. If it is 0 the node counts as the only voter, where there is only one.
 pub fn inspect(path: &Path, id: NodeId, mut report: impl FnMut(Subject, String)) -> bool {
-    match load(path, id) {
-        Ok((loaded, databases)) => {
-            describe(&loaded, &databases, &mut report);
-            true
-        }
-        Err(text) => {
-            report(Subject::Error, text);
-            false
-        }
-    }
+    look(path, id, &mut report).map_err(|text| report(Subject::Error, text)).is_ok()
 }
 
-fn load(path: &Path, id: NodeId) -> Result<(Loaded, Databases), String> {
+fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Result<(), String> {
     let mut disk = RealDisk::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let files = disk.list().map_err(|error| format!("{}: {error}", path.display()))?;
     // Taking the lock would create the file. Without it no node uses the directory.
@@ -73,10 +65,19 @@ fn load(path: &Path, id: NodeId) -> Result<(Loaded, Databases), String> {
     }
     let id = if id == NodeId(0) { only_voter(&disk).unwrap_or(id) } else { id };
     let mut disk = Overlay::new(disk);
-    let loaded = loader::load_checked(&mut disk, &options(id), &check::check);
-    let loaded = loaded.map_err(|error| error.to_string())?;
-    let databases = databases(&mut disk, &loaded)?;
-    Ok((loaded, databases))
+    let pages = SnapshotPages::new(None);
+    let loaded =
+        loader::load_with(&mut disk, &options(id), &|image| pages.add(image), &|found| pages.check(found));
+    let mut loaded = loaded.map_err(|error| error.to_string())?;
+    let has_table = loaded.snapshot.as_ref().is_some_and(|snapshot| snapshot.is_table);
+    let (before, databases) = match loaded.snapshot.take() {
+        Some(snapshot) => (snapshot.meta.index, pages.databases(&snapshot.databases)?),
+        None => (Index(0), Vec::new()),
+    };
+    let databases =
+        replay(&mut disk, databases, (before.next(), loaded.last_index), None, &AtomicBool::new(false))?;
+    describe(&loaded, &databases, report);
+    if has_table { check_pages(&mut disk, &databases, report) } else { Ok(()) }
 }
 
 fn options(id: NodeId) -> LoadOptions {
@@ -89,50 +90,48 @@ fn only_voter(disk: &RealDisk) -> Option<NodeId> {
     voters.next().filter(|_| voters.next().is_none()).map(|voter| voter.id)
 }
 
-/// The databases with all entries of the log.
-fn databases<D: Disk>(disk: &mut D, loaded: &Loaded) -> Result<Databases, String> {
-    let no_clients = Timeouts { wait: Duration::ZERO, idle: None };
-    let mut databases = Databases::new(no_clients, PAGE_BYTES, threads::library_version());
-    let mut before = Index(0);
-    if let Some(snapshot) = &loaded.snapshot {
-        before = snapshot.meta.index;
-        for found in &snapshot.databases {
-            databases.insert(check::database(found)?);
+/// Reads all pages that the databases have in the page file, which a start does not.
+fn check_pages<D: Disk>(
+    disk: &mut D,
+    databases: &[Arc<Database>],
+    report: &mut impl FnMut(Subject, String),
+) -> Result<(), String> {
+    let file = disk.open(PAGES).map_err(|error| format!("open {PAGES}: {error}"))?;
+    let (mut image, mut damaged) = ([0; SLOT_BYTES], 0);
+    for database in databases {
+        let version = database.pin(View::Committed);
+        let evicted = (1..=version.n_pages()).map(PageNo).filter_map(|no| Some((no, version.address(no)?)));
+        let mut evicted: Vec<_> = evicted.collect();
+        evicted.sort_unstable_by_key(|(_, address)| address.slot());
+        for (no, address) in evicted {
+            let read = disk.read_at(&file, slot_offset(address.slot()), &mut image);
+            let Err(why) = read.map_err(|error| error.to_string()).and_then(|_| address.verify(&image))
+            else {
+                continue;
+            };
+            damaged += 1;
+            if damaged <= DAMAGED_PAGES_MAX {
+                report(Subject::Damage, PageError::of(database.name(), no, address, &why).0);
+            }
         }
     }
-    let mut applier = Applier::default();
-    let mut apply = |entries: &[Entry]| {
-        entries.iter().filter(|entry| entry.kind == EntryKind::Command).try_for_each(|entry| {
-            let applied = applier.apply(&mut databases, entry.index, &entry.payload);
-            drop(databases.take_garbage());
-            applied.map_err(|failure| failure.to_string())
-        })
-    };
-    let behind = loaded.entries.partition_point(|entry| entry.index <= before);
-    let entries = loaded.entries.get(behind..).unwrap_or_default();
-    let on_disk = entries.iter().rposition(|entry| !entry.payload.is_here()).map_or(0, |last| last + 1);
-    let (mut on_disk, in_memory) = entries.split_at(on_disk);
-    while let Some(first) = on_disk.first() {
-        let mut bytes = 0_usize;
-        let is_within = |entry: &&Entry| {
-            let before = bytes;
-            bytes = bytes.saturating_add(entry.payload.len());
-            before < PART_BYTES
-        };
-        let (part, rest) = on_disk.split_at(on_disk.iter().take_while(is_within).count());
-        let last = part.last().map_or(first.index, |last| last.index);
-        apply(&read_entries(disk, first.index, last).map_err(|unread| unread.text)?)?;
-        on_disk = rest;
+    if damaged > 0 {
+        let advice =
+            "remove this node from the cluster, empty its directory and add it again, or restore a backup";
+        report(Subject::Damage, format!("pages that cannot be read: {damaged}; {advice}"));
     }
-    apply(in_memory)?;
-    Ok(databases)
+    Ok(())
 }
 
-fn describe(loaded: &Loaded, databases: &Databases, report: &mut impl FnMut(Subject, String)) {
+fn describe(
+    loaded: &Loaded<StoredPage>,
+    databases: &[Arc<Database>],
+    report: &mut impl FnMut(Subject, String),
+) {
     report(Subject::Log, format!("up to entry {} of term {}", loaded.last_index, loaded.last_term));
-    for (_, state) in databases.iter().filter(|(_, state)| !state.is_deleted()) {
-        let name = String::from_utf8_lossy(state.database.name());
-        report(Subject::Database, format!("{name}, {} bytes", state.committed_bytes()));
+    for database in databases {
+        let name = String::from_utf8_lossy(database.name());
+        report(Subject::Database, format!("{name}, {} bytes", database.pin(View::Committed).bytes()));
     }
     for server in &loaded.configuration.servers {
         let role = server.role.name();

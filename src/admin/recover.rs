@@ -82,7 +82,7 @@ fn in_words(configuration: &Configuration) -> String {
 }
 
 /// Writes the backup file, then appends the entry.
-fn change<D: Disk>(disk: &mut D, loaded: &Loaded, configuration: &Configuration) -> io::Result<()> {
+fn change<D: Disk>(disk: &mut D, loaded: &Loaded<()>, configuration: &Configuration) -> io::Result<()> {
     let next = loaded.last_index.next();
     let name = closed_name(next, next);
     let files = disk.list()?;
@@ -160,7 +160,7 @@ fn options(config: &NodeOptions) -> LoadOptions {
     LoadOptions { auto_recovery: config.auto_recovery, id: config.id, wall_ns: clock::wall_ns() }
 }
 
-fn load<D: Disk>(disk: &mut D, config: &NodeOptions) -> Result<Loaded, String> {
+fn load<D: Disk>(disk: &mut D, config: &NodeOptions) -> Result<Loaded<()>, String> {
     let loaded = loader::load_offline(disk, &options(config)).map_err(|error| error.to_string())?;
     loaded.notes.iter().for_each(|note| log::warn!("{note}"));
     Ok(loaded)
@@ -178,7 +178,7 @@ mod tests {
         Configuration { servers: ids.iter().map(server).collect() }
     }
 
-    fn load(disk: &mut SimulatedDisk) -> Result<Loaded, String> {
+    fn load(disk: &mut SimulatedDisk) -> Result<Loaded<()>, String> {
         let options = LoadOptions { auto_recovery: false, id: NodeId(1), wall_ns: 7 };
         loader::load_offline(disk, &options).map_err(|error| error.to_string())
     }

@@ -1,7 +1,8 @@
 //! Restore: makes the data directory of a new cluster from SQLite files.
 //!
 //! The databases become a snapshot at the first entry, with the node as the only member. So every release of the C
-//! library starts with the directory, too, and nodes that join get the databases as from any leader.
+//! library starts with the directory, too, and nodes that join get the databases as from any leader. With a memory
+//! budget large databases go to the page file instead, as that node's own snapshots would have them.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,12 +15,16 @@ use super::failure::AdminError;
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::base::{Index, Role, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
-use crate::disk::{DirectoryLock, Disk, RealDisk};
-use crate::pages::{PAGE_NO_MAX, page1};
-use crate::runtime::NodeOptions;
+use crate::disk::{DirectoryLock, RealDisk, SharedDisk};
+use crate::format::snapshot::SnapshotDatabase;
+use crate::pages::{PAGE_NO_MAX, StoredPage, page1};
 use crate::runtime::node::PAGE_BYTES;
 use crate::runtime::os::clock;
+use crate::runtime::settings::MemorySetting;
+use crate::runtime::snapshot::pages::{SnapshotPages, committed};
+use crate::runtime::{NodeOptions, page_file};
 use crate::session::is_name_allowed;
+use crate::storage::page_file::PageFile;
 use crate::storage::{PageSource, SnapshotHeader, loader, write_snapshot};
 
 /// Pages that are read from a file at a time.
@@ -70,7 +75,7 @@ fn write(options: &NodeOptions, databases: &[DatabaseFile]) -> Result<(), String
     begin(&mut disk, options, &sources)
 }
 
-fn begin<D: Disk>(disk: &mut D, options: &NodeOptions, sources: &[SourceFile]) -> Result<(), String> {
+fn begin<D: SharedDisk>(disk: &mut D, options: &NodeOptions, sources: &[SourceFile]) -> Result<(), String> {
     let servers = vec![Server { id: options.id, address: options.address.clone(), role: Role::Voter }];
     let meta = SnapshotMeta {
         index: Index(1),
@@ -79,8 +84,31 @@ fn begin<D: Disk>(disk: &mut D, options: &NodeOptions, sources: &[SourceFile]) -
         configuration_index: Index(1),
     };
     let header = SnapshotHeader::new(meta, clock::boot_ms());
+    let bytes = sources.iter().map(|source| u64::from(source.n_pages) * u64::from(PAGE_BYTES)).sum();
+    if let MemorySetting::Budget(budget) = options.settings.memory
+        && budget.wants_table(bytes)
+    {
+        let file = PageFile::open(disk, page_file::offline(budget))
+            .map_err(|error| format!("page file: {error}"))?;
+        let begun = begin_with_table(disk, &file, &header, sources);
+        file.close(disk);
+        return begun;
+    }
     let written = write_snapshot(disk, &header, sources, options.compression);
     let snapshot = written.map_err(|error| error.to_string())?;
+    loader::begin_with(disk, &snapshot).map_err(|error| error.to_string())
+}
+
+fn begin_with_table<D: SharedDisk>(
+    disk: &mut D,
+    file: &PageFile,
+    header: &SnapshotHeader,
+    sources: &[SourceFile],
+) -> Result<(), String> {
+    file.adopt(disk, None)?;
+    let pages = SnapshotPages::for_table(file);
+    let found = sources.iter().map(|source| source.import(&pages)).collect::<Result<Vec<_>, _>>()?;
+    let snapshot = file.write_snapshot(disk, header, committed(&pages.databases(&found)?))?;
     loader::begin_with(disk, &snapshot).map_err(|error| error.to_string())
 }
 
@@ -122,6 +150,22 @@ impl SourceFile {
         let first = stored.map_or(first, |page| page.as_slice().to_vec());
         let (name, ahead) = (database.name.clone(), RefCell::default());
         Ok(Self { name, shown, file, first, n_pages, ahead })
+    }
+
+    /// Gives all its pages to `pages`.
+    fn import(&self, pages: &SnapshotPages<'_>) -> Result<SnapshotDatabase<StoredPage>, String> {
+        let (mut stored, mut image) = (Vec::with_capacity(self.n_pages as usize), Vec::new());
+        for number in 1..=self.n_pages {
+            image.clear();
+            self.page(number, &mut image).map_err(|error| error.to_string())?;
+            stored.push(pages.add(image.as_slice().into())?);
+        }
+        Ok(SnapshotDatabase {
+            name: self.name.clone(),
+            page_size: PAGE_BYTES,
+            n_pages: self.n_pages,
+            pages: stored,
+        })
     }
 
     /// Reads pages from `number` on.

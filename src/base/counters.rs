@@ -75,6 +75,19 @@ impl DiskCounters {
     }
 }
 
+/// Counters of reads from a page file.
+#[derive(Debug, Default)]
+pub struct PageCounters {
+    /// Pages that the system had in memory.
+    pub from_system: Counter,
+    /// Pages for which a thread had to wait, or of which the system could not tell.
+    pub from_disk: Counter,
+    /// How long each of the latter took.
+    pub waits: Latency,
+    /// Reads that failed, or found a damaged page.
+    pub errors: Counter,
+}
+
 #[cfg(test)]
 mod tests {
     use super::Sizes;

@@ -79,6 +79,9 @@ pub const BACKLOG_ENTRIES_MAX: u64 = PEER_ENTRIES_MAX as u64 - 1024;
 /// 64 MiB more than its databases have.
 pub const LOG_CACHE_BYTES_MAX: usize = 16 << 20;
 
+/// Payload bytes in memory above which a follower with a memory budget reads no more while its log is written.
+pub const UNWRITTEN_BYTES_MAX: usize = 2 * LOG_CACHE_BYTES_MAX;
+
 /// The size of a log segment file, in bytes: C's.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 

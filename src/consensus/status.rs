@@ -162,4 +162,10 @@ impl Consensus {
     pub fn unavailable(&self) -> Option<&str> {
         self.unavailable.as_deref()
     }
+
+    /// Whether work for the disk is not done.
+    #[must_use]
+    pub fn is_persisting(&self) -> bool {
+        !self.persistence.is_idle()
+    }
 }

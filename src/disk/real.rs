@@ -4,16 +4,19 @@
 //! working directory, or moves the directory, does no harm. Every descriptor is closed on exec.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{AtFlags, FallocateFlags, FileType, Mode, OFlags};
-use rustix::io::{Errno, retry_on_intr};
+use rustix::fs::{Advice, AtFlags, FallocateFlags, FileType, Mode, OFlags};
+use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 
 use super::seam::{Disk, is_no_space};
+use super::shared::{SharedDisk, SharedFile};
 use crate::base::counters::DiskCounters;
 
 /// The size from which on a deleted file is closed by a background thread. Closing frees its blocks: for a
@@ -81,6 +84,13 @@ impl RealDisk {
         }
     }
 
+    fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if let Some(meter) = &self.meter {
+            meter.bytes.add(bytes.len() as u64);
+        }
+        self.with_room(|| file.write_all_at(bytes, offset))
+    }
+
     fn timed(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let Some(meter) = &self.meter else { return sync() };
         let began = (meter.now_ns)();
@@ -140,10 +150,7 @@ impl Disk for RealDisk {
     }
 
     fn write_at(&mut self, file: &mut File, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        if let Some(meter) = &self.meter {
-            meter.bytes.add(bytes.len() as u64);
-        }
-        self.with_room(|| file.write_all_at(bytes, offset))
+        self.write(file, offset, bytes)
     }
 
     fn set_len(&mut self, file: &mut File, len: u64) -> io::Result<()> {
@@ -184,6 +191,53 @@ impl Disk for RealDisk {
             close(file);
         }
         Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct Shared {
+    disk: RealDisk,
+    file: File,
+}
+
+impl SharedDisk for RealDisk {
+    fn share(&self, file: File) -> Box<dyn SharedFile> {
+        Box::new(Shared { disk: self.clone(), file })
+    }
+}
+
+impl SharedFile for Shared {
+    fn try_read(&self, offset: u64, out: &mut [u8]) -> bool {
+        let len = out.len();
+        preadv2(&self.file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) == Ok(len)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(out, offset)
+    }
+
+    fn prefetch(&self, bytes: Range<u64>) {
+        if let len @ Some(_) = NonZeroU64::new(bytes.end - bytes.start) {
+            // Only advice: the read itself reports what is wrong.
+            let _ = rustix::fs::fadvise(&self.file, bytes.start, len, Advice::WillNeed);
+        }
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.disk.write(&self.file, offset, bytes)
+    }
+
+    fn punch_hole(&self, bytes: Range<u64>) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(retry_on_intr(|| rustix::fs::fallocate(&self.file, flags, bytes.start, bytes.end - bytes.start))?)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.disk.timed(|| self.file.sync_data())
     }
 }
 

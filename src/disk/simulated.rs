@@ -7,6 +7,7 @@
 //! lost whatever is synced later, while reads go on showing it: operating systems do this.
 
 mod model;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -40,7 +41,7 @@ pub enum Survival {
 }
 
 /// An open file of a [`SimulatedDisk`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct FaultFile {
     inode: usize,
     boot: u64,

@@ -270,6 +270,12 @@ impl Databases {
         self.store = Some(store);
     }
 
+    /// The store, if there is a memory budget.
+    #[must_use]
+    pub fn page_store(&self) -> Option<&Arc<PageStore>> {
+        self.store.as_ref()
+    }
+
     /// Pages were evicted: writers that waited for that may go on.
     pub fn handle_spilled(&mut self) {
         self.touched.0 = self.list.keys().copied().collect();
@@ -466,8 +472,7 @@ impl DatabaseState {
     /// Size of the committed pages in bytes.
     #[must_use]
     pub fn committed_bytes(&self) -> u64 {
-        let version = self.database.pin(View::Committed);
-        u64::from(version.n_pages()) * u64::from(version.page_size())
+        self.database.pin(View::Committed).bytes()
     }
 
     /// Stops granting the write lock while too much is uncommitted, and resumes afterwards.

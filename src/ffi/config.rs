@@ -5,7 +5,7 @@ use std::ffi::{c_int, c_uint, c_ulonglong};
 use std::time::Duration;
 
 use super::handle::{dqlite_node, with_node};
-use crate::admin::{AdminError, Code};
+use crate::admin::AdminError;
 use crate::runtime::NodeOptions;
 
 /// Runs `change` on the settings that are fixed once the node runs.
@@ -171,9 +171,19 @@ pub unsafe extern "C" fn dqlite_node_set_busy_timeout(n: *mut dqlite_node, msecs
     unsafe { adjust(n, |config| config.busy_timeout = Some(timeout)) }
 }
 
-/// Not supported any more: always fails. It is here for programs that were made for releases which had it.
+/// Let databases be larger than memory: their pages take 256 MiB of it, and others are read from the data directory.
+///
+/// The environment variable LIBDQLITE_MEMORY_MIB goes first. Once all databases together have more than 500 MiB, the C
+/// library cannot start on the directory, until a node was started there with LIBDQLITE_MEMORY_MIB=0.
+///
+/// Returns DQLITE_MISUSE after dqlite_node_start().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_enable_disk_mode(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.
-    unsafe { configure(n, |_| Err(AdminError::logged(Code::Error, "disk mode: not supported any more"))) }
+    unsafe {
+        configure(n, |config| {
+            config.settings.memory.enable_disk_mode();
+            Ok(())
+        })
+    }
 }

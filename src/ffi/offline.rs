@@ -49,7 +49,8 @@ pub unsafe extern "C" fn dqlite_node_restore(
 /// Tell what a node would start with in a data directory, and what it would mend or lose. Nothing changes there.
 ///
 /// The function gets arg, and two strings for each thing that is found, which live until it returns. The first one is
-/// what the second is about: "log", "database", "member", "repair" for damage that a start mends, or "error".
+/// what the second is about: "log", "database", "member", "repair" for damage that a start mends, "damage" for pages
+/// on disk that stay unreadable, or "error".
 ///
 /// Returns DQLITE_ERROR if no node can start, or one runs; then "error" says why. The id is that of the node, or 0 if
 /// it is not known.

@@ -6,6 +6,8 @@
 pub mod lz4;
 pub mod metadata;
 pub mod names;
+pub mod page_file;
+pub mod page_table;
 pub mod recovery;
 pub mod segment;
 pub mod snapshot;

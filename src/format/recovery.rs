@@ -133,12 +133,18 @@ impl SegmentFile {
     /// Copies the content that was decoded from `bytes`.
     #[must_use]
     pub fn new(name: &str, segment: &Segment<'_>, bytes: &[u8]) -> Self {
+        let mut file = Self::with_all_marks(name, segment, bytes);
+        file.forget_foreign_marks();
+        file
+    }
+
+    fn with_all_marks(name: &str, segment: &Segment<'_>, bytes: &[u8]) -> Self {
         let entries = segment.entries.iter().map(|entry| StoredEntry {
             term: entry.term,
             kind: entry.kind,
             payload: command::split(entry.kind, entry.payload),
         });
-        let mut file = Self {
+        Self {
             name: name.to_owned(),
             size: bytes.len() as u64,
             entries: entries.collect(),
@@ -152,7 +158,14 @@ impl SegmentFile {
                 Ok(()) => Vec::new(),
                 Err(_) => behind(bytes, segment.used.max(SEGMENT_HEADER.len() as u64)),
             },
-        };
+        }
+    }
+
+    /// A file that consists of these batches, without a defect.
+    #[must_use]
+    pub fn whole(name: &str, size: u64, entries: Vec<StoredEntry>, batches: Vec<BatchInfo>) -> Self {
+        let whole = Segment { batches, used: size, tail_zero: true, format_good: true, ..Segment::default() };
+        let mut file = Self { size, entries, ..Self::with_all_marks(name, &whole, &[]) };
         file.forget_foreign_marks();
         file
     }

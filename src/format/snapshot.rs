@@ -16,6 +16,7 @@ use crate::base::crc::checksum;
 use crate::base::limits::CONFIGURATION_BYTES_MAX;
 use crate::base::{Index, Reader, Writer};
 use crate::codec::membership::Configuration;
+pub(super) use payload::valid_page_size;
 
 const FORMAT: u64 = 1;
 /// Format, checksum, configuration index, configuration length.

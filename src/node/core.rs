@@ -13,7 +13,8 @@
 //! - `cluster/roles.rs`: `handle_described`, `handle_handover`
 //! - `snapshots/create.rs`: `handle_snapshot`, `handle_room`, `handle_snapshot_unsent`
 //! - `snapshots/install.rs`: `handle_intake_*`, `handle_snapshot_*`, `handle_restored`, `handle_entries_read`
-//! - without `handle_*`: `stats.rs`, `cluster/identity.rs`, and reads, dumps and limits in `clients`
+//! - `memory_budget.rs`: `handle_page_event`
+//! - without `handle_*`: `stats.rs`, `cluster/{identity,leader_monitor}.rs`, and reads, dumps and limits in `clients`
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,7 @@ use super::clients::pages::PagesAccess;
 use super::clients::reader_limits::Readers;
 use super::clients::{Client, Closed};
 use super::cluster::identity::{self, Impostor};
-use super::cluster::leader_monitor::{self, LeaderMonitor};
+use super::cluster::leader_monitor::LeaderMonitor;
 use super::cluster::membership::{ChangeRequester, Pending};
 use super::cluster::peers::Inbound;
 use super::cluster::roles::Roles;
@@ -86,7 +87,7 @@ pub struct Core {
     pub(super) leader_monitor: LeaderMonitor,
     /// Lines about other servers, which must not keep out those about a full disk.
     pub(super) logged: Logged,
-    logged_full: Logged,
+    pub(super) logged_full: Logged,
     /// Servers that use the id of a member, by id and address.
     pub(super) impostors: BTreeMap<(NodeId, String), Impostor>,
     pub(super) counters: Counters,
@@ -95,6 +96,8 @@ pub struct Core {
     pub(super) applier: Applier,
     pub(super) schedule: SnapshotSchedule,
     pub(super) snapshot_in_flight: Option<(SnapshotMeta, u64)>,
+    /// Entries to read from the disk after the next spill.
+    pub(super) deferred_reads: Vec<(Index, Index)>,
     pub(super) applied: (Index, Term),
     leading: bool,
     ready: bool,
@@ -143,6 +146,7 @@ impl Core {
             proposer: Proposer::default(),
             applier: Applier::default(),
             snapshot_in_flight: None,
+            deferred_reads: Vec::new(),
             applied: restored.snapshot,
             leading: false,
             ready: false,
@@ -294,28 +298,6 @@ impl Core {
         }
     }
 
-    /// Logs the current leader, or why there is none.
-    fn log_leader(&mut self, now: Time) {
-        if self.failed.is_some() {
-            // The failure has been logged, and the leader no longer concerns this node.
-            return self.leader_monitor.handle_failed();
-        }
-        let (term, leader) = (self.consensus.term(), self.consensus.leader());
-        self.counters.handle_leader(term, leader);
-        let view = leader_monitor::View {
-            id: self.config.consensus.id,
-            term,
-            leader,
-            configuration: self.consensus.configuration(),
-        };
-        // Longer than a usual election takes.
-        match self.leader_monitor.poll_line(view, 2 * self.config.consensus.election_timeout, now) {
-            Some(Ok(line)) => log::info!("{line}"),
-            Some(Err(line)) => log::warn!("{line}"),
-            None => {}
-        }
-    }
-
     fn propose(&mut self, now: Time) {
         // Transactions wait during a leadership transfer. If it fails they go on. If it succeeds they never
         // left this node, and their clients get an error that says so.
@@ -393,9 +375,7 @@ impl Core {
                     self.effects.push_back(Effect::SendSnapshot { to, address, term, wanted });
                 }
                 consensus::Effect::SnapshotWanted { covering } => self.make_snapshot_covering(covering, now),
-                consensus::Effect::ReadEntries { first, last } => {
-                    self.effects.push_back(Effect::ReadEntries { first, last });
-                }
+                consensus::Effect::ReadEntries { first, last } => self.read_entries(first, last),
                 consensus::Effect::OutOfSpace { lost_from } => self.run_out_of_space(lost_from, now),
                 consensus::Effect::ReadsReady { up_to } => self.release_reads(up_to, now),
                 other => self.follow_membership(other, now),

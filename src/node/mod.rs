@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod core;
 pub mod effect;
 pub mod logged;
+mod memory_budget;
 pub mod snapshots;
 pub mod stats;
 #[cfg(test)]

@@ -310,14 +310,17 @@ impl Chain {
     }
 
     /// Replaces committed pages by their addresses in the page file, in all versions that have them.
-    pub(super) fn evict(&mut self, written: &[Written]) {
-        self.all_mut().for_each(|version| version.tree.evict(written));
+    pub(super) fn evict(&mut self, written: &[Written], lease: &Arc<Lease>) {
+        for version in self.all_mut() {
+            version.tree.evict(written);
+            version.lease = Some(Arc::clone(lease));
+        }
     }
 
     /// Gives a new lease to all versions, and returns what they were. Later versions name no pages but theirs.
-    pub(super) fn renew_lease(&mut self, lease: &Lease) -> Vec<Arc<Version>> {
+    pub(super) fn renew_lease(&mut self, lease: &Arc<Lease>) -> Vec<Arc<Version>> {
         let before = std::iter::once(&self.committed).chain(&self.versions).cloned().collect();
-        self.all_mut().for_each(|version| version.lease = Some(lease.clone()));
+        self.all_mut().for_each(|version| version.lease = Some(Arc::clone(lease)));
         before
     }
 

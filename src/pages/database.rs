@@ -272,9 +272,9 @@ impl Database {
             finished.prepared = Some(finished.pages.clone());
         }
         let large = finished.pages.len() > IN_PLACE_PAGES_MAX;
-        let built = large.then(|| advanced(&pinned, &finished));
-        // Keeps the replaced pages from being freed under the mutex.
-        let _kept = large.then(|| Arc::clone(&pinned));
+        // Both also keep the replaced pages from being freed under the mutex.
+        let kept = large.then(|| (self.repinned(&pinned), Arc::clone(&pinned)));
+        let built = kept.as_ref().map(|(base, _)| advanced(base, &finished));
         self.chain().publish(who, pinned, finished, built)
     }
 
@@ -431,7 +431,7 @@ impl Database {
         }
         let state = fresh.pin(View::Committed);
         let old = self.chain().restore(&state);
-        self.note_committed(state.n_pages() as usize);
+        self.note_held();
         Ok(old)
     }
 

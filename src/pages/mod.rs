@@ -40,8 +40,10 @@ pub use page::Page;
 pub use pins::{Pin, Pinned};
 #[cfg(test)]
 pub use store::memory_file::{MemoryFile, evicting};
-pub use store::{Import, PAGE_BYTES, PageAddress, PageError, PageFile, PageStore, StoredPage};
-pub use version::{PageRef, Version};
+pub use store::{
+    Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, Reservation, StoredPage,
+};
+pub use version::{PageRef, Version, prefetched_at};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -96,7 +98,9 @@ impl fmt::Display for CommitDenied {
             Self::TooLarge { found, max } => {
                 write!(
                     f,
-                    "transaction too large: at most {max} bytes of changed pages expected, found {found}"
+                    "transaction too large: at most {max} bytes of changed pages expected, found {found}; change rows in several \
+                     transactions; in place of CREATE INDEX, copy them in parts to a table that has the index; in \
+                     place of VACUUM, run it on a backup and restore that"
                 )
             }
         }

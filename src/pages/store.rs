@@ -1,19 +1,21 @@
 //! Page store: the pages of all databases that a memory budget leaves no room for.
 //!
 //! They lie in one page file, behind a cache. The file holds images and nothing else: which image belongs to
-//! which page is known to the versions alone, so the file is worthless after a restart.
+//! which page is known to the versions, and to the page tables of snapshots.
 //!
 //! Invariants:
-//! * A slot of the file is written only while no version names it. So an address stands for one image, as long
-//!   as anything can reach it.
-//! * The cache has a new image before any version names its slot: it may still have the image before.
+//! * A slot of the file is written only while no version and no [`Reservation`] names it. So an address stands
+//!   for one image, as long as anything can reach it.
+//! * The cache has lost the image that a slot had before, when a version names the slot.
 //! * One thread at a time writes to the file.
+//! * An image with a wrong checksum is given to nobody.
 
 mod cache;
-mod import;
 #[cfg(test)]
 pub mod memory_file;
+mod reservation;
 mod seeded_bugs;
+mod slot_set;
 mod space;
 mod spill;
 #[cfg(test)]
@@ -21,49 +23,45 @@ mod tests;
 
 use std::fmt;
 use std::io;
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use super::{Database, Page};
-use crate::base::{crc, page_pool};
+use super::{Database, Page, View};
+use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
+use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock, page_pool, slot_offset};
 use cache::PageCache;
-pub use import::{Import, StoredPage};
-#[cfg(test)]
-use memory_file::MemoryFile;
-use space::{FreeSpace, SlotSet, Waiting};
+pub use reservation::{Import, Reservation, StoredPage};
+use space::{Claim, FreeSpace, Usage};
 
-/// The page size of databases that use the store; pages of others stay in memory.
-pub const PAGE_BYTES: usize = page_pool::BUFFER_BYTES;
+/// The memory budget of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudget {
+    /// What the pages of all databases may take in memory.
+    pub bytes: usize,
+    /// Snapshots of more bytes than this have a page table in place of the pages.
+    pub table_above: u64,
+}
 
-/// The slot of an image in the page file, from 1 on, and the checksum of the image.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PageAddress(NonZeroU64);
+impl MemoryBudget {
+    /// The budget where one is needed and none is set.
+    pub const DEFAULT: Self = Self::new(256 << 20);
 
-impl PageAddress {
-    pub(super) fn new(slot: u32, image: &[u8]) -> Option<Self> {
-        let number = u64::from(slot) << 32 | u64::from(crc::page_checksum(image));
-        NonZeroU64::new(number).filter(|_| slot > 0).map(Self)
+    /// A budget whose snapshots are the C library's, as long as that takes them from a peer.
+    #[must_use]
+    pub const fn new(bytes: usize) -> Self {
+        Self { bytes, table_above: PEER_PAYLOAD_BYTES_MAX }
     }
 
-    fn slot(self) -> u32 {
-        let [a, b, c, d, ..] = self.0.get().to_be_bytes();
-        u32::from_be_bytes([a, b, c, d])
-    }
-
-    /// Only versions of databases with a store have addresses.
-    pub(super) fn without_file(self) -> PageError {
-        PageError::Unreadable { slot: self.slot(), text: "no page file is open".to_owned() }
-    }
-
-    fn checksum(self) -> u32 {
-        let [.., a, b, c, d] = self.0.get().to_be_bytes();
-        u32::from_be_bytes([a, b, c, d])
+    /// Whether a snapshot of databases with so many bytes has a page table.
+    #[must_use]
+    pub fn wants_table(self, database_bytes: u64) -> bool {
+        database_bytes > self.table_above
     }
 }
 
 /// The page file, as the store uses it. Reads come from many threads, writes from one at a time.
-pub trait PageFile: fmt::Debug + Send + Sync {
+pub trait PageIo: fmt::Debug + Send + Sync {
     /// Fills `out` from `offset` on. Before it waits for the disk, it lets other threads do what this one holds
     /// up.
     ///
@@ -71,145 +69,202 @@ pub trait PageFile: fmt::Debug + Send + Sync {
     /// The file system's error; `UnexpectedEof` beyond the end.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
 
+    /// These bytes will be read soon.
+    fn prefetch(&self, bytes: Range<u64>);
+
     /// Writes all of `bytes` at `offset`, where the file may end. Nothing is synced.
     ///
     /// # Errors
     /// The file system's error.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Wakes the thread that calls [`PageStore::spill`]: much of the budget is in use.
+    /// Returns the room of these bytes to the file system, if it can take it back.
+    fn punch_hole(&self, bytes: Range<u64>);
+
+    /// The same for all bytes from `len` on.
+    fn truncate(&self, len: u64);
+
+    /// Wakes the thread that calls [`PageStore::spill`].
     fn request_spill(&self);
 
     /// An image could not be read, or is damaged.
     fn note_error(&self, error: &PageError);
 }
 
-/// The reason why an evicted page cannot be read.
+/// An evicted page that cannot be read: which one, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PageError {
-    /// The file system's error.
-    Unreadable {
-        slot: u32,
-        text: String,
-    },
-    Damaged {
-        slot: u32,
-        expected: u32,
-        found: u32,
-    },
-    /// No thread could read it.
-    NotRead,
+pub struct PageError(pub String);
+
+impl PageError {
+    /// The error for the image at `address`, which is this page of this database.
+    #[must_use]
+    pub fn of(database: &[u8], no: PageNo, address: PageAddress, why: &str) -> Self {
+        let (name, slot) = (String::from_utf8_lossy(database), address.slot());
+        Self(format!("page file, slot {slot}: page {} of database '{name}': {why}", no.0))
+    }
 }
 
 impl fmt::Display for PageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable { slot, text } => write!(f, "page file, slot {slot}: {text}"),
-            Self::Damaged { slot, expected, found } => {
-                write!(f, "page file, slot {slot}: checksum {expected:08x} expected, found {found:08x}")
-            }
-            Self::NotRead => write!(f, "page file: not read"),
-        }
+        f.write_str(&self.0)
     }
 }
 
 impl std::error::Error for PageError {}
 
+/// News of the page file for the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PageEvent {
+    /// What had to wait for a spill may go on, or is refused.
+    Spilled,
+    /// Pages cannot be written, for this reason. It is tried again.
+    Full(String),
+    /// For the first time a page could not be read.
+    Damaged,
+    /// This sync failed: evicted pages may be lost.
+    Failed(String),
+}
+
+/// Statistics of a store, in bytes unless the name says otherwise.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PageStats {
+    pub cached: u64,
+    /// Committed pages in memory beside the cache.
+    pub held: u64,
+    /// The room that the file takes on the disk.
+    pub file: u64,
+    /// The part of it that can be written again.
+    pub free: u64,
+    pub cache_hits: u64,
+}
+
 /// See the module's description.
 #[derive(Debug)]
 pub struct PageStore {
-    file: Box<dyn PageFile>,
+    file: Arc<dyn PageIo>,
+    budget: MemoryBudget,
     cache: PageCache,
     /// Pages that were committed since the last spill, and so are in memory beside the cache. A page counts
     /// once for each commit.
     unspilled: AtomicUsize,
-    /// The number of these pages at which a spill is due.
-    spill_at: usize,
     /// Writers wait for a spill.
     awaited: AtomicBool,
-    /// The last spill failed.
+    /// The last write failed.
     full: AtomicBool,
-    /// Databases with no more pages than this are kept in memory.
-    kept_max: usize,
+    /// A database is gone since the last sweep.
+    sweep_wanted: AtomicBool,
     databases: Mutex<Vec<Weak<Database>>>,
-    imports: Mutex<Vec<Weak<Mutex<SlotSet>>>>,
     /// Held by the thread that writes.
     space: Mutex<FreeSpace>,
-    /// Held by the versions that are new since the last reclaim.
-    lease: Mutex<Arc<Waiting>>,
+    /// As of the last spill, for callers that cannot wait for the next one to end.
+    usage: Mutex<Usage>,
+    /// Held by the versions that are new since the last sweep.
+    claim: Mutex<Arc<Claim>>,
     #[cfg(test)]
     seeded_bug: Option<seeded_bugs::SeededBug>,
 }
 
 /// A version's access to evicted pages. As long as it exists, no slot that the version names is written.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Lease {
     pub(super) store: Arc<PageStore>,
-    waiting: Arc<Waiting>,
+    pub(super) database_name: Box<[u8]>,
+    database: Weak<Database>,
+    claim: Arc<Claim>,
 }
 
 impl Lease {
-    /// Bytes of the file that cannot be written again before the versions with this lease are gone.
-    pub(super) fn waiting_bytes(&self) -> u64 {
-        (self.waiting.load(Ordering::Relaxed) * PAGE_BYTES) as u64
+    /// Bytes of the file that are not free because of the versions with this lease, and newer old ones.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        (self.claim.kept.load(Ordering::Relaxed) * SLOT_BYTES) as u64
     }
 }
 
+/// How a read uses the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Caching {
+    Keep,
+    /// For a caller that reads a whole database once: the cache stays as it is.
+    Bypass,
+}
+
 impl PageStore {
-    /// A store with an empty file. Three quarters of the budget are for the cache, and a spill is due at an
-    /// eighth.
+    /// A store in whose file all slots are free.
     #[must_use]
-    pub fn new(file: Box<dyn PageFile>, budget_bytes: usize) -> Self {
-        let pages = budget_bytes / PAGE_BYTES;
+    pub fn new(file: Arc<dyn PageIo>, budget: MemoryBudget) -> Self {
         Self {
-            file,
-            cache: PageCache::new(pages / 4 * 3),
-            kept_max: pages / 4 * 3,
+            budget,
+            cache: PageCache::new(cache_pages(budget)),
             unspilled: AtomicUsize::new(0),
-            spill_at: pages / 8,
             awaited: AtomicBool::new(false),
             full: AtomicBool::new(false),
+            sweep_wanted: AtomicBool::new(false),
             databases: Mutex::default(),
-            imports: Mutex::default(),
             space: Mutex::default(),
-            lease: Mutex::default(),
+            usage: Mutex::default(),
+            claim: Mutex::new(Claim::new(&file)),
+            file,
             #[cfg(test)]
             seeded_bug: None,
         }
     }
 
-    /// The image at this address, from the cache or the file.
+    #[must_use]
+    pub fn budget(&self) -> MemoryBudget {
+        self.budget
+    }
+
+    /// The statistics. This looks at the whole cache.
+    #[must_use]
+    pub fn stats(&self) -> PageStats {
+        let bytes = |pages: usize| (pages * SLOT_BYTES) as u64;
+        let held = self.databases().into_iter().map(|it| it.pin(View::Committed).tree.count_held()).sum();
+        let Usage { on_disk, free } = *lock(&self.usage);
+        let (cached, cache_hits) = (bytes(self.cache.len()), self.cache.hits());
+        PageStats { cached, held: bytes(held), file: bytes(on_disk), free: bytes(free), cache_hits }
+    }
+
+    /// The image at this address, which is this page of this database, from the cache or the file.
     ///
     /// # Errors
     /// [`PageError`], which the file was told.
-    pub(super) fn read(&self, address: PageAddress) -> Result<Page, PageError> {
-        if let Some(page) = self.cache.get(address.slot()) {
+    pub(super) fn read(
+        &self,
+        (database, no): (&[u8], PageNo),
+        address: PageAddress,
+        caching: Caching,
+    ) -> Result<Page, PageError> {
+        let slot = address.slot();
+        let cached = if caching == Caching::Keep { self.cache.get(slot) } else { self.cache.peek(slot) };
+        if let Some(page) = cached {
             return Ok(page);
         }
-        let page = self.load(address)?;
-        self.cache.put(address.slot(), page.clone());
+        let page = self.load(address).map_err(|why| PageError::of(database, no, address, &why));
+        let page = page.inspect_err(|error| self.file.note_error(error))?;
+        if caching == Caching::Keep {
+            self.cache.put(slot, page.clone());
+        }
         Ok(page)
     }
 
-    /// As [`Self::read`], for a caller that reads a whole database once: the cache stays as it is.
-    pub(super) fn scan(&self, address: PageAddress) -> Result<Page, PageError> {
-        self.cache.peek(address.slot()).map_or_else(|| self.load(address), Ok)
+    fn load(&self, address: PageAddress) -> Result<Page, String> {
+        let read = page_pool::filled_by(|out| self.file.read(slot_offset(address.slot()), out));
+        let page = Page::from(read.map_err(|error| error.to_string())?);
+        address.verify(page.as_slice()).map(|()| page)
     }
 
-    fn load(&self, address: PageAddress) -> Result<Page, PageError> {
-        let (slot, expected) = (address.slot(), address.checksum());
-        let read = page_pool::filled_by(|out| self.file.read(offset(slot), out));
-        let found =
-            read.map_err(|error| PageError::Unreadable { slot, text: error.to_string() }).and_then(|image| {
-                match crc::page_checksum(&image) {
-                    found if found == expected => Ok(Page::from(image)),
-                    found => Err(PageError::Damaged { slot, expected, found }),
-                }
-            });
-        found.inspect_err(|error| self.file.note_error(error))
+    /// These images will be read soon.
+    pub(super) fn prefetch(&self, addresses: impl Iterator<Item = PageAddress>) {
+        let mut slots: Vec<u32> = addresses.map(PageAddress::slot).collect();
+        slots.sort_unstable();
+        for run in slots.chunk_by(|one, next| next - one == 1) {
+            let start = run.first().copied().map_or(0, slot_offset);
+            self.file.prefetch(start..start + (run.len() * SLOT_BYTES) as u64);
+        }
     }
 }
 
-fn offset(slot: u32) -> u64 {
-    u64::from(slot) * PAGE_BYTES as u64
+/// Three quarters of the budget are for the cache.
+fn cache_pages(budget: MemoryBudget) -> usize {
+    budget.bytes / SLOT_BYTES * 3 / 4
 }

@@ -11,8 +11,8 @@ mod evict;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Page, PageAddress, StoredPage, btree};
-use crate::base::PageNo;
+use super::{Page, StoredPage, btree};
+use crate::base::{PageAddress, PageNo};
 pub(super) use evict::Written;
 
 const BITS: u32 = 6;
@@ -261,6 +261,11 @@ impl Tree {
             theirs = first_child(theirs);
         }
         found + mine.map_or(0, |node| count_beside(node, theirs, limit.saturating_sub(found)))
+    }
+
+    /// The number of pages in memory.
+    pub(super) fn count_held(&self) -> usize {
+        count_beside(&self.root, None, usize::MAX)
     }
 
     /// How many pages are present.

@@ -1,12 +1,16 @@
 //! Version: one immutable state of a database.
 
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
 
-use super::store::{Lease, PageAddress, PageError};
+use super::store::{Caching, Lease, PageError};
 use super::tree::{Found, Tree};
 use super::{Page, page1};
-use crate::base::PageNo;
+use crate::base::{PageAddress, PageNo};
+
+/// Evicted pages that the system is asked for at a time, ahead of a caller that reads a whole database.
+const PREFETCH_PAGES: u32 = 128;
 
 /// One immutable state of a database, shared by all connections that pinned it.
 #[derive(Clone)]
@@ -19,7 +23,7 @@ pub struct Version {
     pub(super) changes: bool,
     pub(super) tree: Tree,
     /// Access to evicted pages; `None` where all are in memory.
-    pub(super) lease: Option<Lease>,
+    pub(super) lease: Option<Arc<Lease>>,
 }
 
 /// A page of a version, or what was read for it.
@@ -59,6 +63,12 @@ impl Version {
         self.page_size
     }
 
+    /// The size of the database.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        u64::from(self.n_pages) * u64::from(self.page_size)
+    }
+
     /// The change counter for SQLite.
     #[must_use]
     pub fn counter(&self) -> u32 {
@@ -83,29 +93,47 @@ impl Version {
     /// # Errors
     /// When the page was evicted and cannot be read.
     pub fn read(&self, no: PageNo) -> Result<Option<PageRef<'_>>, PageError> {
-        self.read_with(no, |lease, address| lease.store.read(address))
+        self.read_with(no, Caching::Keep)
     }
 
-    /// As [`Self::read`], for a caller that reads all pages once: others keep theirs in the cache.
+    /// As [`Self::read`], for a caller that reads all pages once, in order: others keep theirs in the cache.
     ///
     /// # Errors
     /// As [`Self::read`].
     pub fn scan(&self, no: PageNo) -> Result<Option<PageRef<'_>>, PageError> {
-        self.read_with(no, |lease, address| lease.store.scan(address))
+        if let Some(lease) = &self.lease {
+            lease.store.prefetch(prefetched_at(no).filter_map(|no| self.address(PageNo(no))));
+        }
+        self.read_with(no, Caching::Bypass)
     }
 
-    fn read_with(
-        &self,
-        no: PageNo,
-        read: impl FnOnce(&Lease, PageAddress) -> Result<Page, PageError>,
-    ) -> Result<Option<PageRef<'_>>, PageError> {
+    fn read_with(&self, no: PageNo, caching: Caching) -> Result<Option<PageRef<'_>>, PageError> {
         match self.tree.get(no).filter(|_| no.0 <= self.n_pages) {
             None => Ok(None),
             Some(Found::Held(page)) => Ok(Some(PageRef::Held(page))),
             Some(Found::Evicted(address)) => {
-                let lease = self.lease.as_ref().ok_or_else(|| address.without_file())?;
-                read(lease, address).map(|page| Some(PageRef::Read(page)))
+                self.load(no, address, caching).map(|page| Some(PageRef::Read(page)))
             }
+        }
+    }
+
+    fn load(&self, no: PageNo, address: PageAddress, caching: Caching) -> Result<Page, PageError> {
+        let lease = self.lease.as_ref().ok_or_else(|| PageError("no page file is open".to_owned()))?;
+        lease.store.read((&lease.database_name, no), address, caching)
+    }
+
+    /// Whether its pages can be evicted.
+    #[must_use]
+    pub fn has_store(&self) -> bool {
+        self.lease.is_some()
+    }
+
+    /// Where a page is in the page file, if it was evicted.
+    #[must_use]
+    pub fn address(&self, no: PageNo) -> Option<PageAddress> {
+        match self.tree.get(no)? {
+            Found::Evicted(address) => Some(address),
+            Found::Held(_) => None,
         }
     }
 
@@ -119,7 +147,7 @@ impl Version {
         let (leaf, at) = self.tree.find(no)?;
         let page = match leaf.get(at)? {
             Found::Held(page) => PageRef::Held(page),
-            Found::Evicted(address) => PageRef::Read(self.lease.as_ref()?.store.read(address).ok()?),
+            Found::Evicted(address) => PageRef::Read(self.load(no, address, Caching::Keep).ok()?),
         };
         leaf.may_lend(at, &page).then_some(page)
     }
@@ -146,7 +174,7 @@ impl Version {
     pub fn evicted(&self, first: PageNo, count: u32) -> Vec<PageNo> {
         let end = first.0.saturating_add(count).min(self.n_pages.saturating_add(1));
         let numbers = (first.0..end).map(PageNo);
-        numbers.take_while(|no| matches!(self.tree.get(*no), Some(Found::Evicted(_)))).collect()
+        numbers.take_while(|no| self.address(*no).is_some()).collect()
     }
 
     /// Takes an evicted page back into memory, for a caller that has read it.
@@ -186,6 +214,13 @@ impl Version {
     pub(super) fn is_sound(&self) -> bool {
         page1::is_sound(self.first(), self.n_pages)
     }
+}
+
+/// The pages to ask the system for when a caller that reads all in order has come to this one: mostly none.
+#[must_use]
+pub fn prefetched_at(no: PageNo) -> Range<u32> {
+    let ahead = |groups: u32| no.0.saturating_add(groups * PREFETCH_PAGES);
+    if no.0.is_multiple_of(PREFETCH_PAGES) { ahead(1)..ahead(2) } else { 0..0 }
 }
 
 impl fmt::Debug for Version {

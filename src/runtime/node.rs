@@ -17,6 +17,7 @@ use super::event_loop::parked::ParkedLoop;
 use super::event_loop::single_writer::SingleWriterDetector;
 use super::event_loop::{self, EventLoop, LISTEN, LoopHandle, Message, Phase, Poller, Sockets, WAKE};
 use super::handover::Handover;
+use super::load::{self, LoadedNode, StartOptions};
 use super::log_writer::DiskDone;
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
 use super::metrics::server::Registration;
@@ -28,28 +29,26 @@ use super::os::clock::{self, Clock};
 use super::os::deletions;
 use super::os::memory::NodeMemory;
 use super::os::threads::{self, DIAL_TIMEOUT};
-use super::page_file::{OpenPageFile, PageFileHandle};
+use super::page_file::{PageFileHandle, PageThread};
 use super::peers::Peers;
 use super::peers::dial::Dials;
 use super::settings::Settings;
-use super::snapshot::check::{self, SnapshotPages};
 use super::sql::cost::StatementCosts;
 use super::sql::pool::SqlPool;
 use crate::base::histogram::Latencies;
-use crate::base::{Index, NodeId, Prng, Term, lock};
+use crate::base::{NodeId, Prng, lock};
 use crate::consensus;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
 use crate::engine::Timeouts;
-use crate::node::core::RestoredNode;
 use crate::node::snapshots::policy::SnapshotPolicy;
 use crate::node::{Core, CoreConfig};
-use crate::pages::StoredPage;
 use crate::roles::Targets;
 use crate::sqlite::memory;
 use crate::sqlite::set_progress_hook;
-use crate::storage::loader::{self, LoadOptions, Loaded};
-use crate::storage::writer::{DirectoryWriter, WriterConfig, WriterState};
+use crate::storage::loader::{self, LoadOptions};
+use crate::storage::page_file::PageFile;
+use crate::storage::writer::{DirectoryWriter, WriterConfig};
 
 /// Settings of a node. The C API changes them before the start; `admin::config` checks the values.
 #[derive(Clone, Debug)]
@@ -172,21 +171,21 @@ impl RunningNode {
             .map_err(|error| StartError::new(format!("raft_bootstrap(): {error}")))?;
         let load =
             LoadOptions { auto_recovery: options.auto_recovery, id: options.id, wall_ns: clock::wall_ns() };
-        let open = |bytes| OpenPageFile::create(&mut directory, bytes, event_loop::inline::handle_wait);
-        let page_file = options.settings.memory.map(open).transpose();
-        let page_file = page_file
-            .map_err(|error| StartError::new(format!("the page file cannot be created: {error}")))?;
-        let pages = SnapshotPages::new(page_file.as_ref().map(|file| &file.store));
-        let keep = |image| pages.add(image);
-        let loaded = loader::load_with(&mut directory, &load, &keep, &|snapshot| pages.check(snapshot))
-            .map_err(|error| StartError::new(format!("raft_start(): {error}")))?;
-        loaded.notes.iter().for_each(|note| log::warn!("{note}"));
+        let meters = Arc::<Meters>::default();
+        let directory = directory.deleting_by(deletions::DELETIONS);
+        let page_thread = PageThread::new(event_loop::inline::handle_wait, &meters.page_reads);
+        let start = StartOptions {
+            load,
+            bootstrapped,
+            memory: options.settings.memory,
+            compress: options.compression,
+        };
+        let LoadedNode { restored, writer: writer_state, snapshot_time, page_file } =
+            load::load(&mut directory.metered(&meters.pages), &start, |budget| page_thread.options(budget))
+                .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         listener.listen().map_err(StartError::new)?;
         let acceptor = Acceptor::from(listener);
         let clock = Clock::start();
-        let writer_state = WriterState::from(&loaded);
-        let snapshot_time = loaded.newest_snapshot_time;
-        let restored = restored(loaded, bootstrapped).map_err(StartError::new)?;
         let mut core = Core::new(core_config(&options), restored, clock.now())
             .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         // The loader read whole segments; their memory is free now.
@@ -195,15 +194,12 @@ impl RunningNode {
         core.set_reader_limits(options.settings.readers);
         core.set_pages_access(options.settings.pages);
         if let Some(file) = &page_file {
-            core.set_page_store(Arc::clone(&file.store));
+            core.set_page_store(Arc::clone(file.store()));
         }
-        drop(pages);
         if options.role_management {
             let targets = Targets { voters: options.target_voters, standbys: options.target_standbys };
             core.enable_role_management(targets, clock.now());
         }
-        let meters = Arc::<Meters>::default();
-        let directory = directory.deleting_by(deletions::DELETIONS);
         let writer_config = WriterConfig { block_size: options.block_size, ..WriterConfig::default() };
         let writer = DirectoryWriter::new(directory.metered(&meters.log), writer_state, writer_config);
         let parts = Parts {
@@ -217,7 +213,7 @@ impl RunningNode {
             snapshot_time,
             meters,
             memory,
-            page_file,
+            page_file: page_file.map(|file| (file, page_thread)),
         };
         Self::spawn(parts)
             .map_err(|error| StartError::new(format!("the node's threads could not be started: {error}")))
@@ -241,8 +237,9 @@ impl RunningNode {
         let (on_room, on_done) = log_writer_reports(&handle);
         let (mut disk_threads, log_writer) =
             LogWriterHandle::start(writer, &directory, &lock, clock, &meters, on_room, on_done)?;
-        let page_file =
-            page_file.map(|file| serve_page_file(file, &handle, &mut disk_threads)).transpose()?;
+        let page_file = page_file
+            .map(|file| serve_page_file(file, (&directory, &lock), &handle, &mut disk_threads))
+            .transpose()?;
         let (starting, started) = bounded(0);
         let event_loop = Box::new(EventLoop {
             registry: poll.registry().try_clone()?,
@@ -389,7 +386,7 @@ struct Parts {
     snapshot_time: u64,
     meters: Arc<Meters>,
     memory: NodeMemory,
-    page_file: Option<OpenPageFile>,
+    page_file: Option<(Arc<PageFile>, PageThread)>,
 }
 
 /// Starts the threads that run SQL. They step the event loop with their results; those of long reads only post them.
@@ -399,14 +396,16 @@ fn start_sql_pool(threads: usize, handle: &LoopHandle) -> std::io::Result<SqlPoo
     SqlPool::start(threads, step, move |done| mailbox.post(Message::Sql(done)))
 }
 
-/// Writers that had to wait for the page file go on when the event loop hears of it.
+/// Starts the thread of the page file, which posts its news to the event loop.
 fn serve_page_file(
-    file: OpenPageFile,
+    (file, thread): (Arc<PageFile>, PageThread),
+    (directory, lock): (&RealDisk, &Arc<DirectoryLock>),
     handle: &LoopHandle,
     threads: &mut DiskThreads,
 ) -> std::io::Result<PageFileHandle> {
     let mailbox = handle.mailbox.clone();
-    let (file, thread) = file.serve(move || mailbox.post(Message::Spilled))?;
+    let report = move |event| mailbox.post(Message::PageFile(event));
+    let (file, thread) = thread.start(file, (directory.clone(), Arc::clone(lock)), report)?;
     threads.add(thread);
     Ok(file)
 }
@@ -461,38 +460,6 @@ fn core_config(options: &NodeOptions) -> CoreConfig {
         page_size: PAGE_BYTES,
         sqlite_version: crate::sqlite::threads::library_version(),
     }
-}
-
-/// Converts what the loader found for the core.
-pub fn restored<P: Clone + Into<StoredPage>>(
-    loaded: Loaded<P>,
-    bootstrapped_now: bool,
-) -> Result<RestoredNode, String> {
-    let mut databases = Vec::new();
-    let mut place = (Index(0), Term(0));
-    let mut meta = None;
-    if let Some(snapshot) = loaded.snapshot {
-        place = (snapshot.meta.index, snapshot.meta.term);
-        for found in snapshot.databases {
-            let database =
-                check::database(&found).map_err(|error| format!("snapshot at {}: {error}", place.0))?;
-            databases.push(database);
-        }
-        meta = Some(snapshot.meta);
-    }
-    let consensus = consensus::Restored {
-        term: loaded.term,
-        voted_for: loaded.voted_for,
-        snapshot: meta,
-        first_index: loaded.first_index,
-        entries: loaded.entries,
-        configuration: loaded.configuration,
-        configuration_index: loaded.configuration_index,
-        configuration_committed: loaded.configuration_committed,
-        bootstrapped_now,
-        lacks: loaded.lacks,
-    };
-    Ok(RestoredNode { consensus, snapshot: place, databases })
 }
 
 #[cfg(test)]

@@ -1,139 +1,120 @@
-//! Page file: keeps the databases within their memory budget. A thread writes committed pages to a scratch file,
-//! and they are read back when they are needed.
+//! Thread of the page file: keeps the databases within their memory budget. Other threads read the file themselves.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use super::os::clock::{self, Clock};
 use super::os::threads;
-use crate::disk::{RealDisk, ScratchFile};
-use crate::pages::{PageError, PageFile, PageStore};
+use crate::base::counters::PageCounters;
+use crate::base::limits::DISK_SPACE_RETRY;
+use crate::disk::{DirectoryLock, Disk, RealDisk};
+use crate::pages::{MemoryBudget, PageEvent};
 use crate::sqlite;
+use crate::storage::page_file::{PageFile, PageFileOptions, PageThreads};
 
-/// The file's name for a moment.
-const TEMPORARY_NAME: &str = "tmp-pages";
+/// Options for a page file without a thread.
+#[must_use]
+pub fn offline(budget: MemoryBudget) -> PageFileOptions {
+    // It only has to differ from that of other nodes.
+    let new_id = getrandom::u64().unwrap_or_else(|_| clock::wall_ns());
+    PageFileOptions { budget, new_id, threads: Box::new(()), counters: Arc::default() }
+}
 
-/// Time between two attempts to write to a full disk.
-const RETRY: Duration = Duration::from_secs(1);
-
-#[derive(Debug)]
-struct EvictedPages {
-    file: ScratchFile,
-    /// The node ends: nothing is written any more.
-    ended: Arc<AtomicBool>,
+#[derive(Clone)]
+struct NodeThreads {
     requests: Sender<()>,
     /// Lets another thread run the event loop, if this one should.
     release_loop: fn(),
+    counters: Arc<PageCounters>,
 }
 
-impl PageFile for EvictedPages {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        if self.file.try_read(offset, out) {
-            return Ok(());
-        }
+impl PageThreads for NodeThreads {
+    fn wait(&self, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         (self.release_loop)();
-        sqlite::threads::while_waiting(|| self.file.read(offset, out))
+        sqlite::threads::while_waiting(|| {
+            let began = clock::boot_ns();
+            let done = read();
+            self.counters.waits.record(Duration::from_nanos(clock::boot_ns().saturating_sub(began)));
+            done
+        })
     }
 
-    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        if self.ended.load(Ordering::Acquire) {
-            return Err(io::Error::other("the node ends"));
-        }
-        self.file.write(offset, bytes)
-    }
-
-    fn request_spill(&self) {
+    fn wake(&self) {
         // A full channel has a request already.
         let _ = self.requests.try_send(());
     }
-
-    fn note_error(&self, error: &PageError) {
-        log::error!("{error}");
-    }
 }
 
-/// A page file without its thread.
-#[derive(Debug)]
-pub struct OpenPageFile {
-    pub store: Arc<PageStore>,
-    ended: Arc<AtomicBool>,
-    requests: Sender<()>,
+/// The thread before it is started.
+pub struct PageThread {
+    threads: NodeThreads,
     requested: Receiver<()>,
 }
 
-impl OpenPageFile {
-    /// Opens an empty page file in the directory. Databases that are attached to the store share the budget.
-    ///
-    /// # Errors
-    /// The file cannot be created.
-    pub fn create(directory: &mut RealDisk, budget_bytes: usize, release_loop: fn()) -> io::Result<Self> {
-        let file = ScratchFile::create(directory, TEMPORARY_NAME)?;
+impl PageThread {
+    /// `release_loop` is called by each thread before it waits for a page.
+    #[must_use]
+    pub fn new(release_loop: fn(), counters: &Arc<PageCounters>) -> Self {
         let (requests, requested) = bounded(1);
-        let ended = Arc::<AtomicBool>::default();
-        let pages =
-            EvictedPages { file, ended: Arc::clone(&ended), requests: requests.clone(), release_loop };
-        let store = Arc::new(PageStore::new(Box::new(pages), budget_bytes));
-        Ok(Self { store, ended, requests, requested })
+        Self { threads: NodeThreads { requests, release_loop, counters: Arc::clone(counters) }, requested }
     }
 
-    /// Starts the thread that writes pages to the file. It calls `caught_up` when writers that had to wait for it
-    /// may go on, or are refused.
+    /// Options for the file that this thread will serve.
+    #[must_use]
+    pub fn options(&self, budget: MemoryBudget) -> PageFileOptions {
+        let counters = Arc::clone(&self.threads.counters);
+        PageFileOptions { threads: Box::new(self.threads.clone()), counters, ..offline(budget) }
+    }
+
+    /// Starts the thread. The directory stays locked until it has closed the file.
     ///
     /// # Errors
     /// The system has no room for the thread.
-    pub fn serve(
+    pub fn start(
         self,
-        caught_up: impl Fn() + Send + 'static,
+        file: Arc<PageFile>,
+        (mut directory, lock): (RealDisk, Arc<DirectoryLock>),
+        report: impl Fn(PageEvent) + Send + 'static,
     ) -> io::Result<(PageFileHandle, JoinHandle<()>)> {
-        let (store, stop) = (Arc::downgrade(&self.store), Arc::clone(&self.ended));
-        let requested = self.requested;
-        let thread = threads::start("dqlite-pages", move || serve(&requested, &store, &stop, &caught_up))?;
-        Ok((PageFileHandle { store: self.store, ended: self.ended, requests: self.requests }, thread))
+        let handle = PageFileHandle(Arc::clone(&file));
+        let thread = threads::start("dqlite-pages", move || {
+            let serve = AssertUnwindSafe(|| serve(&file, &mut directory, &self.requested, &report));
+            match catch_unwind(serve) {
+                Ok(()) => file.close(&mut directory),
+                Err(_) => report(PageEvent::Failed("the thread of the page file panicked".to_owned())),
+            }
+            drop(lock);
+        })?;
+        Ok((handle, thread))
     }
 }
 
 /// The event loop's end of the page file. Its thread ends when this is dropped.
 #[derive(Debug)]
-pub struct PageFileHandle {
-    pub store: Arc<PageStore>,
-    ended: Arc<AtomicBool>,
-    requests: Sender<()>,
-}
+pub struct PageFileHandle(pub Arc<PageFile>);
 
 impl Drop for PageFileHandle {
     fn drop(&mut self) {
-        self.ended.store(true, Ordering::Release);
-        // A full channel wakes the thread as well.
-        let _ = self.requests.try_send(());
+        self.0.end();
     }
 }
 
-fn serve(requested: &Receiver<()>, store: &Weak<PageStore>, ended: &AtomicBool, caught_up: &dyn Fn()) {
-    while requested.recv().is_ok() {
-        let mut is_full = false;
-        while !ended.load(Ordering::Acquire)
-            && let Some(store) = store.upgrade()
-        {
-            let spilled = store.spill();
-            if ended.load(Ordering::Acquire) {
-                return;
-            }
-            if store.take_awaited() {
-                caught_up();
-            }
-            let Err(error) = spilled else { break };
-            if !is_full {
-                log::warn!("page file: {error}: clients cannot write until there is room");
-            }
-            is_full = true;
-            // Another request ends the pause early, and so does the end of the node.
-            let _ = requested.recv_timeout(RETRY);
-        }
-        if ended.load(Ordering::Acquire) {
+fn serve(file: &PageFile, disk: &mut impl Disk, requested: &Receiver<()>, report: &dyn Fn(PageEvent)) {
+    let clock = Clock::start();
+    while !file.has_ended() {
+        let events = file.maintain(disk);
+        let is_full = events.iter().any(|event| matches!(event, PageEvent::Full(_)));
+        events.into_iter().for_each(report);
+        if is_full {
+            // Each attempt causes requests itself.
+            let until = clock.now().after(DISK_SPACE_RETRY);
+            while !file.has_ended() && requested.recv_timeout(until.since(clock.now())).is_ok() {}
+        } else if requested.recv().is_err() {
             return;
         }
     }
@@ -142,80 +123,41 @@ fn serve(requested: &Receiver<()>, store: &Weak<PageStore>, ended: &AtomicBool, 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicBool, Ordering};
 
-    use crossbeam_channel::{bounded, unbounded};
+    use crossbeam_channel::unbounded;
 
-    use super::{OpenPageFile, serve, threads};
+    use super::{MemoryBudget, PageEvent, PageFile, PageFileHandle, PageThread, serve};
     use crate::base::PageNo;
-    use crate::disk::RealDisk;
-    use crate::pages::{Database, MemoryFile, Page, PageStore, View};
+    use crate::disk::SimulatedDisk;
+    use crate::pages::{Database, Page, View};
 
-    fn image(no: u32) -> Page {
-        Page::from_slice(&no.to_le_bytes().repeat(1024))
-    }
-
-    /// A page file, and a database that uses it.
-    fn open() -> (OpenPageFile, Arc<Database>) {
-        let place = tempfile::tempdir().unwrap();
-        let mut directory = RealDisk::open(place.path()).unwrap();
-        let file = OpenPageFile::create(&mut directory, 1 << 20, || {}).unwrap();
+    #[test]
+    fn writers_that_wait_are_told_of_a_full_disk_and_the_thread_tries_again_by_itself() {
+        let (mut disk, thread) = (SimulatedDisk::new(1), PageThread::new(|| {}, &Arc::default()));
+        let file = Arc::new(PageFile::open(&mut disk, thread.options(MemoryBudget::new(1 << 20))).unwrap());
         let database = Database::new(b"test", 4096, 3_040_001);
-        file.store.attach(&database);
-        (file, database)
-    }
-
-    fn write(database: &Database) {
-        let pages = (2..=2000).map(|no| (PageNo(no), image(no))).collect();
-        drop(database.apply_pages(pages).unwrap());
-    }
-
-    #[test]
-    fn a_database_beyond_the_budget_is_written_to_the_file_and_writers_go_on() {
-        let (file, database) = open();
-        write(&database);
-        assert!(database.is_overloaded(), "it waits for the thread");
-        let (caught_up, waited) = unbounded();
-        let (handle, thread) = file.serve(move || caught_up.send(()).unwrap()).unwrap();
-        waited.recv().unwrap();
-        assert!(!database.is_overloaded());
-        let version = database.pin(View::Committed);
-        assert_eq!(version.evicted(PageNo(2), 5000).len(), 1999);
-        assert!((2..=2000).all(|no| *version.read(PageNo(no)).unwrap().unwrap() == image(no)));
-        drop(handle);
-        thread.join().unwrap();
-    }
-
-    #[test]
-    fn nothing_is_written_once_the_node_ends() {
-        let (file, database) = open();
-        let store = Arc::clone(&file.store);
-        let (handle, thread) = file.serve(|| {}).unwrap();
-        drop(handle);
-        thread.join().unwrap();
-        write(&database);
-        store.spill().unwrap_err();
-    }
-
-    #[test]
-    fn writers_that_wait_for_a_full_disk_are_told() {
-        let file = MemoryFile::default();
-        file.writes_left.store(1, Ordering::Relaxed);
-        let store = Arc::new(PageStore::new(Box::new(file), 1 << 20));
-        let database = Database::new(b"test", 4096, 3_040_001);
-        store.attach(&database);
-        write(&database);
-        assert!(database.is_overloaded());
-        let ((requests, requested), (caught_up, waited)) = (bounded(1), unbounded());
-        let (weak, ended) = (Arc::downgrade(&store), Arc::<AtomicBool>::default());
-        let stop = Arc::clone(&ended);
-        requests.send(()).unwrap();
-        let tell = move || caught_up.send(()).unwrap();
-        let thread = threads::start("test", move || serve(&requested, &weak, &stop, &tell)).unwrap();
-        let told = waited.recv_timeout(std::time::Duration::from_secs(20));
-        ended.store(true, Ordering::Release);
-        drop(requests);
-        thread.join().unwrap();
-        assert!(told.is_ok() && !database.is_overloaded());
+        file.store().attach(&database);
+        let write =
+            || database.apply_pages((2..=500).map(|no| (PageNo(no), Page::zeroed(4096))).collect()).unwrap();
+        write();
+        assert!(database.is_overloaded(), "writers wait for the thread");
+        disk.set_capacity(Some(0));
+        let (report, reported) = unbounded();
+        std::thread::scope(|scope| {
+            let _ends = PageFileHandle(Arc::clone(&file));
+            scope.spawn(|| {
+                serve(&file, &mut disk.clone(), &thread.requested, &|event| report.send(event).unwrap())
+            });
+            assert!(matches!(reported.recv().unwrap(), PageEvent::Full(_)));
+            assert_eq!(reported.recv().unwrap(), PageEvent::Spilled);
+            assert!(!database.is_overloaded() && file.store().is_full());
+            disk.set_capacity(None);
+            while file.store().is_full() {
+                std::thread::yield_now();
+            }
+        });
+        assert_eq!(database.pin(View::Committed).evicted(PageNo(2), 5000).len(), 499);
+        write();
+        assert!(file.store().spill().is_err(), "nothing is written once the node ends");
     }
 }

@@ -8,18 +8,64 @@
 //! | `LIBDQLITE_OLD_READER_GRACE_MS` | milliseconds a reader may stay on an old version whatever that keeps in memory | 60000 |
 //! | `LIBDQLITE_OLD_READER_MIB_MAX` | MiB of replaced pages per database that older readers may keep; beyond they are interrupted | 64 |
 //! | `LIBDQLITE_SQL_WORKERS` | threads that run SQL while statements are short, 1 to 64 | 2 |
-//! | `LIBDQLITE_MEMORY_MIB` | MiB that the pages of all databases may take in memory, 16 at least; others are kept in a file | all in memory |
+//! | `LIBDQLITE_MEMORY_MIB` | MiB that the pages of all databases may take in memory, 16 at least; others are kept in a file; 0: all in memory | 256 in disk mode, and with page tables; else 0 |
+//! | `LIBDQLITE_TEST_CACHE_PAGES` | for tests, in place of the one before: pages of the cache; all snapshots have page tables | none |
 //! | `LIBDQLITE_PAGES` | `off`, `read`, `write`: what programs may do that run SQLite themselves | `off` |
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::net::address::parse_bind;
-use crate::base::limits;
+use crate::base::{SLOT_BYTES, limits};
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
+use crate::pages::MemoryBudget;
 use crate::sqlite::threads;
+
+/// The smallest and the largest memory budget, in MiB.
+const MEMORY_MIB: RangeInclusive<usize> = 16..=1 << 20;
+
+/// Where the pages of databases are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemorySetting {
+    /// In memory, unless the directory has page tables: a lost variable must not load ten gigabytes.
+    Unset,
+    /// In memory. Page tables are replaced, so that the C library can start on the directory.
+    Unlimited,
+    Budget(MemoryBudget),
+}
+
+impl MemorySetting {
+    fn parse(value: &str) -> Result<Self, String> {
+        match value.parse() {
+            Ok(0) => Ok(Self::Unlimited),
+            Ok(mib) if MEMORY_MIB.contains(&mib) => {
+                Ok(Self::Budget(MemoryBudget::new(mib.saturating_mul(1 << 20))))
+            }
+            _ => {
+                let (min, max) = MEMORY_MIB.into_inner();
+                Err(format!(
+                    "LIBDQLITE_MEMORY_MIB: 0 or a number from {min} to {max} expected, found '{value}'"
+                ))
+            }
+        }
+    }
+
+    /// For tests: a cache of so many pages, and a page table in each snapshot.
+    #[must_use]
+    pub fn with_cache_pages(pages: usize) -> Self {
+        Self::Budget(MemoryBudget { bytes: (pages * 4).div_ceil(3) * SLOT_BYTES, table_above: 0 })
+    }
+
+    /// The program asks for a budget. The environment goes first.
+    pub fn enable_disk_mode(&mut self) {
+        if *self == Self::Unset {
+            *self = Self::Budget(MemoryBudget::DEFAULT);
+        }
+    }
+}
 
 /// The settings of one node.
 #[derive(Clone, Debug)]
@@ -34,8 +80,7 @@ pub struct Settings {
     pub readers: ReaderLimits,
     /// Threads that run SQL while statements are short.
     pub sql_workers: usize,
-    /// Bytes that the pages of all databases may take in memory; `None`: all are in memory.
-    pub memory: Option<usize>,
+    pub memory: MemorySetting,
     /// What clients may do with pages.
     pub pages: PagesAccess,
     /// Address of the metrics endpoint.
@@ -52,7 +97,7 @@ impl Default for Settings {
             idle_transaction_timeout: Some(limits::IDLE_TRANSACTION_TIMEOUT),
             readers: ReaderLimits::default(),
             sql_workers: 2,
-            memory: None,
+            memory: MemorySetting::Unset,
             pages: PagesAccess::Off,
             metrics: None,
             server_refresh: Duration::from_secs(30),
@@ -87,8 +132,11 @@ impl Settings {
         if let Some(count) = number(&lookup, "LIBDQLITE_SQL_WORKERS", 1, 64)? {
             settings.sql_workers = usize::try_from(count).unwrap_or(1);
         }
-        if let Some(mib) = number(&lookup, "LIBDQLITE_MEMORY_MIB", 16, 1 << 20)? {
-            settings.memory = usize::try_from(mib << 20).ok();
+        if let Some(value) = lookup("LIBDQLITE_MEMORY_MIB") {
+            settings.memory = MemorySetting::parse(&value)?;
+        }
+        if let Some(pages) = number(&lookup, "LIBDQLITE_TEST_CACHE_PAGES", 8, 1 << 16)? {
+            settings.memory = MemorySetting::with_cache_pages(usize::try_from(pages).unwrap_or(8));
         }
         if let Some(value) = lookup("LIBDQLITE_PAGES") {
             settings.pages = PagesAccess::parse(&value)
@@ -130,7 +178,7 @@ fn number(
 mod tests {
     use std::time::Duration;
 
-    use super::Settings;
+    use super::{MemoryBudget, MemorySetting, Settings};
 
     #[test]
     fn without_variables_the_defaults_hold() {
@@ -165,6 +213,21 @@ mod tests {
             metrics("some where").unwrap_err(),
             "LIBDQLITE_METRICS: address: an IP address or the name of a host expected, found 'some where'"
         );
+    }
+
+    #[test]
+    fn the_variable_for_memory_goes_before_disk_mode() {
+        let in_disk_mode = |value: Option<&str>| {
+            let mut settings =
+                Settings::read(|name| value.filter(|_| name.ends_with("MEMORY_MIB")).map(str::to_owned))?;
+            settings.memory.enable_disk_mode();
+            Ok::<_, String>(settings.memory)
+        };
+        assert_eq!(in_disk_mode(None), Ok(MemorySetting::Budget(MemoryBudget::new(256 << 20))));
+        assert_eq!(in_disk_mode(Some("16")), Ok(MemorySetting::Budget(MemoryBudget::new(16 << 20))));
+        assert_eq!(in_disk_mode(Some("0")), Ok(MemorySetting::Unlimited));
+        let text = "LIBDQLITE_MEMORY_MIB: 0 or a number from 16 to 1048576 expected, found '15'";
+        assert_eq!(in_disk_mode(Some("15")).unwrap_err(), text);
     }
 
     #[test]

@@ -12,11 +12,12 @@ use std::io;
 
 use super::snapshots::complete_snapshots;
 use crate::base::crc::checksum;
-use crate::base::{Entry, Index, Unread};
+use crate::base::{Entry, EntryKind, Index, Payload, Unread};
 use crate::codec::command;
 use crate::disk::{Disk, is_no_space};
 use crate::format::names::FileName;
-use crate::format::segment::{BatchHead, SEGMENT_HEADER};
+use crate::format::recovery::{SegmentFile, StoredEntry};
+use crate::format::segment::{BatchHead, BatchInfo, SEGMENT_HEADER};
 
 /// How often reading begins anew because the writer changed the segments.
 const TRIES: usize = 16;
@@ -47,6 +48,47 @@ pub fn read_entries<D: Disk>(disk: &mut D, first: Index, last: Index) -> Result<
     let found = outcome.map_or_else(|unread| unread.text, |_| "read".to_owned());
     let text = format!("entries {first} to {last}: the segments changed {TRIES} times meanwhile: {found}");
     Err(text.into())
+}
+
+/// Gives `take` the entries from `first` to `last`, as [`read_entries`] reads them, a segment at a time.
+///
+/// # Errors
+/// As [`read_entries`], or that of `take`.
+pub fn read_each<D: Disk>(
+    disk: &mut D,
+    (mut first, last): (Index, Index),
+    mut take: impl FnMut(&Entry) -> Result<(), String>,
+) -> Result<(), Unread> {
+    let ends = Segments::list(disk)?.closed.into_iter().map(|(_, end, _)| end.min(last));
+    for end in ends.chain([last]) {
+        if first <= end {
+            read_entries(disk, first, end)?.iter().try_for_each(&mut take)?;
+            first = end.next();
+        }
+    }
+    Ok(())
+}
+
+/// A closed segment of `size` bytes as the heads of its batches describe it. `None`: it has to be read whole, since
+/// it has a defect or a configuration.
+pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64) -> Option<SegmentFile> {
+    let file = disk.open(name).ok()?;
+    let mut reader = Batches { disk, file, at: SEGMENT_HEADER.len() as u64, buffer: Vec::new() };
+    if reader.read(0, SEGMENT_HEADER.len()).ok()? != SEGMENT_HEADER {
+        return None;
+    }
+    let (mut entries, mut batches) = (Vec::new(), Vec::new());
+    while reader.at < size {
+        let Next::Batch(head) = reader.next().ok()? else { return None };
+        let (len, count) = (head.head_bytes + head.data_bytes, head.entries.len() as u64);
+        batches.push(BatchInfo { offset: reader.at, len, count, mark: head.mark });
+        let stored = |(term, kind, len)| StoredEntry { term, kind, payload: Payload::on_disk(len) };
+        entries.extend(head.entries.into_iter().map(stored));
+        reader.at += len;
+    }
+    let is_plain = entries.iter().all(|entry| entry.kind != EntryKind::Change);
+    (reader.at == size && is_plain && !batches.is_empty())
+        .then(|| SegmentFile::whole(name, size, entries, batches))
 }
 
 fn failed(what: &str, error: &io::Error) -> Unread {

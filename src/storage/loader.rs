@@ -11,18 +11,22 @@ mod repair;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::base::{Entry, EntryKind, Index, NodeId, Term, limits};
+use crate::base::{Entry, EntryKind, Index, NodeId, PageAddress, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::disk::Disk;
 use crate::format::metadata::Metadata;
+use crate::format::names::SnapshotName;
 use crate::format::recovery::{self, Listing, Log, LogPlan, RecoverySettings, SnapshotFiles};
 use crate::format::snapshot::SnapshotDatabase;
 use crate::format::{Class, FormatError};
+use crate::pages::StoredPage;
 
 pub use bootstrap::{begin_with, bootstrap, check, is_new, prepare};
+pub use read::snapshot as read_snapshot;
 
 /// Advice for a directory that cannot be repaired.
 const ADVICE: &str =
@@ -48,8 +52,59 @@ pub struct LoadedSnapshot<P = Arc<[u8]>> {
     pub file: String,
     /// Whether a checksum covers the data, as in every compressed file.
     pub has_checksum: bool,
+    /// Whether the data file is a page table.
+    pub is_table: bool,
     /// All databases, page by page.
     pub databases: Vec<SnapshotDatabase<P>>,
+}
+
+impl<P> LoadedSnapshot<P> {
+    /// Its name, if it has a page table.
+    #[must_use]
+    pub fn table_name(&self) -> Option<SnapshotName> {
+        self.is_table.then_some(SnapshotName {
+            term: self.meta.term,
+            index: self.meta.index,
+            time: self.time,
+        })
+    }
+}
+
+/// What becomes of the pages of a page table.
+pub trait LoadedPage: Sized {
+    /// A page whose image the table has.
+    fn held(image: Arc<[u8]>) -> Self;
+    /// A page in the page file; `None` if only images will do.
+    fn evicted(address: PageAddress) -> Option<Self>;
+}
+
+impl LoadedPage for Arc<[u8]> {
+    fn held(image: Arc<[u8]>) -> Self {
+        image
+    }
+
+    fn evicted(_: PageAddress) -> Option<Self> {
+        None
+    }
+}
+
+impl LoadedPage for StoredPage {
+    fn held(image: Arc<[u8]>) -> Self {
+        image.into()
+    }
+
+    fn evicted(address: PageAddress) -> Option<Self> {
+        Some(Self::Evicted(address))
+    }
+}
+
+/// For a caller that needs no page.
+impl LoadedPage for () {
+    fn held(_: Arc<[u8]>) {}
+
+    fn evicted(_: PageAddress) -> Option<Self> {
+        Some(())
+    }
 }
 
 /// The state of a node in its data directory.
@@ -67,7 +122,7 @@ pub struct Loaded<P = Arc<[u8]>> {
     /// snapshot's index: those entries are for followers that lag and must not be applied again.
     pub first_index: Index,
     /// The log. Where it is long, the first commands of it are on disk only
-    /// ([`crate::base::Payload::is_here`]), if the node is to start.
+    /// ([`crate::base::Payload::is_here`]).
     pub entries: Vec<Entry>,
     /// The last index of log and snapshot; 0 when both are empty.
     pub last_index: Index,
@@ -143,13 +198,13 @@ pub fn load_checked<D: Disk>(
 ///
 /// # Errors
 /// As [`load`].
-pub fn load_with<D: Disk, P>(
+pub fn load_with<D: Disk, P: LoadedPage>(
     disk: &mut D,
     options: &LoadOptions,
     keep: &KeepPage<'_, P>,
     check: &SnapshotCheck<'_, P>,
 ) -> Result<Loaded<P>, LoadError> {
-    load_for(disk, options, &Loading { purpose: Purpose::Start, keep, check })
+    load_for(disk, options, &Loading::new(Purpose::Start, keep, check))
 }
 
 /// Checks the databases of a snapshot; an error describes the damage.
@@ -163,16 +218,16 @@ pub type KeepPage<'a, P> = dyn Fn(Arc<[u8]>) -> Result<P, String> + 'a;
 ///
 /// # Errors
 /// The reason why the log cannot be read.
-pub fn load_offline<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded, LoadError> {
-    load_for(disk, options, &Loading { purpose: Purpose::Describe, keep: &Ok, check: &|_| Ok(()) })
+pub fn load_offline<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded<()>, LoadError> {
+    load_for(disk, options, &Loading::new(Purpose::Describe, &|_| Ok(()), &|_| Ok(())))
 }
 
 /// As [`load_offline`], for a recovery: the content of the directory counts from now on, whatever is lost.
 ///
 /// # Errors
 /// The reason why the log cannot be read.
-pub fn load_to_recover<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded, LoadError> {
-    load_for(disk, options, &Loading { purpose: Purpose::Recover, keep: &Ok, check: &|_| Ok(()) })
+pub fn load_to_recover<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded<()>, LoadError> {
+    load_for(disk, options, &Loading::new(Purpose::Recover, &|_| Ok(()), &|_| Ok(())))
 }
 
 /// The purpose of loading a directory.
@@ -198,23 +253,31 @@ struct Loading<'a, P> {
     keep: &'a KeepPage<'a, P>,
     /// For snapshots whose databases will be used.
     check: &'a SnapshotCheck<'a, P>,
+    /// Why `keep` did not take a page. That is no damage of the snapshot.
+    not_kept: RefCell<Option<String>>,
 }
 
-impl<P> Loading<'_, P> {
+impl<'a, P: LoadedPage> Loading<'a, P> {
+    fn new(purpose: Purpose, keep: &'a KeepPage<'a, P>, check: &'a SnapshotCheck<'a, P>) -> Self {
+        Self { purpose, keep, check, not_kept: RefCell::default() }
+    }
+
     /// Reads a snapshot, and checks its databases.
     fn snapshot<D: Disk>(
         &self,
         disk: &mut D,
         files: &SnapshotFiles,
     ) -> Result<LoadedSnapshot<P>, FormatError> {
-        let snapshot = read::snapshot(disk, files, self.keep)?;
+        let keep =
+            |image| (self.keep)(image).inspect_err(|text| drop(self.not_kept.replace(Some(text.clone()))));
+        let snapshot = read::snapshot(disk, files, &keep)?;
         (self.check)(&snapshot)
             .map_err(|text| FormatError::new(Class::Corrupt, format!("{}: {text}", files.data)))?;
         Ok(snapshot)
     }
 }
 
-fn load_for<D: Disk, P>(
+fn load_for<D: Disk, P: LoadedPage>(
     disk: &mut D,
     options: &LoadOptions,
     loading: &Loading<'_, P>,
@@ -223,13 +286,14 @@ fn load_for<D: Disk, P>(
     let files = disk.list().map_err(|error| LoadError::disk("list", "the directory", &error))?;
     let listing = Listing::new(&files);
     let metadata = read::metadata(disk, &files)?;
-    let kept = if purpose.is_start() { limits::LOG_CACHE_BYTES_MAX } else { usize::MAX };
-    let log = read::log(disk, &listing, kept)?;
+    let log = read::log(disk, &listing, &files)?;
     let settings = RecoverySettings {
         auto_recovery: options.auto_recovery,
         aside_ns: options.wall_ns.max(listing.aside_ns),
     };
-    let Start { snapshot, mut plan, damaged } = choose(disk, &listing, &log, settings, loading)?;
+    let start = choose(disk, &listing, &log, settings, loading);
+    let Start { snapshot, mut plan, damaged } =
+        loading.not_kept.take().map_or(start, |text| Err(LoadError::new(text)))?;
     let (configuration, configuration_index) = effective_configuration(snapshot.as_ref(), &plan)?;
     let snapshot_index = snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index);
     let none = Metadata { version: 0, term: Term(0), voted_for: NodeId(0) };
@@ -290,7 +354,7 @@ struct Start<P> {
 
 /// Chooses the newest snapshot that the log continues. Older ones count when the log has all that newer ones
 /// promise. C tries the newest only.
-fn choose<D: Disk, P>(
+fn choose<D: Disk, P: LoadedPage>(
     disk: &mut D,
     listing: &Listing,
     log: &Log,
@@ -330,7 +394,7 @@ fn choose<D: Disk, P>(
 
 /// C's order puts the term before the index. So an entry of an older term behind one of a newer (left by
 /// `dqlite_node_recover`) makes a newer snapshot count as an older one. The log shows which is newer.
-fn prefer_higher<D: Disk, P>(
+fn prefer_higher<D: Disk, P: LoadedPage>(
     disk: &mut D,
     listing: &Listing,
     log: &Log,

@@ -3,6 +3,7 @@
 pub mod entries;
 mod io;
 pub mod loader;
+pub mod page_file;
 mod segment_file;
 pub mod snapshots;
 pub mod writer;

@@ -4,6 +4,7 @@
 //! [`super::DirectoryWriter::restore_snapshot`] give the files their names afterwards.
 
 use std::io::{self, Read, Write};
+use std::ops::Deref;
 
 use super::io::{Io, StorageError};
 use crate::base::crc::checksum;
@@ -15,9 +16,11 @@ use crate::format::{lz4, snapshot};
 
 mod receive;
 mod source;
+mod table;
 
-pub use receive::receive_snapshot;
+pub use receive::{Exactly, receive_snapshot};
 pub use source::SnapshotSource;
+pub(super) use table::{table_sources, write_table};
 
 /// Bytes that are read or written at a time.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -95,6 +98,19 @@ pub struct FinishedSnapshot {
     pub(super) temporary_data: String,
     /// The size of the data file.
     pub bytes: u64,
+    /// Whether the data file is a page table.
+    pub is_table: bool,
+}
+
+impl FinishedSnapshot {
+    /// Gives the pair of files their final names. One without the other is deleted at the next start.
+    pub(super) fn place<D: Disk>(&self, io: &mut Io<D>) -> Result<(), StorageError> {
+        let (meta, data) = (names::snapshot_meta_name(self.name), names::snapshot_name(self.name));
+        io.rename(&self.temporary_meta, &meta)?;
+        io.rename(&self.temporary_data, &data).inspect_err(|_| io.discard(&meta))?;
+        // Before anything is deleted that the snapshot replaces: else a crash can lose both.
+        io.sync_dir()
+    }
 }
 
 /// Writes a snapshot of `databases` to temporary files.
@@ -141,6 +157,7 @@ fn write_files<D: Disk, T>(
         temporary_meta: names::temporary_name(&names::snapshot_meta_name(name)),
         temporary_data: names::temporary_name(&names::snapshot_name(name)),
         bytes: 0,
+        is_table: false,
     };
     let written = write_data(&mut io, &snap.temporary_data, reserve, stream, check).and_then(|done| {
         let meta = snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
@@ -314,8 +331,8 @@ impl<D: Disk> Read for DataReader<'_, D> {
 }
 
 /// The payload of a snapshot, made page by page.
-struct PayloadReader<'a, S> {
-    databases: &'a [S],
+struct PayloadReader<L> {
+    databases: L,
     database: usize,
     /// The next page of `database`; 0 is its header.
     page: u32,
@@ -323,8 +340,8 @@ struct PayloadReader<'a, S> {
     given: usize,
 }
 
-impl<'a, S: PageSource> PayloadReader<'a, S> {
-    fn new(databases: &'a [S]) -> Self {
+impl<S: PageSource, L: Deref<Target = [S]>> PayloadReader<L> {
+    fn new(databases: L) -> Self {
         let chunk = snapshot::encode_payload_header(databases.len() as u64);
         Self { databases, database: 0, page: 0, chunk, given: 0 }
     }
@@ -364,7 +381,7 @@ fn main_size(database: &impl PageSource) -> u64 {
     u64::from(database.n_pages()) * u64::from(database.page_size())
 }
 
-impl<S: PageSource> Read for PayloadReader<'_, S> {
+impl<S: PageSource, L: Deref<Target = [S]>> Read for PayloadReader<L> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if self.given == self.chunk.len() {
             if self.databases.iter().any(PageSource::is_cancelled) {

@@ -1,19 +1,31 @@
-//! Databases larger than the memory budget: pages are evicted to a file and read back. For clients, for other
-//! nodes and in the data directory that makes no difference.
+//! Databases larger than the memory budget: pages are evicted to a file and read back. For clients and for other
+//! nodes that makes no difference.
 
-use dqlite::base::Role;
+use std::os::unix::fs::FileExt;
+
+use dqlite::admin::inspect::{Subject, inspect};
+use dqlite::base::{NodeId, Role};
+use dqlite::disk::{Disk, RealDisk};
 use dqlite::node::snapshots::policy::SnapshotPolicy;
+use dqlite::pages::MemoryBudget;
 use dqlite::runtime::NodeOptions;
+use dqlite::runtime::settings::MemorySetting;
+use dqlite::storage::page_file::table_snapshots;
+use dqlite::storage::snapshots::complete_snapshots;
 
 use crate::support::client::{Answer, Client};
-use crate::support::cluster::{Cluster, declared};
+use crate::support::cluster::{Cluster, declared, wait_for};
 use crate::support::node::TestNode;
 
 /// Each row fills a page: 8 MB.
 const ROWS: i64 = 2000;
 
-fn with_budget(options: &mut NodeOptions) {
-    options.settings.memory = Some(2 << 20);
+/// A budget whose snapshots stay the C library's, and one whose snapshots get page tables on the way.
+const SMALL: MemorySetting = MemorySetting::Budget(MemoryBudget::new(1 << 20));
+const LARGE: MemorySetting = MemorySetting::Budget(MemoryBudget { bytes: 1 << 20, table_above: 2 << 20 });
+
+fn set(options: &mut NodeOptions, memory: MemorySetting) {
+    options.settings.memory = memory;
     options.snapshots = SnapshotPolicy::Given { threshold: 16, trailing: 4, dynamic: false };
 }
 
@@ -34,34 +46,117 @@ fn check(client: &mut Client) {
     assert_eq!(found, (0..ROWS).filter(|i| i * 7 % 1009 == 1008).sum::<i64>());
 }
 
-#[test]
-fn a_database_larger_than_the_budget_is_whole_also_after_a_restart_with_or_without_it() {
-    let mut node = TestNode::start_with(with_budget);
-    fill(&mut Client::with_database(node.address(), "test"));
-    check(&mut Client::with_database(node.address(), "test"));
-    node.restart();
-    check(&mut Client::with_database(node.address(), "test"));
-    node.change_options(|options| options.settings.memory = None);
-    node.restart();
-    check(&mut Client::with_database(node.address(), "test"));
+fn disk(node: &TestNode) -> RealDisk {
+    RealDisk::open(node.directory()).unwrap()
+}
+
+fn has_tables(node: &TestNode) -> bool {
+    !table_snapshots(&mut disk(node)).unwrap().is_empty()
+}
+
+/// Writes to another table until there is a snapshot that began after this call.
+fn write_until_snapshot(node: &TestNode, client: &mut Client) {
+    let newest = || complete_snapshots(&disk(node).list().unwrap()).pop();
+    for _ in 0..2 {
+        let before = newest();
+        wait_for("a snapshot", || {
+            client.exec("CREATE TABLE IF NOT EXISTS other(a); INSERT INTO other VALUES(1)", &[]).ok();
+            (newest() > before).then_some(())
+        });
+    }
 }
 
 #[test]
-fn nodes_with_a_budget_get_all_pages_from_one_without() {
-    let cluster = Cluster::apart(3, |options| {
-        with_budget(options);
-        if options.id.0 == 1 {
-            options.settings.memory = None;
-        }
-    });
-    let mut client = cluster.connect(1);
-    client.open("test").ok();
+fn a_database_stays_whole_while_the_budget_is_set_lost_removed_and_set_again() {
+    let mut node = TestNode::start_with(|options| set(options, SMALL));
+    let mut client = Client::with_database(node.address(), "test");
     fill(&mut client);
-    for number in 2..=3 {
-        assert_eq!(client.add(number, &declared(usize::try_from(number).unwrap())), Answer::Empty);
-        assert_eq!(client.assign(number, Role::Voter), Answer::Empty);
+    write_until_snapshot(&node, &mut client);
+    let (unset, unlimited) = (MemorySetting::Unset, MemorySetting::Unlimited);
+    for (memory, tables) in
+        [(SMALL, false), (unset, false), (LARGE, true), (unset, true), (unlimited, false), (LARGE, true)]
+    {
+        node.change_options(|options| {
+            (options.settings.memory, options.snapshots) = (memory, SnapshotPolicy::Default);
+        });
+        node.restart();
+        check(&mut Client::with_database(node.address(), "test"));
+        node.stop();
+        assert_eq!(
+            (has_tables(&node), node.directory().join("pages").exists()),
+            (tables, tables),
+            "{memory:?}"
+        );
     }
-    client.exec("DELETE FROM t WHERE a % 5 = 1", &[]).ok();
-    client.exec("UPDATE t SET b = b + 1", &[]).ok();
-    assert!(cluster.equal_dumps("test").len() > 6_000_000);
+}
+
+#[test]
+fn nodes_get_all_pages_from_each_other_whatever_their_budgets() {
+    for memory in [[MemorySetting::Unset, SMALL, LARGE], [LARGE, LARGE, MemorySetting::Unset]] {
+        let mut cluster =
+            Cluster::apart(3, |options| set(options, memory[usize::try_from(options.id.0).unwrap() - 1]));
+        let mut client = cluster.connect(1);
+        client.open("test").ok();
+        fill(&mut client);
+        write_until_snapshot(cluster.node(1), &mut client);
+        for (id, number) in [(2, 2), (3, 3)] {
+            assert_eq!(client.add(id, &declared(number)), Answer::Empty);
+            assert_eq!(client.assign(id, Role::Voter), Answer::Empty);
+            assert_eq!(has_tables(cluster.node(number)), memory[number - 1] == LARGE);
+        }
+        let mut client = cluster.leader_client("test").1;
+        client.exec("DELETE FROM t WHERE a % 5 = 1", &[]).ok();
+        client.exec("UPDATE t SET b = b + 1", &[]).ok();
+        assert!(cluster.equal_dumps("test").len() > 6_000_000);
+    }
+}
+
+const MARKED: &str = "SELECT count(*) FROM marked WHERE a = 'the page to damage'";
+
+/// Fills the database, with a table of one page that nobody uses afterwards.
+fn fill_with_marked(client: &mut Client) {
+    client.exec("CREATE TABLE marked(a); INSERT INTO marked VALUES('the page to damage')", &[]).ok();
+    fill(client);
+}
+
+/// Flips a bit of that page in the page file.
+fn damage_marked(node: &TestNode) {
+    let (bytes, file) = (disk(node).read_all("pages").unwrap(), disk(node).open("pages").unwrap());
+    let slots = (1..).zip(bytes.chunks(4096)).filter(|(_, page)| page.ends_with(b"the page to damage"));
+    assert!(slots.inspect(|(end, _)| file.write_all_at(b"d", end * 4096 - 1).unwrap()).count() > 0);
+}
+
+#[test]
+fn a_flipped_bit_fails_its_statement_and_the_leader_hands_over() {
+    let mut cluster = Cluster::with(3, |options| set(options, LARGE));
+    let (leader, mut client) = cluster.leader_client("test");
+    fill_with_marked(&mut client);
+    write_until_snapshot(cluster.node(leader), &mut client);
+    damage_marked(cluster.node(leader));
+    check(&mut client);
+    // The handover may overtake the answer.
+    assert!(matches!(cluster.leader_client("test").1.query(MARKED, &[]).code(), 266 | 10_250 | 10_506));
+    wait_for("another leader", || (cluster.leader() != leader).then_some(()));
+    assert_eq!(cluster.leader_client("test").1.query(MARKED, &[]).integer(), 1);
+    cluster.node(leader).stop();
+    let mut damage = Vec::new();
+    let note = |subject, text| damage.extend((subject == Subject::Damage).then_some(text));
+    assert!(inspect(cluster.node(leader).directory(), NodeId(leader as u64), note));
+    assert!(damage.len() == 2 && damage[0].contains("page 2 of database 'test': checksum"), "{damage:?}");
+}
+
+#[test]
+fn small_databases_get_whole_snapshots_beside_a_damaged_page_and_a_restart_cures_it() {
+    let mut node = TestNode::start_with(|options| set(options, SMALL));
+    let mut client = Client::with_database(node.address(), "test");
+    fill_with_marked(&mut client);
+    damage_marked(&node);
+    check(&mut client);
+    let failure = Client::with_database(node.address(), "test").query(MARKED, &[]).failure();
+    assert_eq!(failure, (266, "disk I/O error".to_owned()));
+    write_until_snapshot(&node, &mut client);
+    node.restart();
+    let mut client = Client::with_database(node.address(), "test");
+    assert_eq!(client.query(MARKED, &[]).integer(), 1);
+    check(&mut client);
 }

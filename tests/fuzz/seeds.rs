@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use dqlite::base::{Entry, EntryKind, Index, NodeId, PageNo, Payload, Role, Term};
+use dqlite::base::{Entry, EntryKind, Index, NodeId, PageAddress, PageNo, Payload, Role, Term};
 use dqlite::codec::client::{OwnedParams, PROTOCOL_VERSION, Param, Request, Schema};
 use dqlite::codec::command::encode_frames;
 use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
@@ -14,6 +14,7 @@ use dqlite::codec::peer::{
 };
 use dqlite::disk::{Disk, SimulatedDisk};
 use dqlite::format::metadata::Metadata;
+use dqlite::format::page_table::{PageTable, TableDatabase};
 use dqlite::format::segment::{Before, encode_batch};
 use dqlite::format::snapshot::encode_meta;
 use dqlite::node::effect::SnapshotJob;
@@ -58,6 +59,7 @@ pub fn write(folder: &Path) {
     let metadata = |version| Metadata { version, term: Term(3), voted_for: NodeId(1) }.encode();
     put(folder, "metadata", "both", &[metadata(1), metadata(2)].concat());
     put(folder, "segment", "two-batches", &segment());
+    put(folder, "page_table", "table", &page_table());
     put(folder, "snapshot_meta", "meta", &encode_meta(Index(2), &configuration(2).encode()));
     for compress in [false, true] {
         let name = if compress { "compressed" } else { "plain" };
@@ -276,7 +278,7 @@ fn disk_with_snapshot(compress: bool) -> SimulatedDisk {
     };
     // Before the snapshot: a start deletes what has a temporary name.
     let mut writer = writer(&disk);
-    let finished = write::write(disk.clone(), job, compress, 5, &AtomicBool::new(false)).unwrap();
+    let finished = write::write(disk.clone(), None, job, compress, 5, &AtomicBool::new(false)).unwrap();
     writer.install_snapshot_files(finished, 1).unwrap();
     disk
 }
@@ -295,5 +297,16 @@ fn packed(disk: &SimulatedDisk) -> Vec<u8> {
         bytes.extend(u32::try_from(content.len()).unwrap().to_le_bytes());
         bytes.extend(content);
     }
+    bytes
+}
+
+/// A page table without its checksum.
+fn page_table() -> Vec<u8> {
+    let addresses = [0, 3, 1].map(|slot| PageAddress::new(slot, b"page"));
+    let database =
+        TableDatabase { name: b"test".to_vec(), page_size: 4096, images: vec![[0; 4096].into()], addresses };
+    let mut bytes = Vec::new();
+    PageTable { file_id: 1, generation: 1, databases: vec![database] }.encode(&mut bytes).unwrap();
+    bytes.truncate(bytes.len() - 4);
     bytes
 }

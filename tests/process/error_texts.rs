@@ -460,7 +460,6 @@ fn settings(table: &mut Table) {
         refused("node_set_snapshot_params_v2", 2, unknown, "0 or 1 expected as strategy, found 7");
         let odd = dqlite_node_set_block_size(node, 1000);
         refused("node_set_block_size", 1, odd, "a power of two from 512 to 262144 expected, found 1000");
-        refused("node_enable_disk_mode", 1, dqlite_node_enable_disk_mode(node), "not supported any more");
         refused("node_stop", 2, dqlite_node_stop(node), "a node that runs expected");
         refused("node_handover", 2, dqlite_node_handover(node), "a node that runs expected");
         destroy(node);
@@ -475,7 +474,7 @@ fn settings(table: &mut Table) {
         refused("node_set_snapshot_params", dqlite_node_set_snapshot_params(node, 9, 9));
         refused("node_set_snapshot_params_v2", dqlite_node_set_snapshot_params_v2(node, 9, 9, 0));
         refused("node_set_block_size", dqlite_node_set_block_size(node, 4096));
-        refused("node_enable_disk_mode", dqlite_node_enable_disk_mode(node).max(2));
+        refused("node_enable_disk_mode", dqlite_node_enable_disk_mode(node));
         let alone = dqlite_node_handover(node);
         table.logs("node_handover", node, (1, alone), "nothing more to hand over: ");
         assert_eq!(dqlite_node_stop(node), 0);

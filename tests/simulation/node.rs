@@ -22,16 +22,19 @@ use dqlite::node::clients::pages::PagesAccess;
 use dqlite::node::effect::SnapshotJob;
 use dqlite::node::snapshots::policy::SnapshotPolicy;
 use dqlite::node::{Core, CoreConfig, Effect};
-use dqlite::pages::Database;
+use dqlite::pages::{Database, MemoryBudget, Page};
+use dqlite::runtime::load::{LoadedNode, StartOptions, load};
 use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter, Turn};
-use dqlite::runtime::node;
+use dqlite::runtime::page_file::offline;
+use dqlite::runtime::settings::MemorySetting;
 use dqlite::runtime::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
 use dqlite::runtime::snapshot::send::TransferJob;
 use dqlite::runtime::snapshot::write;
 use dqlite::runtime::sql::SqlConn;
 use dqlite::storage::entries::read_entries;
 use dqlite::storage::loader::{self, LoadOptions};
-use dqlite::storage::writer::{DirectoryWriter, WriterConfig, WriterState};
+use dqlite::storage::page_file::{PageFile, PageFileOptions};
+use dqlite::storage::writer::{DirectoryWriter, WriterConfig};
 use dqlite::storage::{Preparation, SnapshotHeader};
 
 /// The first node of a cluster may begin one.
@@ -75,6 +78,7 @@ pub struct Node {
     snapshots: VecDeque<SnapshotJob>,
     snapshot_time: u64,
     compress: bool,
+    page_file: Option<Arc<PageFile>>,
     /// Messages to other nodes.
     pub mail: VecDeque<(NodeId, Message)>,
     /// Snapshots that other nodes need.
@@ -99,11 +103,13 @@ impl Node {
         let bootstrapped =
             loader::bootstrap(&mut directory, id, &address).map_err(|error| error.to_string())?;
         let options = LoadOptions { auto_recovery: true, id, wall_ns: 1_700_000_000_000_000_000 };
-        let loaded = loader::load(&mut directory, &options).map_err(|error| error.to_string())?;
-        let state = WriterState::from(&loaded);
-        let snapshot_time = loaded.newest_snapshot_time;
-        let restored = node::restored(loaded, bootstrapped)?;
+        let compress = prng.below(2) == 0;
+        let options = StartOptions { load: options, bootstrapped, memory: memory(prng), compress };
+        let new_id = prng.next_u64();
+        let LoadedNode { restored, writer: state, snapshot_time, page_file } =
+            load(&mut directory, &options, |budget| PageFileOptions { new_id, ..offline(budget) })?;
         let mut core = Core::new(config(id, address, prng), restored, Time(0))?;
+        page_file.iter().for_each(|file| core.set_page_store(Arc::clone(file.store())));
         core.set_pages_access(PagesAccess::Write);
         let writer =
             WriterConfig { segment_bytes: 24 << 10, prewrite: prng.below(2) == 0, ..Default::default() };
@@ -120,7 +126,8 @@ impl Node {
             interrupted: BTreeSet::new(),
             snapshots: VecDeque::new(),
             snapshot_time,
-            compress: prng.below(2) == 0,
+            compress,
+            page_file,
             mail: VecDeque::new(),
             transfers: VecDeque::new(),
             intake: None,
@@ -154,7 +161,12 @@ impl Node {
                 Effect::Snapshot(job) => self.snapshots.push_back(job),
                 Effect::SendPeer { to, message, .. } => self.mail.push_back((to, message)),
                 Effect::SendSnapshot { to, term, wanted, .. } => {
-                    self.transfers.push_back(TransferJob { to, term, wanted });
+                    self.transfers.push_back(TransferJob {
+                        to,
+                        term,
+                        wanted,
+                        page_file: self.page_file.clone(),
+                    });
                 }
                 Effect::ReadEntries { first, last } => {
                     let read = read_entries(&mut self.disk.clone(), first, last);
@@ -165,9 +177,13 @@ impl Node {
                     self.intake.iter_mut().for_each(|(_, taken)| taken.extend(&bytes));
                 }
                 Effect::DropSnapshot => self.intake = None,
-                // There is no role management, and all pages are in memory.
+                Effect::ReadPages { conn, db, version, pages } => {
+                    let read = |no| version.scan(no).map(|page| (no, Page::clone(&page.unwrap())));
+                    let read = pages.into_iter().map(read).collect();
+                    self.core.handle_pages_read(conn, (db, version.seq()), read, self.now);
+                }
+                // There is no role management.
                 Effect::PeerConnected { .. }
-                | Effect::ReadPages { .. }
                 | Effect::Describe { .. }
                 | Effect::Handover(_)
                 | Effect::MeasureSpace { .. }
@@ -294,7 +310,7 @@ impl Node {
                 self.placing.clear();
                 self.core.handle_not_restored(next, no_space, &text, self.now);
             }
-            Some(DiskDone::Closed { .. }) | None => {}
+            Some(DiskDone::Discarded | DiskDone::Closed { .. }) | None => {}
         }
         self.collect();
     }
@@ -304,7 +320,8 @@ impl Node {
         self.snapshot_time += 1;
         let InstallSnapshot { meta, configuration_bytes, data_bytes, .. } = head;
         let header = SnapshotHeader { meta, configuration_bytes, time: self.snapshot_time };
-        let job = IntakeJob { header, data_bytes, compress: self.compress, store: None };
+        let job =
+            IntakeJob { header, data_bytes, compress: self.compress, page_file: self.page_file.clone() };
         let (report, reported) = std::sync::mpsc::channel();
         let done = move |result| report.send(result).unwrap();
         SnapshotReceiver::start(self.disk.clone(), job, || {}, done).unwrap().push(bytes);
@@ -322,15 +339,26 @@ impl Node {
         self.collect();
     }
 
-    /// A snapshot thread does its work.
+    /// The thread of the page file and a snapshot thread do their work.
     pub fn run_snapshot(&mut self) {
+        for event in self.page_file.iter().flat_map(|file| file.maintain(&mut self.disk)) {
+            self.core.handle_page_event(event, self.now);
+        }
+        self.collect();
         if let Some((head, bytes)) = self.intake.take_if(|intake| is_complete(intake)) {
             self.store_snapshot(head, bytes);
         }
         let Some(job) = self.snapshots.pop_front() else { return };
         self.snapshot_time += 1;
         let running = AtomicBool::new(false);
-        match write::write(self.disk.clone(), job, self.compress, self.snapshot_time, &running) {
+        match write::write(
+            self.disk.clone(),
+            self.page_file.as_deref(),
+            job,
+            self.compress,
+            self.snapshot_time,
+            &running,
+        ) {
             Ok(snapshot) => {
                 let trailing = self.core.choose_trailing();
                 self.work.push_back(DiskWork::Install { snapshot, trailing });
@@ -352,6 +380,16 @@ impl Node {
         if let Some(preparation) = self.preparation.take() {
             self.worker.give_back(preparation, Ok(()));
         }
+        self.page_file.iter().for_each(|file| file.close(&mut self.disk));
+    }
+}
+
+/// Each start has another setting. Databases grow beyond a budget of 16 pages, and beyond the size for page tables.
+fn memory(prng: &mut Prng) -> MemorySetting {
+    match prng.below(4) {
+        0 => MemorySetting::Unset,
+        1 => MemorySetting::Unlimited,
+        _ => MemorySetting::Budget(MemoryBudget { bytes: 16 * 4096, table_above: prng.below(2) * 12 * 4096 }),
     }
 }
 

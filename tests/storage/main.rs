@@ -9,4 +9,5 @@ mod support;
 mod faults;
 mod loader_crash;
 mod offline;
+mod page_file;
 mod raw_snapshots;

@@ -54,6 +54,11 @@ pub struct Settings {
     #[arg(long, value_name = "ACCESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pages: Option<PagesAccess>,
+    /// Let databases be larger than memory: their pages take so many MiB of it, 16 at least, and others are read from the
+    /// disk. With 0 all are in memory again
+    #[arg(long, value_name = "MIB")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u32>,
 }
 
 /// What clients may do with the pages of databases.
@@ -107,6 +112,7 @@ impl Settings {
             insecure: self.insecure.or(other.insecure),
             metrics: self.metrics.or(other.metrics),
             pages: self.pages.or(other.pages),
+            memory: self.memory.or(other.memory),
         }
     }
 

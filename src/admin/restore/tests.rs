@@ -4,6 +4,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::base::NodeId;
+use crate::disk::Disk;
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::{Fault, Survival};
 use crate::pages::page1::{base, is_sound};

@@ -158,7 +158,7 @@ fn big_endian(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes(word)
 }
 
-fn valid_page_size(found: u32) -> Result<u32, String> {
+pub(in crate::format) fn valid_page_size(found: u32) -> Result<u32, String> {
     if found.is_power_of_two() && (512..=65536).contains(&found) {
         Ok(found)
     } else {

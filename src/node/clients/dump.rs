@@ -16,7 +16,7 @@ use crate::engine::databases::DatabaseState;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::core::Core;
 use crate::node::effect::{Discarded, Effect};
-use crate::pages::{Database, Garbage, Page, PageError, PageStore, Pinned, Version, View, WriterId};
+use crate::pages::{Database, Garbage, Page, PageError, Pinned, Version, View, WriterId};
 use crate::session::Reply;
 
 /// Pages per part.
@@ -86,7 +86,7 @@ impl Image {
     fn in_order(conn: ConnectionId, db: DatabaseId, database: &Arc<Database>) -> Self {
         let version = database.pin(View::Committed);
         let mut head = Writer::new();
-        head.text(database.name()).u64(bytes_of(&version));
+        head.text(database.name()).u64(version.bytes());
         let head = Some(head.into_bytes().into());
         let pin = Pin { database: Arc::clone(database), place: database.note_pins_of(WriterId(conn.0)) };
         pin.place.pin().set(&version);
@@ -102,7 +102,7 @@ impl Image {
     }
 
     fn len(&self) -> u64 {
-        self.head.as_ref().map_or(0, |head| head.len() as u64) + bytes_of(&self.version)
+        self.head.as_ref().map_or(0, |head| head.len() as u64) + self.version.bytes()
     }
 
     /// Appends at most `count` pages to `parts`, and returns how many there were.
@@ -153,10 +153,6 @@ impl Image {
         self.pin.place.pin().set_rest(&self.version);
         pages
     }
-}
-
-fn bytes_of(version: &Version) -> u64 {
-    u64::from(version.n_pages()) * u64::from(version.page_size())
 }
 
 impl Dump {
@@ -264,17 +260,6 @@ impl Core {
             self.effects.push_back(Effect::ReadPages { conn, db: image.db, version, pages });
         }
         client.dump = Some(Box::new(dump));
-    }
-
-    /// Lets the store evict pages of all databases.
-    pub fn set_page_store(&mut self, store: Arc<PageStore>) {
-        self.databases.set_page_store(store);
-    }
-
-    /// Pages were evicted, for which clients had to wait.
-    pub fn handle_spilled(&mut self, now: Time) {
-        self.databases.handle_spilled();
-        self.run_until_idle(now);
     }
 
     /// Pages that a dump had requested of version `seq`, or the reason why one cannot be read.

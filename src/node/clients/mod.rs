@@ -152,7 +152,7 @@ impl Core {
         // Nobody polls the session while the connection is cleaned up.
         let has_room = |client: &Client| !client.sql.is_cleaning_up() || client.session.has_room();
         let wants = |client: &Client| !client.gone && client.session.wants_read() && has_room(client);
-        (self.inbound.contains_key(&conn) && !self.is_intake_paused(conn))
+        (self.inbound.contains_key(&conn) && !self.is_intake_paused(conn) && !self.pauses_peers())
             || self.clients.get(&conn).is_some_and(wants)
     }
 

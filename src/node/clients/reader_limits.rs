@@ -121,7 +121,8 @@ impl Core {
         for db in dbs {
             let Some(state) = self.databases.get(db) else { continue };
             let in_memory = state.database.pins_beyond(bytes.max(state.committed_bytes() / 4));
-            let in_file = state.database.pins_beyond_in_file(bytes.max(all_bytes / 4));
+            // One reader alone hardly gets there, however long it reads.
+            let in_file = state.database.pins_beyond_in_file(bytes.max(all_bytes));
             let found = in_memory.into_iter().chain(in_file).map(|(who, seq, held)| ((who, seq), held));
             for ((who, seq), held) in found.collect::<BTreeMap<_, _>>() {
                 let conn = ConnectionId(who.0);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::base::{NodeId, Role, Term, Time};
 use crate::codec::membership::Configuration;
+use crate::node::core::Core;
 
 /// Time between two warnings about a missing leader.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -39,6 +40,30 @@ pub(in crate::node) struct LeaderMonitor {
     /// Since when there is no leader.
     missing_since: Option<Time>,
     next: Option<Time>,
+}
+
+impl Core {
+    /// Logs the current leader, or why there is none.
+    pub(in crate::node) fn log_leader(&mut self, now: Time) {
+        if self.unavailable().is_some() {
+            // The failure has been logged, and the leader no longer concerns this node.
+            return self.leader_monitor.handle_failed();
+        }
+        let (term, leader) = (self.consensus.term(), self.consensus.leader());
+        self.counters.handle_leader(term, leader);
+        let view = View {
+            id: self.config.consensus.id,
+            term,
+            leader,
+            configuration: self.consensus.configuration(),
+        };
+        // Longer than a usual election takes.
+        match self.leader_monitor.poll_line(view, 2 * self.config.consensus.election_timeout, now) {
+            Some(Ok(line)) => log::info!("{line}"),
+            Some(Err(line)) => log::warn!("{line}"),
+            None => {}
+        }
+    }
 }
 
 impl LeaderMonitor {

@@ -167,6 +167,7 @@ impl Core {
             Incoming::Message(Message::InstallSnapshot(head)) => {
                 self.handle_snapshot_head(conn, (from, address), head, now);
             }
+            Incoming::Message(message) if self.has_no_room_for(&message) => {}
             Incoming::Message(message) => self.consensus.handle_peer(from, address, message, now),
             Incoming::SnapshotBytes(bytes) => self.handle_snapshot_bytes(conn, bytes, now),
             Incoming::SnapshotEnd => self.handle_snapshot_end(conn),

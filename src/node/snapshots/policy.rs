@@ -5,8 +5,10 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Index, Term, Time, limits};
+use crate::base::{Index, SLOT_BYTES, Term, Time, limits};
 use crate::consensus::snapshot_pause;
+use crate::format::page_table::ADDRESS_BYTES;
+use crate::pages::MemoryBudget;
 
 /// Minimum of entries between two default snapshots: C's number.
 const ENTRIES_MIN: u64 = 1024;
@@ -19,6 +21,13 @@ const FREED_MIN: u64 = 1 << 20;
 
 /// Limit for entries kept before a snapshot, by default: C's number.
 const TRAILING_MAX: u64 = 8192;
+
+/// The same before a page table. Those are taken often, so the log behind the newest one is too short for a peer that
+/// restarts. A start reads the head of each entry.
+const TABLE_TRAILING_MAX: u64 = 65_536;
+
+/// Limit for the bytes of entries kept before a page table, by default.
+const TABLE_TRAILING_BYTES_MAX: u64 = 1 << 30;
 
 /// Limit for entries whose sizes are remembered, eight bytes each, whatever the program wants to keep.
 const SIZES_MAX: u64 = 1 << 20;
@@ -43,6 +52,7 @@ pub enum SnapshotPolicy {
 #[derive(Debug)]
 pub struct SnapshotSchedule {
     policy: SnapshotPolicy,
+    budget: Option<MemoryBudget>,
     last: Index,
     term_min: Term,
     bytes_since: u64,
@@ -66,6 +76,7 @@ impl SnapshotSchedule {
     pub fn new(policy: SnapshotPolicy, last: Index, term: Term) -> Self {
         Self {
             policy,
+            budget: None,
             last,
             term_min: term,
             bytes_since: 0,
@@ -78,6 +89,17 @@ impl SnapshotSchedule {
             failures: 0,
             rests_until: Time::default(),
         }
+    }
+
+    /// The node has this memory budget.
+    pub fn set_budget(&mut self, budget: MemoryBudget) {
+        self.budget = Some(budget);
+    }
+
+    /// The size of the page table, if databases of so many bytes get one.
+    fn table_bytes(&self, database_bytes: u64) -> Option<u64> {
+        let has_table = self.budget.is_some_and(|budget| budget.wants_table(database_bytes));
+        has_table.then_some(database_bytes / (SLOT_BYTES / ADDRESS_BYTES) as u64)
     }
 
     /// An entry with a payload of `bytes` was applied.
@@ -94,6 +116,7 @@ impl SnapshotSchedule {
 
     fn sizes_max(&self) -> u64 {
         match self.policy {
+            SnapshotPolicy::Default if self.budget.is_some() => TABLE_TRAILING_MAX,
             SnapshotPolicy::Default => TRAILING_MAX,
             SnapshotPolicy::Given { trailing, dynamic: true, .. } => u64::from(trailing).min(SIZES_MAX),
             SnapshotPolicy::Given { .. } => 0,
@@ -111,9 +134,13 @@ impl SnapshotSchedule {
         match self.policy {
             SnapshotPolicy::Given { threshold, .. } => entries >= u64::from(threshold),
             SnapshotPolicy::Default => {
-                entries >= ENTRIES_MIN
-                    && self.bytes_since >= BYTES_MIN
-                    && self.bytes_since >= database_bytes()
+                let is_enough = match self.budget {
+                    // A thousand large entries would make the next start take minutes.
+                    Some(budget) => self.bytes_since >= BYTES_MIN.min(budget.bytes as u64),
+                    None => entries >= ENTRIES_MIN && self.bytes_since >= BYTES_MIN,
+                };
+                let snapshot_bytes = |whole| self.table_bytes(whole).unwrap_or(whole);
+                is_enough && self.bytes_since >= snapshot_bytes(database_bytes())
             }
         }
     }
@@ -135,7 +162,8 @@ impl SnapshotSchedule {
     /// snapshot's file has `newest` (0: none), perhaps compressed.
     #[must_use]
     pub fn next_bytes(&self, whole: u64, newest: u64) -> u64 {
-        if newest == 0 { whole } else { whole.min(newest.saturating_add(self.uncovered)) }
+        let payload = if newest == 0 { whole } else { whole.min(newest.saturating_add(self.uncovered)) };
+        self.table_bytes(whole).unwrap_or(payload)
     }
 
     /// Whether a snapshot of `snapshot_bytes` should cut the log, as only `free` bytes are left on the disk.
@@ -197,6 +225,9 @@ impl SnapshotSchedule {
             self.sizes.iter().rev().take_while(fits).count() as u64
         };
         match self.policy {
+            SnapshotPolicy::Default if self.table_bytes(snapshot_bytes).is_some() => {
+                fitting(snapshot_bytes.clamp(BYTES_MIN, TABLE_TRAILING_BYTES_MAX))
+            }
             SnapshotPolicy::Default => fitting(snapshot_bytes.max(BYTES_MIN)).min(TRAILING_MAX),
             SnapshotPolicy::Given { trailing, dynamic: false, .. } => u64::from(trailing),
             SnapshotPolicy::Given { threshold, trailing, dynamic: true } => fitting(snapshot_bytes)
@@ -335,5 +366,16 @@ mod tests {
         let schedule = SnapshotSchedule::new(given, Index(16), Term(2));
         assert!(!schedule.is_due(Index(17), Term(1), || 0));
         assert!(schedule.is_due(Index(18), Term(2), || 0));
+    }
+
+    #[test]
+    fn with_page_tables_the_log_is_bounded_by_their_bytes_and_a_gigabyte_of_it_stays() {
+        let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(1));
+        schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
+        schedule.handle_applied(Index(1), 20 << 20);
+        let is_due = |mib: u64| schedule.is_due(Index(1), Term(1), || mib << 20);
+        assert_eq!([20, 21, 500, 501, 10_240, 10_241].map(is_due), [true, false, false, true, true, false]);
+        (2..50_000).for_each(|index| schedule.handle_applied(Index(index), 32 << 10));
+        assert_eq!([500 << 20, 10 << 30].map(|bytes| schedule.trailing(bytes)), [8192, 32_768]);
     }
 }

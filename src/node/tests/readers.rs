@@ -366,22 +366,26 @@ fn old_readers_keep_a_quarter_of_a_memory_budget_at_most() {
 }
 
 #[test]
-fn a_reader_for_which_the_page_file_grows_is_stopped_though_its_own_database_stays_as_it_is() {
+fn readers_are_stopped_when_they_keep_more_of_the_page_file_than_all_databases_have() {
     let mut world = World::with_limits(20 * u64::from(PAGE));
     let other = Database::new(b"other", PAGE, 3_040_001);
     let store = evicting(&other);
     world.core.set_page_store(Arc::clone(&store));
-    world.select(A);
-    let _reading = world.pin(A);
+    world.open(B);
     let write_other = |rounds| {
         for round in 0..rounds {
             write_all(&other, round);
-            store.spill().unwrap();
+            // The second one sweeps.
+            store.spill().and_then(|_| store.spill()).unwrap();
         }
     };
-    write_other(1);
+    world.select(A);
+    let _first = world.pin(A);
+    write_other(9);
     world.wait_until_old();
-    assert_eq!(world.interrupted, [], "nothing was replaced");
+    assert_eq!(world.interrupted, [], "it keeps only the slots of its own time");
+    world.select(B);
+    let _second = world.pin(B);
     write_other(3);
     world.pass(Duration::from_secs(5));
     assert_eq!(world.interrupted, [A]);

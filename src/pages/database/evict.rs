@@ -13,34 +13,57 @@ impl Database {
     }
 
     /// Lets the store evict pages from now on. The first store stays.
-    pub(in crate::pages) fn use_store(&self, lease: &Lease) {
+    pub(in crate::pages) fn use_store(&self, lease: &Arc<Lease>) {
         self.store.get_or_init(|| Arc::clone(&lease.store));
         let _before = self.renew_lease(lease);
-        self.note_committed(self.pin(View::Committed).n_pages() as usize);
+        self.note_held();
     }
 
     /// The versions of now get a new lease; returns what they were.
-    pub(in crate::pages) fn renew_lease(&self, lease: &Lease) -> Vec<Arc<Version>> {
+    pub(in crate::pages) fn renew_lease(&self, lease: &Arc<Lease>) -> Vec<Arc<Version>> {
         self.chain().renew_lease(lease)
     }
 
     /// Replaces committed pages by their addresses in the page file.
-    pub(in crate::pages) fn evict(&self, written: &[Written]) {
-        self.chain().evict(written);
+    pub(in crate::pages) fn evict(&self, written: &[Written], lease: &Arc<Lease>) {
+        self.chain().evict(written, lease);
+    }
+
+    /// The version `pinned` without the pages that were evicted since, if it is still the newest one. A version that
+    /// is built on `pinned` itself would take these back into memory.
+    pub(super) fn repinned(&self, pinned: &Arc<Version>) -> Arc<Version> {
+        let head = self.store.get().map(|_| self.pin(View::Head));
+        head.filter(|head| head.seq() == pinned.seq()).unwrap_or_else(|| Arc::clone(pinned))
     }
 
     /// The connections for whose pins more than `limit` bytes of the page file wait, of whatever database. With the
     /// version and the bytes.
     #[must_use]
     pub fn pins_beyond_in_file(&self, limit: u64) -> Vec<(WriterId, u64, u64)> {
-        let waiting = |version: &Version| version.lease.as_ref().map_or(0, Lease::waiting_bytes);
+        let waiting = |version: &Version| version.lease.as_deref().map_or(0, Lease::kept_bytes);
         let found = self.pins.versions().map(|(who, version)| (who, version.seq(), waiting(&version)));
         found.filter(|(.., bytes)| *bytes > limit).collect()
+    }
+
+    /// All committed pages in memory are new to the store.
+    pub(super) fn note_held(&self) {
+        if let Some(store) = self.store.get() {
+            store.note_committed(self.pin(View::Committed).tree.count_held());
+        }
     }
 
     pub(super) fn note_committed(&self, pages: usize) {
         if let Some(store) = self.store.get() {
             store.note_committed(pages);
+        }
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        // Empty ones come and go with each name that a client opens.
+        if let Some(store) = self.store.get().filter(|_| self.pin(View::Committed).n_pages() > 1) {
+            store.note_dropped();
         }
     }
 }

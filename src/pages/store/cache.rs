@@ -19,6 +19,7 @@ struct Set {
     /// A bit for each page that was used since the hand passed it.
     used: u8,
     hand: usize,
+    hits: u64,
 }
 
 pub(super) struct PageCache(Box<[Mutex<Set>]>);
@@ -41,6 +42,7 @@ impl PageCache {
         let mut set = self.set(slot)?;
         let at = set.find(slot)?;
         set.used |= 1 << at;
+        set.hits += 1;
         set.pages.get(at)?.clone()
     }
 
@@ -56,6 +58,21 @@ impl PageCache {
         // Freed outside of the mutex.
         drop(replaced);
     }
+
+    /// Drops the page of this slot.
+    pub(super) fn remove(&self, slot: u32) {
+        drop(self.set(slot).and_then(|mut set| set.remove(slot)));
+    }
+
+    /// The number of pages.
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(|set| lock(set).pages.iter().flatten().count()).sum()
+    }
+
+    /// How often [`Self::get`] has found its page.
+    pub(super) fn hits(&self) -> u64 {
+        self.0.iter().map(|set| lock(set).hits).sum()
+    }
 }
 
 impl Set {
@@ -67,6 +84,12 @@ impl Set {
         let at = self.find(slot).unwrap_or_else(|| self.advance());
         *self.slots.get_mut(at)? = slot;
         self.pages.get_mut(at)?.replace(page)
+    }
+
+    fn remove(&mut self, slot: u32) -> Option<Page> {
+        let at = self.find(slot)?;
+        *self.slots.get_mut(at)? = 0;
+        self.pages.get_mut(at)?.take()
     }
 
     /// The place of the next page that was not used since the hand passed it.

@@ -1,17 +1,17 @@
 //! Page file for tests.
 
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::{PAGE_BYTES, PageError, PageFile, PageStore};
-use crate::base::lock;
+use super::{MemoryBudget, PageError, PageIo, PageStore};
+use crate::base::{SLOT_BYTES, lock};
 use crate::pages::Database;
 
 /// Lets pages of the database be evicted to a new file in memory, from where eight are cached.
 pub fn evicting(database: &Arc<Database>) -> Arc<PageStore> {
-    let store = Arc::new(PageStore::new(Box::new(MemoryFile::default()), 8 * PAGE_BYTES));
+    let store = Arc::new(MemoryFile::default().store(8));
     store.attach(database);
     store
 }
@@ -31,6 +31,13 @@ pub struct State {
     pub errors: Mutex<Vec<PageError>>,
 }
 
+impl MemoryFile {
+    /// A store on this file with a budget of so many pages.
+    pub fn store(&self, pages: usize) -> PageStore {
+        PageStore::new(Arc::new(self.clone()), MemoryBudget::new(pages * SLOT_BYTES))
+    }
+}
+
 impl Deref for MemoryFile {
     type Target = State;
 
@@ -39,7 +46,7 @@ impl Deref for MemoryFile {
     }
 }
 
-impl PageFile for MemoryFile {
+impl PageIo for MemoryFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let (bytes, start) = (lock(&self.bytes), usize::try_from(offset).unwrap());
         out.copy_from_slice(bytes.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -63,6 +70,18 @@ impl PageFile for MemoryFile {
         }
         bytes[start..start + new.len()].copy_from_slice(new);
         Ok(())
+    }
+
+    fn prefetch(&self, _bytes: Range<u64>) {}
+
+    fn punch_hole(&self, hole: Range<u64>) {
+        let mut bytes = lock(&self.bytes);
+        let [start, end] = [hole.start, hole.end].map(|at| usize::try_from(at).unwrap().min(bytes.len()));
+        bytes[start..end].copy_from_slice(&vec![0; end - start]);
+    }
+
+    fn truncate(&self, len: u64) {
+        lock(&self.bytes).truncate(usize::try_from(len).unwrap());
     }
 
     fn request_spill(&self) {

@@ -6,12 +6,16 @@ use super::PageStore;
 /// A seeded bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeededBug {
-    /// Slots that were left behind are free at once, whatever older versions name.
+    /// Slots that the databases do not name are free at once, whatever older versions name.
     NoLease,
     /// The versions get their new lease before the slots are counted that they name.
     EarlyLease,
     /// An image enters the cache when versions name its slot already.
     LateCache,
+    /// A snapshot reserves only the slots that it has written itself.
+    NoReservation,
+    /// A sweep lists the databases first, and misses one whose import ends right afterwards.
+    EarlyDatabases,
 }
 
 impl PageStore {

@@ -1,142 +1,178 @@
 //! Free space of the page file: which slots may be written.
 //!
-//! Nothing is noted when a page is replaced. From time to time the slots that the current versions name are
-//! counted: all others that were taken before are *left behind*. They are free once no older version exists.
+//! There is no free list, and nothing is noted when a page is replaced. Everything that may read slots has a
+//! [`Claim`], and each claim has a set of slots. A slot is free if it is in the set of no claim that still exists.
+//!
+//! * All versions between two sweeps share a claim. Its set is what the databases and reservations named at the
+//!   first sweep, and what was written or reserved until the second. So an old reader keeps the slots of its own
+//!   time, however much is written later.
+//! * A reservation has a claim of its own.
 
-use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Held by the versions that were made between two calls of [`FreeSpace::leave`]: how many slots are not free
-/// before these versions are gone.
-pub(super) type Waiting = AtomicUsize;
+use super::PageIo;
+use super::slot_set::SlotSet;
 
-/// A set of slots, one bit for each.
-#[derive(Clone, Debug, Default)]
-pub(super) struct SlotSet(Vec<u64>);
+/// Slots of one hole at most, 64 MiB: reads of the file may wait while it is made.
+const HOLE_SLOTS_MAX: u64 = 16_384;
 
-impl SlotSet {
-    pub(super) fn insert(&mut self, slot: u32) {
-        let word = (slot / u64::BITS) as usize;
-        if self.0.len() <= word {
-            self.0.resize(word + 1, 0);
-        }
-        if let Some(word) = self.0.get_mut(word) {
-            *word |= 1 << (slot % u64::BITS);
-        }
+/// Keeps a set of slots from being written until it is dropped.
+#[derive(Debug)]
+pub(super) struct Claim {
+    /// For old versions: how many slots are not free because of them and of newer old ones.
+    pub(super) kept: AtomicUsize,
+    file: Arc<dyn PageIo>,
+}
+
+impl Claim {
+    pub(super) fn new(file: &Arc<dyn PageIo>) -> Arc<Self> {
+        Arc::new(Self { kept: AtomicUsize::new(0), file: Arc::clone(file) })
     }
+}
 
-    pub(super) fn extend(&mut self, others: &Self) {
-        self.0.resize(self.0.len().max(others.0.len()), 0);
-        self.0.iter_mut().zip(&others.0).for_each(|(word, other)| *word |= other);
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.file.request_spill();
     }
+}
 
-    fn remove(&mut self, others: &Self) {
-        self.0.iter_mut().zip(&others.0).for_each(|(word, other)| *word &= !other);
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.0.iter().map(|word| word.count_ones() as usize).sum()
-    }
+/// Numbers of slots.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    pub(super) on_disk: usize,
+    /// Those of them that may be written.
+    pub(super) free: usize,
 }
 
 #[derive(Debug)]
 pub(super) struct FreeSpace {
+    /// All sets below together.
     taken: SlotSet,
-    /// No word of `taken` before this one has a free slot.
-    next: usize,
-    /// Slots that were left behind, oldest first, each with the lease of the versions that may still name them.
-    /// So may the versions of all leases before it.
-    left: VecDeque<(Weak<Waiting>, SlotSet)>,
-    /// Slots that were taken since the last [`Self::leave`].
+    /// No slot before this one is free.
+    next: u32,
+    /// The set of the versions since the last sweep. It includes those of all reservations.
+    current: SlotSet,
+    /// The claims of versions before, oldest first.
+    old: Vec<(Weak<Claim>, SlotSet)>,
+    reservations: Vec<(Weak<Claim>, SlotSet)>,
+    /// Slots that take room on the disk.
+    on_disk: SlotSet,
+    /// Slots that were taken since the last sweep.
     taken_since: usize,
 }
 
 impl Default for FreeSpace {
     fn default() -> Self {
-        // Slot 0 is no address.
-        Self { taken: SlotSet(vec![1]), next: 0, left: VecDeque::new(), taken_since: 0 }
+        Self {
+            taken: header(),
+            next: 0,
+            current: header(),
+            old: Vec::new(),
+            reservations: Vec::new(),
+            on_disk: header(),
+            taken_since: 0,
+        }
     }
 }
 
+/// The slot of the file's header.
+fn header() -> SlotSet {
+    SlotSet::from_iter([0])
+}
+
 impl FreeSpace {
-    /// Takes free slots, ascending.
-    pub(super) fn take(&mut self, count: usize) -> Vec<u32> {
-        let mut slots = Vec::with_capacity(count);
-        while slots.len() < count {
-            if self.next == self.taken.0.len() {
-                self.taken.0.push(0);
-            }
-            let Some(word) = self.taken.0.get_mut(self.next) else { break };
-            let free = word.trailing_ones();
-            if free == u64::BITS {
-                self.next += 1;
-                continue;
-            }
-            let Ok(first) = u32::try_from(self.next * u64::BITS as usize) else { break };
-            *word |= 1 << free;
-            slots.push(first + free);
-        }
-        self.taken_since += slots.len();
-        slots
+    /// Takes the lowest free slot.
+    pub(super) fn take(&mut self) -> Option<u32> {
+        let slot = self.taken.first_missing(self.next)?;
+        self.sets_of_new_slots().into_iter().for_each(|set| set.insert(slot));
+        (self.next, self.taken_since) = (slot, self.taken_since + 1);
+        Some(slot)
     }
 
-    /// Slots that were taken and never written are free again.
-    pub(super) fn put_back(&mut self, slots: &[u32]) {
-        let mut unused = SlotSet::default();
-        slots.iter().for_each(|slot| unused.insert(*slot));
-        self.free(&unused);
-        self.taken_since = self.taken_since.saturating_sub(slots.len());
+    /// A slot that was just taken could not be written, and is free again.
+    pub(super) fn put_back(&mut self, slot: u32) {
+        self.taken.remove(slot);
+        self.current.remove(slot);
+        (self.next, self.taken_since) = (self.next.min(slot), self.taken_since.saturating_sub(1));
     }
 
-    /// Leaves behind all slots but those that are `named` by the versions of now. `older`: the lease of the
-    /// versions before.
-    pub(super) fn leave(&mut self, named: &SlotSet, older: &Arc<Waiting>) {
-        let mut left = self.taken.clone();
-        left.remove(&SlotSet(vec![1]));
-        left.remove(named);
-        self.left.iter().for_each(|(_, before)| left.remove(before));
-        let count = left.len();
-        self.left.push_back((Arc::downgrade(older), left));
-        for lease in self.left.iter().filter_map(|(lease, _)| lease.upgrade()) {
-            lease.fetch_add(count, Ordering::Relaxed);
+    fn sets_of_new_slots(&mut self) -> [&mut SlotSet; 3] {
+        [&mut self.taken, &mut self.current, &mut self.on_disk]
+    }
+
+    /// Adds slots to a reservation.
+    pub(super) fn reserve(&mut self, claim: &Arc<Claim>, slots: &SlotSet) {
+        self.sets_of_new_slots().into_iter().for_each(|set| set.insert_all(slots));
+        self.reservations.push((Arc::downgrade(claim), slots.clone()));
+    }
+
+    /// Adds a slot that was just taken to a reservation.
+    pub(super) fn reserve_taken(&mut self, claim: &Arc<Claim>, slot: u32) {
+        match self.reservations.iter_mut().find(|(known, _)| known.as_ptr() == Arc::as_ptr(claim)) {
+            Some((_, slots)) => slots.insert(slot),
+            None => self.reserve(claim, &SlotSet::from_iter([slot])),
         }
+    }
+
+    /// Whether a sweep is worth its time, which grows with the databases: a reservation has ended, or many slots
+    /// were taken since the last one.
+    pub(super) fn is_sweep_due(&self) -> bool {
+        self.reservations.iter().any(|(claim, _)| claim.strong_count() == 0)
+            || self.taken_since > self.current.len() / 16
+    }
+
+    /// Begins a sweep: returns the slots of all reservations.
+    pub(super) fn begin_sweep(&mut self) -> SlotSet {
+        self.reservations.retain(|(claim, _)| claim.strong_count() > 0);
+        let mut all = header();
+        self.reservations.iter().for_each(|(_, slots)| all.insert_all(slots));
+        all
+    }
+
+    /// Ends a sweep. `named`: the slots of the reservations, and of the versions of now. `before`: the claim of
+    /// the versions before.
+    pub(super) fn end_sweep(&mut self, named: SlotSet, before: Weak<Claim>) {
+        self.old.push((before, std::mem::replace(&mut self.current, named)));
         self.taken_since = 0;
     }
 
-    /// Frees the slots that no version names any more. Returns how many.
-    pub(super) fn reclaim(&mut self) -> usize {
-        let mut count = 0;
-        while self.left.front().is_some_and(|(lease, _)| lease.strong_count() == 0)
-            && let Some((_, left)) = self.left.pop_front()
-        {
-            count += left.len();
-            self.free(&left);
+    /// Frees the slots of old versions that are gone.
+    pub(super) fn reclaim(&mut self) {
+        if self.old.is_empty() {
+            return;
         }
-        count
+        self.old.retain(|(claim, _)| claim.strong_count() > 0);
+        self.taken.clone_from(&self.current);
+        let needed = self.taken.len();
+        for (claim, slots) in self.old.iter().rev() {
+            self.taken.insert_all(slots);
+            if let Some(claim) = claim.upgrade() {
+                claim.kept.store(self.taken.len() - needed, Ordering::Relaxed);
+            }
+        }
+        self.next = 0;
     }
 
-    /// Number of sets of slots that wait for older versions.
-    pub(super) fn waiting(&self) -> usize {
-        self.left.len()
+    pub(super) fn usage(&self) -> Usage {
+        let on_disk = self.on_disk.len();
+        Usage { on_disk, free: on_disk.saturating_sub(self.taken.len()) }
     }
 
-    fn free(&mut self, slots: &SlotSet) {
-        self.taken.remove(slots);
-        let first = slots.0.iter().position(|word| *word != 0);
-        self.next = first.map_or(self.next, |first| first.min(self.next));
+    /// Ranges of free slots whose room the file system should get back. None while no more are free than will be
+    /// written again soon: an eighth of the file, or `spare_min`.
+    pub(super) fn take_holes(&mut self, spare_min: usize) -> Vec<Range<u64>> {
+        let Usage { on_disk, free } = self.usage();
+        match free > spare_min.max(on_disk / 8) {
+            true => self.on_disk.remove_groups_without(&self.taken, HOLE_SLOTS_MAX),
+            false => Vec::new(),
+        }
     }
 
-    /// Whether so many slots were taken since the last [`Self::leave`] that another one is worth its time, which
-    /// grows with the databases.
-    pub(super) fn is_leave_due(&self) -> bool {
-        self.taken_since > self.taken.len() / 8
-    }
-
-    /// One more than the highest slot that was ever taken.
-    #[cfg(test)]
-    pub(super) fn end(&self) -> usize {
-        self.taken.0.len() * u64::BITS as usize
+    /// The number of slots that the file must be long enough for.
+    pub(super) fn end(&self) -> u64 {
+        self.on_disk.end()
     }
 }
 
@@ -145,60 +181,72 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
-    use super::{FreeSpace, SlotSet, Waiting};
+    use super::{Claim, FreeSpace, PageIo};
+    use crate::pages::MemoryFile;
 
-    fn set(slots: impl IntoIterator<Item = u32>) -> SlotSet {
-        let mut set = SlotSet::default();
-        slots.into_iter().for_each(|slot| set.insert(slot));
-        set
+    fn claim() -> Arc<Claim> {
+        Claim::new(&(Arc::new(MemoryFile::default()) as Arc<dyn PageIo>))
+    }
+
+    fn take(space: &mut FreeSpace, count: usize) -> Vec<u32> {
+        (0..count).map(|_| space.take().unwrap()).collect()
+    }
+
+    /// Returns the claim of the versions before.
+    fn sweep(space: &mut FreeSpace, named: impl IntoIterator<Item = u32>) -> Arc<Claim> {
+        let (mut all, before) = (space.begin_sweep(), claim());
+        all.insert_all(&named.into_iter().collect());
+        space.end_sweep(all, Arc::downgrade(&before));
+        before
     }
 
     #[test]
     fn slots_are_taken_in_order_and_first_where_they_are_free() {
         let mut space = FreeSpace::default();
-        assert_eq!(space.take(200), (1..=200).collect::<Vec<_>>());
-        space.put_back(&[70, 5, 130]);
-        assert_eq!(space.take(5), [5, 70, 130, 201, 202]);
-        assert_eq!(space.end(), 256);
+        assert_eq!(take(&mut space, 200), (1..=200).collect::<Vec<_>>());
+        [70, 5, 130].into_iter().for_each(|slot| space.put_back(slot));
+        assert_eq!(take(&mut space, 5), [5, 70, 130, 201, 202]);
+        assert_eq!(space.end(), 203);
     }
 
     #[test]
-    fn what_is_left_behind_is_free_when_all_older_leases_have_ended() {
+    fn an_old_reader_keeps_the_slots_of_its_own_time_and_no_later_ones() {
         let mut space = FreeSpace::default();
-        let (first, second) = <(Arc<Waiting>, Arc<Waiting>)>::default();
-        space.take(10);
-        space.leave(&set(1..=8), &first);
-        space.leave(&set(1..=6), &second);
-        assert_eq!([&first, &second].map(|lease| lease.load(Ordering::Relaxed)), [4, 2]);
-        drop(second);
-        assert_eq!(space.reclaim(), 0, "a version of the first lease may name what was left later");
-        drop(first);
-        assert_eq!(space.reclaim(), 4);
-        assert_eq!(space.take(4), [7, 8, 9, 10]);
+        take(&mut space, 4);
+        let reader = sweep(&mut space, [1, 2]);
+        for _ in 0..3 {
+            assert_eq!(take(&mut space, 2), [5, 6]);
+            sweep(&mut space, [1]);
+            space.reclaim();
+        }
+        assert_eq!(reader.kept.load(Ordering::Relaxed), 3);
+        drop(reader);
+        space.reclaim();
+        assert_eq!(take(&mut space, 4), [2, 3, 4, 5]);
     }
 
     #[test]
-    fn a_slot_that_was_written_again_is_not_left_behind_by_the_one_before() {
-        let mut space = FreeSpace::default();
-        let (first, second) = <(Arc<Waiting>, Arc<Waiting>)>::default();
-        space.take(3);
-        space.leave(&set([1]), &first);
-        space.leave(&set([1]), &second);
-        drop(first);
-        assert_eq!(space.reclaim(), 2);
-        assert_eq!(space.take(2), [2, 3]);
-        drop(second);
-        assert_eq!((space.reclaim(), space.take(1)), (0, vec![4]));
+    fn the_databases_are_looked_through_when_much_was_written_or_a_reservation_has_ended() {
+        let (mut space, reservation) = (FreeSpace::default(), claim());
+        space.reserve(&reservation, &(1..=800).collect());
+        take(&mut space, 50);
+        assert!(!space.is_sweep_due());
+        take(&mut space, 10);
+        assert!(space.is_sweep_due());
+        sweep(&mut space, []);
+        assert!(!space.is_sweep_due());
+        drop(reservation);
+        assert!(space.is_sweep_due());
     }
 
     #[test]
-    fn the_databases_are_looked_through_only_when_much_was_written() {
+    fn room_goes_back_where_much_is_free_side_by_side() {
         let mut space = FreeSpace::default();
-        space.take(800);
-        space.leave(&set(1..=800), &Arc::default());
-        space.take(100);
-        assert!(!space.is_leave_due());
-        space.take(20);
-        assert!(space.is_leave_due());
+        take(&mut space, 1000);
+        sweep(&mut space, [3, 400]);
+        space.reclaim();
+        assert_eq!(space.take_holes(1000), []);
+        assert_eq!((space.take_holes(10), space.end()), (vec![64..384, 448..1024], 448));
+        assert_eq!((space.take_holes(10), space.usage().on_disk), (vec![], 128));
     }
 }

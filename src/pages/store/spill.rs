@@ -8,49 +8,67 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use super::seeded_bugs::SeededBug;
-use super::space::{FreeSpace, SlotSet};
-use super::{Lease, PAGE_BYTES, PageAddress, PageStore, offset};
-use crate::base::{PageNo, lock};
+use super::space::{Claim, FreeSpace};
+use super::{Lease, PageStore, cache_pages};
+use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock, slot_offset};
 use crate::pages::tree::Written;
 use crate::pages::{Database, Page, View};
 
 /// Pages that are written with one call, if the file has room for them side by side.
-const PAGES_PER_WRITE: usize = 256;
+pub(super) const PAGES_PER_WRITE: usize = 256;
 
 /// Pages that are evicted while a database's mutex is held: 30 us.
 const PAGES_PER_LOCK: usize = 32;
-
-/// Sets of slots that wait for older versions, from which on a failed spill adds no further one: each takes a bit
-/// for each slot of the file.
-const WAITING_SETS_MAX: usize = 8;
 
 impl PageStore {
     /// Lets the pages of this database be evicted. It keeps all in memory if they have another size than the
     /// store's.
     pub fn attach(self: &Arc<Self>, database: &Arc<Database>) {
-        if database.page_size() as usize == PAGE_BYTES && !database.has_store() {
-            lock(&self.databases).push(Arc::downgrade(database));
-            let lease = Lease { store: Arc::clone(self), waiting: Arc::clone(&lock(&self.lease)) };
-            database.use_store(&lease);
+        if database.page_size() as usize == SLOT_BYTES && !database.has_store() {
+            // Under the lock: a sweep or a spill that finds the database finds it with its first lease.
+            let mut databases = lock(&self.databases);
+            databases.retain(|database| database.strong_count() > 0);
+            databases.push(Arc::downgrade(database));
+            database.use_store(&self.lease(database));
         }
+    }
+
+    fn lease(self: &Arc<Self>, database: &Arc<Database>) -> Arc<Lease> {
+        Arc::new(Lease {
+            store: Arc::clone(self),
+            database_name: database.name().into(),
+            database: Arc::downgrade(database),
+            claim: Arc::clone(&lock(&self.claim)),
+        })
+    }
+
+    /// A database is gone, whose slots a sweep would free.
+    pub(in crate::pages) fn note_dropped(&self) {
+        self.sweep_wanted.store(true, Ordering::SeqCst);
+        self.file.request_spill();
     }
 
     /// Pages were committed, and are in memory beside the cache.
     pub(in crate::pages) fn note_committed(&self, pages: usize) {
         let before = self.unspilled.fetch_add(pages, Ordering::Relaxed);
-        if before.saturating_add(pages) >= self.spill_at {
+        if before.saturating_add(pages) >= self.spill_at() {
             self.file.request_spill();
         }
     }
 
+    /// The number of these pages at which a spill is due: an eighth of the budget.
+    pub(super) fn spill_at(&self) -> usize {
+        self.budget.bytes / SLOT_BYTES / 8
+    }
+
     /// Pages that may be in memory beside the cache: a quarter of the budget.
     fn unspilled_max(&self) -> usize {
-        2 * self.spill_at
+        2 * self.spill_at()
     }
 
     /// The same in bytes.
     pub(in crate::pages) fn unspilled_bytes_max(&self) -> u64 {
-        (self.unspilled_max() * PAGE_BYTES) as u64
+        (self.unspilled_max() * SLOT_BYTES) as u64
     }
 
     fn is_beyond_budget(&self) -> bool {
@@ -58,7 +76,8 @@ impl PageStore {
     }
 
     /// Whether so much of the budget is in use that nobody may write, and the file has no room.
-    pub(in crate::pages) fn is_full(&self) -> bool {
+    #[must_use]
+    pub fn is_full(&self) -> bool {
         self.full.load(Ordering::SeqCst) && self.is_beyond_budget()
     }
 
@@ -80,123 +99,142 @@ impl PageStore {
         self.awaited.swap(false, Ordering::SeqCst)
     }
 
-    /// Writes the committed pages that are in memory to the file, and evicts them. Returns their number. Databases
-    /// that fit the cache together stay in memory.
+    /// Frees the slots that nothing names any more. Then, if a spill is due, writes the committed pages that are in
+    /// memory to the file, and evicts them. Returns their number.
     ///
     /// # Errors
     /// The file system's error. The pages that were not written stay in memory.
     pub fn spill(self: &Arc<Self>) -> io::Result<usize> {
         let mut space = lock(&self.space);
-        // Before the list of databases, to which an import adds its own before it ends.
-        let (imported, has_ended) = self.imported();
-        let databases = self.databases();
-        let counted = self.unspilled.load(Ordering::Relaxed);
-        let spilled = self.evict_committed(&databases, &mut space);
-        if spilled.is_ok() {
-            self.unspilled.fetch_sub(counted, Ordering::SeqCst);
+        self.free_slots(&mut space);
+        let counted = self.unspilled.load(Ordering::SeqCst);
+        let mut spilled = Ok(0);
+        if counted >= self.spill_at() {
+            spilled = self.evict_committed(&mut space);
+            if spilled.is_ok() {
+                self.unspilled.fetch_sub(counted, Ordering::SeqCst);
+            }
+            self.full.store(spilled.is_err(), Ordering::SeqCst);
         }
-        self.full.store(spilled.is_err(), Ordering::SeqCst);
-        // A full file has room again only where slots become free.
-        let is_short = spilled.is_err() && space.waiting() < WAITING_SETS_MAX;
-        if is_short || has_ended || space.is_leave_due() {
-            self.leave_behind(&databases, imported, &mut space);
-        }
-        space.reclaim();
+        *lock(&self.usage) = space.usage();
         spilled
     }
 
-    fn evict_committed(&self, databases: &[Arc<Database>], space: &mut FreeSpace) -> io::Result<usize> {
+    fn free_slots(self: &Arc<Self>, space: &mut FreeSpace) {
+        // A full file has room again only where slots become free.
+        let is_wanted = self.sweep_wanted.swap(false, Ordering::SeqCst) || self.full.load(Ordering::SeqCst);
+        if is_wanted || space.is_sweep_due() {
+            self.sweep(space);
+        }
+        space.reclaim();
+        let bytes = |slots: u64| slots * SLOT_BYTES as u64;
+        let holes = space.take_holes(2 * self.unspilled_max());
+        holes.iter().for_each(|hole| self.file.punch_hole(bytes(hole.start)..bytes(hole.end)));
+        if holes.last().is_some_and(|hole| hole.start >= space.end()) {
+            self.file.truncate(bytes(space.end()));
+        }
+    }
+
+    /// Finds out which slots the databases name now, and gives their versions a new claim.
+    fn sweep(self: &Arc<Self>, space: &mut FreeSpace) {
+        // Before the list of databases, to which an import adds its own before it ends.
+        let early = self.has_bug(SeededBug::EarlyDatabases).then(|| self.databases());
+        self.interlude();
+        let mut named = space.begin_sweep();
+        let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
+        self.interlude();
+        for database in &early.unwrap_or_else(|| self.databases()) {
+            // In one step: a version with the new lease that is unknown here would lose its pages.
+            let mut versions = database.renew_lease(&self.lease(database));
+            self.interlude();
+            if self.has_bug(SeededBug::EarlyLease) {
+                versions = vec![database.pin(View::Committed)];
+            }
+            let mut counted = None;
+            for version in &versions {
+                version.tree.addresses(counted, &mut |address| named.insert(address.slot()));
+                counted = Some(&version.tree);
+            }
+        }
+        let before = if self.has_bug(SeededBug::NoLease) { Weak::new() } else { Arc::downgrade(&before) };
+        space.end_sweep(named, before);
+    }
+
+    fn evict_committed(self: &Arc<Self>, space: &mut FreeSpace) -> io::Result<usize> {
+        let databases = self.databases();
         let sizes = databases.iter().map(|database| database.pin(View::Committed).n_pages() as usize);
-        let sizes: Vec<usize> = sizes.collect();
-        if sizes.iter().sum::<usize>() <= self.kept_max {
+        // Small databases take the room of the cache.
+        if sizes.sum::<usize>() + self.cache.len() <= cache_pages(self.budget) {
             return Ok(0);
         }
         let mut count = 0;
-        // Pages that are committed meanwhile are left for the next call.
-        for (database, mut left) in databases.iter().zip(sizes) {
-            while left > 0 {
-                let pages = database.pin(View::Committed).tree.pages_in_memory(left.min(PAGES_PER_WRITE));
-                if pages.is_empty() {
-                    break;
-                }
-                left -= pages.len();
-                count += self.evict(database, pages, space)?;
+        for database in &databases {
+            // Page 1 stays: each transaction reads it.
+            // One pass: pages before it that are committed meanwhile are left for the next call.
+            let (mut after, last) = (PageNo(1), database.pin(View::Committed).n_pages());
+            while after.0 < last {
+                let pages = database.pin(View::Committed).tree.pages_in_memory(after, PAGES_PER_WRITE);
+                let Some((no, _)) = pages.last() else { break };
+                after = *no;
+                count += self.evict(Some(database), pages, space)?.len();
             }
         }
         Ok(count)
     }
 
     pub(super) fn databases(&self) -> Vec<Arc<Database>> {
-        let mut databases = lock(&self.databases);
-        databases.retain(|database| database.strong_count() > 0);
-        databases.iter().filter_map(Weak::upgrade).collect()
+        lock(&self.databases).iter().filter_map(Weak::upgrade).collect()
     }
 
-    fn evict(
-        &self,
-        database: &Database,
+    /// Writes pages, and replaces them by their addresses where the database still has them.
+    pub(super) fn evict(
+        self: &Arc<Self>,
+        database: Option<&Arc<Database>>,
         pages: Vec<(PageNo, Page)>,
         space: &mut FreeSpace,
-    ) -> io::Result<usize> {
-        let written = self.write(pages, space)?;
+    ) -> io::Result<Vec<Written>> {
+        let addresses = self.write(pages.iter().map(|(_, page)| page), space)?;
+        let written: Vec<Written> =
+            pages.into_iter().zip(addresses).map(|((no, page), address)| (no, page, address)).collect();
         let cache =
             || written.iter().for_each(|(_, page, address)| self.cache.put(address.slot(), page.clone()));
         // Before any version names the slots: else a reader may find the image that was there before.
         if !self.has_bug(SeededBug::LateCache) {
             cache();
         }
-        for part in written.chunks(PAGES_PER_LOCK) {
-            self.interlude();
-            database.evict(part);
+        if let Some(database) = database {
+            // A leader's snapshot brings its own lease, whose claim may be too old for these slots.
+            let lease = self.lease(database);
+            for part in written.chunks(PAGES_PER_LOCK) {
+                self.interlude();
+                database.evict(part, &lease);
+            }
         }
         if self.has_bug(SeededBug::LateCache) {
             self.interlude();
             cache();
         }
-        Ok(written.len())
-    }
-
-    fn write(&self, pages: Vec<(PageNo, Page)>, space: &mut FreeSpace) -> io::Result<Vec<Written>> {
-        let slots = space.take(pages.len());
-        let place = |((no, page), slot): ((PageNo, Page), &u32)| {
-            let address = PageAddress::new(*slot, page.as_slice())?;
-            Some((no, page, address))
-        };
-        let written: Vec<Written> = pages.into_iter().zip(&slots).filter_map(place).collect();
-        let neighbours = |one: &Written, next: &Written| one.2.slot() + 1 == next.2.slot();
-        let mut run = Vec::new();
-        for pages in written.chunk_by(neighbours) {
-            let Some((.., first)) = pages.first() else { continue };
-            run.clear();
-            pages.iter().for_each(|(_, page, _)| run.extend_from_slice(page.as_slice()));
-            if let Err(error) = self.file.write(offset(first.slot()), &run) {
-                space.put_back(&slots);
-                return Err(error);
-            }
-        }
         Ok(written)
     }
 
-    /// Leaves behind all slots that the databases do not name now. The readers of older versions may.
-    fn leave_behind(self: &Arc<Self>, databases: &[Arc<Database>], imported: SlotSet, space: &mut FreeSpace) {
-        let newer = Arc::default();
-        let lease = Lease { store: Arc::clone(self), waiting: Arc::clone(&newer) };
-        let mut named = imported;
-        for database in databases {
-            // In one step: a version that is older than the lease, and unknown here, would lose its pages.
-            let mut versions = database.renew_lease(&lease);
-            if self.has_bug(SeededBug::EarlyLease) {
-                self.interlude();
-                versions = vec![database.pin(View::Committed)];
-            }
-            for version in versions {
-                version.tree.addresses(&mut |address| named.insert(address.slot()));
+    /// Writes pages to free slots, all or none.
+    pub(super) fn write<'a>(
+        &self,
+        pages: impl Iterator<Item = &'a Page>,
+        space: &mut FreeSpace,
+    ) -> io::Result<Vec<PageAddress>> {
+        let place = |page: &'a Page| Some((PageAddress::new(space.take()?, page.as_slice())?, page));
+        let placed: Vec<_> = pages.map(place).collect::<Option<_>>().ok_or(io::ErrorKind::FileTooLarge)?;
+        let mut bytes = Vec::new();
+        for run in placed.chunk_by(|(one, _), (next, _)| one.slot() + 1 == next.slot()) {
+            let Some((first, _)) = run.first() else { continue };
+            bytes.clear();
+            run.iter().for_each(|(_, page)| bytes.extend_from_slice(page.as_slice()));
+            if let Err(error) = self.file.write(slot_offset(first.slot()), &bytes) {
+                placed.iter().for_each(|(address, _)| space.put_back(address.slot()));
+                return Err(error);
             }
         }
-        let mut older = std::mem::replace(&mut *lock(&self.lease), newer);
-        if self.has_bug(SeededBug::NoLease) {
-            older = Arc::default();
-        }
-        space.leave(&named, &older);
+        Ok(placed.into_iter().map(|(address, _)| address).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! The store beside a model: random transactions, readers and spills, also in the middle of a spill.
+//! The store beside a model: random transactions, readers, snapshots and spills, also in the middle of a spill.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::memory_file::MemoryFile;
 use super::seeded_bugs::SeededBug;
-use super::{MemoryFile, PAGE_BYTES, PageError, PageStore};
-use crate::base::{PageNo, Prng, lock};
+use super::{Caching, Import, PageStore, Reservation};
+use crate::base::{PageAddress, PageNo, Prng, SLOT_BYTES, lock};
 use crate::pages::{
     Changes, CommitDenied, Database, Page, StoredPage, Version, View, WriteLockError, WriterId, page1,
 };
@@ -29,7 +30,7 @@ pub(super) fn interlude() {
 
 /// An image that no other page, and no other value, has.
 fn image(no: u32, value: u64) -> Page {
-    let mut image = vec![0x55; PAGE_BYTES];
+    let mut image = vec![0x55; SLOT_BYTES];
     image[..8].copy_from_slice(&value.to_le_bytes());
     image[8..12].copy_from_slice(&no.to_le_bytes());
     Page::from_slice(&image)
@@ -37,7 +38,7 @@ fn image(no: u32, value: u64) -> Page {
 
 /// Page 1 as SQLite writes it for a database of so many pages.
 fn first(pinned: &Version, n_pages: u32) -> Page {
-    let mut first = vec![0; PAGE_BYTES];
+    let mut first = vec![0; SLOT_BYTES];
     page1::present(pinned.held(PageNo(1)).unwrap().as_slice(), pinned.counter() + 1, 0, &mut first);
     first[28..32].copy_from_slice(&n_pages.to_be_bytes());
     Page::from_slice(&first)
@@ -78,6 +79,12 @@ struct World {
     committed: Content,
     speculative: VecDeque<(u64, Content)>,
     readers: Vec<(Arc<Version>, Content)>,
+    /// The version for the next snapshot, which is written later.
+    pinned: Option<(Arc<Version>, Content)>,
+    /// The two newest page tables.
+    tables: VecDeque<(Reservation, BTreeMap<u32, PageAddress>, Content)>,
+    /// A leader's snapshot; the import has ended once the database is attached.
+    intake: Option<(Option<Import>, Arc<Database>, Content)>,
 }
 
 impl World {
@@ -110,7 +117,36 @@ impl World {
         (pages, n_pages, content)
     }
 
+    /// A leader's snapshot has arrived.
+    fn begin_intake(&mut self, store: &Arc<PageStore>) {
+        self.value += 1;
+        let (import, content): (_, Content) = (store.import(), (2..=60).map(|no| (no, self.value)).collect());
+        let pages = content.iter().map(|(no, value)| import.add(image(*no, *value)).unwrap());
+        let pages = std::iter::once(first(&self.db.pin(View::Committed), 60).into()).chain(pages);
+        let fresh = Database::from_snapshot(b"test", 4096, (1..).map(PageNo).zip(pages), 60).unwrap();
+        self.intake = Some((Some(import), fresh, content));
+    }
+
+    fn step_intake(&mut self) {
+        match self.intake.take() {
+            Some((Some(import), fresh, content)) => {
+                import.attach(&fresh);
+                self.intake = Some((None, fresh, content));
+            }
+            Some((None, fresh, content)) => {
+                drop(self.db.restore_from(&fresh).unwrap());
+                self.speculative.clear();
+                self.committed = content;
+            }
+            None => {}
+        }
+    }
+
     fn step(&mut self) {
+        if self.below(8) == 0 {
+            self.step_intake();
+            self.pinned.get_or_insert_with(|| (self.db.pin(View::Committed), self.committed.clone()));
+        }
         // Slots are free again only when the oldest readers have gone.
         if self.readers.len() > 5 {
             self.readers.remove(0);
@@ -180,14 +216,32 @@ impl World {
                 }
             }
         }
+        for (slots, table, content) in &self.tables {
+            for (no, value) in content.iter().filter(|(no, _)| **no % 4 == some) {
+                let found = slots.read((b"test", PageNo(*no)), table[no]);
+                if found != Ok(image(*no, *value)) {
+                    return Err(format!("page {no} of a snapshot: {value} expected, found {found:?}"));
+                }
+            }
+        }
         Ok(())
     }
 }
 
+/// Writes the snapshot that was pinned some spills ago, and deletes the oldest one.
+fn write_snapshot(world: &RefCell<World>, store: &Arc<PageStore>) {
+    let Some((version, content)) = world.borrow_mut().pinned.take() else { return };
+    let mut version = Arc::unwrap_or_clone(version);
+    let slots = store.write_out([&mut version]).unwrap();
+    let table = content.keys().map(|no| (*no, version.address(PageNo(*no)).unwrap())).collect();
+    let tables = &mut world.borrow_mut().tables;
+    tables.truncate(1);
+    tables.push_front((slots, table, content));
+}
+
 /// Random steps, also in the middle of spills. Returns how many pages were written, and the slots for them.
 fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
-    let file = MemoryFile::default();
-    let mut store = PageStore::new(Box::new(file), 64 * PAGE_BYTES);
+    let mut store = MemoryFile::default().store(64);
     store.seeded_bug = bug;
     let (store, db) = (Arc::new(store), database());
     store.attach(&db);
@@ -198,6 +252,9 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
         committed: Content::new(),
         speculative: VecDeque::new(),
         readers: Vec::new(),
+        pinned: None,
+        tables: VecDeque::new(),
+        intake: None,
     }));
     let found = Rc::new(Cell::new(None));
     let meanwhile = {
@@ -215,6 +272,12 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
     let mut outcome = Ok(());
     for step in 0..200 {
         world.borrow_mut().step();
+        if step % 23 == 0 {
+            write_snapshot(&world, &store);
+        }
+        if step % 35 == 0 {
+            world.borrow_mut().begin_intake(&store);
+        }
         if step % 7 == 0 {
             written += store.spill().unwrap();
             outcome = world.borrow().check();
@@ -226,7 +289,7 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
     }
     INTERLUDE.set(None);
     outcome.map_err(|text| format!("seed {seed}: {text}"))?;
-    let slots = lock(&store.space).end();
+    let slots = usize::try_from(lock(&store.space).end()).unwrap();
     Ok((written, slots))
 }
 
@@ -242,14 +305,20 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
 
 #[test]
 fn each_seeded_bug_is_found() {
-    for bug in [SeededBug::NoLease, SeededBug::EarlyLease, SeededBug::LateCache] {
+    for bug in [
+        SeededBug::NoLease,
+        SeededBug::EarlyLease,
+        SeededBug::LateCache,
+        SeededBug::NoReservation,
+        SeededBug::EarlyDatabases,
+    ] {
         assert!((0..40).any(|seed| run(seed, Some(bug)).is_err()), "{bug:?}");
     }
 }
 
 /// A database of so many pages, all in the file.
 fn spilled(file: &MemoryFile, pages: u32) -> (Arc<PageStore>, Arc<Database>) {
-    let store = Arc::new(PageStore::new(Box::new(file.clone()), 0));
+    let store = Arc::new(file.store(0));
     let db = database();
     store.attach(&db);
     let content = (2..=pages).map(|no| (no, u64::from(no))).collect();
@@ -271,10 +340,11 @@ fn a_damaged_or_missing_image_is_an_error_and_not_a_page() {
     lock(&file.bytes).iter_mut().for_each(|byte| *byte ^= 1);
     let errors: Vec<_> = (2..=300).filter_map(|no| version.scan(PageNo(no)).err()).collect();
     assert!(errors.len() > 200, "all but those in the cache");
-    assert!(errors.iter().all(|error| matches!(error, PageError::Damaged { .. })));
+    assert!(errors.iter().all(|error| error.0.contains(": checksum ")));
     assert_eq!(*lock(&file.errors), errors);
     lock(&file.bytes).clear();
-    assert!(matches!(version.scan(PageNo(2)), Err(PageError::Unreadable { slot: 1, .. })));
+    let text = "page file, slot 1: page 2 of database 'test': unexpected end of file";
+    assert_eq!(version.scan(PageNo(2)).unwrap_err().0, text);
 }
 
 #[test]
@@ -321,15 +391,13 @@ fn a_full_file_has_room_for_pages_that_replace_others() {
     let seq = publish(&db, 800, &(2..=50).map(|no| (no, 7)).collect()).seq();
     drop(db.commit_to(seq));
     (0..20).for_each(|_| assert!(store.spill().is_err(), "the reader has the pages before"));
-    assert!(lock(&store.space).waiting() <= 8, "each set takes memory");
     drop(reader);
-    store.spill().unwrap_err();
     assert_eq!(store.spill().unwrap(), 49, "the slots before are free");
 }
 
 #[test]
 fn databases_with_other_pages_and_those_that_are_gone_are_left_alone() {
-    let store = Arc::new(PageStore::new(Box::new(MemoryFile::default()), 0));
+    let store = Arc::new(MemoryFile::default().store(0));
     let small = Database::new(b"small", 512, 3_040_001);
     store.attach(&small);
     let pages = (2..=9).map(|no| (PageNo(no), Page::from_slice(&[1; 512]))).collect();
@@ -350,9 +418,8 @@ fn imported_pages_stay_until_their_database_is_gone() {
         }
     };
     let import = store.import();
-    let pages: Vec<_> = (2..=300).map(|no| import.add(image(no, 5).shared()).unwrap()).collect();
+    let pages: Vec<_> = (2..=300).map(|no| import.add(image(no, 5)).unwrap()).collect();
     write_much(10);
-    assert!((2..).zip(&pages).all(|(no, page)| import.read(page).unwrap() == image(no, 5)));
     let first = std::iter::once(first(&db.pin(View::Committed), 300).into());
     let copy =
         Database::from_snapshot(b"copy", 4096, (1..).map(PageNo).zip(first.chain(pages)), 300).unwrap();
@@ -364,32 +431,56 @@ fn imported_pages_stay_until_their_database_is_gone() {
     drop((version, copy));
     write_much(30);
     write_much(40);
-    assert!(lock(&store.space).take(200).iter().any(|slot| *slot < 300), "its slots are free");
+    assert!(store.stats().file - store.stats().free < 300 * 4096, "its slots are free");
 }
 
 #[test]
 fn an_imported_page_is_read_where_the_cache_had_another_one() {
     let (store, db) = spilled(&MemoryFile::default(), 5);
-    commit_all(&db, 5, 7);
+    drop(db);
     store.spill().unwrap();
     let import = store.import();
     for no in 2..=5 {
-        let page = import.add(image(no, 9).shared()).unwrap();
-        assert!(matches!(page, StoredPage::Evicted(address) if address.slot() == no - 1), "a slot again");
-        assert_eq!(import.read(&page).unwrap(), image(no, 9));
+        let StoredPage::Evicted(address) = import.add(image(no, 9)).unwrap() else { panic!("in memory") };
+        assert_eq!(address.slot(), no - 1, "a slot again");
+        assert_eq!(store.read((b"", PageNo(no)), address, Caching::Keep).unwrap(), image(no, 9));
     }
 }
 
 #[test]
 fn the_slots_of_a_failed_import_are_free_though_nothing_else_is_written() {
     let file = MemoryFile::default();
-    let store = Arc::new(PageStore::new(Box::new(file.clone()), 0));
+    let store = Arc::new(file.store(0));
     let import = store.import();
-    (2..=300).for_each(|no| drop(import.add(image(no, 5).shared()).unwrap()));
+    (2..=300).for_each(|no| drop(import.add(image(no, 5)).unwrap()));
     store.spill().unwrap();
     let before = file.requests.load(Ordering::Relaxed);
     drop(import);
     assert_eq!(file.requests.load(Ordering::Relaxed), before + 1);
     store.spill().unwrap();
-    assert_eq!(lock(&store.space).take(1), [1]);
+    assert_eq!(lock(&store.space).take(), Some(1));
+}
+
+#[test]
+fn a_large_transaction_keeps_its_pages_and_takes_none_back_that_were_evicted_meanwhile() {
+    let (store, db) = spilled(&MemoryFile::default(), 300);
+    drop(db.commit_to(publish(&db, 600, &(301..=600).map(|no| (no, no.into())).collect()).seq()));
+    let pinned = db.pin(View::Head);
+    db.reserve(WriterId(1), &pinned).unwrap();
+    assert_eq!(store.spill().unwrap(), 300);
+    let seq = finish(&db, pinned, 10_600, &(601..=10_600).map(|no| (no, no.into())).collect()).seq();
+    store.spill().unwrap();
+    drop(db.commit_to(seq));
+    assert_eq!(store.spill().unwrap(), 10_000);
+    let version = db.pin(View::Committed);
+    assert!((2..=10_600).all(|no| *version.scan(PageNo(no)).unwrap().unwrap() == image(no, no.into())));
+}
+
+#[test]
+fn the_file_shrinks_with_its_databases() {
+    let file = MemoryFile::default();
+    let (store, db) = spilled(&file, 1000);
+    drop(db);
+    store.spill().unwrap();
+    assert_eq!((lock(&file.bytes).len(), store.stats().file), (64 * 4096, 64 * 4096));
 }

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::{BITS, Node, Slot, Tree, bits, slot, width};
-use crate::base::PageNo;
-use crate::pages::{Page, PageAddress};
+use crate::base::{PageAddress, PageNo};
+use crate::pages::Page;
 
 /// A page of a tree, and where it was written to.
 pub(in crate::pages) type Written = (PageNo, Page, PageAddress);
 
 impl Tree {
-    /// The pages in memory without page 1, ascending, at most `limit`.
-    pub(in crate::pages) fn pages_in_memory(&self, limit: usize) -> Vec<(PageNo, Page)> {
+    /// The pages in memory that follow page `after`, ascending, at most `limit`.
+    pub(in crate::pages) fn pages_in_memory(&self, after: PageNo, limit: usize) -> Vec<(PageNo, Page)> {
         let mut found = Vec::new();
-        gather(&self.root, self.level, 0, limit, &mut found);
+        gather(&self.root, self.level, 0, (after.0.into(), limit), &mut found);
         found
     }
 
@@ -24,28 +24,30 @@ impl Tree {
         evict(&mut self.root, self.level, written.get(..end).unwrap_or_default());
     }
 
-    /// Calls `note` with the address of each evicted page.
-    pub(in crate::pages) fn addresses(&self, note: &mut impl FnMut(PageAddress)) {
-        addresses(&self.root, note);
+    /// Calls `note` with the address of each evicted page, but for nodes that the tree `known` shares.
+    pub(in crate::pages) fn addresses(&self, known: Option<&Self>, note: &mut impl FnMut(PageAddress)) {
+        addresses(&self.root, known.map(|known| &*known.root), note);
     }
 }
 
-fn gather(node: &Node, level: u32, first: u64, limit: usize, found: &mut Vec<(PageNo, Page)>) {
+fn gather(node: &Node, level: u32, first: u64, (from, limit): (u64, usize), found: &mut Vec<(PageNo, Page)>) {
     for at in bits(node.holding()) {
         if found.len() >= limit {
             return;
         }
         let key = first + at as u64 * width(level);
+        if key + width(level) <= from {
+            continue;
+        }
         match node {
             Node::Inner(inner) => {
                 if let Some(Some(child)) = inner.children.get(at) {
-                    gather(child, level.saturating_sub(1), key, limit, found);
+                    gather(child, level.saturating_sub(1), key, (from, limit), found);
                 }
             }
             Node::Leaf(leaf) => {
                 let page = leaf.slots.get(at).and_then(Slot::held);
-                // Page 1 stays: each transaction reads it.
-                let no = u32::try_from(key + 1).ok().filter(|no| *no > 1);
+                let no = u32::try_from(key + 1).ok();
                 found.extend(no.map(PageNo).zip(page.cloned()));
             }
         }
@@ -84,9 +86,20 @@ fn evict(node: &mut Arc<Node>, level: u32, written: &[Written]) {
     }
 }
 
-fn addresses(node: &Node, note: &mut impl FnMut(PageAddress)) {
+fn addresses(node: &Node, known: Option<&Node>, note: &mut impl FnMut(PageAddress)) {
+    if known.is_some_and(|known| std::ptr::eq(known, node)) {
+        return;
+    }
     match node {
-        Node::Inner(inner) => inner.children.iter().flatten().for_each(|child| addresses(child, note)),
+        Node::Inner(inner) => {
+            for (at, child) in inner.children.iter().enumerate() {
+                let known = match known {
+                    Some(Node::Inner(known)) => known.children.get(at).and_then(Option::as_deref),
+                    _ => None,
+                };
+                child.iter().for_each(|child| addresses(child, known, note));
+            }
+        }
         Node::Leaf(leaf) => {
             for slot in &leaf.slots {
                 if let Slot::Evicted(Some(address)) = slot {
@@ -103,8 +116,8 @@ mod tests {
 
     use super::super::{Found, Tree};
     use super::Written;
-    use crate::base::{PageNo, Prng};
-    use crate::pages::{Page, PageAddress};
+    use crate::base::{PageAddress, PageNo, Prng};
+    use crate::pages::Page;
 
     fn page(value: u32) -> Page {
         Page::from_slice(&value.to_le_bytes())
@@ -130,9 +143,9 @@ mod tests {
                 }
                 1 => frozen.push((tree.clone(), model.clone())),
                 2 => {
-                    let limit = below(300) as usize;
-                    let found = tree.pages_in_memory(limit);
-                    let held = model.iter().filter(|(no, (_, held))| **no > 1 && *held);
+                    let (limit, after) = (below(300) as usize, 1 + below(100));
+                    let found = tree.pages_in_memory(PageNo(after), limit);
+                    let held = model.iter().filter(|(no, (_, held))| **no > after && *held);
                     let expected = held.take(limit).map(|(no, (value, _))| (PageNo(*no), page(*value)));
                     assert_eq!(found, expected.collect::<Vec<_>>());
                     let written: Vec<Written> =
@@ -158,7 +171,7 @@ mod tests {
         for (tree, model) in &frozen {
             assert_eq!(tree.count(), model.len());
             let (mut addresses, mut evicted) = (Vec::new(), Vec::new());
-            tree.addresses(&mut |address| addresses.push(address));
+            tree.addresses(None, &mut |address| addresses.push(address));
             for (no, (value, held)) in model {
                 match tree.get(PageNo(*no)).unwrap() {
                     Found::Held(found) => assert!(*held && *found == page(*value), "page {no}"),
@@ -170,7 +183,7 @@ mod tests {
             }
             assert_eq!(addresses, evicted);
         }
-        assert!(frozen.iter().any(|(tree, _)| tree.pages_in_memory(usize::MAX).len() < tree.count() / 2));
+        assert!(frozen.iter().any(|(tree, _)| tree.count_held() < tree.count() / 2));
     }
 
     #[test]
@@ -178,7 +191,7 @@ mod tests {
         let mut old = Tree::new();
         (1..=500).for_each(|no| old.set(PageNo(no), page(no)));
         let written: Vec<Written> = old
-            .pages_in_memory(300)
+            .pages_in_memory(PageNo(1), 300)
             .into_iter()
             .map(|(no, page)| (no, page.clone(), address(no, &page)))
             .collect();

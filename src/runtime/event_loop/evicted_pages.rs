@@ -1,4 +1,4 @@
-//! Reads of evicted pages for dumps, on a thread of their own.
+//! Evicted pages: news of the page file, and reads for dumps on a thread of their own.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -8,8 +8,10 @@ use crossbeam_channel::{Sender, unbounded};
 use super::{EventLoop, LoopHandle, Message};
 use crate::base::{PageNo, Time};
 use crate::engine::{ConnectionId, DatabaseId};
-use crate::pages::{Page, PageError, Version};
+use crate::pages::{Page, PageError, PageEvent, Version};
+use crate::runtime::log_writer::DiskWork;
 use crate::runtime::os::threads;
+use crate::storage::page_file::PageFile;
 
 /// Pages that a client's dump needs next.
 #[derive(Debug)]
@@ -21,6 +23,18 @@ pub(super) struct PagesWanted {
 }
 
 impl EventLoop {
+    /// The page file, for another thread.
+    pub(super) fn page_file(&self) -> Option<Arc<PageFile>> {
+        self.page_file.as_ref().map(|handle| Arc::clone(&handle.0))
+    }
+
+    pub(super) fn handle_page_event(&mut self, event: PageEvent, now: Time) {
+        if matches!(event, PageEvent::Full(_)) {
+            self.submit(DiskWork::ReleaseRoom);
+        }
+        self.core.handle_page_event(event, now);
+    }
+
     /// Reads pages for a dump. The thread starts with the first request, and stays.
     pub(super) fn read_pages(&mut self, wanted: PagesWanted, now: Time) {
         let (conn, of) = (wanted.conn, (wanted.db, wanted.version.seq()));
@@ -34,7 +48,7 @@ impl EventLoop {
         });
         if let Err(text) = sent {
             log::warn!("dump of client {}: {text}", conn.0);
-            self.core.handle_pages_read(conn, of, Err(PageError::NotRead), now);
+            self.core.handle_pages_read(conn, of, Err(PageError(text)), now);
         }
     }
 }
@@ -44,7 +58,7 @@ fn start(handle: LoopHandle) -> Result<Sender<PagesWanted>, String> {
     let serve = move || {
         for PagesWanted { conn, db, version, pages } in wanted {
             let read = catch_unwind(AssertUnwindSafe(|| read(&version, &pages)));
-            let result = read.unwrap_or(Err(PageError::NotRead));
+            let result = read.unwrap_or_else(|_| Err(PageError("the thread panicked".to_owned())));
             let of = (db, version.seq());
             // Before the event loop continues: it would have to copy the nodes of a shared version.
             drop(version);

@@ -8,7 +8,7 @@
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
 //!   entries
-//! - `evicted_pages`: `read_pages` for dumps
+//! - `evicted_pages`: `handle_page_event`, `read_pages` for dumps
 //! - `roles`: `describe`, `begin_handover`
 //! - `stats`: `report` for metrics and the log
 //!
@@ -46,7 +46,7 @@ use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::Core;
 use crate::node::clients::report::DirectorySpace;
 use crate::node::effect::{Effect, HandoverStep};
-use crate::pages::{Page, PageError};
+use crate::pages::{Page, PageError, PageEvent};
 use crate::roles::{NodeMetadata, Targets};
 use crate::storage::snapshots::FinishedSnapshot;
 use mailbox::{Inbox, Mailbox};
@@ -88,8 +88,8 @@ pub enum Message {
         of: (DatabaseId, u64),
         result: Result<Vec<(PageNo, Page)>, PageError>,
     },
-    /// From the thread that evicts pages: writers had to wait for it.
-    Spilled,
+    /// From the thread of the page file.
+    PageFile(PageEvent),
     /// From a snapshot thread: the finished files.
     Snapshot(Result<FinishedSnapshot, String>),
     /// From a thread that connects to a peer.
@@ -351,7 +351,7 @@ impl EventLoop {
             Message::Sql(SqlDone::Closed { conn }) => self.forget_sql(conn, now),
             Message::Disk(done) => self.handle_disk(done, now),
             Message::PagesRead { conn, of, result } => self.core.handle_pages_read(conn, of, result, now),
-            Message::Spilled => self.core.handle_spilled(now),
+            Message::PageFile(event) => self.handle_page_event(event, now),
             Message::EntriesRead { first, result } => self.core.handle_entries_read(first, result, now),
             Message::IntakeRoom => self.core.pause_intake(false, now),
             Message::Arrived { attempt, result } => self.handle_arrived(attempt, result, now),

@@ -7,7 +7,12 @@ use crate::runtime::log_writer::DiskDone;
 impl EventLoop {
     pub(super) fn handle_disk(&mut self, done: DiskDone, now: Time) {
         self.log_writer.handle_done(&done);
+        if let Some(file) = self.page_file.as_ref().filter(|_| !matches!(done, DiskDone::Persisted { .. })) {
+            // A snapshot may have been deleted.
+            file.0.wake();
+        }
         match done {
+            DiskDone::Discarded => {}
             DiskDone::Persisted { ticket } => {
                 // Clients that waited for this write may write again.
                 self.pool.handle_write(now);

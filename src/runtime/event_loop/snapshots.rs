@@ -76,7 +76,7 @@ impl SnapshotTransfers {
     }
 
     fn drop_intake(&mut self) {
-        self.intake = None;
+        self.intake.take().into_iter().for_each(SnapshotReceiver::cancel);
         self.receiving = 0;
     }
 }
@@ -94,9 +94,9 @@ impl EventLoop {
         let cancelled = self.transfers.begin_writing();
         let (time, compress) = (self.next_snapshot_time(), self.compress);
         let (directory, handle) = (self.directory.metered(&self.meters.snapshots), self.handle.clone());
-        let held = Arc::clone(&self.lock);
+        let (held, page_file) = (Arc::clone(&self.lock), self.page_file());
         let started = threads::start("dqlite-snapshot", move || {
-            let result = write::write(directory, job, compress, time, &cancelled);
+            let result = write::write(directory, page_file.as_deref(), job, compress, time, &cancelled);
             // The directory stays locked until its files are finished or removed.
             drop(held);
             handle.deliver(Message::Snapshot(result));
@@ -153,8 +153,7 @@ impl EventLoop {
         let attempt = self.transfers.attempts;
         let InstallSnapshot { meta, configuration_bytes, data_bytes, .. } = head;
         let header = SnapshotHeader { meta, configuration_bytes, time: self.next_snapshot_time() };
-        let store = self.page_file.as_ref().map(|file| Arc::clone(&file.store));
-        let job = IntakeJob { header, data_bytes, compress: self.compress, store };
+        let job = IntakeJob { header, data_bytes, compress: self.compress, page_file: self.page_file() };
         let (woken, done, held) = (self.handle.clone(), self.handle.clone(), Arc::clone(&self.lock));
         let intake = SnapshotReceiver::start(
             self.directory.metered(&self.meters.snapshots),
@@ -241,7 +240,7 @@ impl EventLoop {
         self.transfers.attempts += 1;
         let (attempt, end) = (self.transfers.attempts, TransferEnd::default());
         let (directory, handle) = (self.directory.clone(), self.handle.clone());
-        let job = TransferJob { to, term, wanted };
+        let job = TransferJob { to, term, wanted, page_file: self.page_file() };
         let (watched, place, reporter) = (end.clone(), address.clone(), handle.clone());
         let written = move |bytes| reporter.deliver(Message::SnapshotWritten { to, attempt, bytes });
         let run = move |socket: Result<OwnedFd, String>| {

@@ -1,6 +1,7 @@
 //! Statistics: the report for metrics, one log line every 30 seconds, and the room in the data directory.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::clients::SqlOwner;
@@ -68,6 +69,7 @@ impl EventLoop {
             sql_connections: open.count() as u64,
             snapshots_running: self.snapshots_running as u64,
             sent: self.peers.transfers().collect(),
+            page_store: self.page_file().map(|file| Arc::clone(file.store())),
         }
     }
 

@@ -126,7 +126,7 @@ impl LogWriterHandle {
                 }
             }
             DiskWork::Install { .. } | DiskWork::Restore { .. } => self.installs += 1,
-            DiskWork::Discard { .. } => {}
+            DiskWork::Discard { .. } | DiskWork::ReleaseRoom => {}
             DiskWork::Close => self.requester.end(),
         }
         self.hand_over();
@@ -167,7 +167,7 @@ impl LogWriterHandle {
             | DiskDone::NotRestored { .. } => {
                 self.installs = self.installs.saturating_sub(1);
             }
-            DiskDone::Closed { .. } => {}
+            DiskDone::Discarded | DiskDone::Closed { .. } => {}
         }
     }
 }

@@ -42,6 +42,8 @@ pub enum DiskWork {
     Restore { snapshot: FinishedSnapshot },
     /// Deletes the files of a snapshot that is no longer needed.
     Discard { snapshot: FinishedSnapshot },
+    /// Deletes what only nodes that lag would need: the page file has no room.
+    ReleaseRoom,
     /// Closes the files and ends the thread.
     Close,
 }
@@ -74,6 +76,8 @@ pub enum DiskDone {
         no_space: bool,
         text: String,
     },
+    /// The files of a needless snapshot are deleted.
+    Discarded,
     /// The files are closed.
     Closed {
         /// The reason why they could not be closed cleanly, if so. Reported work stays durable.
@@ -135,7 +139,7 @@ fn refused(work: &DiskWork) -> Option<DiskDone> {
         DiskWork::Persist { ticket, .. } => DiskDone::Failed { ticket: *ticket, no_space: false, text },
         DiskWork::Install { .. } => DiskDone::NotInstalled { text },
         DiskWork::Restore { .. } => DiskDone::NotRestored { next: Index(0), no_space: false, text },
-        DiskWork::Discard { .. } => return None,
+        DiskWork::Discard { .. } | DiskWork::ReleaseRoom => return None,
         DiskWork::Close => DiskDone::Closed { error: Some(text) },
     })
 }
@@ -242,7 +246,12 @@ impl<D: Disk> LogWriter<D> {
                     batch.flush(writer, report);
                     report(batch.restore(writer, snapshot));
                 }
-                DiskWork::Discard { snapshot } => writer.discard_snapshot(&snapshot),
+                DiskWork::Discard { snapshot } => {
+                    writer.discard_snapshot(&snapshot);
+                    report(DiskDone::Discarded);
+                }
+                // After a failure the next append fails, and tells.
+                DiskWork::ReleaseRoom => drop(writer.release_room()),
                 DiskWork::Close => {
                     *closed = true;
                     batch.flush(writer, report);

@@ -18,10 +18,11 @@ use std::time::Duration;
 use crossbeam_channel::{Sender, bounded};
 
 use super::os::clock;
-use crate::base::counters::{DiskCounters, Sizes};
+use crate::base::counters::{DiskCounters, PageCounters, Sizes};
 use crate::base::histogram::Latency;
 use crate::base::{NodeId, Role};
 use crate::node::stats::{MessageCounts, NodeStats, Snapshots};
+use crate::pages::PageStore;
 use checksum::Checksums;
 use text::Exposition;
 
@@ -38,6 +39,9 @@ pub struct Meters {
     /// Writes and syncs of segments in preparation.
     pub ahead: Arc<DiskCounters>,
     pub snapshots: Arc<DiskCounters>,
+    /// Writes and syncs of the page file, and of the start that opens it.
+    pub pages: Arc<DiskCounters>,
+    pub page_reads: Arc<PageCounters>,
     /// Entries per write of the log.
     pub batches: Arc<Sizes>,
     /// Duration of snapshots of this node's databases.
@@ -56,6 +60,8 @@ impl Default for Meters {
             log: disk(),
             ahead: disk(),
             snapshots: disk(),
+            pages: disk(),
+            page_reads: Arc::default(),
             batches: Arc::default(),
             snapshot_latency: Latency::default(),
             snapshot_bytes: AtomicU64::new(0),
@@ -74,6 +80,8 @@ pub struct StatsReport {
     pub snapshots_running: u64,
     /// Messages sent to other servers.
     pub sent: BTreeMap<NodeId, MessageCounts>,
+    /// Has the evicted pages, if there is a memory budget.
+    pub page_store: Option<Arc<PageStore>>,
 }
 
 /// A node whose statistics can be requested.
@@ -107,9 +115,10 @@ impl StatsSource {
             add_peers(page, &id, report);
         }
         page.add_latencies("dqlite_loop_turn_seconds", node, &meters.turns.read());
-        for (what, disk) in
-            [("log", &meters.log), ("preallocate", &meters.ahead), ("snapshot", &meters.snapshots)]
-        {
+        let store = report.as_ref().and_then(|report| report.page_store.as_deref());
+        store.into_iter().for_each(|store| add_pages(page, &id, store, &meters.page_reads));
+        let disks = [("log", &meters.log), ("preallocate", &meters.ahead), ("snapshot", &meters.snapshots)];
+        for (what, disk) in disks.into_iter().chain(store.map(|_| ("pages", &meters.pages))) {
             let labels: &[(&str, &str)] = &[("node", &id), ("use", what)];
             page.add_latencies("dqlite_sync_seconds", labels, &disk.syncs.read());
             page.add("dqlite_written_bytes_total", labels, disk.bytes.get());
@@ -144,9 +153,9 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
         page.add(name, node, value);
     }
     for (database, version) in &stats.databases {
-        let (name, bytes) = (String::from_utf8_lossy(database.name()), u64::from(version.n_pages()));
+        let name = String::from_utf8_lossy(database.name());
         let labels: &[(&str, &str)] = &[("node", id), ("database", &name)];
-        page.add("dqlite_database_bytes", labels, bytes * u64::from(version.page_size()));
+        page.add("dqlite_database_bytes", labels, version.bytes());
     }
 }
 
@@ -175,6 +184,25 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
     for (what, count) in [("taken", taken), ("failed", failed), ("received", received), ("sent", sent)] {
         page.add("dqlite_snapshots_total", &[("node", id), ("outcome", what)], count);
     }
+}
+
+fn add_pages(page: &mut Exposition, id: &str, store: &PageStore, reads: &PageCounters) {
+    let (node, stats): (&[(&str, &str)], _) = (&[("node", id)], store.stats());
+    for (name, value) in [
+        ("dqlite_page_cache_bytes", stats.cached),
+        ("dqlite_pages_held_bytes", stats.held),
+        ("dqlite_page_errors_total", reads.errors.get()),
+        ("dqlite_page_file_bytes", stats.file),
+        ("dqlite_page_file_free_bytes", stats.free),
+    ] {
+        page.add(name, node, value);
+    }
+    for (from, count) in
+        [("cache", stats.cache_hits), ("system", reads.from_system.get()), ("disk", reads.from_disk.get())]
+    {
+        page.add("dqlite_page_reads_total", &[("node", id), ("from", from)], count);
+    }
+    page.add_latencies("dqlite_page_read_seconds", node, &reads.waits.read());
 }
 
 fn add_peers(page: &mut Exposition, id: &str, report: &StatsReport) {

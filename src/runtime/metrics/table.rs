@@ -63,6 +63,25 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_snapshots_running", Gauge, "Snapshots that are being taken or received."),
     metric("dqlite_snapshot_seconds", Histogram, "How long the snapshots took that were taken."),
     metric("dqlite_snapshot_bytes", Gauge, "Bytes of the newest one that was taken."),
+    metric("dqlite_page_cache_bytes", Gauge, "With a memory budget: bytes of the pages in its cache."),
+    metric(
+        "dqlite_pages_held_bytes",
+        Gauge,
+        "Bytes of committed pages that are in memory beside that cache.",
+    ),
+    metric(
+        "dqlite_page_reads_total",
+        Counter,
+        "Evicted pages read from the cache, the system's memory, the disk.",
+    ),
+    metric("dqlite_page_read_seconds", Histogram, "How long those from the disk took."),
+    metric(
+        "dqlite_page_errors_total",
+        Counter,
+        "Reads of the page file that failed, or found a damaged page.",
+    ),
+    metric("dqlite_page_file_bytes", Gauge, "Bytes that the page file takes on the disk."),
+    metric("dqlite_page_file_free_bytes", Gauge, "Those of them that can be written again."),
     metric("dqlite_peer_connections", Gauge, "Connections that other servers opened."),
     metric("dqlite_peer_messages_total", Counter, "Messages from and to each other server."),
     metric(

@@ -4,7 +4,7 @@ use std::thread::yield_now;
 use super::super::event_loop::parked::Tried;
 use super::super::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
 use super::*;
-use crate::base::{Entry, EntryKind, Payload, Role};
+use crate::base::{Entry, EntryKind, Index, Payload, Role, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{self, AppendEntries, InstallSnapshot, encode, encode_connect};
 use crate::disk::Disk;
@@ -93,7 +93,7 @@ fn install(term: u64, index: u64) -> peer::Message {
 fn arrived(directory: &Path, index: u64) -> Arrived {
     let (disk, bytes) = (RealDisk::open(directory).unwrap(), encode_payload_header(0));
     let (header, data_bytes) = (SnapshotHeader::new(meta(index), 1), bytes.len() as u64);
-    let job = IntakeJob { header, data_bytes, compress: false, store: None };
+    let job = IntakeJob { header, data_bytes, compress: false, page_file: None };
     let (report, reported) = bounded(1);
     let done = move |result| report.send(result).unwrap();
     SnapshotReceiver::start(disk, job, || {}, done).unwrap().push(bytes.to_vec());

@@ -12,12 +12,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use super::check::SnapshotPages;
+use super::pages::{SnapshotPages, committed};
 use crate::base::limits::INTAKE_BYTES_MAX;
 use crate::disk::Disk;
-use crate::pages::{Database, PageStore};
+use crate::format::snapshot::decode_data_with;
+use crate::pages::Database;
 use crate::runtime::os::threads::{self, DroppedAside};
-use crate::storage::snapshots::{FinishedSnapshot, SnapshotHeader, receive_snapshot};
+use crate::storage::page_file::PageFile;
+use crate::storage::snapshots::{Exactly, FinishedSnapshot, SnapshotHeader, receive_snapshot};
 
 /// The snapshot to receive, and how to store it.
 #[derive(Clone, Debug)]
@@ -29,7 +31,7 @@ pub struct IntakeJob {
     /// Whether the file is to be compressed.
     pub compress: bool,
     /// Takes the pages, if there is a memory budget.
-    pub store: Option<Arc<PageStore>>,
+    pub page_file: Option<Arc<PageFile>>,
 }
 
 /// A received snapshot: durable under temporary names, and checked.
@@ -53,6 +55,8 @@ struct QueuedBytes {
     waiting: AtomicUsize,
     /// The event loop waits for room.
     paused: AtomicBool,
+    /// The snapshot is not needed any more.
+    cancelled: AtomicBool,
 }
 
 impl SnapshotReceiver {
@@ -71,8 +75,9 @@ impl SnapshotReceiver {
         let queued = Arc::new(QueuedBytes::default());
         let source =
             Arriving { chunks: arriving, chunk: Vec::new(), given: 0, queued: Arc::clone(&queued), wake };
+        let shared = Arc::clone(&queued);
         threads::start("dqlite-intake", move || {
-            let received = catch_unwind(AssertUnwindSafe(|| receive(disk, &job, source)));
+            let received = catch_unwind(AssertUnwindSafe(|| receive(disk, &job, source, &shared.cancelled)));
             report(received.unwrap_or_else(|_| Err("the thread panicked".to_owned())));
         })?;
         Ok(Self { chunks, queued })
@@ -85,6 +90,11 @@ impl SnapshotReceiver {
             // The thread has failed and reports that itself. Further bytes are dropped, and take no room.
             self.queued.waiting.store(0, Ordering::SeqCst);
         }
+    }
+
+    /// Ends the thread soon, also when all bytes have come: checking gigabytes takes minutes.
+    pub fn cancel(self) {
+        self.queued.cancelled.store(true, Ordering::Relaxed);
     }
 
     /// Whether the connection should be left unread until the thread wakes the event loop.
@@ -103,13 +113,28 @@ impl SnapshotReceiver {
     }
 }
 
-fn receive<D: Disk>(mut disk: D, job: &IntakeJob, source: impl Read) -> Result<Arrived, String> {
-    let pages = SnapshotPages::new(job.store.as_ref());
-    let judge = |found: Vec<_>| pages.checked_databases(&found);
-    let keep = |image| pages.add(image);
-    receive_snapshot(&mut disk, &job.header, source, job.data_bytes, job.compress, keep, judge)
-        .map(|(files, databases)| Arrived { files, databases: DroppedAside::new(databases) })
-        .map_err(|error| error.to_string())
+fn receive<D: Disk>(
+    mut disk: D,
+    job: &IntakeJob,
+    source: impl Read,
+    cancelled: &AtomicBool,
+) -> Result<Arrived, String> {
+    let (file, len) = (job.page_file.as_deref(), job.data_bytes);
+    let (files, databases) = if let Some(file) = file.filter(|file| file.store().budget().wants_table(len)) {
+        let (pages, mut source) = (SnapshotPages::for_table(file), Exactly::new(source, len));
+        let found =
+            decode_data_with(&mut source, len, |image| pages.add(image)).map_err(|error| error.text)?;
+        io::copy(&mut source, &mut io::sink()).map_err(|error| error.to_string())?;
+        let databases = pages.checked_databases(&found, cancelled)?;
+        drop(found);
+        (file.write_snapshot(&mut disk, &job.header, committed(&databases))?, databases)
+    } else {
+        let pages = SnapshotPages::new(file);
+        let judge = |found: Vec<_>| pages.checked_databases(&found, cancelled);
+        receive_snapshot(&mut disk, &job.header, source, len, job.compress, |image| pages.add(image), judge)
+            .map_err(|error| error.to_string())?
+    };
+    Ok(Arrived { files, databases: DroppedAside::new(databases) })
 }
 
 /// The thread's reader; it ends when the event loop drops its end.
@@ -192,7 +217,7 @@ mod tests {
     fn start(disk: &SimulatedDisk, data_bytes: u64) -> (SnapshotReceiver, Outcome) {
         let meta = SnapshotMeta { index: Index(9), term: Term(2), ..SnapshotMeta::default() };
         let header = SnapshotHeader::new(meta, 1);
-        let job = IntakeJob { header, data_bytes, compress: true, store: None };
+        let job = IntakeJob { header, data_bytes, compress: true, page_file: None };
         let (report, reported) = bounded(1);
         let done = move |result| report.send(result).unwrap();
         (SnapshotReceiver::start(disk.clone(), job, || {}, done).unwrap(), reported)

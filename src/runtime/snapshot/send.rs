@@ -15,6 +15,7 @@ use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::base::{Index, NodeId, Term, lock};
 use crate::codec::peer::{InstallSnapshot, Message, encode};
 use crate::disk::Disk;
+use crate::storage::page_file::PageFile;
 use crate::storage::snapshots::SnapshotSource;
 
 /// Bytes per read and write.
@@ -27,6 +28,8 @@ pub struct TransferJob {
     pub term: Term,
     /// Term and index of the snapshot that consensus wants to send.
     pub wanted: (Term, Index),
+    /// Has the pages of page tables, if there is a memory budget.
+    pub page_file: Option<Arc<PageFile>>,
 }
 
 /// Ends a transfer from another thread. Cheap to clone.
@@ -70,7 +73,7 @@ impl TransferEnd {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferError {
     pub text: String,
-    /// This node could not read the snapshot: the peer is not at fault.
+    /// This node could not read the snapshot, and a new one would help: the peer is not at fault.
     pub unreadable: bool,
 }
 
@@ -125,7 +128,7 @@ fn send<D: Disk + Clone>(
     end: &TransferEnd,
     patience: Duration,
 ) -> Result<u64, TransferError> {
-    let mut source = SnapshotSource::open(disk, job.wanted).map_err(unreadable)?;
+    let mut source = SnapshotSource::open(disk, job.page_file.as_deref(), job.wanted).map_err(unreadable)?;
     let bytes = source.data_bytes;
     log::info!("node {} gets the snapshot at {}: {bytes} bytes", job.to, source.meta.index);
     if bytes > PEER_PAYLOAD_BYTES_MAX {
@@ -158,7 +161,10 @@ fn send<D: Disk + Clone>(
     loop {
         socket.write_all(&chunk).map_err(|error| failed(sent, error))?;
         chunk.resize(CHUNK_BYTES, 0);
-        let len = source.read(&mut chunk).map_err(|error| unreadable(error.to_string()))?;
+        // Another page table would name the same damaged page.
+        let unreadable = !source.is_table();
+        let len =
+            source.read(&mut chunk).map_err(|error| TransferError { text: error.to_string(), unreadable })?;
         if len == 0 {
             return Ok(bytes);
         }
@@ -211,7 +217,7 @@ mod tests {
     }
 
     fn job() -> TransferJob {
-        TransferJob { to: NodeId(2), term: Term(3), wanted: (Term(2), Index(9)) }
+        TransferJob { to: NodeId(2), term: Term(3), wanted: (Term(2), Index(9)), page_file: None }
     }
 
     fn run(

@@ -1,15 +1,18 @@
 //! Writer of a snapshot, on its own thread: pinned versions in, finished temporary files out.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::pages::{committed, total_bytes};
+use super::replay::rebuild;
 use crate::base::PageNo;
 use crate::disk::Disk;
 use crate::node::effect::SnapshotJob;
 use crate::pages::Version;
+use crate::storage::page_file::PageFile;
 use crate::storage::snapshots::{FinishedSnapshot, PageSource, SnapshotHeader, write_snapshot};
 
 /// One pinned version of a database. Written pages are released early: clients may have replaced them
@@ -18,6 +21,8 @@ struct Pinned<'a> {
     name: Vec<u8>,
     version: RefCell<Version>,
     cancelled: &'a AtomicBool,
+    /// An evicted page could not be read.
+    is_damaged: Cell<bool>,
 }
 
 impl PageSource for Pinned<'_> {
@@ -39,7 +44,11 @@ impl PageSource for Pinned<'_> {
 
     fn page(&self, number: u32, out: &mut Vec<u8>) -> io::Result<()> {
         let mut version = self.version.borrow_mut();
-        match version.scan(PageNo(number)).map_err(io::Error::other)? {
+        match version
+            .scan(PageNo(number))
+            .inspect_err(|_| self.is_damaged.set(true))
+            .map_err(io::Error::other)?
+        {
             Some(page) => out.extend_from_slice(page.as_slice()),
             // The lock page, which SQLite never writes.
             None => out.resize(out.len() + version.page_size() as usize, 0),
@@ -56,22 +65,68 @@ impl PageSource for Pinned<'_> {
 /// The reason as text.
 pub fn write<D: Disk>(
     mut disk: D,
+    page_file: Option<&PageFile>,
     job: SnapshotJob,
     compress: bool,
     time: u64,
     cancelled: &AtomicBool,
 ) -> Result<FinishedSnapshot, String> {
     let header = SnapshotHeader::new(job.meta, time);
-    let pinned = |(name, version)| {
-        let version = RefCell::new(Arc::unwrap_or_clone(version));
-        Pinned { name, version, cancelled }
-    };
-    let databases: Vec<Pinned<'_>> = job.databases.into_iter().map(pinned).collect();
+    let databases = job.databases.into_iter().map(|(name, version)| (name, Arc::unwrap_or_clone(version)));
+    let mut writer = SnapshotWriter { disk: &mut disk, header, compress, cancelled, is_damaged: false };
     // After a panic, only temporary files are left, which the next start deletes.
-    let written = catch_unwind(AssertUnwindSafe(|| write_snapshot(&mut disk, &header, &databases, compress)));
-    match written {
-        Ok(written) => written.map_err(|error| error.to_string()),
-        Err(_) => Err("the thread panicked".to_owned()),
+    let written = catch_unwind(AssertUnwindSafe(|| match page_file {
+        Some(file) => writer.with_page_file(file, databases.collect()),
+        None => writer.with_pages(databases.collect()),
+    }));
+    written.unwrap_or_else(|_| Err("the thread panicked".to_owned()))
+}
+
+struct SnapshotWriter<'a, D> {
+    disk: &'a mut D,
+    header: SnapshotHeader,
+    compress: bool,
+    cancelled: &'a AtomicBool,
+    /// An evicted page could not be read.
+    is_damaged: bool,
+}
+
+impl<D: Disk> SnapshotWriter<'_, D> {
+    /// Writes a snapshot as the C library does.
+    fn with_pages(&mut self, databases: Vec<(Vec<u8>, Version)>) -> Result<FinishedSnapshot, String> {
+        let cancelled = self.cancelled;
+        let pinned = |(name, version)| Pinned {
+            name,
+            version: RefCell::new(version),
+            cancelled,
+            is_damaged: Cell::new(false),
+        };
+        let databases: Vec<Pinned<'_>> = databases.into_iter().map(pinned).collect();
+        let written = write_snapshot(self.disk, &self.header, &databases, self.compress);
+        self.is_damaged = databases.iter().any(|database| database.is_damaged.get());
+        written.map_err(|error| error.to_string())
+    }
+
+    fn with_page_file(
+        &mut self,
+        file: &PageFile,
+        databases: Vec<(Vec<u8>, Version)>,
+    ) -> Result<FinishedSnapshot, String> {
+        if file.store().budget().wants_table(total_bytes(&databases)) {
+            return file.write_snapshot(self.disk, &self.header, databases);
+        }
+        let kept = file.has_tables().then(|| databases.clone());
+        let text = match self.with_pages(databases) {
+            Err(text) if self.is_damaged => text,
+            written => return written,
+        };
+        // One damaged page must not let the log grow for ever.
+        let index = self.header.meta.index;
+        log::warn!("the snapshot at {index} is made without reading the page file: {text}");
+        match rebuild(self.disk, file, index, self.cancelled)? {
+            Some(rebuilt) => self.with_pages(committed(&rebuilt)),
+            None => file.write_snapshot(self.disk, &self.header, kept.ok_or(text)?),
+        }
     }
 }
 
@@ -103,7 +158,8 @@ mod tests {
         let images: Vec<Weak<[u8]>> = (2..=300).map(weak).collect();
         let cancelled = AtomicBool::new(false);
         let version = RefCell::new(Arc::unwrap_or_clone(version));
-        let pinned = Pinned { name: b"test".to_vec(), version, cancelled: &cancelled };
+        let pinned =
+            Pinned { name: b"test".to_vec(), version, cancelled: &cancelled, is_damaged: false.into() };
         fill(2);
         assert!(images.iter().all(|image| image.upgrade().is_some()), "nothing is written yet");
         let mut out = Vec::new();
@@ -122,9 +178,9 @@ mod tests {
         let pinned = Database::new(b"test", 4096, 3_040_001).pin(View::Committed);
         let job = SnapshotJob { meta: SnapshotMeta::default(), databases: vec![(b"test".to_vec(), pinned)] };
         let mut disk = SimulatedDisk::new(1);
-        let stopped = write(disk.clone(), job.clone(), true, 7, &AtomicBool::new(true));
+        let stopped = write(disk.clone(), None, job.clone(), true, 7, &AtomicBool::new(true));
         assert!(stopped.is_err_and(|text| text.contains("not needed any more")));
         assert_eq!(disk.list().unwrap(), []);
-        assert!(write(disk, job, true, 7, &AtomicBool::new(false)).is_ok());
+        assert!(write(disk, None, job, true, 7, &AtomicBool::new(false)).is_ok());
     }
 }

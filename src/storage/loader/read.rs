@@ -2,15 +2,19 @@
 
 use std::io::{self, BufReader};
 
-use super::{KeepPage, LoadError, LoadedSnapshot};
-use crate::base::Index;
+use super::{KeepPage, LoadError, LoadedPage, LoadedSnapshot};
+use crate::base::{Index, SLOT_BYTES, limits, page_pool};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::metadata::{self, Metadata};
 use crate::format::names::{self, FileName};
+use crate::format::page_table::TableDatabase;
 use crate::format::recovery::{ClosedSegment, Listing, Log, SegmentFile, SnapshotFiles};
+use crate::format::snapshot::SnapshotDatabase;
 use crate::format::{Class, FormatError, lz4, segment, snapshot};
+use crate::storage::entries;
 use crate::storage::io::FileReader;
+use crate::storage::page_file::read::{checked_table, is_table, table_snapshots};
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -38,10 +42,14 @@ pub(super) fn is_short_metadata(name: &str, size: u64) -> bool {
     matches!(FileName::parse(name), FileName::Metadata(_)) && size < metadata::METADATA_BYTES as u64
 }
 
-/// All segments. Of the payloads of commands the last `bytes_max` bytes are kept, and the lengths of all.
-pub(super) fn log<D: Disk>(disk: &mut D, listing: &Listing, bytes_max: usize) -> Result<Log, LoadError> {
+/// All segments. Of the payloads of commands the last ones are kept, and the lengths of all.
+pub(super) fn log<D: Disk>(
+    disk: &mut D,
+    listing: &Listing,
+    files: &[(String, u64)],
+) -> Result<Log, LoadError> {
     let mut log = Log::default();
-    let mut kept = Kept { bytes: 0, files: 0, bytes_max };
+    let mut kept = Kept { bytes: 0, files: 0, bytes_max: limits::LOG_CACHE_BYTES_MAX };
     let mut next = Index(0);
     for (_, first, last) in &listing.closed {
         if *first < next {
@@ -50,8 +58,17 @@ pub(super) fn log<D: Disk>(disk: &mut D, listing: &Listing, bytes_max: usize) ->
         }
         next = next.max(last.next());
     }
+    // Before page tables up to a gigabyte of log stays for peers that lag. It is checked when they need it.
+    let has_tables = table_snapshots(disk).is_ok_and(|tables| !tables.is_empty());
+    let oldest = listing.snapshots.iter().map(|files| files.name.index).min();
+    let only_for_peers = oldest.filter(|_| has_tables && kept.bytes_max < usize::MAX);
     for (name, first, last) in &listing.closed {
-        log.closed.push(ClosedSegment { first: *first, last: *last, file: segment_file(disk, name)? });
+        let size = files.iter().find(|(file, _)| file == name).filter(|_| Some(*last) <= only_for_peers);
+        let file = match size.and_then(|(_, size)| entries::skim(disk, name, *size)) {
+            Some(file) => file,
+            None => segment_file(disk, name)?,
+        };
+        log.closed.push(ClosedSegment { first: *first, last: *last, file });
         kept.bound(&mut log);
     }
     for name in &listing.open {
@@ -91,8 +108,11 @@ fn segment_file<D: Disk>(disk: &mut D, name: &str) -> Result<SegmentFile, LoadEr
     Ok(SegmentFile::new(name, &segment::decode(&bytes), &bytes))
 }
 
-/// Reads both files of a snapshot; `keep` takes the pages.
-pub(super) fn snapshot<D: Disk, P>(
+/// Reads both files of a snapshot; `keep` takes the pages, unless they are in the page file.
+///
+/// # Errors
+/// The file and its defect.
+pub fn snapshot<D: Disk, P: LoadedPage>(
     disk: &mut D,
     files: &SnapshotFiles,
     keep: &KeepPage<'_, P>,
@@ -104,11 +124,18 @@ pub(super) fn snapshot<D: Disk, P>(
     let file = disk.open(&files.data).map_err(|error| failed(&files.data, error))?;
     let mut magic = lz4::MAGIC.map(|byte| !byte);
     disk.read_at(&file, 0, &mut magic).map_err(|error| failed(&files.data, error))?;
-    let reader = BufReader::with_capacity(CHUNK_BYTES, FileReader::new(disk, file));
-    let databases = snapshot::decode_data_with(reader, files.size, keep).map_err(|mut error| {
-        error.text.push_str(&format!(" in {}", files.data));
-        error
-    })?;
+    let is_table = is_table(disk, &file).map_err(|error| failed(&files.data, error))?;
+    let databases = if is_table {
+        let databases = checked_table(disk, &files.data)?.databases.into_iter().map(from_table);
+        let text = format!("{}: pages expected, found a page table", files.data);
+        databases.collect::<Option<_>>().ok_or_else(|| FormatError::new(Class::Malformed, text))?
+    } else {
+        let reader = BufReader::with_capacity(CHUNK_BYTES, FileReader::new(disk, file));
+        snapshot::decode_data_with(reader, files.size, keep).map_err(|mut error| {
+            error.text.push_str(&format!(" in {}", files.data));
+            error
+        })?
+    };
     Ok(LoadedSnapshot {
         meta: SnapshotMeta {
             index: files.name.index,
@@ -118,7 +145,19 @@ pub(super) fn snapshot<D: Disk, P>(
         },
         time: files.name.time,
         file: files.data.clone(),
-        has_checksum: magic == lz4::MAGIC,
+        has_checksum: magic == lz4::MAGIC || is_table,
+        is_table,
         databases,
     })
+}
+
+fn from_table<P: LoadedPage>(database: TableDatabase) -> Option<SnapshotDatabase<P>> {
+    let n_pages = database.n_pages();
+    let TableDatabase { name, page_size, images, addresses } = database;
+    let mut pages = Vec::with_capacity(n_pages as usize);
+    pages.extend(images.into_iter().map(P::held));
+    for address in addresses {
+        pages.push(address.map_or_else(|| Some(P::held(page_pool::copy_of(&[0; SLOT_BYTES]))), P::evicted)?);
+    }
+    Some(SnapshotDatabase { name, page_size, n_pages, pages })
 }

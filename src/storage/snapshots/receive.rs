@@ -26,7 +26,7 @@ pub fn receive_snapshot<D: Disk, R: Read, P, T>(
     keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
     judge: impl FnOnce(Vec<SnapshotDatabase<P>>) -> Result<T, String>,
 ) -> Result<(FinishedSnapshot, T), StorageError> {
-    let exact = Exactly { inner: source, left: data_bytes };
+    let exact = Exactly::new(source, data_bytes);
     let stream = |out: &mut DataWriter<'_, &mut D>| {
         if compress { lz4::compress(exact, data_bytes, out) } else { copy(exact, out) }
     };
@@ -39,9 +39,16 @@ pub fn receive_snapshot<D: Disk, R: Read, P, T>(
 }
 
 /// Reads exactly the announced number of bytes; fewer are an error, more are left alone.
-struct Exactly<R> {
+pub struct Exactly<R> {
     inner: R,
     left: u64,
+}
+
+impl<R> Exactly<R> {
+    /// The next `len` bytes of `inner`.
+    pub fn new(inner: R, len: u64) -> Self {
+        Self { inner, left: len }
+    }
 }
 
 impl<R: Read> Read for Exactly<R> {

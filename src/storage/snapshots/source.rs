@@ -1,12 +1,13 @@
 //! Source of a snapshot for another node: uncompressed, whatever form the file has, and never in memory as a
 //! whole.
 //!
-//! The file stays open. So it does no harm if its name is deleted meanwhile, because there is a newer
-//! snapshot.
+//! The file stays open, and the slots of a page table stay reserved. So it does no harm if its name is deleted
+//! meanwhile, because there is a newer snapshot.
 
 use std::io::{self, BufReader, Read};
 
-use super::{CHUNK_BYTES, complete_snapshots};
+use super::table::{TableSource, table_sources};
+use super::{CHUNK_BYTES, PayloadReader, complete_snapshots};
 use crate::base::{Index, Term};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
@@ -14,6 +15,7 @@ use crate::format::lz4::{self, Lz4Reader};
 use crate::format::names::{self, SnapshotName};
 use crate::format::snapshot::decode_meta;
 use crate::storage::io::FileReader;
+use crate::storage::page_file::{PageFile, read::is_table};
 
 /// How often another snapshot is chosen because the one before was deleted before it was opened.
 const TRIES: usize = 8;
@@ -32,6 +34,7 @@ pub struct SnapshotSource<D: Disk> {
 enum Content<D: Disk> {
     Raw(FileReader<D>),
     Compressed(Box<Lz4Reader<BufReader<FileReader<D>>>>),
+    Table(PayloadReader<Vec<TableSource>>),
 }
 
 impl<D: Disk + Clone> SnapshotSource<D> {
@@ -39,7 +42,7 @@ impl<D: Disk + Clone> SnapshotSource<D> {
     ///
     /// # Errors
     /// There is none, or it cannot be read: the file's name and the defect.
-    pub fn open(disk: &D, wanted: (Term, Index)) -> Result<Self, String> {
+    pub fn open(disk: &D, pages: Option<&PageFile>, wanted: (Term, Index)) -> Result<Self, String> {
         let mut disk = disk.clone();
         for _ in 0..TRIES {
             let listing = disk.list().map_err(|error| format!("list the data directory: {error}"))?;
@@ -52,7 +55,7 @@ impl<D: Disk + Clone> SnapshotSource<D> {
             // A file has its length when it gets this name, and keeps it.
             let data = names::snapshot_name(name);
             let size = listing.iter().find(|(file, _)| *file == data).map_or(0, |(_, size)| *size);
-            match Self::open_files(&mut disk, name, size) {
+            match Self::open_files(&mut disk, pages, name, size) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 opened => return opened.map_err(|error| error.to_string()),
             }
@@ -60,7 +63,13 @@ impl<D: Disk + Clone> SnapshotSource<D> {
         Err(format!("snapshots from {} on were deleted {TRIES} times before they were opened", wanted.1))
     }
 
-    fn open_files(disk: &mut D, name: SnapshotName, size: u64) -> io::Result<Self> {
+    /// Whether its pages come from the page file.
+    #[must_use]
+    pub fn is_table(&self) -> bool {
+        matches!(self.content, Content::Table(_))
+    }
+
+    fn open_files(disk: &mut D, pages: Option<&PageFile>, name: SnapshotName, size: u64) -> io::Result<Self> {
         let (data, meta) = (names::snapshot_name(name), names::snapshot_meta_name(name));
         let placed = |file: &str, error: io::Error| io::Error::new(error.kind(), format!("{file}: {error}"));
         let file = disk.open(&data).map_err(|error| placed(&data, error))?;
@@ -75,6 +84,11 @@ impl<D: Disk + Clone> SnapshotSource<D> {
                 .map_err(|error| placed(&data, error))?;
             let size = frame.content_size();
             (Content::Compressed(Box::new(frame)), size)
+        } else if is_table(disk, &file).map_err(|error| placed(&data, error))? {
+            let payload =
+                PayloadReader::new(table_sources(disk, name, pages).map_err(|error| placed(&data, error))?);
+            let size = payload.len();
+            (Content::Table(payload), size)
         } else {
             (Content::Raw(FileReader::new(disk.clone(), file)), size)
         };
@@ -89,6 +103,7 @@ impl<D: Disk> Read for SnapshotSource<D> {
         let len = match &mut self.content {
             Content::Raw(file) => file.read(buf),
             Content::Compressed(frame) => frame.read(buf),
+            Content::Table(payload) => payload.read(buf),
         };
         let named =
             |error: io::Error| io::Error::other(format!("{}: {error}", names::snapshot_name(self.name)));

@@ -50,11 +50,21 @@ impl<D: Disk> DirectoryWriter<D> {
         }
         let snapshot = snap.name;
         self.next_index = snapshot.index.next();
+        // Beside a page table an older snapshot would keep as much room again, and is of no use without its log.
+        let kept = if snap.is_table { 1 } else { SNAPSHOTS_KEPT };
         // A snapshot that C takes for a newer one is deleted before the log which it would need.
-        without_room(self.drop_snapshots(snapshot, SNAPSHOTS_KEPT, true))?;
+        without_room(self.drop_snapshots(snapshot, kept, true))?;
         let closed = std::mem::take(&mut self.closed);
         self.obsolete.extend(closed.into_iter().map(|(first, last)| names::closed_name(first, last)));
         without_room(self.delete_obsolete())
+    }
+
+    /// The page file has no room: deletes what only nodes that lag would need.
+    ///
+    /// # Errors
+    /// As [`StorageError`] says.
+    pub fn release_room(&mut self) -> Result<(), StorageError> {
+        without_room(self.begin().and_then(|()| self.keep_room()))
     }
 
     fn install(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
@@ -93,19 +103,9 @@ impl<D: Disk> DirectoryWriter<D> {
         self.place(snap)
     }
 
-    /// Gives the pair of files their final names. One without the other is deleted at the next start.
     fn place(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
-        let name = snap.name;
-        let (meta, data) = (names::snapshot_meta_name(name), names::snapshot_name(name));
-        self.io.rename(&snap.temporary_meta, &meta)?;
-        let renamed = self.io.rename(&snap.temporary_data, &data);
-        if renamed.is_err() {
-            self.io.discard(&meta);
-        }
-        renamed?;
-        // Before anything is deleted that the snapshot replaces: else a crash can lose both.
-        self.io.sync_dir()?;
-        self.snapshot_index = name.index;
+        snap.place(&mut self.io)?;
+        self.snapshot_index = snap.name.index;
         Ok(())
     }
 

@@ -55,14 +55,16 @@ impl Cluster {
         else {
             return;
         };
-        let sent = SnapshotSource::open(&node.disk, job.wanted).map(|mut source| {
-            let (meta, data_bytes) = (source.meta.clone(), source.data_bytes);
-            let head = InstallSnapshot { term: job.term, meta, configuration_bytes: Vec::new(), data_bytes };
-            let mut bytes = Vec::new();
-            encode(&Message::InstallSnapshot(head), &mut bytes).unwrap();
-            source.read_to_end(&mut bytes).unwrap();
-            bytes
-        });
+        let sent =
+            SnapshotSource::open(&node.disk, job.page_file.as_deref(), job.wanted).map(|mut source| {
+                let (meta, data_bytes) = (source.meta.clone(), source.data_bytes);
+                let head =
+                    InstallSnapshot { term: job.term, meta, configuration_bytes: Vec::new(), data_bytes };
+                let mut bytes = Vec::new();
+                encode(&Message::InstallSnapshot(head), &mut bytes).unwrap();
+                source.read_to_end(&mut bytes).unwrap();
+                bytes
+            });
         let lost = self.is_cut(from, to) || self.below(4) == 0;
         let result = sent.map(|bytes| {
             let arriving = if lost { bytes.len() / 2 } else { bytes.len() };

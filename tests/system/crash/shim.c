@@ -5,6 +5,7 @@
  * is carried out all the same: that nothing is acknowledged after it must not depend on what the disk kept.
  * 'd' syncs, and writes that are synced when they return (the C library submits those), take two seconds; where the file has 16 bytes
  * the last 8 count them.
+ * Of the page file alone: 'P' reads wait until the byte is another one, and are counted likewise; 'W' so do writes; 'S' syncs fail.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -13,11 +14,14 @@
 #include <linux/aio_abi.h>
 #include <linux/fs.h>
 #include <stdarg.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/types.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -57,9 +61,47 @@ static int refused(int fd, char fault, int code)
 
 #define NEXT(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
+static int hits_page_file(int fd, char fault)
+{
+	char link[32], path[4096];
+	if (!mode || *mode != fault) {
+		return 0;
+	}
+	snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+	ssize_t length = readlink(link, path, sizeof path);
+	return length > 6 && memcmp(path + length - 6, "/pages", 6) == 0;
+}
+
+static void hold(int fd, char fault)
+{
+	if (hits_page_file(fd, fault)) {
+		__atomic_add_fetch((volatile unsigned long *)(mode + 8), 1, __ATOMIC_RELAXED);
+		while (*mode == fault) {
+			usleep(1000);
+		}
+	}
+}
+
+/* The library calls it only for what the system has in memory. */
+ssize_t preadv64v2(int fd, const struct iovec *parts, int count, off64_t offset, int flags)
+{
+	if (hits_page_file(fd, 'P')) {
+		errno = EAGAIN;
+		return -1;
+	}
+	return NEXT(preadv64v2)(fd, parts, count, offset, flags);
+}
+
+ssize_t pread64(int fd, void *bytes, size_t count, off64_t offset)
+{
+	hold(fd, 'P');
+	return NEXT(pread64)(fd, bytes, count, offset);
+}
+
 static ssize_t write_at(int fd, const void *bytes, size_t count, off_t offset)
 {
 	off_t size;
+	hold(fd, 'W');
 	if (refused(fd, 'w', EIO)) {
 		return -1;
 	}
@@ -132,6 +174,10 @@ int fsync(int fd)
 
 int fdatasync(int fd)
 {
+	if (hits_page_file(fd, 'S')) {
+		errno = EIO;
+		return -1;
+	}
 	delay(fd);
 	return sync_file(fd, NEXT(fdatasync)(fd));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::base::lock;
 use crate::codec::client::pages::{Access, PagesRequest};
-use crate::pages::{MemoryFile, PageStore};
+use crate::pages::MemoryFile;
 
 const HIDDEN: Access = Access::Write { shows_no_row: true };
 
@@ -45,7 +45,7 @@ fn a_write_that_cannot_begin_since_a_page_is_unreadable_keeps_no_lock() {
     exec(&mut conn, "INSERT INTO t VALUES(1, zeroblob(100000))");
     database.commit_to(database.head_seq());
     let file = MemoryFile::default();
-    let store = Arc::new(PageStore::new(Box::new(file.clone()), 1));
+    let store = Arc::new(file.store(0));
     store.attach(&database);
     assert!(store.spill().unwrap() > 0);
     lock(&file.bytes).clear();

@@ -459,6 +459,15 @@ fn an_index_that_is_too_large_is_refused_while_its_entries_are_sorted() {
     assert!(code == 13 && text.starts_with("transaction too large: at most 4194304 bytes"), "{code} {text}");
     assert_eq!(database.lock_holder(), None);
     exec(&mut conn, "CREATE INDEX i ON t(b) WHERE a < 500");
+    // What the text advises.
+    exec(&mut conn, "CREATE TABLE new(a INTEGER PRIMARY KEY, b); CREATE INDEX by_b ON new(b)");
+    assert_eq!(refused(&mut conn, "INSERT INTO new SELECT * FROM t").0, 13);
+    let part =
+        "INSERT INTO new SELECT * FROM t WHERE a > (SELECT ifnull(max(a), 0) FROM new) ORDER BY a LIMIT 300";
+    exec(&mut conn, &[part; 10].join(";"));
+    exec(&mut conn, "BEGIN; DROP TABLE t; ALTER TABLE new RENAME TO t; COMMIT");
+    database.commit_to(database.head_seq());
+    assert_eq!(query(&mut conn, "SELECT count(b) FROM t INDEXED BY by_b")[0][0].1, Value::Integer(3000));
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn put(disk: &SimulatedDisk, (term, index, time): (u64, u64, u64), content: &[u8
 }
 
 fn open(disk: &SimulatedDisk, term: u64, index: u64) -> Result<SnapshotSource<SimulatedDisk>, String> {
-    SnapshotSource::open(disk, (Term(term), Index(index)))
+    SnapshotSource::open(disk, None, (Term(term), Index(index)))
 }
 
 fn read(mut source: SnapshotSource<SimulatedDisk>) -> std::io::Result<Vec<u8>> {

@@ -1,0 +1,77 @@
+//! Header of the page file. It is in slot 0, within one sector; all other slots hold page images and nothing else.
+//!
+//! | Bytes | Content |
+//! |---|---|
+//! | 8, 8 | `DQLPAGES`; format 1 |
+//! | 8 | id of the file |
+//! | 8, 8 | the first generation whose pages are there, and the one after the last |
+//! | 8 | checksum of all before |
+//!
+//! Each page table has the next generation. So a start notices a page file that was copied before its snapshot
+//! was taken, or after its slots were free.
+
+use std::ops::Range;
+
+use super::names::PAGES;
+use super::page_table::PageTable;
+use super::{Class, FormatError};
+use crate::base::crc::checksum;
+use crate::base::{Reader, SLOT_BYTES, Writer, slot_offset};
+
+const MAGIC: [u8; 8] = *b"DQLPAGES";
+const FORMAT: u64 = 1;
+
+/// The length of a header.
+pub const HEADER_BYTES: usize = 48;
+
+/// See the module's description.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PageFileHeader {
+    pub id: u64,
+    /// The page tables whose pages the file has. Without any its content is worthless.
+    pub generations: Range<u64>,
+}
+
+impl PageFileHeader {
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut writer = Writer::with_capacity(HEADER_BYTES);
+        writer.bytes(&MAGIC).u64(FORMAT).u64(self.id).u64(self.generations.start).u64(self.generations.end);
+        let sum = checksum(0, writer.as_slice());
+        writer.u64(sum.into());
+        writer.into_bytes()
+    }
+
+    /// The header with which `bytes` begin, if they do.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes.get(16..)?);
+        let mut field = || reader.u64("").ok();
+        let header = Self { id: field()?, generations: field()?..field()? };
+        bytes.starts_with(&header.encode()).then_some(header)
+    }
+}
+
+/// Checks that a page file with this header and length has the pages of the table.
+///
+/// # Errors
+/// What was expected of the file, and what was found.
+pub fn check(header: Option<&PageFileHeader>, len: u64, table: &PageTable) -> Result<(), FormatError> {
+    let needed = table.slots().max().map_or(0, |last| slot_offset(last) + SLOT_BYTES as u64);
+    let text = match header {
+        None if len == 0 => "missing or empty".to_owned(),
+        None => "the header of a page file expected, found other bytes".to_owned(),
+        Some(PageFileHeader { id, .. }) if *id != table.file_id => {
+            format!("id {:016x} expected, found {id:016x}: it is of another node", table.file_id)
+        }
+        Some(PageFileHeader { generations, .. }) if !generations.contains(&table.generation) => format!(
+            "generation {} expected, found {} to {}: it was copied at another moment",
+            table.generation,
+            generations.start,
+            generations.end.saturating_sub(1)
+        ),
+        Some(_) if len < needed => format!("{needed} bytes at least expected, found {len}"),
+        Some(_) => return Ok(()),
+    };
+    Err(FormatError::new(Class::Corrupt, format!("file '{PAGES}': {text}")))
+}

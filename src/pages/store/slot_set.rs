@@ -1,0 +1,81 @@
+//! Slot set: a bitmap of the page file.
+
+use std::ops::Range;
+
+/// A set of slots, one bit for each.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SlotSet(Vec<u64>);
+
+impl SlotSet {
+    pub(super) fn insert(&mut self, slot: u32) {
+        let word = (slot / u64::BITS) as usize;
+        if self.0.len() <= word {
+            self.0.resize(word + 1, 0);
+        }
+        if let Some(word) = self.0.get_mut(word) {
+            *word |= 1 << (slot % u64::BITS);
+        }
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) {
+        if let Some(word) = self.0.get_mut((slot / u64::BITS) as usize) {
+            *word &= !(1 << (slot % u64::BITS));
+        }
+    }
+
+    pub(super) fn insert_all(&mut self, others: &Self) {
+        self.0.resize(self.0.len().max(others.0.len()), 0);
+        self.0.iter_mut().zip(&others.0).for_each(|(word, other)| *word |= other);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(|word| word.count_ones() as usize).sum()
+    }
+
+    /// The lowest slot from `from` on that is not in the set.
+    pub(super) fn first_missing(&self, from: u32) -> Option<u32> {
+        let mut below = (1 << (from % u64::BITS)) - 1;
+        for at in from / u64::BITS..=u32::MAX / u64::BITS {
+            let word = self.word(at) | std::mem::take(&mut below);
+            if word != u64::MAX {
+                return Some(at * u64::BITS + word.trailing_ones());
+            }
+        }
+        None
+    }
+
+    /// One more than the highest slot; 0 for an empty set.
+    pub(super) fn end(&self) -> u64 {
+        let last = self.0.iter().enumerate().rfind(|(_, word)| **word != 0);
+        last.map_or(0, |(at, word)| at as u64 * u64::from(u64::BITS) + u64::from(word.ilog2()) + 1)
+    }
+
+    /// Removes all groups of 64 slots of which `used` has none, and returns them; neighbours as one range of
+    /// at most `len_max` slots.
+    pub(super) fn remove_groups_without(&mut self, used: &Self, len_max: u64) -> Vec<Range<u64>> {
+        let mut removed: Vec<Range<u64>> = Vec::new();
+        for (at, word) in (0..).zip(&mut self.0) {
+            if used.word(at) != 0 || std::mem::take(word) == 0 {
+                continue;
+            }
+            let [start, end] = [at, at + 1].map(|at| u64::from(at) * u64::from(u64::BITS));
+            match removed.last_mut() {
+                Some(last) if last.end == start && end - last.start <= len_max => last.end = end,
+                _ => removed.push(start..end),
+            }
+        }
+        removed
+    }
+
+    fn word(&self, at: u32) -> u64 {
+        self.0.get(at as usize).copied().unwrap_or(0)
+    }
+}
+
+impl FromIterator<u32> for SlotSet {
+    fn from_iter<I: IntoIterator<Item = u32>>(slots: I) -> Self {
+        let mut set = Self::default();
+        slots.into_iter().for_each(|slot| set.insert(slot));
+        set
+    }
+}

@@ -1,0 +1,148 @@
+//! Loading at a start: from a directory to the state of the core and of the writer, with or without a page file.
+
+use std::sync::Arc;
+
+use super::page_file;
+use super::settings::MemorySetting;
+use super::snapshot::check;
+use super::snapshot::pages::{SnapshotPages, committed, total_bytes};
+use crate::base::{Index, Term};
+use crate::consensus;
+use crate::disk::SharedDisk;
+use crate::node::core::RestoredNode;
+use crate::pages::{MemoryBudget, StoredPage};
+use crate::storage::loader::{self, LoadOptions, Loaded, LoadedSnapshot};
+use crate::storage::page_file::{PageFile, PageFileOptions, delete_unused, table_snapshots};
+use crate::storage::{SnapshotHeader, WriterState};
+
+/// How to load a directory.
+#[derive(Clone, Copy, Debug)]
+pub struct StartOptions {
+    pub load: LoadOptions,
+    /// This start has written the log.
+    pub bootstrapped: bool,
+    pub memory: MemorySetting,
+    /// Whether snapshots are compressed.
+    pub compress: bool,
+}
+
+/// What a node begins with.
+#[derive(Debug)]
+pub struct LoadedNode {
+    pub restored: RestoredNode,
+    pub writer: WriterState,
+    /// The highest time in the name of any snapshot.
+    pub snapshot_time: u64,
+    /// The databases are attached to its store.
+    pub page_file: Option<Arc<PageFile>>,
+}
+
+/// Loads and repairs the directory. `page_file` is called if the node has a memory budget.
+///
+/// # Errors
+/// The reason why the node cannot start.
+pub fn load<D: SharedDisk>(
+    disk: &mut D,
+    options: &StartOptions,
+    page_file: impl FnOnce(MemoryBudget) -> PageFileOptions,
+) -> Result<LoadedNode, String> {
+    // The loader has the text for a directory that cannot be listed.
+    let has_tables = table_snapshots(disk).is_ok_and(|tables| !tables.is_empty());
+    let budget = match options.memory {
+        MemorySetting::Budget(budget) => Some(budget),
+        MemorySetting::Unset if has_tables => {
+            log::warn!(
+                "the directory was used with a memory budget, and LIBDQLITE_MEMORY_MIB is not set: the budget is {} MiB",
+                MemoryBudget::DEFAULT.bytes >> 20
+            );
+            Some(MemoryBudget::DEFAULT)
+        }
+        MemorySetting::Unlimited if has_tables => replace_tables(disk, options).map(|()| None)?,
+        MemorySetting::Unset | MemorySetting::Unlimited => None,
+    };
+    let file = budget.map(|budget| open(disk, page_file(budget))).transpose()?;
+    load_with(disk, options, file.clone()).inspect_err(|_| file.iter().for_each(|file| file.close(disk)))
+}
+
+fn open<D: SharedDisk>(disk: &mut D, options: PageFileOptions) -> Result<Arc<PageFile>, String> {
+    PageFile::open(disk, options).map(Arc::new).map_err(|error| format!("io: page file: {error}"))
+}
+
+fn load_with<D: SharedDisk>(
+    disk: &mut D,
+    options: &StartOptions,
+    page_file: Option<Arc<PageFile>>,
+) -> Result<LoadedNode, String> {
+    let pages = SnapshotPages::for_start(page_file.as_deref());
+    let loaded =
+        loader::load_with(disk, &options.load, &|image| pages.add(image), &|found| pages.check(found));
+    let loaded = loaded.map_err(|error| error.to_string())?;
+    loaded.notes.iter().for_each(|note| log::warn!("{note}"));
+    let table = loaded.snapshot.as_ref().and_then(LoadedSnapshot::table_name);
+    match &page_file {
+        Some(file) => file.adopt(disk, table)?,
+        None if table.is_some() => {
+            return Err("io: the snapshots could not be read at first: try again".to_owned());
+        }
+        None => delete_unused(disk).unwrap_or_else(|error| log::warn!("page file: not deleted: {error}")),
+    }
+    let (writer, mut snapshot_time) = (WriterState::from(&loaded), loaded.newest_snapshot_time);
+    let restored = restored(loaded, options.bootstrapped)?;
+    pages.attach(&restored.databases);
+    drop(pages);
+    if let (Some(file), None, Some(meta)) = (&page_file, table, &restored.consensus.snapshot) {
+        let databases = committed(&restored.databases);
+        if file.store().budget().wants_table(total_bytes(&databases)) {
+            snapshot_time = snapshot_time.saturating_add(1);
+            let added = file.add_table(disk, &SnapshotHeader::new(meta.clone(), snapshot_time), databases);
+            added.unwrap_or_else(|text| log::warn!("no snapshot at {}, the log stays: {text}", meta.index));
+        }
+    }
+    Ok(LoadedNode { restored, writer, snapshot_time, page_file })
+}
+
+/// The way back: writes a snapshot as the C library does, in place of those with page tables.
+fn replace_tables<D: SharedDisk>(disk: &mut D, options: &StartOptions) -> Result<(), String> {
+    log::warn!("LIBDQLITE_MEMORY_MIB is 0: the page file is turned into a snapshot that the C library reads");
+    let loaded = loader::load_offline(disk, &options.load).map_err(|error| error.to_string())?;
+    loaded.notes.iter().for_each(|note| log::warn!("{note}"));
+    let time = loaded.newest_snapshot_time.saturating_add(1);
+    let newest = loaded.snapshot.and_then(|it| Some((it.table_name()?, SnapshotHeader::new(it.meta, time))));
+    let file = open(disk, page_file::offline(MemoryBudget::new(0)))?;
+    file.adopt(disk, newest.as_ref().map(|(name, _)| *name))?;
+    file.replace_tables(disk, newest, options.compress).map_err(|error| {
+        format!("io: LIBDQLITE_MEMORY_MIB is 0: {error}; with a budget the node starts as before")
+    })
+}
+
+/// Converts what the loader found for the core.
+pub fn restored<P: Clone + Into<StoredPage>>(
+    loaded: Loaded<P>,
+    bootstrapped_now: bool,
+) -> Result<RestoredNode, String> {
+    let mut databases = Vec::new();
+    let mut place = (Index(0), Term(0));
+    let mut meta = None;
+    if let Some(snapshot) = loaded.snapshot {
+        place = (snapshot.meta.index, snapshot.meta.term);
+        for found in snapshot.databases {
+            let database =
+                check::database(&found).map_err(|error| format!("snapshot at {}: {error}", place.0))?;
+            databases.push(database);
+        }
+        meta = Some(snapshot.meta);
+    }
+    let consensus = consensus::Restored {
+        term: loaded.term,
+        voted_for: loaded.voted_for,
+        snapshot: meta,
+        first_index: loaded.first_index,
+        entries: loaded.entries,
+        configuration: loaded.configuration,
+        configuration_index: loaded.configuration_index,
+        configuration_committed: loaded.configuration_committed,
+        bootstrapped_now,
+        lacks: loaded.lacks,
+    };
+    Ok(RestoredNode { consensus, snapshot: place, databases })
+}

@@ -1,0 +1,289 @@
+//! Page file: the file `pages` of a node with a memory budget, and the snapshots whose pages are in it.
+//!
+//! What is acknowledged is in the log, so only the slots that page tables name must survive a crash.
+//!
+//! Invariants:
+//! - A page table is written after the file was synced behind the last of its pages.
+//! - Its slots are reserved until it is deleted, the directory was synced since, and it is sent to no peer.
+//! - A start writes to no slot that was there before it, until the loader has accepted the directory.
+//! - After a failed sync no page table is written any more: evicted pages may be lost, and only the log has them.
+
+mod access;
+mod convert;
+pub(super) mod read;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use super::snapshots::{self, FinishedSnapshot, SnapshotHeader};
+use crate::base::counters::PageCounters;
+use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock};
+use crate::disk::{Disk, SharedDisk};
+use crate::format::names::{self, PAGES, SnapshotName};
+use crate::format::page_file::PageFileHeader;
+use crate::format::page_table::{PageTable, TableDatabase};
+use crate::pages::{MemoryBudget, Page, PageEvent, PageIo, PageStore, Reservation, Version};
+use access::Access;
+pub use access::PageThreads;
+pub use convert::delete_unused;
+pub use read::table_snapshots;
+
+/// How to open a page file.
+pub struct PageFileOptions {
+    pub budget: MemoryBudget,
+    /// A random number: the file's id, unless a page table knows it under another one.
+    pub new_id: u64,
+    pub threads: Box<dyn PageThreads>,
+    pub counters: Arc<PageCounters>,
+}
+
+/// An open page file.
+#[derive(Debug)]
+pub struct PageFile {
+    store: Arc<PageStore>,
+    access: Arc<Access>,
+    /// Held while a page table is written.
+    tables: Mutex<Tables>,
+    /// The sync that failed.
+    failure: OnceLock<String>,
+    /// The node was told that a page cannot be read.
+    damage_reported: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Tables {
+    header: PageFileHeader,
+    /// The tables that are in the directory, or that a crash could bring back.
+    kept: Vec<Table>,
+    /// Until [`PageFile::adopt`]: the length that the file had, and its slots.
+    found: Option<(u64, Reservation)>,
+}
+
+#[derive(Debug)]
+struct Table {
+    name: SnapshotName,
+    generation: u64,
+    slots: Reservation,
+}
+
+impl PageFile {
+    /// Opens the file, or creates an empty one. Call the loader next, then [`Self::adopt`].
+    ///
+    /// # Errors
+    /// The file system's error.
+    pub fn open<D: SharedDisk>(disk: &mut D, options: PageFileOptions) -> io::Result<Self> {
+        let PageFileOptions { budget, new_id, threads, counters } = options;
+        let (header, len) = read::header(disk)?;
+        let file = match disk.open(PAGES) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(PAGES),
+            opened => opened,
+        };
+        let (ended, logged) = Default::default();
+        let access = Arc::new(Access { file: disk.share(file?), threads, counters, ended, logged });
+        let store = Arc::new(PageStore::new(Arc::clone(&access) as Arc<dyn PageIo>, budget));
+        let is_worthless = header.is_some_and(|header| header.generations.is_empty());
+        if is_worthless {
+            access.file.set_len(SLOT_BYTES as u64)?;
+        }
+        let len = if is_worthless { SLOT_BYTES as u64 } else { len };
+        let slots =
+            u32::try_from(len.div_ceil(SLOT_BYTES as u64)).map_err(|_| io::ErrorKind::FileTooLarge)?;
+        let found = Some((len, store.reserve(1..slots)));
+        let header = PageFileHeader { id: new_id, generations: 1..1 };
+        let tables = Mutex::new(Tables { header, kept: Vec::new(), found });
+        Ok(Self { store, access, tables, failure: OnceLock::new(), damage_reported: AtomicBool::new(false) })
+    }
+
+    /// The loader has accepted the directory, and synced it. Reserves the slots of its page tables; all others that
+    /// were there become free. `loaded`: the snapshot that the node starts from, if it has a page table.
+    ///
+    /// # Errors
+    /// The directory or that snapshot cannot be read any more.
+    pub fn adopt<D: Disk>(&self, disk: &mut D, loaded: Option<SnapshotName>) -> Result<(), String> {
+        let mut tables = lock(&self.tables);
+        let mut names = table_snapshots(disk).map_err(in_words)?;
+        names.extend(loaded.filter(|loaded| !names.contains(loaded)));
+        for name in names {
+            match read::checked_table(disk, &names::snapshot_name(name)) {
+                Ok(table) => {
+                    let slots = self.store.reserve(table.slots());
+                    tables.kept.push(Table { name, generation: table.generation, slots });
+                }
+                Err(error) if Some(name) == loaded => return Err(error.text),
+                Err(error) => log::warn!("an older snapshot is of no use: {error}"),
+            }
+        }
+        if let (Some(header), false) = (read::header(disk).map_err(in_words)?.0, tables.kept.is_empty()) {
+            tables.header = header;
+        }
+        self.note_oldest(&mut tables);
+        tables.found = None;
+        Ok(())
+    }
+
+    /// The store behind the databases.
+    #[must_use]
+    pub fn store(&self) -> &Arc<PageStore> {
+        &self.store
+    }
+
+    /// Writes a snapshot with a page table to temporary files. The databases are attached to the store.
+    ///
+    /// # Errors
+    /// The reason as text; the temporary files are gone then.
+    pub fn write_snapshot<D: Disk>(
+        &self,
+        disk: &mut D,
+        header: &SnapshotHeader,
+        mut databases: Vec<(Vec<u8>, Version)>,
+    ) -> Result<FinishedSnapshot, String> {
+        let mut tables = lock(&self.tables);
+        self.release_deleted(disk, &mut tables);
+        let slots =
+            self.store.write_out(databases.iter_mut().map(|(_, version)| version)).map_err(in_words)?;
+        let generation = tables.header.generations.end;
+        tables.header.generations.end = generation.saturating_add(1);
+        self.access.write(0, &tables.header.encode()).map_err(in_words)?;
+        // Before the table exists: else a crash can leave it with slots that have other pages.
+        self.sync(&tables)?;
+        let databases = databases.iter().map(|(name, version)| table_of(name, version)).collect();
+        let table = PageTable { file_id: tables.header.id, generation, databases };
+        let files = snapshots::write_table(disk, header, table).map_err(|error| error.to_string())?;
+        tables.kept.push(Table { name: files.name, generation, slots });
+        Ok(files)
+    }
+
+    /// Writes to the disk what the system has of the file, so that a later sync takes less long.
+    ///
+    /// # Errors
+    /// This sync failed, or an earlier one.
+    pub fn flush(&self) -> Result<(), String> {
+        self.sync(&lock(&self.tables))
+    }
+
+    /// One thread at a time: the system reports a lost write only once.
+    fn sync(&self, _locked: &Tables) -> Result<(), String> {
+        if self.failure.get().is_none()
+            && let Err(error) = self.access.file.sync()
+        {
+            self.fail(format!("sync {PAGES}: {error}"));
+        }
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn fail(&self, text: String) {
+        self.failure.get_or_init(|| text);
+        self.wake();
+    }
+
+    /// The slots of this snapshot's page table; `None` if it has none, or was deleted.
+    #[must_use]
+    pub fn slots_of(&self, name: SnapshotName) -> Option<Reservation> {
+        let slots = lock(&self.tables).kept.iter().rfind(|it| it.name == name).map(|it| it.slots.clone());
+        // It may have found the tables locked.
+        self.wake();
+        slots
+    }
+
+    /// Whether any snapshot has its pages here.
+    #[must_use]
+    pub fn has_tables(&self) -> bool {
+        !lock(&self.tables).kept.is_empty()
+    }
+
+    /// Asks for a call of [`Self::maintain`]: a snapshot may have been deleted.
+    pub fn wake(&self) {
+        self.access.request_spill();
+    }
+
+    /// Frees the slots of deleted snapshots and old versions, and spills if that is due. Returns what the node
+    /// has to know.
+    pub fn maintain<D: Disk>(&self, disk: &mut D) -> Vec<PageEvent> {
+        // A spill must not wait for the syncs of a snapshot, after which this is called again.
+        if let Ok(mut tables) = self.tables.try_lock() {
+            self.release_deleted(disk, &mut tables);
+        }
+        let full = self.store.spill().err().map(|error| PageEvent::Full(in_words(error)));
+        let spilled = self.store.take_awaited().then_some(PageEvent::Spilled);
+        let is_news =
+            self.access.counters.errors.get() > 0 && !self.damage_reported.swap(true, Ordering::Relaxed);
+        let failed = self.failure.get().cloned().map(PageEvent::Failed);
+        [full, spilled, is_news.then_some(PageEvent::Damaged), failed].into_iter().flatten().collect()
+    }
+
+    fn release_deleted<D: Disk>(&self, disk: &mut D, tables: &mut Tables) {
+        let names = tables.kept.iter().map(|table| table.name);
+        let deleted: Vec<SnapshotName> = names.filter(|name| is_deleted(disk, *name)).collect();
+        if deleted.is_empty() || self.failure.get().is_some() {
+            return;
+        }
+        // Before the slots are written: else a crash can bring a snapshot back whose pages are gone.
+        if let Err(error) = disk.sync_dir() {
+            return self.fail(format!("sync the data directory: {error}"));
+        }
+        let _released: Vec<Table> =
+            tables.kept.extract_if(.., |table| deleted.contains(&table.name)).collect();
+        self.note_oldest(tables);
+    }
+
+    /// Writes into the header which tables are left.
+    fn note_oldest(&self, Tables { header, kept, .. }: &mut Tables) {
+        let oldest = kept.iter().map(|table| table.generation).min();
+        header.generations.start = oldest.unwrap_or(header.generations.end);
+        // This only helps to tell copies apart, and the next page table needs the same write.
+        let _ = self.access.write(0, &header.encode());
+    }
+
+    /// The node ends: no page is written any more. Readers go on.
+    pub fn end(&self) {
+        self.access.ended.store(true, Ordering::Release);
+        self.wake();
+    }
+
+    /// Whether [`Self::end`] was called.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.access.ended.load(Ordering::Acquire)
+    }
+
+    /// Ends, and deletes the file unless a page table needs it. Without [`Self::adopt`] it becomes what it was.
+    pub fn close<D: Disk>(&self, disk: &mut D) {
+        self.end();
+        // A thread that still writes a table is not waited for.
+        let Ok(mut tables) = self.tables.try_lock() else { return };
+        self.release_deleted(disk, &mut tables);
+        let tidied = match tables.found {
+            Some((len @ 1.., _)) => self.access.file.set_len(len),
+            _ if tables.kept.is_empty() => disk.unlink(PAGES),
+            _ => Ok(()),
+        };
+        if let Err(error) = tidied {
+            log::debug!("page file: left to the next start: {error}");
+        }
+    }
+}
+
+fn in_words(error: io::Error) -> String {
+    format!("page file: {error}")
+}
+
+/// Whether a snapshot's data file has neither of its names. They are tried in the order in which it gets them.
+fn is_deleted<D: Disk>(disk: &mut D, snapshot: SnapshotName) -> bool {
+    let name = names::snapshot_name(snapshot);
+    let is_missing =
+        |name: &String| disk.open(name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    [names::temporary_name(&name), name].iter().all(is_missing)
+}
+
+/// A database whose pages were written out, as a page table has it.
+fn table_of(
+    name: &[u8],
+    version: &Version,
+) -> TableDatabase<impl ExactSizeIterator<Item = Option<PageAddress>>> {
+    let (page_size, n_pages) = (version.page_size(), version.n_pages());
+    let held = if version.has_store() { 1 } else { n_pages };
+    let image = |no| version.held(PageNo(no)).map_or_else(|| Page::zeroed(page_size).shared(), Page::shared);
+    let addresses = (held..n_pages).map(|before| version.address(PageNo(before + 1)));
+    TableDatabase { name: name.to_vec(), page_size, images: (1..=held).map(image).collect(), addresses }
+}

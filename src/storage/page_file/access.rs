@@ -1,0 +1,98 @@
+//! Reads and writes of the page file for the page store: counted, and never waiting unannounced.
+
+use std::fmt;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use crate::base::counters::PageCounters;
+use crate::base::lock;
+use crate::disk::SharedFile;
+use crate::pages::{PageError, PageIo};
+
+/// What a page file needs of the threads around it.
+pub trait PageThreads: Send + Sync {
+    /// Runs `read`, which waits for the disk, and lets other threads do meanwhile what this one holds up.
+    ///
+    /// # Errors
+    /// That of `read`.
+    fn wait(&self, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        read()
+    }
+
+    /// Wakes the thread that calls [`super::PageFile::maintain`].
+    fn wake(&self) {}
+}
+
+/// For a caller that does all work on its own thread.
+impl PageThreads for () {}
+
+pub(super) struct Access {
+    pub(super) file: Box<dyn SharedFile>,
+    pub(super) threads: Box<dyn PageThreads>,
+    pub(super) counters: Arc<PageCounters>,
+    /// The node ends: no page is written any more.
+    pub(super) ended: AtomicBool,
+    /// The error that was logged last: clients that try again would fill the log with it.
+    pub(super) logged: Mutex<Option<PageError>>,
+}
+
+impl Access {
+    fn release_room(&self, release: impl FnOnce() -> io::Result<()>) {
+        if !self.ended.load(Ordering::Acquire)
+            && let Err(error) = release()
+        {
+            // The slots are used again all the same.
+            log::debug!("page file: the room of free slots stays taken: {error}");
+        }
+    }
+}
+
+impl PageIo for Access {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if self.file.try_read(offset, out) {
+            self.counters.from_system.add(1);
+            return Ok(());
+        }
+        self.counters.from_disk.add(1);
+        self.threads.wait(&mut || self.file.read(offset, out))
+    }
+
+    fn prefetch(&self, bytes: Range<u64>) {
+        self.file.prefetch(bytes);
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if self.ended.load(Ordering::Acquire) {
+            return Err(io::Error::other("the node ends"));
+        }
+        self.file.write(offset, bytes)
+    }
+
+    fn punch_hole(&self, bytes: Range<u64>) {
+        self.release_room(|| self.file.punch_hole(bytes));
+    }
+
+    fn truncate(&self, len: u64) {
+        self.release_room(|| self.file.set_len(len));
+    }
+
+    fn request_spill(&self) {
+        self.threads.wake();
+    }
+
+    fn note_error(&self, error: &PageError) {
+        self.counters.errors.add(1);
+        if lock(&self.logged).replace(error.clone()).as_ref() != Some(error) {
+            log::error!("{error}");
+            self.threads.wake();
+        }
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.file.fmt(f)
+    }
+}

@@ -1,0 +1,60 @@
+//! Conversion at a start: from the C library's snapshots to page tables, and the way back.
+
+use std::io;
+
+use super::{PageFile, read, table_snapshots};
+use crate::disk::Disk;
+use crate::format::names::{self, PAGES, SnapshotName};
+use crate::pages::Version;
+use crate::storage::io::{Io, StorageError};
+use crate::storage::snapshots::{SnapshotHeader, table_sources, write_snapshot};
+
+impl PageFile {
+    /// Puts a snapshot with a page table beside the one whose databases these are: the next start is short.
+    ///
+    /// # Errors
+    /// The reason as text. The directory starts as before.
+    pub fn add_table<D: Disk>(
+        &self,
+        disk: &mut D,
+        header: &SnapshotHeader,
+        databases: Vec<(Vec<u8>, Version)>,
+    ) -> Result<(), String> {
+        self.write_snapshot(disk, header, databases)?
+            .place(&mut Io::new(disk))
+            .map_err(|error| error.to_string())
+    }
+
+    /// Replaces all snapshots that have a page table. `newest`: the one that a start uses, if it is among them, and
+    /// the header for a snapshot with its pages.
+    ///
+    /// # Errors
+    /// As [`StorageError`] says. The directory starts as before, and another call goes on.
+    pub fn replace_tables<D: Disk>(
+        &self,
+        disk: &mut D,
+        newest: Option<(SnapshotName, SnapshotHeader)>,
+        compress: bool,
+    ) -> Result<(), StorageError> {
+        let refused = |error: io::Error| StorageError::Refused { text: error.to_string() };
+        if let Some((name, header)) = newest {
+            let sources = table_sources(disk, name, Some(self)).map_err(refused)?;
+            write_snapshot(disk, &header, &sources, compress)?.place(&mut Io::new(&mut *disk))?;
+        }
+        let (tables, mut io) = (table_snapshots(disk).map_err(refused)?, Io::new(disk));
+        for name in tables {
+            io.unlink(&names::snapshot_meta_name(name))?;
+            io.unlink(&names::snapshot_name(name))?;
+        }
+        Ok(())
+    }
+}
+
+/// Deletes a page file that an earlier run has left, in a directory without page tables that the loader has synced.
+/// Another program's file of that name stays.
+///
+/// # Errors
+/// The file system's error.
+pub fn delete_unused<D: Disk>(disk: &mut D) -> io::Result<()> {
+    if read::header(disk)?.0.is_some() { disk.unlink(PAGES) } else { Ok(()) }
+}
