@@ -24,7 +24,7 @@ use dqlite::storage::loader::{self, LoadOptions};
 pub type Target = fn(&[u8]);
 
 /// Every target and its name, which is also that of its corpus.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("client_request", client_request),
     ("client_response", client_response),
     ("client_session", client_session),

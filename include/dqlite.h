@@ -371,9 +371,15 @@ int dqlite_node_set_busy_timeout(struct dqlite_node *n,
                                  unsigned int msecs);
 
 /**
- * Not supported any more: always fails. It is here for programs that were made for releases which had it.
+ * Let databases be larger than memory: their pages take 256 MiB of it, and others are read from the data directory.
+ *
+ * The environment variable LIBDQLITE_MEMORY_MIB goes first. Once all databases together have more than 500 MiB, the C
+ * library cannot start on the directory, until a node was started there with LIBDQLITE_MEMORY_MIB=0.
+ *
+ * Returns DQLITE_MISUSE after dqlite_node_start().
  */
-DQLITE_API int dqlite_node_enable_disk_mode(struct dqlite_node *n);
+DQLITE_API
+int dqlite_node_enable_disk_mode(struct dqlite_node *n);
 
 /**
  * Make the given servers the members of the cluster, all of them voters. See dqlite_node_recover_ext().
@@ -568,7 +574,8 @@ int dqlite_node_restore(struct dqlite_node *n,
  * Tell what a node would start with in a data directory, and what it would mend or lose. Nothing changes there.
  *
  * The function gets arg, and two strings for each thing that is found, which live until it returns. The first one is
- * what the second is about: "log", "database", "member", "repair" for damage that a start mends, or "error".
+ * what the second is about: "log", "database", "member", "repair" for damage that a start mends, "damage" for pages
+ * on disk that stay unreadable, or "error".
  *
  * Returns DQLITE_ERROR if no node can start, or one runs; then "error" says why. The id is that of the node, or 0 if
  * it is not known.

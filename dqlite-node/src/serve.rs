@@ -7,7 +7,7 @@ mod cluster;
 pub mod directory;
 mod network;
 mod running;
-pub pub mod settings;
+pub mod settings;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};

@@ -9,7 +9,7 @@ pub struct Time(pub u64);
 impl Time {
     /// The earliest of these times. Compares whole numbers: the optimised code for `min` on options reads values that are not
     /// there, without effect, but memory checkers report it.
-    pub fn earliest(times: impl IntoIterator<Item = Option<Self>>) -> Option<Self> {
+    pub fn earliest<const N: usize>(times: [Option<Self>; N]) -> Option<Self> {
         const NEVER: Time = Time(u64::MAX);
         let first = times.into_iter().map(|time| time.unwrap_or(NEVER)).min();
         first.filter(|first| *first != NEVER)

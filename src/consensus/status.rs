@@ -28,6 +28,11 @@ impl Consensus {
         self.raw.as_mut().map_or_else(Vec::new, |raw| raw.mut_store().take_garbage())
     }
 
+    #[must_use]
+    pub fn has_garbage(&self) -> bool {
+        self.raw.as_ref().is_some_and(|raw| raw.store().has_garbage())
+    }
+
     /// The leader, as far as known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

@@ -5,6 +5,8 @@
 //! version is committed. Databases are kept in the order in which this node learned of them, which is their
 //! order in snapshots.
 
+mod marks;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use super::scheduler::{ConnectionId, QueueEffect, Timeouts, WriteQueue};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
 use crate::base::{Index, PageNo, Prng, Time};
 use crate::pages::{CommitDenied, Database, Garbage, PageStore, Version, View, WriterId, page1};
+use marks::Marks;
 
 /// Number of a database in the node's list. It is never used again for another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,40 +41,6 @@ pub enum Hold {
     Held,
     /// Discarded: the reply must not leave.
     Discarded,
-}
-
-/// A sorted set of databases. It rarely has more than one element: a tree would allocate memory each time.
-#[derive(Debug, Default)]
-struct Marks(VecDeque<DatabaseId>);
-
-impl Marks {
-    fn insert(&mut self, db: DatabaseId) {
-        if let Err(at) = self.0.binary_search(&db) {
-            self.0.insert(at, db);
-        }
-    }
-
-    fn remove(&mut self, db: &DatabaseId) {
-        if let Ok(at) = self.0.binary_search(db) {
-            self.0.remove(at);
-        }
-    }
-
-    fn first(&self) -> Option<DatabaseId> {
-        self.0.front().copied()
-    }
-
-    fn pop_first(&mut self) -> Option<DatabaseId> {
-        self.0.pop_front()
-    }
-
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn clear(&mut self) {
-        self.0.clear();
-    }
 }
 
 /// All databases of the node.
@@ -350,6 +319,11 @@ impl Databases {
         if garbage.is_large() {
             self.garbage.push(garbage);
         }
+    }
+
+    #[must_use]
+    pub fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
     }
 
     /// Returns the old pages that are slow to drop, for another thread.

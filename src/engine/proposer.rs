@@ -80,6 +80,12 @@ impl Proposer {
         None
     }
 
+    /// Whether [`Self::next`] has anything to look at.
+    #[must_use]
+    pub fn may_have_next(&self, databases: &Databases) -> bool {
+        self.held.is_some() || databases.unproposed().is_some()
+    }
+
     /// A series of short statements begins and lasts until [`Self::end_burst`].
     pub fn begin_burst(&mut self) {
         self.burst = true;
@@ -88,9 +94,11 @@ impl Proposer {
     /// The series ends. Returns whether transactions had waited for this.
     pub fn end_burst(&mut self, databases: &mut Databases) -> bool {
         self.burst = false;
-        let waited = std::mem::take(&mut self.waited);
-        waited.keys().for_each(|db| databases.note_ran(*db));
-        !waited.is_empty()
+        let waited = !self.waited.is_empty();
+        while let Some((db, _)) = self.waited.pop_first() {
+            databases.note_ran(db);
+        }
+        waited
     }
 
     fn take(&mut self, databases: &mut Databases, db: DatabaseId) -> Option<Proposal> {

@@ -172,15 +172,17 @@ impl Core {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         let interrupt = self.early_interrupts.front().map(|&(at, ..)| at);
-        let (readers, roles) = (self.readers.poll_timeout(), self.roles.manager.poll_timeout());
-        let intake = self.intake_timeout();
-        let own = [
+        let change = self.queued_changes.front().map(|&(_, until)| until);
+        Time::earliest([
             self.consensus.poll_timeout(),
             self.databases.poll_timeout(),
             self.leader_monitor.poll_timeout(),
-        ];
-        let change = self.queued_changes.front().map(|&(_, until)| until);
-        Time::earliest(own.into_iter().chain([interrupt, readers, roles, change, intake]))
+            self.readers.poll_timeout(),
+            self.roles.manager.poll_timeout(),
+            self.intake_timeout(),
+            interrupt,
+            change,
+        ])
     }
 
     pub fn handle_time(&mut self, now: Time) {
@@ -206,10 +208,10 @@ impl Core {
     }
 
     /// The series ends. Returns whether transactions had waited for this and are proposed now.
-    pub fn end_burst(&mut self, now: Time) -> bool {
+    pub fn end_burst(&mut self, now: impl FnOnce() -> Time) -> bool {
         let waited = self.proposer.end_burst(&mut self.databases);
         if waited {
-            self.run_until_idle(now);
+            self.run_until_idle(now());
         }
         waited
     }
@@ -279,26 +281,34 @@ impl Core {
 
     /// Processes all consequences of an event until nothing is left to do.
     pub(super) fn run_until_idle(&mut self, now: Time) {
+        // A node that serves goes on leading until consensus has an effect, and most requests cause none.
+        let mut still_serves = self.ready;
         loop {
-            let queued = self.run_queues(now);
+            self.run_queues(now);
             self.propose(now);
             let followed = self.follow_consensus(now);
+            still_serves &= !followed;
             let released = self.release(now);
             let managed = self.manage_roles(now) || self.begin_next_change(now);
-            if !queued && !followed && !released && !managed && !self.databases.has_touched() {
+            if !followed && !released && !managed && !self.databases.has_touched() {
                 break;
             }
         }
-        self.check_intake(now);
-        self.log_leader(now);
-        let garbage =
-            Discarded { garbage: self.databases.take_garbage(), payloads: self.consensus.take_garbage() };
-        if !garbage.garbage.is_empty() || !garbage.payloads.is_empty() {
-            self.effects.push_back(Effect::Drop(garbage));
+        if !still_serves {
+            self.databases.limit_transactions(self.consensus.transaction_max());
+            self.check_intake(now);
+            self.log_leader(now);
+        }
+        if self.databases.has_garbage() || self.consensus.has_garbage() {
+            let (garbage, payloads) = (self.databases.take_garbage(), self.consensus.take_garbage());
+            self.effects.push_back(Effect::Drop(Discarded { garbage, payloads }));
         }
     }
 
     fn propose(&mut self, now: Time) {
+        if !self.proposer.may_have_next(&self.databases) && !self.applier.is_within_transaction() {
+            return;
+        }
         // Transactions wait during a leadership transfer. If it fails they go on. If it succeeds they never
         // left this node, and their clients get an error that says so.
         if !self.leading || !self.consensus.takes_proposals() {
@@ -312,7 +322,6 @@ impl Core {
             }
             self.proposer.note_undone();
         }
-        self.databases.limit_transactions(self.consensus.transaction_max());
         while let Some(proposal) = self.proposer.next(&mut self.databases) {
             match self.consensus.propose(EntryKind::Command, proposal.payload.clone()) {
                 Ok((index, term)) => {
@@ -386,8 +395,7 @@ impl Core {
     }
 
     fn check_ready(&mut self, now: Time) {
-        let ready = self.leading && self.consensus.has_applied_own_term() && self.failed.is_none();
-        if ready && !self.ready {
+        if !self.ready && self.leading && self.consensus.has_applied_own_term() && self.failed.is_none() {
             self.ready = true;
             self.consensus.correct_own_address();
             self.databases.set_writable(if self.full { Err(CommitDenied::Full) } else { Ok(()) });

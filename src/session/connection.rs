@@ -154,7 +154,7 @@ impl Session {
     /// The next contiguous bytes to send; empty if there are none.
     #[must_use]
     pub fn output(&self) -> &[u8] {
-        self.output_parts().next().unwrap_or_default()
+        self.out.first()
     }
 
     /// All bytes to send, in pieces.

@@ -26,6 +26,11 @@ impl Output {
         self.pieces.extend(parts.into_iter().filter(|part| !part.is_empty()).map(Chunk::Shared));
     }
 
+    /// The first of [`Output::parts`]; empty if there is none.
+    pub(super) fn first(&self) -> &[u8] {
+        self.pieces.front().and_then(|piece| piece.bytes().get(self.written..)).unwrap_or_default()
+    }
+
     /// The bytes to write, in pieces.
     pub(super) fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let mut written = self.written;

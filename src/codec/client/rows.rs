@@ -55,7 +55,7 @@ impl RowsWriter {
     /// A writer for rows of these columns. A name ends at its first NUL.
     #[must_use]
     pub fn new<N: AsRef<[u8]>>(names: impl IntoIterator<Item = N>) -> Self {
-        let (mut columns, mut column_count) = (Writer::new(), 0);
+        let (mut columns, mut column_count) = (Writer::with_capacity(128), 0);
         columns.u64(0);
         for name in names {
             append_text(&mut columns, name.as_ref());

@@ -66,6 +66,10 @@ impl LogView {
         }
     }
 
+    pub(in crate::consensus) fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
     /// Payloads to drop on a background thread.
     pub(in crate::consensus) fn take_garbage(&mut self) -> Vec<Payload> {
         std::mem::take(&mut self.garbage)

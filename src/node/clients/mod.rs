@@ -324,18 +324,25 @@ impl Core {
 
     /// Processes the requests that the client's session has parsed.
     pub(super) fn serve(&mut self, conn: ConnectionId, now: Time) {
+        self.serve_events(conn, now);
+    }
+
+    /// As [`Self::serve`]; returns whether there was any event.
+    fn serve_events(&mut self, conn: ConnectionId, now: Time) -> bool {
+        let mut served = false;
         loop {
             let leading = self.is_leading();
-            let Some(client) = self.clients.get_mut(&conn) else { return };
-            if client.gone || client.sql.is_cleaning_up() {
-                return;
-            }
-            let Some(event) = client.session.poll_event(leading) else { break };
+            let is_served = |client: &&mut Client| !client.gone && !client.sql.is_cleaning_up();
+            let Some(client) = self.clients.get_mut(&conn).filter(is_served) else { return served };
+            let Some(event) = client.session.poll_event(leading) else {
+                // The session may have replied by itself.
+                if !client.session.output().is_empty() {
+                    self.effects.push_back(Effect::Flush { conn });
+                }
+                return served;
+            };
+            served = true;
             self.handle_session_event(conn, event, now);
-        }
-        // The session may have replied by itself.
-        if !self.output(conn).is_empty() {
-            self.effects.push_back(Effect::Flush { conn });
         }
     }
 

@@ -8,7 +8,13 @@ impl Core {
     /// The next contiguous bytes to send to the client; empty when there are none.
     #[must_use]
     pub fn output(&self, conn: ConnectionId) -> &[u8] {
-        self.output_parts(conn).next().unwrap_or_default()
+        self.clients.get(&conn).filter(|client| !client.gone).map_or(&[], |client| client.session.output())
+    }
+
+    /// Whether more bytes follow those of [`Self::output`].
+    #[must_use]
+    pub fn has_more_output(&self, conn: ConnectionId) -> bool {
+        self.clients.get(&conn).is_some_and(|client| client.session.output_parts().nth(1).is_some())
     }
 
     /// All bytes to send to the client, in pieces.
@@ -21,8 +27,7 @@ impl Core {
     pub fn handle_written(&mut self, conn: ConnectionId, count: usize, now: Time) {
         let Some(client) = self.clients.get_mut(&conn) else { return };
         client.session.handle_written(count);
-        if client.session.output().is_empty() {
-            self.serve(conn, now);
+        if client.session.output().is_empty() && self.serve_events(conn, now) {
             self.run_until_idle(now);
         }
     }

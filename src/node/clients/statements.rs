@@ -292,17 +292,14 @@ impl Core {
     }
 
     /// Carries out the decisions of the writers' queues.
-    pub(in crate::node) fn run_queues(&mut self, now: Time) -> bool {
-        let mut acted = false;
+    pub(in crate::node) fn run_queues(&mut self, now: Time) {
         while let Some((db, effect)) = self.databases.poll_effect() {
             match effect {
                 QueueEffect::Grant(conn) => self.start_granted(conn, db, now),
                 QueueEffect::Busy(conn) => self.fail_waiting(conn, failure::LOCKED, now),
                 QueueEffect::RollBack(conn) => self.roll_back_idle(conn, db, now),
             }
-            acted = true;
         }
-        acted
     }
 
     /// The version that the client's reply waited for is lost: the disk is full. A transaction or query that

@@ -33,12 +33,12 @@ fn what_waits_for_a_statement_that_takes_long_is_proposed_when_the_burst_ends() 
     world.core.begin_burst();
     world.run_write(false);
     assert_eq!(world.commands(), 0);
-    assert!(world.core.end_burst(world.now));
+    assert!(world.core.end_burst(|| world.now));
     world.collect();
     assert_eq!(world.commands(), 1);
     world.sync();
     assert_eq!(world.answers(A), ["result 1"]);
-    assert!(!world.core.end_burst(world.now), "nothing waits");
+    assert!(!world.core.end_burst(|| world.now), "nothing waits");
 }
 
 #[test]

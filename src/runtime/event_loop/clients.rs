@@ -64,8 +64,7 @@ pub struct Sockets {
 }
 
 impl EventLoop {
-    pub(super) fn flush(&mut self, conn: ConnectionId) {
-        let now = self.clock.now();
+    pub(super) fn flush(&mut self, conn: ConnectionId, now: Time) {
         // A client that reads its replies may get more at once: without a limit, one iteration would last as
         // long as it keeps up.
         let before = self.sockets.flushed.get(&conn).copied().unwrap_or(0);
@@ -78,8 +77,7 @@ impl EventLoop {
     /// Writes to a socket that took `written` bytes in this iteration; returns the new sum.
     fn write(&mut self, conn: ConnectionId, mut written: usize, now: Time) -> usize {
         while let Some(connection) = self.sockets.connections.get_mut(&conn) {
-            let output: Vec<_> =
-                self.core.output_parts(conn).take(PARTS_PER_WRITE).map(IoSlice::new).collect();
+            let output = self.core.output(conn);
             if output.is_empty() {
                 break;
             }
@@ -88,7 +86,13 @@ impl EventLoop {
                 self.sockets.to_flush_on.insert(conn);
                 break;
             }
-            match connection.write_parts(&output) {
+            let outcome = if self.core.has_more_output(conn) {
+                let parts = self.core.output_parts(conn).take(PARTS_PER_WRITE).map(IoSlice::new);
+                connection.write_parts(&parts.collect::<Vec<_>>())
+            } else {
+                connection.write(output)
+            };
+            match outcome {
                 WriteOutcome::Bytes(count) => {
                     written += count;
                     self.core.handle_written(conn, count, now);
@@ -154,6 +158,9 @@ impl EventLoop {
 
     /// Reads from sockets whose sessions did not want more bytes before.
     pub(super) fn read_on(&mut self, buffer: &mut [u8], now: Time) {
+        if self.sockets.unread.is_empty() {
+            return;
+        }
         for conn in self.unread_and_wanted().collect::<Vec<_>>() {
             // The poll may have reported the stream's end while the session did not read.
             self.read(conn, buffer, true, now);

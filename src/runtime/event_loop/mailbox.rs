@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
-use crossbeam_channel::{Receiver, Sender, TryIter, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use mio::Waker;
 
 /// The sending end. Cheap to clone.
@@ -62,8 +62,9 @@ impl<T> Mailbox<T> {
 
 impl<T> Inbox<T> {
     /// All messages posted so far.
-    pub fn drain(&self) -> TryIter<'_, T> {
-        self.receiver.try_iter()
+    pub fn take(&self) -> Vec<T> {
+        // Mostly there is none, and to receive costs more than to look.
+        if self.receiver.is_empty() { Vec::new() } else { self.receiver.try_iter().collect() }
     }
 
     /// From now on a message wakes the event loop. False when one is there already: the loop must not sleep.
@@ -99,13 +100,13 @@ mod tests {
         assert!(!woken(), "an awake loop looks by itself");
         assert!(!inbox.begin_sleep(), "a message is there");
         inbox.end_sleep();
-        assert_eq!(inbox.drain().collect::<Vec<_>>(), [1]);
+        assert_eq!(inbox.take(), [1]);
 
         assert!(inbox.begin_sleep());
         mailbox.post(2);
         mailbox.post(3);
         assert!(woken());
         assert!(!woken(), "one wake-up for both");
-        assert_eq!(inbox.drain().collect::<Vec<_>>(), [2, 3]);
+        assert_eq!(inbox.take(), [2, 3]);
     }
 }

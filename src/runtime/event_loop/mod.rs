@@ -271,18 +271,18 @@ impl EventLoop {
     fn next_timeout(&self) -> Option<Time> {
         let draining = if let Phase::Draining(until) = self.phase { Some(until) } else { None };
         let (accept, space) = (self.sockets.accept_again, self.sockets.space_requests.poll_timeout());
-        let cores = [self.core.poll_timeout(), self.pool.poll_timeout(self.turn_began)];
-        Time::earliest(cores.into_iter().chain([draining, accept, space, self.peers.poll_timeout()]))
+        let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout(self.turn_began));
+        Time::earliest([core, pool, draining, accept, space, self.peers.poll_timeout()])
     }
 
     /// Messages wake the event loop from here on. Returns how long it may sleep.
-    fn begin_sleep(&mut self) -> Option<Duration> {
+    fn begin_sleep(&mut self, now: Time) -> Option<Duration> {
         self.sleeps_until = self.next_timeout();
         if self.has_more_to_do() || !self.inbox.begin_sleep() {
             return Some(Duration::ZERO);
         }
         // The poll rounds up to whole milliseconds, so it never wakes too early.
-        self.sleeps_until.map(|until| until.since(self.clock.now()))
+        self.sleeps_until.map(|until| until.since(now))
     }
 
     /// Whether there is work that the poll does not report: unread bytes, sockets with free room, statements
@@ -293,22 +293,22 @@ impl EventLoop {
             || self.unread_and_wanted().next().is_some()
     }
 
-    fn execute_all(&mut self) {
+    fn execute_all(&mut self, now: Time) {
         while let Some(effect) = self.core.poll_effect() {
-            self.execute(effect);
+            self.execute(effect, now);
         }
     }
 
     /// Carries out effects and writes to sockets until neither is left.
-    fn run_until_idle(&mut self) {
+    fn run_until_idle(&mut self, now: Time) {
         loop {
-            self.execute_all();
+            self.execute_all(now);
             // Peers first: they work on their messages while clients get replies.
-            if self.serve_peers() {
+            if self.serve_peers(now) {
                 continue;
             }
             let Some(conn) = self.sockets.to_flush.pop_first() else { break };
-            self.flush(conn);
+            self.flush(conn, now);
         }
         self.sockets.flushed.clear();
         self.end_transfers();
@@ -316,8 +316,7 @@ impl EventLoop {
     }
 
     fn handle_messages(&mut self, now: Time) {
-        let messages: Vec<Message> = self.inbox.drain().collect();
-        for message in messages {
+        for message in self.inbox.take() {
             self.handle_message(message, now);
         }
     }
@@ -428,8 +427,7 @@ impl EventLoop {
         self.log_writer.submit(work, || serving && self.single_writer.writes_itself());
     }
 
-    fn execute(&mut self, effect: Effect) {
-        let now = self.clock.now();
+    fn execute(&mut self, effect: Effect, now: Time) {
         match effect {
             Effect::Flush { conn } => {
                 self.sockets.to_flush.insert(conn);

@@ -39,8 +39,7 @@ impl EventLoop {
     }
 
     /// Dials peers and writes to their sockets. Returns whether more was done than writing.
-    pub(super) fn serve_peers(&mut self) -> bool {
-        let now = self.clock.now();
+    pub(super) fn serve_peers(&mut self, now: Time) -> bool {
         let mut done = false;
         while let Some(wanted) = self.peers.poll(&self.registry, now) {
             done = true;

@@ -131,8 +131,9 @@ fn serve(handle: &LoopHandle, mut event_loop: Box<EventLoop>, mut poller: Box<Po
             parked.close(false);
             return End::Stopped;
         }
-        let timeout = event_loop.begin_sleep();
-        let took = clock.now().since(event_loop.turn_began);
+        let now = clock.now();
+        let timeout = event_loop.begin_sleep(now);
+        let took = now.since(event_loop.turn_began);
         event_loop.meters.turns.record(took);
         if took > LONG_TURN {
             log::debug!("an iteration of the event loop took {took:?}");
@@ -194,7 +195,8 @@ impl EventLoop {
                         self.peers.handle_ready(conn, readable, buffer, now);
                         continue;
                     }
-                    if event.is_writable() {
+                    // Each event of a socket that has room says so.
+                    if event.is_writable() && !self.core.output(conn).is_empty() {
                         self.sockets.to_flush.insert(conn);
                     }
                     let ends = event.is_read_closed() || event.is_error();
@@ -214,15 +216,15 @@ impl EventLoop {
         self.handle_messages(now);
         self.handle_message(message, now);
         self.step_phase(now);
-        self.run_until_idle();
+        self.run_until_idle(now);
     }
 
     /// Ends a series of short statements: reads that waited for its end go on. Returns whether there were
     /// any.
     fn end_burst(&mut self) -> bool {
-        let waited = self.core.end_burst(self.clock.now());
+        let waited = self.core.end_burst(|| self.clock.now());
         if waited {
-            self.run_until_idle();
+            self.run_until_idle(self.clock.now());
         }
         waited
     }
@@ -243,7 +245,7 @@ impl EventLoop {
         self.read_on(buffer, now);
         self.sockets.to_flush.append(&mut self.sockets.to_flush_on);
         self.step_phase(now);
-        self.run_until_idle();
+        self.run_until_idle(now);
         self.log_stats(now);
     }
 }

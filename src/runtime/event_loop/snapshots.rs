@@ -193,7 +193,7 @@ impl EventLoop {
     /// The thread that receives a snapshot has ended.
     pub(super) fn handle_arrived(&mut self, attempt: u64, result: Result<Arrived, String>, now: Time) {
         // The core may have accepted entries, which belong before the snapshot, or begun to take another one.
-        self.execute_all();
+        self.execute_all(now);
         self.snapshots_running = self.snapshots_running.saturating_sub(1);
         let current = attempt == self.transfers.receiving;
         if current {

@@ -2,9 +2,8 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
-
-use crossbeam_channel::{Sender, unbounded};
 
 use super::segments::{self, PrepareRequester, SharedWriter};
 use super::{DiskDone, DiskWork, LogWriter};
@@ -84,7 +83,8 @@ impl LogWriterHandle {
     ) -> io::Result<(DiskThreads, Self)> {
         // Dropped after the values that end the threads.
         let mut started = DiskThreads::default();
-        let (queue, work) = unbounded();
+        // The receiver of this channel sleeps at once. That of crossbeam would take the processor a few times more.
+        let (queue, work) = channel();
         let shared_writer = Arc::new(SharedWriter::new(LogWriter::new(writer).counting(&meters.batches)));
         let (requester, prepare_requests) = segments::prepare_requests();
         requester.give();

@@ -7,8 +7,7 @@ pub mod segments;
 use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-
-use crossbeam_channel::Receiver;
+use std::sync::mpsc::Receiver;
 
 use crate::base::counters::Sizes;
 use crate::base::limits::WRITE_BYTES_MAX;
@@ -347,8 +346,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use std::cell::{Cell, RefCell};
-
-    use crossbeam_channel::unbounded;
+    use std::sync::mpsc::channel;
 
     use super::segments::{SharedWriter, prepare_requests};
     use super::{DiskDone, DiskWork, LogWriter, run};
@@ -383,7 +381,7 @@ mod tests {
 
     #[test]
     fn after_a_panic_all_work_is_refused_and_the_thread_still_ends_when_told() {
-        let (queue, work) = unbounded();
+        let (queue, work) = channel();
         for ticket in 1..=3 {
             let metadata = Some((Term(ticket), NodeId(1)));
             queue

@@ -1,25 +1,25 @@
 //! Clocks: only this file reads them.
 #![expect(clippy::disallowed_methods, reason = "this is the seam through which time comes in")]
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::Time;
 
 /// A monotonic clock with its origin at its own start.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock(Instant);
+pub struct Clock(u64);
 
 impl Clock {
     /// A clock that starts now.
     #[must_use]
     pub fn start() -> Self {
-        Self(Instant::now())
+        Self(boot_ns())
     }
 
     /// Nanoseconds since the start.
     #[must_use]
     pub fn now(&self) -> Time {
-        Time(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Time(boot_ns().saturating_sub(self.0))
     }
 }
 
@@ -47,6 +47,5 @@ pub fn boot_ns() -> u64 {
 /// Milliseconds since the machine started, as snapshot names carry them.
 #[must_use]
 pub fn boot_ms() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    u64::try_from(now.tv_sec).unwrap_or(0) * 1000 + u64::try_from(now.tv_nsec).unwrap_or(0) / 1_000_000
+    boot_ns() / 1_000_000
 }

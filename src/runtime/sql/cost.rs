@@ -4,7 +4,7 @@
 //! The result is only an estimate. A statement that takes longer than expected loses the event loop to
 //! another thread. A long read that turns out to write is restarted on a normal thread.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -54,10 +54,10 @@ pub struct Elapsed {
 #[derive(Debug, Default)]
 pub struct StatementCosts {
     /// Prepared statements of each client.
-    kept: HashMap<ConnectionId, HashMap<u32, Text>>,
+    kept: BTreeMap<ConnectionId, BTreeMap<u32, Text>>,
     /// Running statement of each client.
-    running: HashMap<ConnectionId, Text>,
-    known: HashMap<u64, Cost>,
+    running: BTreeMap<ConnectionId, Text>,
+    known: BTreeMap<u64, Cost>,
 }
 
 /// A statement's text, as a hash, with properties that need no history.

@@ -50,6 +50,7 @@ impl<T> LongReadQueue<T> {
 
     /// The next read that may begin now.
     pub fn poll_work(&mut self, now: Time) -> Option<T> {
+        self.waiting.front()?;
         let waited_for = self.running.iter().filter(|(_, since)| now < since.after(WAITED_FOR)).count();
         if now < self.writes_until && waited_for >= self.processors.saturating_sub(1).max(1) {
             return None;

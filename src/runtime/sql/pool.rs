@@ -180,8 +180,8 @@ impl SqlPool {
     /// When [`Self::handle_timeout`] wants to be called.
     #[must_use]
     pub fn poll_timeout(&self, now: Time) -> Option<Time> {
-        let checks = [&self.normal, &self.low_priority].into_iter().filter_map(|group| group.check);
-        checks.map(|(at, _)| at).chain(self.long_reads.poll_timeout(now)).min()
+        let check = |group: &ThreadGroup| group.check.map(|(at, _)| at);
+        Time::earliest([check(&self.normal), check(&self.low_priority), self.long_reads.poll_timeout(now)])
     }
 
     /// Starts another thread when work waits and nothing has finished for a while.
@@ -368,10 +368,8 @@ impl Stopwatch {
         if long {
             TO_MEASURE.set(MEASURED);
         }
-        let cpu = match self.cpu {
-            Some(before) => Some(clock::thread_cpu().saturating_sub(before)),
-            None => Some(took).filter(|_| !long),
-        };
+        let cpu =
+            if long { self.cpu.map(|before| clock::thread_cpu().saturating_sub(before)) } else { Some(took) };
         Elapsed { cpu, taken_over: false }
     }
 }
