@@ -1,7 +1,8 @@
 //! Client sockets, and where each client's SQL connection is.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 use mio::{Registry, Token};
@@ -15,7 +16,7 @@ use crate::base::limits::FLUSH_PER_TURN_BYTES;
 use crate::engine::ConnectionId;
 use crate::node::Core;
 use crate::node::logged::Logged;
-use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, Stream, WriteOutcome};
+use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, Stream, WriteOutcome};
 use crate::runtime::sql::SqlConn;
 use crate::runtime::sql::cost::StatementKind;
 use crate::runtime::sql::pool::SqlWork;
@@ -44,13 +45,13 @@ const TOKENS: u64 = (usize::MAX - FIRST_CONNECTION) as u64;
 /// The sockets and SQL connections of all clients.
 #[derive(Default)]
 pub struct Sockets {
-    pub(super) connections: HashMap<ConnectionId, Connection>,
-    pub(super) sql: HashMap<ConnectionId, SqlOwner>,
+    pub(super) connections: BTreeMap<ConnectionId, Connection>,
+    pub(super) sql: BTreeMap<ConnectionId, SqlOwner>,
     pub(super) to_flush: BTreeSet<ConnectionId>,
     /// Sockets that may take more bytes, once the others had their turn.
     pub(super) to_flush_on: BTreeSet<ConnectionId>,
     /// Bytes that each socket took in this iteration, where these were many.
-    pub(super) flushed: HashMap<ConnectionId, usize>,
+    pub(super) flushed: BTreeMap<ConnectionId, usize>,
     /// Sockets that may hold bytes which their sessions did not want yet.
     unread: BTreeSet<ConnectionId>,
     /// When to retry after `accept` failed.
@@ -58,12 +59,22 @@ pub struct Sockets {
     pub(super) space_requests: SpaceRequests,
     /// Requests of dumps for evicted pages; the thread behind it starts with the first one.
     pub(super) page_reader: Option<Sender<PagesWanted>>,
+    /// While another thread steps the loop: the sockets whose replies it sends afterwards.
+    pub(super) deferred: Option<Vec<Arc<SharedSocket>>>,
     /// Warnings about clients that were not accepted.
     logged: Logged,
     next: u64,
 }
 
 impl EventLoop {
+    /// The socket has room. Each of its events says so.
+    pub(super) fn handle_writable(&mut self, conn: ConnectionId) {
+        let has_room = self.sockets.connections.get_mut(&conn).is_some_and(Connection::send_deferred);
+        if has_room && !self.core.output(conn).is_empty() {
+            self.sockets.to_flush.insert(conn);
+        }
+    }
+
     pub(super) fn flush(&mut self, conn: ConnectionId, now: Time) {
         // A client that reads its replies may get more at once: without a limit, one iteration would last as
         // long as it keeps up.
@@ -89,6 +100,11 @@ impl EventLoop {
             let outcome = if self.core.has_more_output(conn) {
                 let parts = self.core.output_parts(conn).take(PARTS_PER_WRITE).map(IoSlice::new);
                 connection.write_parts(&parts.collect::<Vec<_>>())
+            } else if let Some(deferred) = &mut self.sockets.deferred
+                && let Some(socket) = connection.defer(output)
+            {
+                deferred.push(socket);
+                WriteOutcome::Bytes(output.len())
             } else {
                 connection.write(output)
             };

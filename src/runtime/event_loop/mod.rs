@@ -3,6 +3,7 @@
 //! `impl EventLoop` is spread over these files:
 //! - here: `handle_messages`, `handle_message`, `execute` for effects, `run_until_idle`, the phases of a stop
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
+//! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
 //! - `persist`: `handle_disk`, the results of the log writer
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`
@@ -17,9 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
@@ -38,7 +38,7 @@ use super::peers::dial::Dials;
 use super::snapshot::receive::Arrived;
 use super::sql::cost::StatementCosts;
 use super::sql::pool::{SqlDone, SqlPool, SqlWork};
-use crate::base::{Entry, Event, FlightRecorder, Index, NodeId, PageNo, Time, Unread};
+use crate::base::{Entry, Event, Index, NodeId, PageNo, Time, Unread};
 use crate::codec::peer;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
@@ -49,12 +49,12 @@ use crate::node::effect::{Effect, HandoverStep};
 use crate::pages::{Page, PageError, PageEvent};
 use crate::roles::{NodeMetadata, Targets};
 use crate::storage::snapshots::FinishedSnapshot;
-use mailbox::{Inbox, Mailbox};
-use parked::{ParkedLoop, Tried};
+use mailbox::Inbox;
 use single_writer::SingleWriterDetector;
 
 pub(in crate::runtime::event_loop) mod clients;
 mod evicted_pages;
+mod handle;
 pub mod inline;
 pub mod mailbox;
 pub mod parked;
@@ -69,6 +69,7 @@ pub(in crate::runtime::event_loop) mod stats;
 pub use clients::Sockets;
 use clients::SqlOwner;
 use evicted_pages::PagesWanted;
+pub use handle::LoopHandle;
 pub use run::{LISTEN, Poller, WAKE, start};
 pub use snapshots::SnapshotTransfers;
 
@@ -213,34 +214,6 @@ pub struct EventLoop {
     pub starting: Option<Sender<Infallible>>,
 }
 
-/// Through this, other threads reach the event loop. Cheap to clone.
-#[derive(Clone)]
-pub struct LoopHandle {
-    /// The event loop's state while its thread waits or blocks.
-    pub parked: Arc<ParkedLoop<EventLoop, Poller>>,
-    pub mailbox: Mailbox<Message>,
-    /// The loop threads: one of them runs the event loop.
-    pub threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
-    /// The node's last events, logged after a panic.
-    pub recorder: FlightRecorder,
-}
-
-impl LoopHandle {
-    /// Steps the event loop with `message` on this thread, if the loop is parked. Else the message goes to the
-    /// mailbox.
-    pub fn deliver(&self, message: Message) {
-        match self.parked.try_step(message, EventLoop::step_parked) {
-            Tried::Stepped => {}
-            Tried::Missed(message) => self.mailbox.post(message),
-            Tried::Failed => {
-                log::error!("a thread panicked in the event loop: the node is unavailable");
-                self.recorder.log();
-                self.mailbox.wake();
-            }
-        }
-    }
-}
-
 /// Phases of the node, from the start to the end of the event loop.
 pub enum Phase {
     Serving,
@@ -252,21 +225,6 @@ pub enum Phase {
 }
 
 impl EventLoop {
-    /// Steps the event loop for another thread, and wakes the loop thread if it has to do something sooner.
-    fn step_parked(&mut self, message: Message) {
-        self.step(message);
-        self.log_writer.hand_over();
-        let earlier = match (self.next_timeout(), self.sleeps_until) {
-            (Some(next), Some(until)) => next < until,
-            (next, None) => next.is_some(),
-            (None, Some(_)) => false,
-        };
-        let due = self.has_more_to_do() || matches!(self.phase, Phase::Done);
-        if earlier || due {
-            self.handle.mailbox.wake();
-        }
-    }
-
     /// The next time at which the event loop has work.
     fn next_timeout(&self) -> Option<Time> {
         let draining = if let Phase::Draining(until) = self.phase { Some(until) } else { None };
@@ -310,7 +268,7 @@ impl EventLoop {
             let Some(conn) = self.sockets.to_flush.pop_first() else { break };
             self.flush(conn, now);
         }
-        self.sockets.flushed.clear();
+        while self.sockets.flushed.pop_first().is_some() {}
         self.end_transfers();
         self.starting.take_if(|_| !self.core.is_about_to_lead());
     }

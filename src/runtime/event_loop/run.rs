@@ -195,9 +195,8 @@ impl EventLoop {
                         self.peers.handle_ready(conn, readable, buffer, now);
                         continue;
                     }
-                    // Each event of a socket that has room says so.
-                    if event.is_writable() && !self.core.output(conn).is_empty() {
-                        self.sockets.to_flush.insert(conn);
+                    if event.is_writable() {
+                        self.handle_writable(conn);
                     }
                     let ends = event.is_read_closed() || event.is_error();
                     if ends || event.is_readable() {

@@ -5,13 +5,16 @@ pub mod connector;
 pub mod listener;
 
 use std::io::{self, IoSlice, Read};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::base::limits::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES};
+use crate::base::lock;
 use listener::Listener;
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SendAncillaryBuffer, SendFlags, Shutdown, send, sendmsg, sockopt};
@@ -19,6 +22,9 @@ use rustix::net::{AddressFamily, SendAncillaryBuffer, SendFlags, Shutdown, send,
 /// Delay before the next `accept` when descriptors ran out: the system does not report when some are free
 /// again.
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// The longest reply that is copied to be sent later.
+const DEFERRED_BYTES_MAX: usize = 256;
 
 /// The listening socket.
 #[derive(Debug)]
@@ -138,13 +144,6 @@ impl Stream {
             .is_ok_and(|peer| peer.pid.as_raw_nonzero().get().unsigned_abs() == std::process::id())
     }
 
-    fn source(&mut self) -> &mut dyn Source {
-        match self {
-            Self::Tcp(stream) => stream,
-            Self::Unix(stream) => stream,
-        }
-    }
-
     fn fd(&self) -> BorrowedFd<'_> {
         match self {
             Self::Tcp(stream) => stream.as_fd(),
@@ -182,10 +181,38 @@ pub enum WriteOutcome {
     Gone,
 }
 
+/// A socket with bytes that count as written, and that any thread may send. They go before all later ones.
+#[derive(Debug)]
+pub struct SharedSocket {
+    stream: Stream,
+    deferred: Mutex<Vec<u8>>,
+}
+
+impl SharedSocket {
+    /// Sends the deferred bytes. `false`: some are left, and the poll reports when the socket has room.
+    pub fn send_deferred(&self) -> bool {
+        let mut deferred = lock(&self.deferred);
+        while !deferred.is_empty() {
+            match outcome_of(|| send(self.stream.fd(), &deferred, SendFlags::NOSIGNAL)) {
+                WriteOutcome::Bytes(count) => drop(deferred.drain(..count)),
+                WriteOutcome::Blocked => return false,
+                WriteOutcome::Gone => {
+                    // The poll reports that.
+                    end(self.stream.fd());
+                    deferred.clear();
+                }
+            }
+        }
+        true
+    }
+}
+
 /// The event loop's end of a client socket.
 #[derive(Debug)]
 pub struct Connection {
-    stream: Stream,
+    socket: Arc<SharedSocket>,
+    /// Whether deferred bytes may be left.
+    has_deferred: bool,
 }
 
 impl Connection {
@@ -193,7 +220,7 @@ impl Connection {
     ///
     /// # Errors
     /// The poll refuses it.
-    pub fn new(mut stream: Stream, registry: &Registry, token: Token) -> io::Result<Self> {
+    pub fn new(stream: Stream, registry: &Registry, token: Token) -> io::Result<Self> {
         if let Stream::Tcp(tcp) = &stream {
             // Replies are written whole; waiting for more bytes would only delay them.
             tcp.set_nodelay(true)?;
@@ -201,13 +228,20 @@ impl Connection {
                 log::debug!("no keep-alive for a connection: {error}");
             }
         }
-        registry.register(stream.source(), token, Interest::READABLE | Interest::WRITABLE)?;
-        Ok(Self { stream })
+        registry.register(
+            &mut SourceFd(&stream.fd().as_raw_fd()),
+            token,
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
+        Ok(Self {
+            socket: Arc::new(SharedSocket { stream, deferred: Mutex::default() }),
+            has_deferred: false,
+        })
     }
 
     /// Removes the socket from the poll. It closes when this value is dropped.
     pub fn deregister(&mut self, registry: &Registry) {
-        if let Err(error) = registry.deregister(self.stream.source()) {
+        if let Err(error) = registry.deregister(&mut SourceFd(&self.socket.stream.fd().as_raw_fd())) {
             log::debug!("a closing connection was not registered: {error}");
         }
     }
@@ -215,7 +249,7 @@ impl Connection {
     /// Reads once into `buffer`.
     pub fn read(&mut self, buffer: &mut [u8]) -> ReadOutcome {
         loop {
-            match self.stream.read(buffer) {
+            match self.socket.stream.read(buffer) {
                 Ok(0) => return ReadOutcome::Gone,
                 Ok(count) => return ReadOutcome::Bytes(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return ReadOutcome::Nothing,
@@ -230,20 +264,43 @@ impl Connection {
 
     /// Writes once, without ever raising SIGPIPE: the host program decides about its handler.
     pub fn write(&mut self, bytes: &[u8]) -> WriteOutcome {
-        outcome_of(|| send(self.stream.fd(), bytes, SendFlags::NOSIGNAL))
+        self.write_with(|socket| send(socket, bytes, SendFlags::NOSIGNAL))
     }
 
     /// Writes once, from several buffers.
     pub fn write_parts(&mut self, parts: &[IoSlice<'_>]) -> WriteOutcome {
-        outcome_of(|| {
-            sendmsg(self.stream.fd(), parts, &mut SendAncillaryBuffer::default(), SendFlags::NOSIGNAL)
+        self.write_with(|socket| {
+            sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), SendFlags::NOSIGNAL)
         })
+    }
+
+    fn write_with(&mut self, write: impl Fn(BorrowedFd<'_>) -> rustix::io::Result<usize>) -> WriteOutcome {
+        if self.send_deferred() {
+            outcome_of(|| write(self.socket.stream.fd()))
+        } else {
+            WriteOutcome::Blocked
+        }
+    }
+
+    /// Takes a short reply as written; the caller sends it later, through the result. `None`: it has to be written.
+    pub fn defer(&mut self, bytes: &[u8]) -> Option<Arc<SharedSocket>> {
+        (bytes.len() <= DEFERRED_BYTES_MAX && self.send_deferred()).then(|| {
+            lock(&self.socket.deferred).extend_from_slice(bytes);
+            self.has_deferred = true;
+            Arc::clone(&self.socket)
+        })
+    }
+
+    /// As [`SharedSocket::send_deferred`].
+    pub fn send_deferred(&mut self) -> bool {
+        self.has_deferred = self.has_deferred && !self.socket.send_deferred();
+        !self.has_deferred
     }
 
     /// Lets the connection fail when the other machine does not acknowledge bytes for this long.
     pub fn limit_silence(&self, silence: Duration) {
         let milliseconds = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);
-        if let Stream::Tcp(tcp) = &self.stream
+        if let Stream::Tcp(tcp) = &self.socket.stream
             && let Err(error) = sockopt::set_tcp_user_timeout(tcp, milliseconds)
         {
             log::debug!("no timeout for unacknowledged bytes: {error}");
@@ -282,8 +339,28 @@ mod tests {
     use rustix::net::sockopt;
 
     use super::listener::Listener;
-    use super::{Acceptor, Connection};
+    use super::{Acceptor, Connection, OwnedFd, WriteOutcome};
     use crate::base::limits::KEEPALIVE_IDLE;
+
+    #[test]
+    fn deferred_replies_keep_their_order_and_do_not_pile_up_for_a_client_that_reads_nothing() {
+        let ((near, mut far), poll) = (std::os::unix::net::UnixStream::pair().unwrap(), Poll::new().unwrap());
+        near.set_nonblocking(true).unwrap();
+        let mut connection =
+            Connection::new(OwnedFd::from(near).try_into().unwrap(), poll.registry(), Token(1)).unwrap();
+        let replies = (0..1_000_000_u32).map(u32::to_le_bytes);
+        let sent: Vec<u8> = replies.take_while(|reply| connection.defer(reply).is_some()).flatten().collect();
+        assert_eq!(connection.write(b"next"), WriteOutcome::Blocked);
+        let mut found = vec![0; sent.len() - 4];
+        far.read_exact(&mut found).unwrap();
+        assert_eq!(connection.write(b"next"), WriteOutcome::Bytes(4));
+        let last = connection.defer(b"last").unwrap();
+        drop(connection);
+        assert!(last.send_deferred());
+        drop(last);
+        far.read_to_end(&mut found).unwrap();
+        assert!(found == [&sent, &b"nextlast"[..]].concat());
+    }
 
     #[test]
     fn a_copy_in_a_forked_process_keeps_neither_the_port_nor_a_client() {
