@@ -318,6 +318,8 @@ impl MainFile {
             let text = format!("the page size of a database in a cluster is {} and stays so", self.page_size);
             return Err(Trouble::new(code::IOERR, text));
         }
+        // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.
+        let is_as_presented = first.get(18..20) == Some(&[1, 1]);
         // SQLite cuts the file after the commit: its new size is in page 1.
         let n_pages = number(first, 28);
         if n_pages > 0 && n_pages < writes.n_pages {
@@ -337,6 +339,7 @@ impl MainFile {
         }
         self.seen = self.link()?.version().map(|version| version.id);
         self.ignores_writes = self.seen.is_none();
+        self.seen = self.seen.filter(|_| is_as_presented);
         Ok(())
     }
 

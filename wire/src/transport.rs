@@ -20,45 +20,58 @@ pub trait Stream: Read + Write + Send {
 /// copies; they only close those.
 #[derive(Debug)]
 pub struct Socket {
-    tcp: TcpStream,
+    /// `None` only while this is dropped.
+    tcp: Option<TcpStream>,
     process: u32,
+    /// The system's number for this socket, which no other one ever has.
+    cookie: Option<u64>,
+}
+
+impl Socket {
+    fn tcp(&self) -> io::Result<&TcpStream> {
+        self.tcp.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
 }
 
 impl From<TcpStream> for Socket {
     fn from(tcp: TcpStream) -> Self {
-        Self { tcp, process: std::process::id() }
+        Self { cookie: SockRef::from(&tcp).cookie().ok(), tcp: Some(tcp), process: std::process::id() }
     }
 }
 
 impl Drop for Socket {
     fn drop(&mut self) {
+        let Some(tcp) = self.tcp.take() else { return };
         if self.process == std::process::id() {
             // The server may have closed the connection already.
-            let _ = self.tcp.shutdown(Shutdown::Both);
+            let _ = tcp.shutdown(Shutdown::Both);
+        } else if SockRef::from(&tcp).cookie().ok() != self.cookie {
+            // A daemon has closed all descriptors after its fork: this number may be one of its own files now.
+            std::mem::forget(tcp);
         }
     }
 }
 
 impl Read for Socket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.tcp.read(buffer)
+        self.tcp()?.read(buffer)
     }
 }
 
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.tcp.write(bytes)
+        self.tcp()?.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.tcp.flush()
+        self.tcp()?.flush()
     }
 }
 
 impl Stream for Socket {
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        self.tcp.set_read_timeout(Some(timeout))?;
-        self.tcp.set_write_timeout(Some(timeout))
+        self.tcp()?.set_read_timeout(Some(timeout))?;
+        self.tcp()?.set_write_timeout(Some(timeout))
     }
 }
 
@@ -142,7 +155,7 @@ mod tests {
     fn a_server_that_has_vanished_is_noticed_while_its_answer_is_awaited() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
-        let socket = SockRef::from(&stream.tcp);
+        let socket = SockRef::from(stream.tcp().unwrap());
         assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
         assert!(socket.tcp_keepalive_time().unwrap().as_secs() <= 60);
         assert_eq!(socket.tcp_user_timeout().unwrap().map(|silence| silence.as_secs()), Some(120));
@@ -157,7 +170,7 @@ mod tests {
         let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
         for (forked, ends) in [(0, true), (1, false)] {
             let (mut socket, (mut client, _)) = (connect(), server.accept().unwrap());
-            let copy = socket.tcp.try_clone().unwrap();
+            let copy = socket.tcp().unwrap().try_clone().unwrap();
             socket.process += forked;
             drop(socket);
             client.set_nonblocking(!ends).unwrap();
