@@ -113,6 +113,9 @@ impl Plan {
             bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
         }
         let content = Content::of(&directory)?;
+        if content != Content::Nothing && rustix::process::geteuid().is_root() {
+            directory::check_owner(&directory)?;
+        }
         let without_tls = given.insecure == Some(true) && given.tls.is_empty();
         let mut settings = given.or(Settings::read(&directory.join(KEPT), true)?);
         if without_tls {

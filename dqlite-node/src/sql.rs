@@ -3,6 +3,7 @@
 mod output;
 mod session;
 mod shell;
+mod state;
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
@@ -12,6 +13,7 @@ use clap::Args;
 
 use crate::connect;
 use crate::sqlite::is_complete_sql;
+use crate::stdio::Stdout;
 use output::Format;
 use session::Session;
 
@@ -31,16 +33,19 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let mut session = Session::new(options.cluster.cluster()?, options.cluster.patience(), &options.database);
-    let done = match &options.sql {
-        Some(sql) => session.run(sql, options.format, &mut io::stdout().lock()),
-        None if io::stdin().is_terminal() => shell::run(session, options.format),
-        None => run_script(&mut session, options.format, &mut io::stdin().lock(), &mut io::stdout().lock()),
-    };
-    match done {
-        // The reader of a pipe has enough: `| head`.
-        Err(error) if is_broken_pipe(&error) => Ok(ExitCode::SUCCESS),
-        done => done.map(|()| ExitCode::SUCCESS),
+    match &options.sql {
+        // Nothing is left undone if it ends where its reader has enough: `| head`.
+        Some(sql) if state::is_one_select(sql) => {
+            match session.run(sql, options.format, &mut io::stdout().lock()) {
+                Err(error) if is_broken_pipe(&error) => {}
+                ran => ran?,
+            }
+        }
+        Some(sql) => session.run(sql, options.format, &mut Stdout)?,
+        None if io::stdin().is_terminal() => shell::run(session, options.format)?,
+        None => run_script(&mut session, options.format, &mut io::stdin().lock(), &mut Stdout)?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
@@ -61,10 +66,7 @@ fn run_script(
         number += 1;
         let has_semicolon = statement.get(before..).is_some_and(|line| line.contains(';'));
         if ended || has_semicolon && is_complete_sql(&statement) {
-            let failed = || format!("line {begins}");
-            session.run(&statement, format, out).or_else(|error| {
-                if is_broken_pipe(&error) { Err(error) } else { Err(error).with_context(failed) }
-            })?;
+            session.run(&statement, format, out).with_context(|| format!("line {begins}"))?;
             statement.clear();
             begins = number + 1;
         }

@@ -155,6 +155,8 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
         ([&["status"], &servers[..]].concat(), 0),
         ([&["status", "--json"], &servers[..]].concat(), 0),
         ([&["backup", "--all", backup.to_str().unwrap()], &servers[..]].concat(), 0),
+        ([&["sql", "app", "SELECT 1; INSERT INTO t VALUES(7)"], &servers[..]].concat(), 0),
+        ([&["sql", "app", "SELECT 1"], &servers[..]].concat(), 0),
         (vec!["check", directory], 2),
         (vec!["completion", "bash"], 0),
     ] {
@@ -163,6 +165,7 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
         let output = program().args(&arguments).stdout(writer).output().unwrap();
         assert_eq!((output.status.code(), stderr(&output)), (Some(status), String::new()), "{arguments:?}");
     }
+    assert_eq!(sql(&node, "SELECT a FROM t"), "a\n7\n", "all statements ran");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use anyhow::{anyhow, bail};
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement};
 
 use super::output::{self, Format};
+use super::state::{ConnectionState, has_one_statement, may_commit, without_blanks};
 use crate::connect;
 
 /// The code of "no database opened": the node lost leadership, and has it again.
@@ -20,13 +21,18 @@ pub struct Session {
     patience: Duration,
     database: String,
     connection: Option<Connection>,
-    /// A transaction is open, so no other connection can go on.
-    in_transaction: bool,
+    state: ConnectionState,
 }
 
 impl Session {
     pub fn new(cluster: Cluster, patience: Duration, database: &str) -> Self {
-        Self { cluster, patience, database: database.to_owned(), connection: None, in_transaction: false }
+        Self {
+            cluster,
+            patience,
+            database: database.to_owned(),
+            connection: None,
+            state: ConnectionState::default(),
+        }
     }
 
     /// Runs all statements of a text, and prints the rows that they give.
@@ -44,7 +50,7 @@ impl Session {
     fn run_first(&mut self, sql: &str, format: Format, out: &mut dyn Write) -> anyhow::Result<usize> {
         let mut retried = false;
         loop {
-            let Failed { error, begun } = match self.try_first(sql, format, out) {
+            let Failed { mut error, begun } = match self.try_first(sql, format, out) {
                 Ok(length) => return Ok(length),
                 Err(failed) => failed,
             };
@@ -52,23 +58,21 @@ impl Session {
                 return Err(error);
             }
             self.connection = None;
+            let lost = std::mem::take(&mut self.state);
             let in_doubt = begun && error.downcast_ref().is_some_and(Error::is_in_doubt);
-            let commits = matches!(first_word(sql).as_str(), "COMMIT" | "END" | "RELEASE");
-            if std::mem::take(&mut self.in_transaction) && !(commits && in_doubt) {
-                return Err(error.context(
+            if lost.in_transaction() && !(may_commit(sql) && in_doubt) {
+                error = error.context(
                     "what was not committed was rolled back, since the connection to the leader ended",
-                ));
+                );
+            } else if begun && matches!(error.downcast_ref(), Some(Error::Io { .. })) {
+                error = error.context("look whether the statement was carried out");
             }
-            if begun {
-                let lost =
-                    error.downcast_ref::<Error>().is_some_and(|error| matches!(error, Error::Io { .. }));
-                return Err(if lost {
-                    error.context("look whether the statement was carried out")
-                } else {
-                    error
-                });
+            if lost.has_settings() {
+                return Err(
+                    error.context("PRAGMAs and temporary tables ended with the connection to the leader")
+                );
             }
-            if retried {
+            if begun || retried || lost.in_transaction() {
                 return Err(error);
             }
             retried = true;
@@ -85,7 +89,6 @@ impl Session {
     }
 
     fn try_first(&mut self, sql: &str, format: Format, out: &mut dyn Write) -> Result<usize, Failed> {
-        let in_transaction = self.in_transaction;
         let connection = self.connect().map_err(Failed::before)?;
         let statement = match connection.prepare(sql) {
             // Only blanks and comments are left.
@@ -109,13 +112,9 @@ impl Session {
             // The statement has its answer. If the connection is of no use any more, the next request shows it.
             let _ = connection.finalize(statement);
         }
-        self.in_transaction = match first_word(sql).as_str() {
-            "BEGIN" | "SAVEPOINT" if ran.is_ok() => true,
-            // ROLLBACK TO stays within the transaction; a transaction too many is believed open at worst.
-            "COMMIT" | "END" if ran.is_ok() => false,
-            "ROLLBACK" if ran.is_ok() && !sql.to_ascii_uppercase().contains(" TO ") => false,
-            _ => in_transaction,
-        };
+        if ran.is_ok() {
+            self.state.handle_success(sql.get(..length).unwrap_or(sql));
+        }
         ran.map(|()| length)
     }
 
@@ -182,29 +181,6 @@ fn print(mut rows: Rows<'_>, format: Format, out: &mut dyn Write) -> Result<(), 
     output::print(&mut rows, format, out).map_err(Failed::within)
 }
 
-/// The text from its first statement on: a server takes what begins with an empty statement for empty.
-fn without_blanks(mut sql: &str) -> &str {
-    loop {
-        sql = sql.trim_start_matches(|found: char| found.is_ascii_whitespace() || found == ';');
-        sql = if sql.starts_with("--") {
-            sql.split_once('\n').map_or("", |(_, rest)| rest)
-        } else if let Some(comment) = sql.strip_prefix("/*") {
-            comment.split_once("*/").map_or("", |(_, rest)| rest)
-        } else {
-            return sql;
-        };
-    }
-}
-
-/// Whether nothing stands behind the first semicolon: careful, since it may stand within a string.
-fn has_one_statement(sql: &str) -> bool {
-    sql.split_once(';').is_none_or(|(_, rest)| without_blanks(rest).is_empty())
-}
-
-fn first_word(sql: &str) -> String {
-    sql.chars().take_while(char::is_ascii_alphabetic).collect::<String>().to_ascii_uppercase()
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::{self, Cursor, Read, Write};
@@ -213,7 +189,7 @@ mod tests {
 
     use dqlite_wire::{Cluster, Connector, Stream};
 
-    use super::{Format, Session, first_word, has_one_statement, without_blanks};
+    use super::{Format, Session, has_one_statement, without_blanks};
 
     /// A server that sends this, whatever it is asked.
     #[derive(Clone)]
@@ -312,6 +288,15 @@ mod tests {
     }
 
     #[test]
+    fn no_statement_goes_to_the_next_leader_without_the_pragmas_before_it() {
+        let pragma = "PRAGMA foreign_keys = OFF";
+        let mut session = session(&[prepared(pragma), done(), finalized(), refused(10250)]);
+        session.run(pragma, Format::Csv, &mut io::sink()).unwrap();
+        let error = session.run("DROP TABLE parent", Format::Csv, &mut io::sink()).unwrap_err();
+        assert!(error.to_string().starts_with("PRAGMAs"), "{error}");
+    }
+
+    #[test]
     fn a_text_begins_with_its_first_statement() {
         for (sql, expected) in [
             (" ;\n;SELECT 1; ", "SELECT 1; "),
@@ -322,7 +307,6 @@ mod tests {
         ] {
             assert_eq!(without_blanks(sql), expected);
         }
-        assert_eq!(first_word("begin immediate"), "BEGIN");
     }
 
     #[test]

@@ -261,6 +261,7 @@ fn the_directory_of_another_user_is_left_as_it_is() {
     }
     assert!(refused(&restore(&empty)).contains("sudo -u '#1'"));
     assert!(refused(&run(&["recover", data.to_str().unwrap()])).contains("sudo -u '#1'"));
+    assert!(refused(&run(&["--data", data.to_str().unwrap()])).contains("sudo -u '#1'"));
     assert_eq!((names(&empty), names(&data)), (vec![], before));
 }
 

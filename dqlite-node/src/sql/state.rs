@@ -1,0 +1,162 @@
+//! Connection state: what statements have left on a connection that another one would not have.
+//!
+//! The protocol does not tell, so it follows from the first words of the statements that succeeded.
+
+/// PRAGMAs with an argument that set nothing on the connection.
+const STATELESS_PRAGMAS: [&str; 15] = [
+    "APPLICATION_ID",
+    "FOREIGN_KEY_CHECK",
+    "FOREIGN_KEY_LIST",
+    "INCREMENTAL_VACUUM",
+    "INDEX_INFO",
+    "INDEX_LIST",
+    "INDEX_XINFO",
+    "INTEGRITY_CHECK",
+    "OPTIMIZE",
+    "QUICK_CHECK",
+    "TABLE_INFO",
+    "TABLE_LIST",
+    "TABLE_XINFO",
+    "USER_VERSION",
+    "WAL_CHECKPOINT",
+];
+
+/// Enough for `CREATE VIRTUAL TABLE IF NOT EXISTS temp.`
+const TOKENS_MAX: usize = 8;
+
+#[derive(Debug, Default)]
+pub struct ConnectionState {
+    /// The open savepoints, the outermost first. `None` stands for BEGIN.
+    levels: Vec<Option<String>>,
+    has_settings: bool,
+}
+
+impl ConnectionState {
+    pub fn in_transaction(&self) -> bool {
+        !self.levels.is_empty()
+    }
+
+    /// Whether a PRAGMA was set, or something temporary created.
+    pub fn has_settings(&self) -> bool {
+        self.has_settings
+    }
+
+    /// This statement has succeeded.
+    pub fn handle_success(&mut self, sql: &str) {
+        let tokens: Vec<String> = tokens(sql).take(TOKENS_MAX).collect();
+        let tokens: Vec<&str> = tokens.iter().map(String::as_str).collect();
+        let level = |name| self.levels.iter().rposition(|level| level.as_deref() == Some(name));
+        match *tokens {
+            ["BEGIN", ..] => self.levels = vec![None],
+            ["SAVEPOINT", name] => self.levels.push(Some(name.to_owned())),
+            ["RELEASE", .., name] => self.levels.truncate(level(name).unwrap_or(usize::MAX)),
+            ["ROLLBACK", .., name] if tokens.contains(&"TO") => {
+                self.levels.truncate(level(name).map_or(usize::MAX, |at| at + 1));
+            }
+            ["COMMIT" | "END" | "ROLLBACK", ..] => self.levels.clear(),
+            ["PRAGMA", name, "=" | "(", ..] | ["PRAGMA", _, ".", name, "=" | "(", ..] => {
+                self.has_settings |= !STATELESS_PRAGMAS.contains(&name);
+            }
+            ["CREATE", "TEMP" | "TEMPORARY", ..] | ["ATTACH", ..] => self.has_settings = true,
+            ["CREATE", ..] => self.has_settings |= tokens.windows(2).any(|pair| pair == ["TEMP", "."]),
+            _ => {}
+        }
+    }
+}
+
+/// Whether the first statement of the text may commit a transaction.
+pub fn may_commit(sql: &str) -> bool {
+    matches!(tokens(sql).next().as_deref(), Some("COMMIT" | "END" | "RELEASE"))
+}
+
+/// Whether nothing stands behind the first semicolon: careful, since it may stand within a string.
+pub fn has_one_statement(sql: &str) -> bool {
+    sql.split_once(';').is_none_or(|(_, rest)| without_blanks(rest).is_empty())
+}
+
+pub fn is_one_select(sql: &str) -> bool {
+    has_one_statement(sql) && tokens(sql).next().as_deref() == Some("SELECT")
+}
+
+/// The text from its first statement on: a server takes what begins with an empty statement for empty.
+pub fn without_blanks(mut sql: &str) -> &str {
+    loop {
+        sql = sql.trim_start_matches(|found: char| found.is_ascii_whitespace() || found == ';');
+        sql = if sql.starts_with("--") {
+            sql.split_once('\n').map_or("", |(_, rest)| rest)
+        } else if let Some(comment) = sql.strip_prefix("/*") {
+            comment.split_once("*/").map_or("", |(_, rest)| rest)
+        } else {
+            return sql;
+        };
+    }
+}
+
+/// Words, names without their quotes, and single signs, in upper case.
+fn tokens(mut sql: &str) -> impl Iterator<Item = String> {
+    let is_letter = |found: char| found.is_ascii_alphanumeric() || "_$".contains(found) || !found.is_ascii();
+    std::iter::from_fn(move || {
+        sql = without_blanks(sql);
+        let token;
+        (token, sql) = match sql.chars().next()? {
+            '[' => sql.get(1..)?.split_once(']')?,
+            quote @ ('"' | '\'' | '`') => {
+                // A doubled quote stands for one.
+                let mut rest = sql;
+                while let Some(quoted) = rest.strip_prefix(quote) {
+                    (_, rest) = quoted.split_once(quote)?;
+                }
+                (sql.get(1..sql.len() - rest.len() - 1)?, rest)
+            }
+            _ => sql.split_at_checked(sql.find(|found| !is_letter(found)).unwrap_or(sql.len()).max(1))?,
+        };
+        Some(token.to_ascii_uppercase())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConnectionState;
+
+    #[test]
+    fn a_transaction_is_open_when_sqlite_says_so() {
+        let statements = [
+            "begin immediate;",
+            "END",
+            "ROLLBACK TRANSACTION -- to be sure",
+            "SAVEPOINT a",
+            "SAVEPOINT \"ö\"\";\"",
+            "RELEASE SAVEPOINT [A] ;",
+            "release\"ö\"\";\"",
+            "ROLLBACK\nTO/**/'a'",
+        ];
+        let sqlite = rusqlite::Connection::open_in_memory().unwrap();
+        for sequence in 0..1 << 15 {
+            let mut state = ConnectionState::default();
+            for sql in (0..5).map(|step| statements[sequence >> (3 * step) & 7]).chain(["ROLLBACK"]) {
+                if sqlite.execute_batch(sql).is_ok() {
+                    state.handle_success(sql);
+                }
+                assert_eq!(state.in_transaction(), !sqlite.is_autocommit(), "{sequence:o}: {sql}");
+            }
+        }
+    }
+
+    #[test]
+    fn settings_are_told_from_questions_and_from_what_the_database_keeps() {
+        for (sql, expected) in [
+            ("pragma foreign_keys=OFF", true),
+            ("PRAGMA main.secure_delete(1)", true),
+            ("CREATE TEMP TABLE t(a)", true),
+            ("CREATE VIRTUAL TABLE IF NOT EXISTS \"temp\".t USING fts5(a)", true),
+            ("PRAGMA foreign_keys", false),
+            ("PRAGMA table_info(t)", false),
+            ("PRAGMA user_version = 3", false),
+            ("CREATE TABLE temp(a)", false),
+        ] {
+            let mut state = ConnectionState::default();
+            state.handle_success(sql);
+            assert_eq!(state.has_settings(), expected, "{sql}");
+        }
+    }
+}
