@@ -32,7 +32,10 @@ pub fn set_variable(name: &str, value: &str) {
 
 /// Sets the memory budget of nodes, in MiB. As [`set_variable`].
 pub fn set_memory(mib: u32) -> anyhow::Result<()> {
-    anyhow::ensure!(matches!(mib, 0 | 16..=1_048_576), "--memory: 0, or MiB from 16 to 1048576 expected, found {mib}");
+    anyhow::ensure!(
+        matches!(mib, 0 | 16..=1_048_576),
+        "--memory: 0, or MiB from 16 to 1048576 expected, found {mib}"
+    );
     set_variable("LIBDQLITE_MEMORY_MIB", &mib.to_string());
     Ok(())
 }

@@ -316,12 +316,22 @@ pub(super) struct Promotion {
     round: u32,
     target: Index,
     since: Time,
+    /// When the node was last busy with a snapshot, and what it stored then.
+    busy: (Time, Index),
 }
 
 impl Promotion {
     /// Round 1, whose aim is the present end of the log.
     pub(super) fn new(id: NodeId, last: Index, now: Time) -> Self {
-        Self { id, round: 1, target: last, since: now }
+        Self { id, round: 1, target: last, since: now, busy: (now, Index(0)) }
+    }
+
+    /// The node gets a snapshot, or with `stored` the entries behind one. That takes as long as the databases are large,
+    /// and would have to begin anew: the time does not count.
+    pub(super) fn handle_snapshot(&mut self, stored: Option<Index>, now: Time) {
+        if stored.is_none_or(|stored| stored > self.busy.1) {
+            self.busy = (now, stored.unwrap_or(self.busy.1));
+        }
     }
 
     /// The node stores the log up to `stored` of `last`.
@@ -338,11 +348,13 @@ impl Promotion {
                 return CatchUp::Ready;
             }
             if self.round < ROUNDS_MAX {
-                *self = Self { id: self.id, round: self.round + 1, target: last, since: now };
+                *self = Self { round: self.round + 1, target: last, since: now, ..*self };
                 return CatchUp::Waiting;
             }
         }
-        if took > ROUND_MAX || (self.round >= ROUNDS_MAX && took > election_timeout) {
+        if took.min(now.since(self.busy.0)) > ROUND_MAX
+            || (self.round >= ROUNDS_MAX && took > election_timeout)
+        {
             return CatchUp::TooSlow;
         }
         CatchUp::Waiting

@@ -142,6 +142,11 @@ impl Consensus {
         let may_propose = self.transfer.is_none() && self.fits_backlog(0);
         let Some(mut promotion) = self.promotion.filter(|_| may_propose) else { return };
         let stored = self.stored_by(promotion.id);
+        if self.takes_snapshot(promotion.id) {
+            promotion.handle_snapshot(None, now);
+        } else if self.catches_up_after_snapshot(promotion.id) {
+            promotion.handle_snapshot(Some(stored), now);
+        }
         match promotion.handle_progress(stored, last, now, timeout) {
             CatchUp::Waiting => self.promotion = Some(promotion),
             CatchUp::Ready => {

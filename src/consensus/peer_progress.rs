@@ -45,8 +45,8 @@ pub(super) struct PeerProgress {
     pub(super) installs: bool,
     /// Failed snapshots in a row.
     pub(super) snapshot_failures: u32,
-    /// It has installed a snapshot, and gets the entries up to this one next.
-    pub(super) catches_up_to: Option<Index>,
+    /// It has installed a snapshot, and gets the entries up to this one next: so many.
+    pub(super) catches_up_to: Option<(Index, u64)>,
     /// When it answered last.
     pub(super) heard: Option<Time>,
     /// Answers in a row without entries that it had acknowledged.

@@ -29,6 +29,9 @@ use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::{AppendResult, InstallSnapshot, Message};
 
+/// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed.
+const HOPEFUL_ATTEMPTS: u32 = 3;
+
 /// The decision on a snapshot whose head has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
@@ -146,11 +149,13 @@ impl Consensus {
         let peer = leadership.peer(from);
         (peer.snapshot_failures, peer.denials) = (0, 0);
         if let Some(progress) = raw.raft.prs().get(from.0) {
+            let gap = last.0.saturating_sub(progress.matched);
             if awaited && progress.state != ProgressState::Snapshot {
-                peer.catches_up_to = Some(last);
+                peer.catches_up_to = Some((last, gap));
             }
-            if peer.catches_up_to.is_some_and(|to| progress.matched >= to.0) {
-                peer.catches_up_to = None;
+            if let Some((_, before)) = peer.catches_up_to.filter(|(to, _)| progress.matched >= to.0) {
+                // More has come meanwhile. That stays for it as well, as long as it gains on the writers.
+                peer.catches_up_to = (1..before).contains(&gap).then_some((last, gap));
             }
         }
         self.end_pauses(|id, _| id == from);
@@ -214,6 +219,10 @@ impl Consensus {
             return;
         }
         let peer = leadership.peer(from);
+        if progress.state == ProgressState::Snapshot {
+            // It may be sent nothing but labels, whose answers do not count elsewhere.
+            peer.heard = Some(self.now);
+        }
         let installed = std::mem::replace(&mut peer.installs, last == Index(0)) && last > Index(0);
         let awaited = progress.state == ProgressState::Snapshot && peer.installs_until.is_some();
         if installed && awaited && last.0 < progress.pending_snapshot {
@@ -228,6 +237,23 @@ impl Consensus {
         let leads = self.raw.as_ref().filter(leads);
         let progress = leads.and_then(|raw| raw.raft.prs().get(peer.0));
         progress.is_some_and(|progress| progress.state == ProgressState::Snapshot)
+    }
+
+    /// Whether a snapshot is on its way to this peer, or the peer has it and still answers; not after many failures.
+    pub(super) fn takes_snapshot(&self, id: NodeId) -> bool {
+        let Some(peer) = self.leadership.as_ref().and_then(|it| it.known_peer(id)) else { return false };
+        let answers = peer.heard.is_some_and(|heard| self.now.since(heard) < SNAPSHOT_TIMEOUT);
+        self.awaits_snapshot(id, self.term())
+            && peer.snapshot_failures < HOPEFUL_ATTEMPTS
+            && (peer.installs_until.is_none() || answers)
+    }
+
+    /// Whether this peer gets the entries that were appended during its snapshot.
+    pub(super) fn catches_up_after_snapshot(&self, id: NodeId) -> bool {
+        self.leadership
+            .as_ref()
+            .and_then(|it| it.known_peer(id))
+            .is_some_and(|peer| peer.catches_up_to.is_some())
     }
 
     /// Whether a heartbeat of `from`, after an entry that is not here, would be refused with the index of the

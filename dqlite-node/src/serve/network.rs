@@ -50,6 +50,9 @@ const FAILURES_MAX: usize = 64;
 /// How long bytes for another node may stay unacknowledged, as with the library's own connections.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// The same while all buffers are full, as when the other node writes a snapshot to a slow disk.
+const BACKLOG_SILENCE_MAX: Duration = Duration::from_secs(30);
+
 /// Where the library listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Inside {
@@ -140,6 +143,15 @@ impl Network {
         prepare(&tcp)?;
         SockRef::from(&tcp).set_tcp_user_timeout(Some(SILENCE_MAX))?;
         let Some(identity) = &self.identity else { return Ok(tcp.into_std()?.into()) };
+        let socket = SockRef::from(&tcp).try_clone()?;
+        let handle_backlog = move |has_backlog| {
+            // Else the other limit stays.
+            let _ = socket.set_tcp_user_timeout(Some(if has_backlog {
+                BACKLOG_SILENCE_MAX
+            } else {
+                SILENCE_MAX
+            }));
+        };
         let configs = identity.current();
         let connector = TlsConnector::from(Arc::clone(&configs.client));
         let handshake = connector.connect(configs.name.clone(), tcp);
@@ -147,7 +159,7 @@ impl Network {
         let (near, far) = StdUnixStream::pair()?;
         far.set_nonblocking(true)?;
         let far = UnixStream::from_std(far)?;
-        tokio::spawn(relay(tls, far, CLOSE_TIMEOUT));
+        tokio::spawn(relay(tls, far, CLOSE_TIMEOUT, handle_backlog));
         Ok(near.into())
     }
 }
@@ -181,7 +193,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             // A task of its own: the handshake may be aborted, the connection not.
             tokio::spawn(async move {
                 if let Ok(library) = reach(&inside).await {
-                    relay(tls, library, CLOSE_TIMEOUT).await;
+                    relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
                 }
             });
         });
@@ -203,8 +215,14 @@ async fn reach(inside: &str) -> io::Result<UnixStream> {
 }
 
 /// Copies in both directions until the library closes the connection; it does so when the other side has closed it.
-/// `patience`: how long the other side may take to receive the rest.
-async fn relay(outside: impl AsyncRead + AsyncWrite, library: UnixStream, patience: Duration) {
+/// `patience`: how long the other side may take to receive the rest. `handle_backlog` is told when that side has taken
+/// nothing for a fifth of it, and when it goes on.
+async fn relay(
+    outside: impl AsyncRead + AsyncWrite,
+    library: UnixStream,
+    patience: Duration,
+    handle_backlog: impl Fn(bool),
+) {
     let (mut from_outside, mut to_outside) = split(outside);
     let (mut from_library, mut to_library) = library.into_split();
     let inward = async {
@@ -214,7 +232,7 @@ async fn relay(outside: impl AsyncRead + AsyncWrite, library: UnixStream, patien
         std::future::pending::<()>().await;
     };
     let outward = async {
-        if copy_outward(&mut from_library, &mut to_outside, patience).await.is_ok() {
+        if copy_outward(&mut from_library, &mut to_outside, patience, handle_backlog).await.is_ok() {
             let _ = timeout(patience, to_outside.shutdown()).await;
         }
     };
@@ -229,6 +247,7 @@ async fn copy_outward(
     library: &mut OwnedReadHalf,
     outside: &mut (impl AsyncWrite + Unpin),
     patience: Duration,
+    handle_backlog: impl Fn(bool),
 ) -> io::Result<()> {
     let mut buffer = vec![0; COPY_BYTES];
     loop {
@@ -240,6 +259,11 @@ async fn copy_outward(
             outside.write_all(buffer.get(..count).unwrap_or_default()).await?;
             outside.flush().await
         });
+        if let Ok(sent) = timeout(patience / 5, &mut sent).await {
+            sent?;
+            continue;
+        }
+        handle_backlog(true);
         loop {
             match timeout(patience, &mut sent).await {
                 Ok(sent) => break sent?,
@@ -247,6 +271,7 @@ async fn copy_outward(
                 Err(_) => {}
             }
         }
+        handle_backlog(false);
     }
 }
 
@@ -273,10 +298,13 @@ mod tests {
         Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
             let ((mut library, near), (outside, _client)) = (UnixStream::pair().unwrap(), duplex(1));
             library.write_all(&[7; 100_000]).await.unwrap();
-            let mut relayed = pin!(relay(outside, near, Duration::from_millis(1)));
+            let has_backlog = std::cell::Cell::new(false);
+            let mut relayed =
+                pin!(relay(outside, near, Duration::from_millis(1), |has| has_backlog.set(has)));
             assert!(timeout(Duration::from_millis(20), &mut relayed).await.is_err(), "it may pause");
             drop(library);
             timeout(Duration::from_secs(60), relayed).await.unwrap();
+            assert!(has_backlog.get());
         });
     }
 

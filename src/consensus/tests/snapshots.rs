@@ -118,6 +118,19 @@ fn an_answer_from_before_the_snapshot_does_not_count_as_its_installation() {
 }
 
 #[test]
+fn the_log_is_kept_for_a_peer_after_its_snapshot_as_long_as_it_gains_on_the_writers() {
+    let mut node = far_ahead();
+    for (matched, last, awaited) in [(20, 40, Some(21)), (40, 50, Some(41)), (50, 60, None)] {
+        for number in matched + 1..=last {
+            node.propose(number);
+        }
+        node.persist_all();
+        node.receive(3, result(2, 0, matched));
+        assert_eq!(node.consensus.first_awaited(), awaited.map(Index));
+    }
+}
+
+#[test]
 fn what_came_into_the_log_while_a_snapshot_was_sent_is_kept_until_the_peer_has_it() {
     let mut node = far_ahead();
     for number in 21..=30 {
@@ -603,4 +616,45 @@ fn a_snapshot_is_not_sent_before_the_term_of_its_leader_is_durable() {
     assert_eq!((node.snapshot_of(), node.take_sent()), (None, Vec::new()), "its vote is not stored");
     node.persist_all();
     assert_eq!(node.snapshot_of(), Some(meta(20, 1, &configuration)));
+}
+
+/// A leader that promotes node 3, and sends it a snapshot for that.
+fn promoting() -> Node {
+    let mut node = far_ahead();
+    node.consensus.request_change(&Change::Assign { id: NodeId(3), role: Role::Spare }).unwrap();
+    node.poll();
+    node.persist_all();
+    node.receive(2, result(2, 0, 21));
+    node.consensus.request_change(&Change::Assign { id: NodeId(3), role: Role::Voter }).unwrap();
+    node.poll();
+    node.receive(3, result(2, 20, 0));
+    node.receive(3, result(2, 21, 0));
+    assert!(node.snapshot_of().is_some());
+    node
+}
+
+/// Whether the promotion lasts for three minutes, in each second of which this happens.
+fn lasts(node: &mut Node, happens: impl Fn(&mut Node)) -> bool {
+    (0..180).all(|_| {
+        node.wait(Duration::from_secs(1));
+        node.receive(2, result(2, 0, 21));
+        happens(node);
+        node.consensus.is_changing()
+    })
+}
+
+#[test]
+fn a_promotion_waits_for_a_snapshot_that_takes_minutes_unless_its_peer_fails_or_is_gone() {
+    let answers = |node: &mut Node| node.receive(3, result(2, LABELS_FROM, 0));
+    let mut node = promoting();
+    assert!(lasts(&mut node, answers), "while it is sent");
+    node.consensus.handle_snapshot_sent(NodeId(3), Ok(10 << 30));
+    assert!(lasts(&mut node, answers), "while it is checked");
+    assert!(!lasts(&mut node, |_| {}), "the peer is gone");
+    assert!(!lasts(&mut promoting(), |node| {
+        if node.consensus.awaits_snapshot(NodeId(3), Term(2)) {
+            node.consensus.handle_snapshot_sent(NodeId(3), Err("no room".to_owned()));
+        }
+        answers(node);
+    }));
 }

@@ -11,6 +11,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rustix::net::sockopt::set_tcp_user_timeout;
+
 use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::base::{Index, NodeId, Term, lock};
 use crate::codec::peer::{InstallSnapshot, Message, encode};
@@ -155,13 +157,16 @@ fn send<D: Disk + Clone>(
         };
         format!("after {sent} of {bytes} bytes: {why}")
     };
+    // A connect function may have set less, which also ends the connection of a peer that waits for its disk. Sockets
+    // of other families have no such timeout.
+    let _ = set_tcp_user_timeout(&*socket, u32::try_from(patience.as_millis()).unwrap_or(0));
     let prepared = socket.set_nonblocking(false).and_then(|()| socket.set_write_timeout(Some(patience)));
     prepared.and_then(|()| end.watch(socket)).map_err(|error| failed(0, error))?;
     let mut sent = 0;
     loop {
         socket.write_all(&chunk).map_err(|error| failed(sent, error))?;
         chunk.resize(CHUNK_BYTES, 0);
-        // Another page table would name the same damaged page.
+        // Another page table of the same entry would name the same damaged page.
         let unreadable = !source.is_table();
         let len =
             source.read(&mut chunk).map_err(|error| TransferError { text: error.to_string(), unreadable })?;
@@ -234,6 +239,16 @@ mod tests {
         let (near, far) = UnixStream::pair().unwrap();
         near.set_nonblocking(true).unwrap();
         (near.into(), far)
+    }
+
+    #[test]
+    fn a_short_timeout_of_the_connect_function_does_not_count_for_a_snapshot() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        super::set_tcp_user_timeout(&near, 5).unwrap();
+        let (disk, end) = (directory(&snapshot::encode_payload_header(0)), TransferEnd::default());
+        super::run(&disk, &job(), near.try_clone().unwrap().into(), &end, LONG, |_| end.end()).unwrap();
+        assert_eq!(rustix::net::sockopt::tcp_user_timeout(&near), Ok(60_000));
     }
 
     #[test]
