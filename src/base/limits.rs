@@ -225,6 +225,9 @@ pub const READER_AGE_MAX: Duration = Duration::from_secs(60);
 /// quarter of the database where that is more; beyond, the oldest readers are interrupted.
 pub const READER_BYTES_MAX: u64 = 64 << 20;
 
+/// How long the client of a node with a memory budget may read nothing of a dump; then that is broken off.
+pub const DUMP_IDLE_MAX: Duration = Duration::from_secs(30);
+
 /// Bytes of a leader's snapshot that have arrived and wait to be stored; with more, the connection is not
 /// read.
 pub const INTAKE_BYTES_MAX: usize = 4 << 20;

@@ -60,6 +60,7 @@ pub fn check(header: Option<&PageFileHeader>, len: u64, table: &PageTable) -> Re
     let needed = table.slots().max().map_or(0, |last| slot_offset(last) + SLOT_BYTES as u64);
     let text = match header {
         None if len == 0 => "missing or empty".to_owned(),
+        Some(header) if header.generations.is_empty() => "missing or empty".to_owned(),
         None => "the header of a page file expected, found other bytes".to_owned(),
         Some(PageFileHeader { id, .. }) if *id != table.file_id => {
             format!("id {:016x} expected, found {id:016x}: it is of another node", table.file_id)

@@ -28,6 +28,7 @@ use super::cluster::peers::Inbound;
 use super::cluster::roles::Roles;
 use super::effect::{Discarded, Effect};
 use super::logged::Logged;
+use super::memory_budget::Backpressure;
 use super::snapshots::install::SnapshotIntake;
 use super::snapshots::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::stats::Counters;
@@ -96,8 +97,7 @@ pub struct Core {
     pub(super) applier: Applier,
     pub(super) schedule: SnapshotSchedule,
     pub(super) snapshot_in_flight: Option<(SnapshotMeta, u64)>,
-    /// Entries to read from the disk after the next spill.
-    pub(super) deferred_reads: Vec<(Index, Index)>,
+    pub(super) backpressure: Backpressure,
     pub(super) applied: (Index, Term),
     leading: bool,
     ready: bool,
@@ -146,7 +146,7 @@ impl Core {
             proposer: Proposer::default(),
             applier: Applier::default(),
             snapshot_in_flight: None,
-            deferred_reads: Vec::new(),
+            backpressure: Backpressure::default(),
             applied: restored.snapshot,
             leading: false,
             ready: false,

@@ -5,16 +5,33 @@
 //!   vote, but takes entries for lost.
 //! * A node that replays its log does not read the next part.
 //!
-//! The log writer never waits for the page file, so nobody takes its disk for stalled.
+//! The log writer never waits for the page file, so nobody takes its disk for stalled. But a leader whose page
+//! file is full or damaged hands over.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::core::Core;
 use super::effect::Effect;
-use crate::base::limits::UNWRITTEN_BYTES_MAX;
-use crate::base::{Entry, EntryKind, Index, NodeId, Time};
+use crate::base::limits::{SPECULATIVE_BYTES_MAX, UNWRITTEN_BYTES_MAX};
+use crate::base::{EntryKind, Index, NodeId, Time};
 use crate::codec::peer::Message;
 use crate::pages::{PageEvent, PageStore};
+
+/// The pause after the first handover. It doubles each time: the others may be no better off.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
+const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// What waits because of the page file.
+#[derive(Debug, Default)]
+pub(super) struct Backpressure {
+    /// Entries to read from the disk after the next spill.
+    reads: Vec<(Index, Index)>,
+    /// The last handover, and the pause after it.
+    handover: (Time, Duration),
+    /// A page could not be read.
+    has_damage: bool,
+}
 
 impl Core {
     /// Lets the store evict pages of all databases.
@@ -28,28 +45,39 @@ impl Core {
         match event {
             PageEvent::Spilled => {
                 self.databases.handle_spilled();
-                let reads = self.deferred_reads.drain(..);
+                let reads = self.backpressure.reads.drain(..);
                 self.effects.extend(reads.map(|(first, last)| Effect::ReadEntries { first, last }));
             }
             PageEvent::Full(text) => {
                 self.logged_full.warn(&format!("{text}: clients cannot write until there is room"), now);
+                if self.databases.page_store().is_some_and(|store| store.is_full()) {
+                    self.hand_over_for_pages("the page file has no room", now);
+                }
             }
             PageEvent::Damaged => {
-                // Only once: the others may have damaged pages, too.
-                if let Ok(target) = self.consensus.transfer(NodeId(0)) {
-                    log::warn!("a page cannot be read: this node hands leadership over to {target}");
-                }
+                self.backpressure.has_damage = true;
+                self.hand_over_for_pages("a page cannot be read", now);
             }
             PageEvent::Failed(text) => self.consensus.fail(&text),
         }
         self.run_until_idle(now);
     }
 
+    fn hand_over_for_pages(&mut self, why: &str, now: Time) {
+        let (last, pause) = self.backpressure.handover;
+        if now >= last.after(pause)
+            && let Ok(target) = self.consensus.transfer(NodeId(0))
+        {
+            log::warn!("{why}: this node hands leadership over to {target}");
+            self.backpressure.handover = (now, (2 * pause).clamp(HANDOVER_PAUSE, HANDOVER_PAUSE_MAX));
+        }
+    }
+
     /// Requests entries from the disk, once there is memory for their pages.
     pub(super) fn read_entries(&mut self, first: Index, last: Index) {
         if first > self.applied_index() && self.databases.page_store().is_some_and(|store| store.is_behind())
         {
-            self.deferred_reads.push((first, last));
+            self.backpressure.reads.push((first, last));
         } else {
             self.effects.push_back(Effect::ReadEntries { first, last });
         }
@@ -65,8 +93,25 @@ impl Core {
 
     /// Whether the message has entries for whose pages there is no room. Its sender repeats them after a heartbeat.
     pub(super) fn has_no_room_for(&self, message: &Message) -> bool {
-        let has_pages = |entry: &Entry| entry.kind == EntryKind::Command;
-        self.databases.page_store().is_some_and(|store| store.is_full())
-            && matches!(message, Message::AppendEntries(append) if append.entries.iter().any(has_pages))
+        let (Message::AppendEntries(append), Some(store)) = (message, self.databases.page_store()) else {
+            return false;
+        };
+        // A new leader serves no reads until these are committed. They come once in a term.
+        let begins_term = || {
+            append.entries.first().is_some_and(|first| first.term < append.term)
+                && append.entries.last().is_some_and(|last| last.index > append.commit)
+                && append.entries.iter().map(|entry| entry.payload.len()).sum::<usize>()
+                    <= 2 * SPECULATIVE_BYTES_MAX
+        };
+        store.is_full()
+            && append.entries.iter().any(|entry| entry.kind == EntryKind::Command)
+            && !begins_term()
+    }
+
+    /// Whether a page table may name a damaged page that was replaced since. True once for each error.
+    pub(super) fn take_table_damage(&mut self) -> bool {
+        let bytes = self.databases.committed_bytes();
+        std::mem::take(&mut self.backpressure.has_damage)
+            && self.databases.page_store().is_some_and(|store| store.budget().wants_table(bytes))
     }
 }

@@ -6,6 +6,7 @@ mod interrupts;
 mod leftovers;
 mod linearizable_reads;
 mod log_lines;
+mod memory_budget;
 mod peers;
 mod roles;
 mod stats;

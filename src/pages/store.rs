@@ -119,7 +119,7 @@ pub enum PageEvent {
     Spilled,
     /// Pages cannot be written, for this reason. It is tried again.
     Full(String),
-    /// For the first time a page could not be read.
+    /// A page could not be read since the last event of this kind.
     Damaged,
     /// This sync failed: evicted pages may be lost.
     Failed(String),

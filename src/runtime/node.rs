@@ -183,6 +183,10 @@ impl RunningNode {
         let LoadedNode { restored, writer: writer_state, snapshot_time, page_file } =
             load::load(&mut directory.metered(&meters.pages), &start, |budget| page_thread.options(budget))
                 .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
+        if page_file.is_some() {
+            // The lists of all pages, from which their trees were built.
+            crate::sqlite::memory::reclaim();
+        }
         listener.listen().map_err(StartError::new)?;
         let acceptor = Acceptor::from(listener);
         let clock = Clock::start();
@@ -274,10 +278,7 @@ impl RunningNode {
             starting: Some(starting),
         });
         event_loop::start(&handle, event_loop, Box::new(Poller::new(poll)))?;
-        // Nothing is ever sent. The wait ends when the event loop drops its sender, or with the timeout.
-        if started.recv_timeout(LEADER_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            log::warn!("this node does not lead yet, although it has the only vote");
-        }
+        wait_for_start(&started);
         let (id, election_timeout) = (options.id, options.election_timeout);
         let source = stats_source(id, &handle, meters);
         let registration =
@@ -387,6 +388,13 @@ struct Parts {
     meters: Arc<Meters>,
     memory: NodeMemory,
     page_file: Option<(Arc<PageFile>, PageThread)>,
+}
+
+/// Nothing is ever sent. The wait ends when the event loop drops its sender, or with the timeout.
+fn wait_for_start<T>(started: &crossbeam_channel::Receiver<T>) {
+    if let Err(RecvTimeoutError::Timeout) = started.recv_timeout(LEADER_TIMEOUT) {
+        log::warn!("this node does not lead yet, although it has the only vote");
+    }
 }
 
 /// Starts the threads that run SQL. They step the event loop with their results; those of long reads only post them.

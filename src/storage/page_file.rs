@@ -13,7 +13,7 @@ mod convert;
 pub(super) mod read;
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::snapshots::{self, FinishedSnapshot, SnapshotHeader};
@@ -47,8 +47,8 @@ pub struct PageFile {
     tables: Mutex<Tables>,
     /// The sync that failed.
     failure: OnceLock<String>,
-    /// The node was told that a page cannot be read.
-    damage_reported: AtomicBool,
+    /// The number of failed reads of which the node was told.
+    errors_reported: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -91,8 +91,12 @@ impl PageFile {
             u32::try_from(len.div_ceil(SLOT_BYTES as u64)).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let found = Some((len, store.reserve(1..slots)));
         let header = PageFileHeader { id: new_id, generations: 1..1 };
+        if len == 0 {
+            // Else each start that is killed leaves its pages to the next one. Without room for this there are none.
+            let _ = access.write(0, &header.encode());
+        }
         let tables = Mutex::new(Tables { header, kept: Vec::new(), found });
-        Ok(Self { store, access, tables, failure: OnceLock::new(), damage_reported: AtomicBool::new(false) })
+        Ok(Self { store, access, tables, failure: OnceLock::new(), errors_reported: AtomicU64::new(0) })
     }
 
     /// The loader has accepted the directory, and synced it. Reserves the slots of its page tables; all others that
@@ -206,8 +210,8 @@ impl PageFile {
         }
         let full = self.store.spill().err().map(|error| PageEvent::Full(in_words(error)));
         let spilled = self.store.take_awaited().then_some(PageEvent::Spilled);
-        let is_news =
-            self.access.counters.errors.get() > 0 && !self.damage_reported.swap(true, Ordering::Relaxed);
+        let errors = self.access.counters.errors.get();
+        let is_news = self.errors_reported.swap(errors, Ordering::Relaxed) < errors;
         let failed = self.failure.get().cloned().map(PageEvent::Failed);
         [full, spilled, is_news.then_some(PageEvent::Damaged), failed].into_iter().flatten().collect()
     }

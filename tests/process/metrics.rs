@@ -15,9 +15,11 @@ use std::os::unix::net::{SocketAddr as UnixAddr, UnixStream};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use dqlite::base::NodeId;
+use dqlite::pages::MemoryBudget;
 use dqlite::runtime::metrics::server::CLIENTS_MAX;
 use dqlite::runtime::metrics::table::{CHECKSUMS, METRICS};
 use dqlite::runtime::metrics::text::{Metric, MetricKind};
+use dqlite::runtime::settings::MemorySetting;
 use support::client::Client;
 use support::cluster::{Cluster, wait_for};
 use support::node::TestNode;
@@ -118,7 +120,27 @@ fn figures_move_with_what_a_node_does_as_they_must() {
     }
     // Every metric is exposed, but for those that a single node does not have.
     for Metric { name, .. } in METRICS.iter().filter(|metric| !metric.name.starts_with("dqlite_peer_")) {
-        assert!(after.keys().any(|key| key.starts_with(name)), "{name} is not told");
+        let needs_budget = name.starts_with("dqlite_page");
+        assert_eq!(after.keys().any(|key| key.starts_with(name)), !needs_budget, "{name}");
+    }
+}
+
+#[test]
+fn a_node_with_a_memory_budget_tells_where_its_pages_are() {
+    let node = TestNode::start_with(|options| {
+        options.settings.metrics = Some(own_address());
+        options.settings.memory = MemorySetting::Budget(MemoryBudget::new(1 << 20));
+    });
+    let mut client = Client::with_database(node.address(), "test");
+    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(randomblob(4000000))", &[]).ok();
+    wait_for("a spill", || (scrape(&node)["dqlite_page_file_bytes{node=\"1\"}"] > 4e6).then_some(()));
+    assert_eq!(client.query("SELECT length(hex(a)) FROM t", &[]).integer(), 8_000_000);
+    let found = scrape(&node);
+    let reads = |from| found[&format!("dqlite_page_reads_total{{node=\"1\",from=\"{from}\"}}")];
+    assert!(reads("system") + reads("disk") > 500.0);
+    assert!((1e5..1e6).contains(&found["dqlite_page_cache_bytes{node=\"1\"}"]));
+    for Metric { name, .. } in METRICS.iter().filter(|metric| metric.name.starts_with("dqlite_page")) {
+        assert!(found.keys().any(|key| key.starts_with(name)), "{name} is not told");
     }
 }
 

@@ -340,3 +340,15 @@ fn a_start_without_room_for_the_page_file_serves_a_small_snapshot_from_memory() 
     disk.set_capacity(Some(disk.used_bytes()));
     assert!(Node::start(&disk, TABLES).unwrap().read().unwrap() == images(index));
 }
+
+#[test]
+fn starts_that_are_killed_while_they_fill_the_page_file_do_not_make_it_grow() {
+    let disk = SimulatedDisk::new(1);
+    Node::start(&disk, MemorySetting::Unset).unwrap().snapshot().unwrap();
+    for _ in 0..5 {
+        disk.fail_at(6, Fault::PowerOff);
+        assert!(Node::start(&disk, TABLES).is_err());
+        disk.crash(Survival::Everything);
+    }
+    assert!((2 * 4096..10 * 4096).contains(&disk.content("pages").unwrap().len()));
+}

@@ -32,6 +32,8 @@ pub(in crate::node) struct Dump {
     images: VecDeque<Image>,
     /// The bytes after the last database.
     tail: Arc<[u8]>,
+    /// When the client last took a part.
+    pub(super) moved_at: Time,
 }
 
 /// One database of a dump.
@@ -157,14 +159,17 @@ impl Image {
 
 impl Dump {
     /// The dump of one database, and the first bytes of its message; `None` when it is too large for a message.
-    fn of_one(image: Image) -> Option<(Arc<[u8]>, Self)> {
+    fn of_one(image: Image, now: Time) -> Option<(Arc<[u8]>, Self)> {
         // An empty WAL: the result of a checkpoint.
         let mut tail = Writer::new();
         tail.text(&[image.pin.database.name(), b"-wal"].concat()).u64(0);
         let bytes = 8 + image.len() + tail.len() as u64;
         let mut head = Writer::new();
         head.u32(u32::try_from(bytes / 8).ok()?).u8(9).u8(0).u16(0).u64(2);
-        Some((head.into_bytes().into(), Self { images: [image].into(), tail: tail.into_bytes().into() }))
+        Some((
+            head.into_bytes().into(),
+            Self { images: [image].into(), tail: tail.into_bytes().into(), moved_at: now },
+        ))
     }
 
     /// Whether the client can be told that the dump ends early: not within a message.
@@ -206,7 +211,7 @@ impl Core {
         let Some((db, state)) = found else {
             return self.fail(conn, &failure::DATABASE_MISSING, now);
         };
-        match Dump::of_one(Image::in_order(conn, db, &state.database)) {
+        match Dump::of_one(Image::in_order(conn, db, &state.database), now) {
             Some((head, dump)) => self.dump_on(conn, dump, vec![head], now),
             None => self.fail(conn, &failure::TOO_BIG, now),
         }
@@ -224,7 +229,12 @@ impl Core {
         if images.is_empty() && !name.is_empty() {
             return self.fail(conn, &failure::DATABASE_MISSING, now);
         }
-        self.dump_on(conn, Dump { images, tail: Response::Empty.encode().into() }, Vec::new(), now);
+        self.dump_on(
+            conn,
+            Dump { images, tail: Response::Empty.encode().into(), moved_at: now },
+            Vec::new(),
+            now,
+        );
     }
 
     /// The last part of the client's dump was sent; `false` if there is no dump.
@@ -238,6 +248,7 @@ impl Core {
 
     fn dump_on(&mut self, conn: ConnectionId, mut dump: Dump, mut parts: Vec<Arc<[u8]>>, now: Time) {
         self.readers.handle_statement(now);
+        dump.moved_at = now;
         let whole = dump.take(&mut parts);
         if dump.images.is_empty() {
             self.reply(conn, Reply::Parts(parts), now);

@@ -117,12 +117,14 @@ impl Core {
         let old: BTreeSet<(ConnectionId, DatabaseId, u64)> = old.collect();
         self.readers.since = since;
         let dbs: BTreeSet<DatabaseId> = old.iter().map(|(_, db, _)| *db).collect();
-        let all_bytes = self.databases.committed_bytes();
+        self.stop_idle_dumps(now);
+        // One reader alone hardly keeps as much as all databases have, however long it reads.
+        let is_full = self.databases.page_store().is_some_and(|store| store.is_full());
+        let file_bytes = if is_full { bytes } else { bytes.max(self.databases.committed_bytes()) };
         for db in dbs {
             let Some(state) = self.databases.get(db) else { continue };
             let in_memory = state.database.pins_beyond(bytes.max(state.committed_bytes() / 4));
-            // One reader alone hardly gets there, however long it reads.
-            let in_file = state.database.pins_beyond_in_file(bytes.max(all_bytes));
+            let in_file = state.database.pins_beyond_in_file(file_bytes);
             let found = in_memory.into_iter().chain(in_file).map(|(who, seq, held)| ((who, seq), held));
             for ((who, seq), held) in found.collect::<BTreeMap<_, _>>() {
                 let conn = ConnectionId(who.0);
@@ -135,6 +137,22 @@ impl Core {
                     self.stop_reader(conn, held, now);
                 }
             }
+        }
+    }
+
+    /// With a memory budget: the page file grows for a dump, and nobody reads this one.
+    fn stop_idle_dumps(&mut self, now: Time) {
+        let is_idle = |dump: &Dump| now.since(dump.moved_at) >= limits::DUMP_IDLE_MAX;
+        let clients = self.databases.page_store().into_iter().flat_map(|_| &self.clients);
+        let idle: Vec<_> = clients
+            .filter(|(_, it)| it.dump.as_deref().is_some_and(is_idle))
+            .map(|(conn, _)| *conn)
+            .collect();
+        for conn in idle {
+            let text = format!("interrupted: nothing of this dump was read for {:?}", limits::DUMP_IDLE_MAX);
+            self.readers.stopped += 1;
+            log::warn!("client {}: {text}", conn.0);
+            self.fail_dump(conn, &Failure::new(failure::INTERRUPTED.code, text), now);
         }
     }
 

@@ -83,6 +83,9 @@ impl Core {
     pub fn handle_snapshot_unsent(&mut self, to: NodeId, unreadable: bool, text: &str, now: Time) {
         if !unreadable {
             self.consensus.handle_snapshot_sent(to, Err(text.to_owned()));
+            if self.take_table_damage() && self.wants_snapshot(false, now) {
+                self.start_snapshot();
+            }
         } else {
             self.consensus.handle_snapshot_unreadable(to, text);
             if self.wants_snapshot(true, now) {

@@ -17,7 +17,7 @@ fn configuration(own: Role) -> Configuration {
 }
 
 /// An entry that writes `byte` into page 1 of the database "test".
-fn frames(index: u64, term: u64, byte: u8) -> Entry {
+pub(super) fn frames(index: u64, term: u64, byte: u8) -> Entry {
     let base = Database::new(b"test", PAGE, 3_040_001).pin(View::Committed);
     let mut page = base.held(PageNo(1)).unwrap().as_slice().to_vec();
     page[200] = byte;

@@ -8,7 +8,7 @@ use crate::node::clients::pages::PagesAccess;
 
 impl World {
     /// A leader and a second voter, which has stored all entries.
-    fn with_two_voters() -> Self {
+    pub(super) fn with_two_voters() -> Self {
         let mut world = Self::new();
         let server = |id, port| Server { id, address: format!("127.0.0.1:{port}"), role: Role::Voter };
         let servers = vec![server(NodeId(1), 9001), server(NodeId(2), 9002)];
@@ -45,7 +45,7 @@ impl World {
         self.collect();
     }
 
-    fn stores_all(&mut self) {
+    pub(super) fn stores_all(&mut self) {
         let last = self.core.consensus.last_index();
         self.peer_says(1, 0, last);
     }

@@ -249,6 +249,21 @@ fn a_dump_has_the_pages_that_were_evicted() {
 }
 
 #[test]
+fn with_a_memory_budget_a_dump_that_nobody_reads_is_broken_off() {
+    let mut world = World::with_limits(u64::MAX);
+    world.core.set_page_store(evicting(&world.databases[&A]));
+    world.dump_parts(B);
+    world.pass(Duration::from_secs(20));
+    world.take(B, 70 * PAGE as usize);
+    world.pass(Duration::from_secs(20));
+    assert_eq!(world.core.readers_stopped(), 0);
+    world.pass(Duration::from_secs(20));
+    assert!(
+        String::from_utf8_lossy(&world.take(B, usize::MAX)).contains("nothing of this dump was read for 30s")
+    );
+}
+
+#[test]
 fn a_client_is_told_why_its_dump_in_parts_breaks_off() {
     let mut world = World::with_limits(20 * u64::from(PAGE));
     world.dump_parts(B);

@@ -32,13 +32,14 @@ impl SlotSet {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// The lowest slot from `from` on that is not in the set.
-    pub(super) fn first_missing(&self, from: u32) -> Option<u32> {
-        let mut below = (1 << (from % u64::BITS)) - 1;
+    /// The lowest slot from `from` on that is not in the set; if `among` is given, one of those.
+    pub(super) fn first_missing(&self, from: u32, among: Option<&Self>) -> Option<u32> {
+        let mut wanted = u64::MAX << (from % u64::BITS);
         for at in from / u64::BITS..=u32::MAX / u64::BITS {
-            let word = self.word(at) | std::mem::take(&mut below);
-            if word != u64::MAX {
-                return Some(at * u64::BITS + word.trailing_ones());
+            let allowed = among.map_or(Some(&u64::MAX), |among| among.0.get(at as usize))?;
+            let missing = !self.word(at) & allowed & std::mem::replace(&mut wanted, u64::MAX);
+            if missing != 0 {
+                return Some(at * u64::BITS + missing.trailing_zeros());
             }
         }
         None

@@ -52,6 +52,8 @@ pub(super) struct FreeSpace {
     taken: SlotSet,
     /// No slot before this one is free.
     next: u32,
+    /// The same for slots that have room on the disk.
+    next_on_disk: u32,
     /// The set of the versions since the last sweep. It includes those of all reservations.
     current: SlotSet,
     /// The claims of versions before, oldest first.
@@ -68,6 +70,7 @@ impl Default for FreeSpace {
         Self {
             taken: header(),
             next: 0,
+            next_on_disk: 0,
             current: header(),
             old: Vec::new(),
             reservations: Vec::new(),
@@ -83,28 +86,36 @@ fn header() -> SlotSet {
 }
 
 impl FreeSpace {
-    /// Takes the lowest free slot.
+    /// Takes the lowest free slot that has room on the disk, else the lowest free one.
     pub(super) fn take(&mut self) -> Option<u32> {
-        let slot = self.taken.first_missing(self.next)?;
-        self.sets_of_new_slots().into_iter().for_each(|set| set.insert(slot));
-        (self.next, self.taken_since) = (slot, self.taken_since + 1);
+        let on_disk = self.taken.first_missing(self.next_on_disk, Some(&self.on_disk));
+        self.next_on_disk = on_disk.unwrap_or(u32::MAX);
+        let slot = on_disk
+            .or_else(|| self.taken.first_missing(self.next, None).inspect(|slot| self.next = *slot))?;
+        self.taken.insert(slot);
+        self.current.insert(slot);
+        self.taken_since += 1;
         Some(slot)
     }
 
-    /// A slot that was just taken could not be written, and is free again.
+    /// A write has shown whether this slot has room on the disk.
+    pub(super) fn note_written(&mut self, slot: u32, has_room: bool) {
+        if has_room { self.on_disk.insert(slot) } else { self.on_disk.remove(slot) }
+    }
+
+    /// A slot that was just taken is not used after all.
     pub(super) fn put_back(&mut self, slot: u32) {
         self.taken.remove(slot);
         self.current.remove(slot);
-        (self.next, self.taken_since) = (self.next.min(slot), self.taken_since.saturating_sub(1));
-    }
-
-    fn sets_of_new_slots(&mut self) -> [&mut SlotSet; 3] {
-        [&mut self.taken, &mut self.current, &mut self.on_disk]
+        (self.next, self.next_on_disk) = (self.next.min(slot), self.next_on_disk.min(slot));
+        self.taken_since = self.taken_since.saturating_sub(1);
     }
 
     /// Adds slots to a reservation.
     pub(super) fn reserve(&mut self, claim: &Arc<Claim>, slots: &SlotSet) {
-        self.sets_of_new_slots().into_iter().for_each(|set| set.insert_all(slots));
+        [&mut self.taken, &mut self.current, &mut self.on_disk]
+            .into_iter()
+            .for_each(|set| set.insert_all(slots));
         self.reservations.push((Arc::downgrade(claim), slots.clone()));
     }
 
@@ -152,7 +163,7 @@ impl FreeSpace {
                 claim.kept.store(self.taken.len() - needed, Ordering::Relaxed);
             }
         }
-        self.next = 0;
+        (self.next, self.next_on_disk) = (0, 0);
     }
 
     pub(super) fn usage(&self) -> Usage {
@@ -189,7 +200,7 @@ mod tests {
     }
 
     fn take(space: &mut FreeSpace, count: usize) -> Vec<u32> {
-        (0..count).map(|_| space.take().unwrap()).collect()
+        (0..count).map(|_| space.take().inspect(|slot| space.note_written(*slot, true)).unwrap()).collect()
     }
 
     /// Returns the claim of the versions before.
@@ -248,5 +259,7 @@ mod tests {
         assert_eq!(space.take_holes(1000), []);
         assert_eq!((space.take_holes(10), space.end()), (vec![64..384, 448..1024], 448));
         assert_eq!((space.take_holes(10), space.usage().on_disk), (vec![], 128));
+        let next = take(&mut space, 126);
+        assert_eq!((next[62], next[125]), (384, 64), "holes come last: a full disk has no room for them");
     }
 }

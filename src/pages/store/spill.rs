@@ -230,7 +230,9 @@ impl PageStore {
             let Some((first, _)) = run.first() else { continue };
             bytes.clear();
             run.iter().for_each(|(_, page)| bytes.extend_from_slice(page.as_slice()));
-            if let Err(error) = self.file.write(slot_offset(first.slot()), &bytes) {
+            let written = self.file.write(slot_offset(first.slot()), &bytes);
+            run.iter().for_each(|(address, _)| space.note_written(address.slot(), written.is_ok()));
+            if let Err(error) = written {
                 placed.iter().for_each(|(address, _)| space.put_back(address.slot()));
                 return Err(error);
             }

@@ -20,6 +20,7 @@ use crate::runtime::os::threads::{self, DroppedAside};
 use crate::runtime::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
 use crate::runtime::snapshot::send::{self, TransferEnd, TransferJob};
 use crate::runtime::snapshot::write;
+use crate::sqlite::memory;
 use crate::storage::entries;
 use crate::storage::snapshots::SnapshotHeader;
 
@@ -99,7 +100,12 @@ impl EventLoop {
             let result = write::write(directory, page_file.as_deref(), job, compress, time, &cancelled);
             // The directory stays locked until its files are finished or removed.
             drop(held);
+            let is_table = result.as_ref().is_ok_and(|files| files.is_table);
             handle.deliver(Message::Snapshot(result));
+            if is_table {
+                // It has copied much of the page trees, each time in another arena of the allocator.
+                memory::reclaim();
+            }
         });
         self.snapshots_running += 1;
         if let Err(error) = started {

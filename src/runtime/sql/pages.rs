@@ -152,7 +152,6 @@ fn send(
     changed: Option<Vec<PageNo>>,
     images: Vec<PageNo>,
 ) -> Result<Reply, Failure> {
-    let zeros = Page::zeroed(version.page_size());
     let set = PageSet {
         instance: file.control().database().instance(),
         version: version.seq(),
@@ -166,7 +165,7 @@ fn send(
     };
     let image = |no: &PageNo| -> Result<Arc<[u8]>, Failure> {
         let page = version.read(*no).map_err(|_| failure::UNREADABLE)?;
-        Ok(page.as_deref().unwrap_or(&zeros).shared())
+        Ok(page.map_or_else(|| Page::zeroed(version.page_size()).shared(), |page| page.shared()))
     };
     let images = set.images.iter().map(image).collect::<Result<_, _>>()?;
     Ok(Reply::Pages { set: Box::new(set), images })

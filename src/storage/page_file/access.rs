@@ -86,8 +86,8 @@ impl PageIo for Access {
         self.counters.errors.add(1);
         if lock(&self.logged).replace(error.clone()).as_ref() != Some(error) {
             log::error!("{error}");
-            self.threads.wake();
         }
+        self.threads.wake();
     }
 }
 

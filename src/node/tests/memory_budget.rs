@@ -1,0 +1,85 @@
+//! A page file that is behind, full or damaged.
+
+use std::sync::atomic::Ordering;
+
+use super::follower_reads::frames;
+use super::*;
+use crate::codec::peer::AppendEntries;
+use crate::pages::{MemoryBudget, MemoryFile, PageEvent, PageStore};
+
+impl World {
+    /// Sets a budget, and a database whose pages exceed it.
+    fn exceed_budget(&mut self, file: &MemoryFile) -> (Arc<PageStore>, Arc<Database>) {
+        let (store, database) = (Arc::new(file.store(8)), Database::new(b"large", PAGE, 3_040_001));
+        self.core.set_page_store(Arc::clone(&store));
+        store.attach(&database);
+        drop(database.apply_pages((2..50).map(|no| (PageNo(no), Page::zeroed(PAGE))).collect()).unwrap());
+        (store, database)
+    }
+}
+
+#[test]
+fn a_leader_with_a_full_or_damaged_page_file_hands_over_and_tries_again_less_and_less_often() {
+    for event in [PageEvent::Full("no room".to_owned()), PageEvent::Damaged] {
+        let (mut world, file) = (World::with_two_voters(), MemoryFile::default());
+        let (store, _database) = world.exceed_budget(&file);
+        file.writes_left.store(1, Ordering::Relaxed);
+        store.spill().unwrap_err();
+        let hands_over = |_: &u32| {
+            world.stores_all();
+            world.sent.clear();
+            world.core.handle_page_event(event.clone(), world.now);
+            world.pass(Duration::from_secs(1));
+            world.sent.iter().any(|message| matches!(message, Message::TimeoutNow(_)))
+        };
+        assert_eq!((0..100).filter(hands_over).collect::<Vec<_>>(), [0, 30, 90]);
+    }
+}
+
+#[test]
+fn a_replay_of_the_log_waits_for_the_spill() {
+    let mut world = World::new();
+    let (store, _database) = world.exceed_budget(&MemoryFile::default());
+    world.core.read_entries(Index(7), Index(9));
+    assert!(world.core.poll_effect().is_none() && store.spill().is_ok() && store.take_awaited());
+    world.core.handle_page_event(PageEvent::Spilled, world.now);
+    assert!(matches!(
+        world.core.poll_effect(),
+        Some(Effect::ReadEntries { first: Index(7), last: Index(9) })
+    ));
+}
+
+#[test]
+fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
+    let (mut world, file) = (World::following(Role::Voter), MemoryFile::default());
+    let (store, _database) = world.exceed_budget(&file);
+    file.writes_left.store(1, Ordering::Relaxed);
+    store.spill().unwrap_err();
+    let takes = |term, commit| {
+        let (entries, term, commit) = (vec![frames(3, 2, 1), frames(4, term, 1)], Term(term), Index(commit));
+        let append = AppendEntries { term, prev_index: Index(2), prev_term: Term(2), commit, entries };
+        !world.core.has_no_room_for(&Message::AppendEntries(append))
+    };
+    assert_eq!([takes(2, 2), takes(3, 2), takes(3, 4)], [false, true, false]);
+}
+
+#[test]
+fn a_page_table_with_a_damaged_page_is_replaced_for_a_peer_if_anything_has_changed() {
+    let (mut world, budget) = (World::new(), MemoryBudget { bytes: 1 << 20, table_above: 0 });
+    world.core.set_page_store(Arc::new(PageStore::new(Arc::new(MemoryFile::default()), budget)));
+    world.open(A);
+    world.exec(A, "INSERT");
+    world.run_write(false);
+    world.sync();
+    for (is_damaged, expected) in [(false, 0), (true, 1), (true, 0)] {
+        if is_damaged {
+            world.core.handle_page_event(PageEvent::Damaged, world.now);
+        }
+        world.core.handle_snapshot_unsent(NodeId(2), false, "failed", world.now);
+        world.collect();
+        assert_eq!(world.snapshots.len(), expected);
+        if world.snapshots.pop().is_some() {
+            world.core.handle_snapshot(Ok(()), world.now);
+        }
+    }
+}
