@@ -7,6 +7,7 @@
 #   make check              everything that has to pass before a change goes in; ends with each part's result and time
 #   make test               of it the Rust tests; newest-sqlite-test, ffi-test, install-test, package-test, program-test, go-test,
 #                           crash-test, interop-test are the rest
+#   make large-test         databases that are larger than memory: ten minutes
 #   make header             write dqlite.h and cowsql.h in include/ anew from src/ffi and cbindgen.toml
 #   make demo               three nodes, clients, the leader killed again and again: to look at
 #   make demo-programs      the same under a Python program and the sqlite3 shell, which know SQLite alone
@@ -14,7 +15,7 @@
 #   make soak               what takes hours: mixed clusters and Debian's programs in every assignment, go-dqlite's suites in full and with
 #                           the race detector, histories of clusters under faults, random sessions beside the C library; in parts: soak-programs,
 #                           soak-incus, soak-go, soak-race, soak-cluster (ROWS=4 for some of its rows), soak-histories (EPISODES=240), soak-sessions,
-#                           soak-packages, soak-arm64
+#                           soak-packages, soak-arm64, soak-vfs, soak-large
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
 #   make deps               look for the tools that are needed; install what is missing where apt and root allow
@@ -99,7 +100,7 @@ PRIVATE_LIBS := -lutil -lrt -lpthread -lm -ldl -lc
 
 .PHONY: all shared static vfs install install-libraries install-vfs uninstall header check fmt clippy doc deny test newest-sqlite-test ffi-test install-test package-test program-test go-test \
 	crash-test interop-test format-test message-test arm64-test deb soak soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs programs program-crates install-node install-programs \
-	bench failover demo demo-programs deps clean FORCE
+	large-test soak-large bench failover demo demo-programs deps clean FORCE
 .DELETE_ON_ERROR:
 
 all: shared static vfs
@@ -324,6 +325,20 @@ crash-test: shared
 interop-test: shared
 	tests/system/interop/run '$(abspath $(DIST))'
 
+# Databases beyond a memory budget. Then other tests once more, with hardly a page in memory.
+LARGE ?= --mib 640 --memory 16 --seconds 20
+WITH_PROGRAMS = PATH='$(abspath $(DIST))':"$$PATH" LD_LIBRARY_PATH='$(abspath $(DIST))'
+large-test: programs
+	$(WITH_PROGRAMS) tests/system/large/cluster $(LARGE)
+	tests/system/large/c-library '$(abspath $(DIST))'
+	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 100
+	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
+	LIBDQLITE_TEST_CACHE_PAGES=16 go-dqlite-compat/run '$(abspath $(DIST))' v3
+
+soak-large:
+	@$(MAKE) --no-print-directory large-test LARGE=
+	LIBDQLITE_MEMORY_MIB=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 50 --ballast 1024
+
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
 format-test: message-test
 	$(CARGO) test --locked --lib -- codec:: format::
@@ -337,7 +352,7 @@ message-test:
 arm64-test:
 	@MAKE='$(MAKE)' tests/system/arm64 --short
 
-soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs
+soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large
 
 # The packages as they are given out, in three releases of Debian.
 soak-packages: deb
