@@ -4,7 +4,7 @@
  * with EIO, 'n' there is no room (ENOSPC) for writes that make a file longer or for reserving space; anything else, nothing. A failed sync
  * is carried out all the same: that nothing is acknowledged after it must not depend on what the disk kept.
  * 'd' syncs, and writes that are synced when they return (the C library submits those), take two seconds; where the file has 16 bytes
- * the last 8 count them.
+ * the last 8 count them. 'm' they take five milliseconds, as on a disk that turns.
  * Of the page file alone: 'P' reads wait until the byte is another one, and are counted likewise; 'W' so do writes; 'S' syncs fail.
  */
 #define _GNU_SOURCE
@@ -132,9 +132,9 @@ ssize_t write(int fd, const void *bytes, size_t count)
 
 static void delay(int fd)
 {
-	const struct timespec pause = {2, 0};
 	off_t size;
-	if (mode && *mode == 'd' && is_file(fd, &size)) {
+	if (mode && (*mode == 'd' || *mode == 'm') && is_file(fd, &size)) {
+		const struct timespec pause = *mode == 'm' ? (struct timespec){0, 5000000} : (struct timespec){2, 0};
 		__atomic_add_fetch((volatile unsigned long *)(mode + 8), 1, __ATOMIC_RELAXED);
 		nanosleep(&pause, NULL);
 	}
