@@ -9,6 +9,14 @@ use dqlite_wire::{Error, Role, Server, code};
 use crate::connect::{self, changed};
 use crate::stdio::print;
 
+/// The item of a leader's report with the nodes that it promotes, or sends a snapshot.
+pub const CATCHING_UP: &str = "catching_up";
+
+/// The ids in such an item.
+pub fn ids(text: &str) -> Vec<u64> {
+    text.split(',').filter_map(|id| id.parse().ok()).collect()
+}
+
 #[derive(Args)]
 pub struct Remove {
     #[command(flatten)]
@@ -45,6 +53,18 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
     }
     let mut removed = leader.remove(node.id);
     if matches!(removed, Err(Error::Refused { code: code::BUSY, .. })) && voters > 1 {
+        let report = if leader.has_extensions()? { leader.report()? } else { Vec::new() };
+        let awaited = report
+            .iter()
+            .find(|(name, _)| name == CATCHING_UP)
+            .map(|(_, text)| ids(text))
+            .unwrap_or_default();
+        let cluster = options.cluster.cluster()?;
+        let mut others = servers.iter().filter(|it| it.id != node.id && awaited.contains(&it.id));
+        if let Some(other) = others.find(|it| cluster.connect(&it.address).is_ok()) {
+            // With another leader it would begin anew.
+            bail!("{} is getting the databases: remove {} when it has them", other.address, node.address);
+        }
         // The node was lost while it was to get a vote, and this leader waits for it. Another one does not.
         changed(leader.transfer(0), "let another node lead first")?;
         removed = options.cluster.leader()?.remove(node.id);

@@ -79,6 +79,7 @@ impl Status {
             members.push(Member::of(server, Ok(leader)));
         }
         let committed = members.first().and_then(|leader| leader.number("commit_index"));
+        let catching_up = members.first().map(Member::catching_up).unwrap_or_default();
         members.extend(thread::scope(|scope| {
             let ask = |server: Server| {
                 scope.spawn(move || {
@@ -91,6 +92,7 @@ impl Status {
         }));
         for member in &mut members {
             member.compare(committed);
+            member.catches_up = catching_up.contains(&member.server.id);
         }
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();

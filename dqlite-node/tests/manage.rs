@@ -5,7 +5,10 @@
 use std::fs;
 use std::io::Write;
 use std::process::{Output, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
 
+use dqlite_wire::{Cluster, Role, Tcp};
 use serde_json::Value;
 use support::{Node, address, program, run, wait_for};
 use tempfile::TempDir;
@@ -166,6 +169,23 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
         assert_eq!((output.status.code(), stderr(&output)), (Some(status), String::new()), "{arguments:?}");
     }
     assert_eq!(sql(&node, "SELECT a FROM t"), "a\n7\n", "all statements ran");
+}
+
+#[test]
+fn no_removal_ends_the_catch_up_of_another_node() {
+    let place = TempDir::new().unwrap();
+    let ([one, _two, three], slow) = (three(&place), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let cluster = Cluster::new(Arc::new(Tcp { to_secure: "" }), std::slice::from_ref(&one.address));
+    let leader = || cluster.leader(Duration::from_secs(60)).unwrap();
+    let (mut promoting, address) = (leader(), slow.local_addr().unwrap().to_string());
+    promoting.add(7, &address).unwrap();
+    std::thread::spawn(move || promoting.assign(7, Role::Voter));
+    wait_for("the promotion", || {
+        let mut leader = leader();
+        let report = leader.has_extensions().and_then(|_| leader.report()).unwrap();
+        report.contains(&("catching_up".into(), "7".into())).then_some(()).ok_or(format!("{report:?}"))
+    });
+    assert!(refused(&on(&one, "remove", &[&three.address])).contains(&format!("{address} is getting")));
 }
 
 #[test]

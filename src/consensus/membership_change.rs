@@ -101,6 +101,14 @@ impl Consensus {
         self.may_change() == Err(ChangeError::InProgress)
     }
 
+    /// The peers that this leader promotes, or sends a snapshot.
+    pub fn catching_up(&self) -> impl Iterator<Item = NodeId> {
+        let ids = self.configuration().servers.iter().map(|server| server.id);
+        ids.filter(|id| {
+            self.promotion.is_some_and(|it| it.id == *id) || self.awaits_snapshot(*id, self.term())
+        })
+    }
+
     /// Corrects the address of a node that is its cluster's only member and has moved: clients keep that list
     /// and look for the cluster there. In a larger cluster, the other members may have reasons to use another
     /// address than the node's own.

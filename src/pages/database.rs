@@ -164,14 +164,18 @@ impl Database {
     }
 
     /// The connections whose pins keep more than `limit` bytes of replaced pages in memory, together with all
-    /// newer pins. With the version and the bytes, which are counted only a little beyond the limit. That is a
+    /// newer pins that count. With the version and the bytes, which are counted only a little beyond the limit. That is a
     /// quarter of the memory budget at most.
     #[must_use]
-    pub fn pins_beyond(&self, limit: u64) -> Vec<(WriterId, u64, u64)> {
+    pub fn pins_beyond(
+        &self,
+        limit: u64,
+        counts: &dyn Fn(WriterId, u64) -> bool,
+    ) -> Vec<(WriterId, u64, u64)> {
         let page_bytes = u64::from(self.page_size);
         let limit = self.store.get().map_or(limit, |store| limit.min(store.unspilled_bytes_max()));
         let pages = usize::try_from(limit / page_bytes.max(1)).unwrap_or(usize::MAX);
-        let held = self.pins.held(&self.pin(View::Committed), pages);
+        let held = self.pins.held(&self.pin(View::Committed), pages, counts);
         let bytes = held.into_iter().map(|(who, seq, pages)| (who, seq, pages as u64 * page_bytes));
         bytes.filter(|(.., bytes)| *bytes > limit).collect()
     }

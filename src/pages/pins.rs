@@ -110,10 +110,17 @@ impl Pins {
     }
 
     /// For each pin of a version older than `committed`: the number of pages that it and all newer pins keep
-    /// in memory. Newest first; beyond `limit` the count is not exact.
-    pub(super) fn held(&self, committed: &Arc<Version>, limit: usize) -> Vec<(WriterId, u64, usize)> {
-        let mut old: Vec<(WriterId, Arc<Version>)> =
-            self.versions().filter(|(_, version)| version.seq() < committed.seq()).collect();
+    /// in memory. Newest first; beyond `limit` the count is not exact. Only pins for which `counts` holds are looked at.
+    pub(super) fn held(
+        &self,
+        committed: &Arc<Version>,
+        limit: usize,
+        counts: &dyn Fn(WriterId, u64) -> bool,
+    ) -> Vec<(WriterId, u64, usize)> {
+        let mut old: Vec<(WriterId, Arc<Version>)> = self
+            .versions()
+            .filter(|(who, version)| version.seq() < committed.seq() && counts(*who, version.seq()))
+            .collect();
         old.sort_by_key(|(who, version)| (std::cmp::Reverse(version.seq()), *who));
         let (mut newer, mut pages) = (committed.tree.clone(), 0_usize);
         let mut held = Vec::with_capacity(old.len());
@@ -189,7 +196,11 @@ mod tests {
                     (1..=end.min(rest.n_pages)).for_each(|no| rest.pass(PageNo(no)));
                     place.pin().set_rest(version);
                 }
-                assert_eq!(pins.held(&committed, usize::MAX), kept(&readers, &committed), "{seed}, {step}");
+                assert_eq!(
+                    pins.held(&committed, usize::MAX, &|_, _| true),
+                    kept(&readers, &committed),
+                    "{seed}, {step}"
+                );
             }
         }
     }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 
-/// Room that the next snapshot needs beside the databases' size.
+use crate::members::{CATCHING_UP, ids};
+
+/// Room that a node needs beside that for its next snapshot.
 const SPARE_BYTES: u64 = 64 << 20;
 
 pub struct Member {
@@ -14,6 +16,8 @@ pub struct Member {
     pub answer: Result<BTreeMap<String, String>, String>,
     /// Committed entries that it has not applied.
     pub lag: Option<u64>,
+    /// The leader promotes it, or sends it a snapshot.
+    pub catches_up: bool,
 }
 
 impl Member {
@@ -23,7 +27,7 @@ impl Member {
             if connection.has_extensions()? { connection.report() } else { Ok(Vec::new()) }
         };
         let answer = connection.and_then(ask).map(|items| items.into_iter().collect());
-        Self { server, answer: answer.map_err(|error| error.to_string()), lag: None }
+        Self { server, answer: answer.map_err(|error| error.to_string()), lag: None, catches_up: false }
     }
 
     fn value(&self, name: &str) -> Option<&str> {
@@ -33,6 +37,11 @@ impl Member {
     /// A number of the report.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.value(name)?.parse().ok()
+    }
+
+    /// The ids of those that this leader promotes, or sends a snapshot.
+    pub fn catching_up(&self) -> Vec<u64> {
+        ids(self.value(CATCHING_UP).unwrap_or_default())
     }
 
     /// Sets the lag behind a leader that has committed so many entries. A spare gets none, and cannot lag.
@@ -54,10 +63,12 @@ impl Member {
         if self.value("available") == Some("0") {
             problems.push(format!("{address} has given up after an error: see its log, and start it again"));
         }
-        if let Some(lag) = self.lag.filter(|lag| *lag > lag_max) {
+        if self.catches_up && self.answer.is_ok() {
+            problems.push(format!("{address} is getting the databases"));
+        } else if let Some(lag) = self.lag.filter(|lag| *lag > lag_max) {
             problems.push(format!("{address} is {lag} entries behind the leader"));
         }
-        if let (Some(free), Some(needed)) = (self.number("free_bytes"), self.number("database_bytes"))
+        if let (Some(free), Some(needed)) = (self.number("free_bytes"), self.number("snapshot_bytes_max"))
             && free < needed.saturating_add(SPARE_BYTES)
         {
             problems.push(format!("{address} has {} free, too little for the next snapshot", bytes(free)));
@@ -87,7 +98,8 @@ impl Member {
             .iter()
             .flatten()
             .map(|(name, text)| {
-                (name, text.parse::<u64>().map_or_else(|_| Value::from(text.as_str()), Value::from))
+                let plain = || text.parse::<u64>().map_or_else(|_| Value::from(text.as_str()), Value::from);
+                (name, if name == CATCHING_UP { ids(text).into() } else { plain() })
             })
             .collect();
         json!({
@@ -108,5 +120,24 @@ fn bytes(count: u64) -> String {
         1024..1_048_576 => format!("{} KiB", count >> 10),
         1_048_576..1_073_741_824 => format!("{} MiB", count >> 20),
         _ => format!("{:.1} GiB", (count >> 20) as f64 / 1024.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Member, Role, Server};
+
+    fn problems(snapshot_gib: u64, catches_up: bool) -> Vec<String> {
+        let report = [("database_bytes", 100), ("snapshot_bytes_max", snapshot_gib), ("free_bytes", 70)];
+        let answer = Ok(report.map(|(name, gib)| (name.to_owned(), (gib << 30).to_string())).into());
+        let server = Server { id: 2, address: "b:1".to_owned(), role: Role::Spare };
+        Member { server, answer, lag: None, catches_up }.problems(0)
+    }
+
+    #[test]
+    fn a_member_needs_care_without_room_for_its_snapshot_or_without_its_data() {
+        assert_eq!(problems(1, false), [""; 0]);
+        assert_eq!(problems(100, false), ["b:1 has 70.0 GiB free, too little for the next snapshot"]);
+        assert_eq!(problems(1, true), ["b:1 is getting the databases"]);
     }
 }

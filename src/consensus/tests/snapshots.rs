@@ -651,6 +651,8 @@ fn a_promotion_waits_for_a_snapshot_that_takes_minutes_unless_its_peer_fails_or_
     node.consensus.handle_snapshot_sent(NodeId(3), Ok(10 << 30));
     assert!(lasts(&mut node, answers), "while it is checked");
     assert!(!lasts(&mut node, |_| {}), "the peer is gone");
+    let catching_up = |node: Node| node.consensus.catching_up().map(|id| id.0).collect::<Vec<_>>();
+    assert_eq!([node, promoting(), far_ahead()].map(catching_up), [vec![], vec![3], vec![3]]);
     assert!(!lasts(&mut promoting(), |node| {
         if node.consensus.awaits_snapshot(NodeId(3), Term(2)) {
             node.consensus.handle_snapshot_sent(NodeId(3), Err("no room".to_owned()));

@@ -123,7 +123,19 @@ impl Core {
         let file_bytes = if is_full { bytes } else { bytes.max(self.databases.committed_bytes()) };
         for db in dbs {
             let Some(state) = self.databases.get(db) else { continue };
-            let in_memory = state.database.pins_beyond(bytes.max(state.committed_bytes() / 4));
+            let limit = bytes.max(state.committed_bytes() / 4);
+            let in_memory = if self.databases.page_store().is_some() {
+                // Each pin keeps what was not spilled at its time. So a few young or idle ones would end every backup.
+                let beyond = |idle| {
+                    state.database.pins_beyond(limit, &|who, seq| {
+                        let conn = ConnectionId(who.0);
+                        old.contains(&(conn, db, seq)) && self.is_idle_reader(conn) == idle
+                    })
+                };
+                [true, false].map(beyond).concat()
+            } else {
+                state.database.pins_beyond(limit, &|_, _| true)
+            };
             let in_file = state.database.pins_beyond_in_file(file_bytes);
             let found = in_memory.into_iter().chain(in_file).map(|(who, seq, held)| ((who, seq), held));
             for ((who, seq), held) in found.collect::<BTreeMap<_, _>>() {
@@ -154,6 +166,12 @@ impl Core {
             log::warn!("client {}: {text}", conn.0);
             self.fail_dump(conn, &Failure::new(failure::INTERRUPTED.code, text), now);
         }
+    }
+
+    fn is_idle_reader(&self, conn: ConnectionId) -> bool {
+        self.clients
+            .get(&conn)
+            .is_some_and(|client| matches!(client.sql, SqlState::Idle) && client.dump.is_none())
     }
 
     fn dump_of(&self, conn: ConnectionId) -> Option<&Dump> {

@@ -35,6 +35,8 @@ impl Core {
         let stats = self.stats();
         let sqlite = self.config.sqlite_version;
         let role = stats.role.map_or("none", Role::name);
+        let bytes = self.databases.committed_bytes();
+        let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
         let mut items = vec![
             ("version", env!("CARGO_PKG_VERSION").to_owned()),
             ("sqlite", format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000)),
@@ -47,7 +49,9 @@ impl Core {
             ("commit_index", stats.commit.to_string()),
             ("applied_index", stats.applied.to_string()),
             ("snapshot_index", stats.snapshot.to_string()),
-            ("database_bytes", self.databases.committed_bytes().to_string()),
+            ("database_bytes", bytes.to_string()),
+            ("snapshot_bytes_max", self.schedule.next_bytes(bytes, 0).to_string()),
+            ("catching_up", catching_up.join(",")),
         ];
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
         items.extend(space.free.map(|free| ("free_bytes", free.to_string())));

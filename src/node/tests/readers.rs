@@ -439,3 +439,22 @@ fn readers_have_a_minute_and_64_mib_where_nobody_said_otherwise() {
     let usual = ReaderLimits { age: Duration::from_secs(60), bytes: 64 << 20 };
     assert_eq!(ReaderLimits::default(), usual);
 }
+
+#[test]
+fn with_a_budget_a_long_statement_does_not_pay_for_the_pages_of_idle_readers() {
+    let mut world = World::with_limits(limits::READER_BYTES_MAX);
+    // A quarter of it is enough for one reader, not for two.
+    let store = crate::pages::MemoryFile::default().store(6 * PAGES as usize);
+    world.core.set_page_store(Arc::new(store));
+    world.open(B);
+    world.select(A);
+    let _first = world.pin(A);
+    world.replace_pages(0);
+    let _second = world.pin(B);
+    world.replace_pages(0);
+    world.wait_until_old();
+    assert_eq!(world.interrupted, []);
+    world.select(B);
+    world.wait_until_old();
+    assert_eq!(world.interrupted, [A]);
+}
