@@ -148,7 +148,7 @@ mod tests {
     fn member(report: &[(&str, &str)], lag: u64) -> Member {
         let server = Server { id: 1, address: "a:1".to_owned(), role: Role::Voter };
         let report = report.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Member { server, answer: Ok(report), lag: Some(lag) }
+        Member { server, answer: Ok(report), lag: Some(lag), catches_up: false }
     }
 
     #[test]
@@ -163,12 +163,18 @@ mod tests {
 
     #[test]
     fn what_needs_care_is_named() {
-        let fine = [("available", "1"), ("database_bytes", "1000"), ("free_bytes", "1000000000")];
+        let fine = [
+            ("available", "1"),
+            ("database_bytes", "9000000000"),
+            ("snapshot_bytes_max", "1000"),
+            ("free_bytes", "1000000000"),
+        ];
         assert_eq!(member(&fine, LAG_MAX).problems(LAG_MAX), [""; 0]);
         assert_eq!(member(&[], 0).problems(LAG_MAX), [""; 0], "a server of the C library tells nothing");
         for (name, value, lag, problem) in [
             ("available", "0", 0, "has given up"),
             ("free_bytes", "999", 0, "bytes free"),
+            ("snapshot_bytes_max", "9000000000", 0, "too little for the next snapshot"),
             ("x", "y", LAG_MAX + 1, "behind"),
         ] {
             let mut report = fine.to_vec();
@@ -177,5 +183,7 @@ mod tests {
             let found = member(&report, lag).problems(LAG_MAX);
             assert!(found.len() == 1 && found[0].contains(problem), "{found:?}");
         }
+        let joining = Member { catches_up: true, ..member(&fine, LAG_MAX + 1) };
+        assert_eq!(joining.problems(LAG_MAX), ["a:1 is getting the databases"]);
     }
 }

@@ -122,22 +122,3 @@ fn bytes(count: u64) -> String {
         _ => format!("{:.1} GiB", (count >> 20) as f64 / 1024.0),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::{Member, Role, Server};
-
-    fn problems(snapshot_gib: u64, catches_up: bool) -> Vec<String> {
-        let report = [("database_bytes", 100), ("snapshot_bytes_max", snapshot_gib), ("free_bytes", 70)];
-        let answer = Ok(report.map(|(name, gib)| (name.to_owned(), (gib << 30).to_string())).into());
-        let server = Server { id: 2, address: "b:1".to_owned(), role: Role::Spare };
-        Member { server, answer, lag: None, catches_up }.problems(0)
-    }
-
-    #[test]
-    fn a_member_needs_care_without_room_for_its_snapshot_or_without_its_data() {
-        assert_eq!(problems(1, false), [""; 0]);
-        assert_eq!(problems(100, false), ["b:1 has 70.0 GiB free, too little for the next snapshot"]);
-        assert_eq!(problems(1, true), ["b:1 is getting the databases"]);
-    }
-}
