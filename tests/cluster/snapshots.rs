@@ -16,6 +16,8 @@ use crate::support::cluster::{Cluster, declared, integers, wait_for};
 /// A snapshot every 8 entries, and 8 entries before it.
 fn often(options: &mut NodeOptions) {
     options.snapshots = SnapshotPolicy::Given { threshold: 8, trailing: 8, dynamic: false };
+    // No test here wants an election, and on a busy machine a follower takes a second for megabytes.
+    options.election_timeout = Duration::from_secs(5);
 }
 
 fn insert(client: &mut Client, numbers: std::ops::Range<i64>) {
@@ -153,7 +155,11 @@ fn a_receiver_that_is_stopped_in_the_middle_starts_again_and_is_brought_up_to_da
     insert(&mut client, 100..110);
     cluster.equal_dumps(NAME);
     cluster.node(3).stop();
-    let left = std::fs::read_dir(cluster.node(3).directory()).unwrap();
-    let names = left.map(|file| file.unwrap().file_name().into_string().unwrap());
-    assert_eq!(names.filter(|name| name.starts_with("tmp-")).collect::<Vec<_>>(), [] as [String; 0]);
+    assert_eq!(temporary_files(&mut cluster, 3), [""; 0]);
+}
+
+fn temporary_files(cluster: &mut Cluster, number: usize) -> Vec<String> {
+    let files = std::fs::read_dir(cluster.node(number).directory()).unwrap();
+    let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name.starts_with("tmp-")).collect()
 }
