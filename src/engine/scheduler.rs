@@ -157,6 +157,9 @@ impl WriteQueue {
             // The idle time counts from the transaction's own last statement, however often others try.
             Some((owner, true)) if idles && self.holder() == Some(owner) => {}
             Some((owner, true)) => self.holder = Holder::Transaction(owner, Some(now)),
+            Some((owner, false)) if matches!(self.holder, Holder::Transaction(it, _) if it == owner) => {
+                self.handle_activity(owner);
+            }
             Some((owner, false)) => self.holder = Holder::Running(owner),
             None if self.holder() == Some(conn) => self.holder = Holder::Nobody,
             None => {}

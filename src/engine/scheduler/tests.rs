@@ -174,6 +174,16 @@ fn who_is_refused_in_spite_of_its_grant_keeps_its_place_and_its_deadline() {
 }
 
 #[test]
+fn the_busy_timeout_holds_for_a_writer_that_is_refused_while_a_transaction_runs_a_statement() {
+    let mut queue = queue(100);
+    queue.handle_done(A, true, Time(0));
+    queue.handle_activity(A);
+    queue.handle_refused(B, Some((A, false)), Time(10));
+    queue.handle_timeout(Time(110));
+    assert_eq!(drain(&mut queue), [QueueEffect::Busy(B)]);
+}
+
+#[test]
 fn a_grant_that_nobody_took_does_not_meet_the_next_request_of_its_connection() {
     let mut queue = queue(100);
     queue.handle_request(A, Time(0));
