@@ -322,13 +322,23 @@ impl Consensus {
             intake.passed_by = Some((from, head.term, place));
             return Offer::Skip;
         }
-        if self.disk_full.is_some() || self.covers(from, place) {
+        if self.declines(from, place) {
             return Offer::Skip;
         }
         let meta = head.meta;
         self.intake =
             Some(PendingInstall { from, term: head.term, meta, installing: false, passed_by: None });
         Offer::Take
+    }
+
+    /// Whether there is no room for the snapshot, or no need. The leader is told: it would wait for as long as a
+    /// snapshot of that size may take.
+    fn declines(&mut self, from: NodeId, place: (Index, Term)) -> bool {
+        if self.disk_full.is_some() {
+            self.refuse_append(from, place.0.0);
+            return true;
+        }
+        self.covers(from, place)
     }
 
     /// Whether the log holds all that the snapshot does; then the leader gets an acknowledgement. Where
@@ -356,10 +366,15 @@ impl Consensus {
     pub fn handle_snapshot_received(&mut self) -> bool {
         let (Some(raw), Some(intake)) = (&self.raw, &self.intake) else { return false };
         let (from, meta) = (intake.from, (intake.meta.index, intake.meta.term));
-        let follows = raw.raft.state == StateRole::Follower && Term(raw.raft.term) == intake.term;
-        if !follows || self.disk_full.is_some() || self.covers(from, meta) {
+        let (state, term) = (raw.raft.state, intake.term);
+        let follows = matches!(state, StateRole::Follower | StateRole::PreCandidate) && self.term() == term;
+        if !follows || self.declines(from, meta) {
             self.end_intake();
             return false;
+        }
+        if state == StateRole::PreCandidate {
+            // It has missed heartbeats, and cannot be elected without the entries of this snapshot.
+            self.follow(NodeId(0), term);
         }
         if let Some(intake) = &mut self.intake {
             intake.installing = true;

@@ -530,6 +530,43 @@ fn a_snapshot_that_came_while_another_one_was_put_in_place_is_answered_after_tha
 }
 
 #[test]
+fn a_leader_is_told_when_its_snapshot_meets_a_full_disk() {
+    let three = voters(&[1, 2, 3]);
+    for has_begun in [false, true] {
+        let mut node = Node::start(config(1), Stored::fresh(&three));
+        node.receive(2, append(2, (1, 1), 0, &[]));
+        node.persist_all();
+        node.receive(2, append(2, (1, 1), 0, &[entry(2, 2, EntryKind::Command, bytes(2))]));
+        assert!(!has_begun || node.offer(2, head(2, 30, 2, &three)) == Offer::Take);
+        node.run_full();
+        node.sent.clear();
+        if has_begun {
+            assert!(!node.consensus.handle_snapshot_received());
+        } else {
+            assert_eq!(node.offer(2, head(2, 30, 2, &three)), Offer::Skip);
+        }
+        node.wait(HEARTBEAT);
+        node.persist_all();
+        assert_eq!(node.sent_to(2), [result(2, 30, 1)]);
+    }
+}
+
+#[test]
+fn a_snapshot_is_installed_though_heartbeats_were_missed_during_its_check() {
+    let three = voters(&[1, 2, 3]);
+    let mut node = Node::start(config(1), Stored::fresh(&three));
+    assert_eq!(node.offer(2, head(2, 30, 2, &three)), Offer::Take);
+    node.persist_all();
+    node.wait(Duration::from_secs(20));
+    assert!(matches!(node.take_sent()[..], [(_, Message::RequestVote(_)), ..]));
+    assert!(node.consensus.handle_snapshot_received());
+    node.receive(3, vote(3, true, Some(true)));
+    node.consensus.handle_snapshot_installed(Ok(()));
+    node.poll();
+    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 0, 30))]);
+}
+
+#[test]
 fn an_intake_ends_with_its_leaders_term() {
     let three = voters(&[1, 2, 3]);
     let mut node = Node::start(config(1), Stored::fresh(&three));

@@ -309,7 +309,7 @@ impl Connection {
 }
 
 /// Enables TCP keep-alive: the system checks silent connections.
-fn keep_alive(tcp: &TcpStream) -> rustix::io::Result<()> {
+pub(super) fn keep_alive(tcp: &impl AsFd) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_INTERVAL)?;

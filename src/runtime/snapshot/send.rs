@@ -17,6 +17,7 @@ use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::base::{Index, NodeId, Term, lock};
 use crate::codec::peer::{InstallSnapshot, Message, encode};
 use crate::disk::Disk;
+use crate::runtime::net::keep_alive;
 use crate::storage::page_file::PageFile;
 use crate::storage::snapshots::SnapshotSource;
 
@@ -160,6 +161,8 @@ fn send<D: Disk + Clone>(
     // A connect function may have set less, which also ends the connection of a peer that waits for its disk. Sockets
     // of other families have no such timeout.
     let _ = set_tcp_user_timeout(&*socket, u32::try_from(patience.as_millis()).unwrap_or(0));
+    // Nothing is sent while the peer checks the snapshot: else the end of its machine would go unnoticed.
+    let _ = keep_alive(socket);
     let prepared = socket.set_nonblocking(false).and_then(|()| socket.set_write_timeout(Some(patience)));
     prepared.and_then(|()| end.watch(socket)).map_err(|error| failed(0, error))?;
     let mut sent = 0;
@@ -242,13 +245,14 @@ mod tests {
     }
 
     #[test]
-    fn a_short_timeout_of_the_connect_function_does_not_count_for_a_snapshot() {
+    fn the_connection_outlasts_a_pause_of_its_peer_and_ends_with_its_machine() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         super::set_tcp_user_timeout(&near, 5).unwrap();
         let (disk, end) = (directory(&snapshot::encode_payload_header(0)), TransferEnd::default());
         super::run(&disk, &job(), near.try_clone().unwrap().into(), &end, LONG, |_| end.end()).unwrap();
         assert_eq!(rustix::net::sockopt::tcp_user_timeout(&near), Ok(60_000));
+        assert_eq!(rustix::net::sockopt::socket_keepalive(&near), Ok(true));
     }
 
     #[test]
