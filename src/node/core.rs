@@ -97,6 +97,8 @@ pub struct Core {
     pub(super) applier: Applier,
     pub(super) schedule: SnapshotSchedule,
     pub(super) snapshot_in_flight: Option<(SnapshotMeta, u64)>,
+    /// The node stops, and begins no snapshot any more.
+    pub(super) stops: bool,
     pub(super) backpressure: Backpressure,
     pub(super) applied: (Index, Term),
     leading: bool,
@@ -146,6 +148,7 @@ impl Core {
             proposer: Proposer::default(),
             applier: Applier::default(),
             snapshot_in_flight: None,
+            stops: false,
             backpressure: Backpressure::default(),
             applied: restored.snapshot,
             leading: false,

@@ -406,6 +406,16 @@ fn a_sole_voter_leads_once_its_first_write_is_durable_and_whoever_came_before_wa
 }
 
 #[test]
+fn a_new_leader_gives_no_backup_before_it_has_applied_its_log() {
+    let mut world = World::asleep(SnapshotPolicy::Default, Duration::from_secs(10));
+    assert!(world.core.is_leading() && !world.core.is_ready());
+    world.dump_parts(A);
+    assert_eq!(world.take(A, usize::MAX), []);
+    world.sync();
+    assert_ne!(world.take(A, usize::MAX), []);
+}
+
+#[test]
 fn a_write_is_answered_when_its_entry_is_durable_and_not_before() {
     let mut world = World::new();
     world.open(A);
@@ -752,6 +762,26 @@ fn snapshots_follow_the_numbers_that_the_program_gave() {
     }
     assert_eq!((world.snapshots.as_slice(), world.core.choose_trailing()), ([Index(8)].as_slice(), 16));
     world.core.handle_snapshot(Ok(()), world.now);
+}
+
+#[test]
+fn no_snapshot_begins_in_a_node_that_stops() {
+    for was_due in [false, true] {
+        let policy = SnapshotPolicy::Given { threshold: 1, trailing: 1, dynamic: false };
+        let mut world = World::with(policy, Duration::from_secs(10));
+        world.open(A);
+        world.exec(A, "UPDATE t SET a = 1");
+        world.run_write(false);
+        if was_due {
+            world.sync();
+        }
+        world.snapshots.clear();
+        world.core.handle_snapshot(Ok(()), world.now);
+        world.core.end_snapshots();
+        world.collect();
+        world.sync();
+        assert_eq!(world.snapshots, [], "its thread would keep the directory locked");
+    }
 }
 
 #[test]

@@ -66,6 +66,10 @@ impl Core {
                 self.reply(conn, Reply::Empty, now);
             }
             SessionEvent::Dump { name } => self.dump(conn, &name, now),
+            // A backup from the leader has all that was acknowledged, which a new one may still be applying.
+            SessionEvent::DumpParts { .. } if self.is_leading() && !self.is_ready() => {
+                self.queue_request(conn, Queued::Node(event));
+            }
             SessionEvent::DumpParts { name } => self.dump_parts(conn, &name, now),
             SessionEvent::Report => self.report(conn),
             SessionEvent::Add { .. }

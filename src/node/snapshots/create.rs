@@ -100,7 +100,7 @@ impl Core {
     /// False within a transaction: a node that starts from such a snapshot would apply its end without its
     /// beginning.
     fn may_begin_snapshot(&self) -> bool {
-        !self.applier.is_within_transaction()
+        !self.stops && !self.applier.is_within_transaction()
     }
 
     /// Whether a snapshot that is not due may begin and would be of use. `again`: even at the index of the

@@ -95,9 +95,11 @@ impl Core {
         self.effects.push_back(Effect::DropSnapshot);
     }
 
-    /// The node stops: snapshots that are being written or received end with it, which is no failure.
+    /// The node stops: snapshots that are being written or received end with it, which is no failure. None
+    /// begins any more: its thread would keep the directory locked after the stop.
     pub fn end_snapshots(&mut self) {
-        self.snapshot_in_flight = None;
+        (self.stops, self.snapshot_in_flight) = (true, None);
+        self.effects.retain(|effect| !matches!(effect, Effect::Snapshot(_) | Effect::TakeSnapshot(_)));
         self.intake.take_if(|intake| !matches!(intake.stage, Stage::Installing));
     }
 

@@ -32,8 +32,6 @@ const SMALL_PAGES: u32 = 1024;
 pub struct SnapshotTransfers {
     /// Cancels the snapshot of this node's databases that is being written.
     cancelled: Arc<AtomicBool>,
-    /// The node stops: what begins now is cancelled at once.
-    ended: bool,
     /// Receives a leader's snapshot.
     intake: Option<SnapshotReceiver>,
     /// Databases of the snapshot that is being installed.
@@ -56,9 +54,8 @@ struct Transfer {
 }
 
 impl SnapshotTransfers {
-    /// Cancels all transfers, and all that begin later.
+    /// Cancels all transfers.
     pub(super) fn end(&mut self) {
-        self.ended = true;
         self.cancel_writing();
         self.drop_intake();
         for transfer in std::mem::take(&mut self.transfers).into_values() {
@@ -68,7 +65,7 @@ impl SnapshotTransfers {
 
     /// Returns the flag that cancels the next snapshot of this node's databases.
     fn begin_writing(&mut self) -> Arc<AtomicBool> {
-        self.cancelled = Arc::new(AtomicBool::new(self.ended));
+        self.cancelled = Arc::default();
         Arc::clone(&self.cancelled)
     }
 
@@ -340,6 +337,6 @@ mod tests {
         let next = transfers.begin_writing();
         assert!(replaced.load(Ordering::Relaxed) && !next.load(Ordering::Relaxed));
         transfers.end();
-        assert!(next.load(Ordering::Relaxed) && transfers.begin_writing().load(Ordering::Relaxed));
+        assert!(next.load(Ordering::Relaxed));
     }
 }
