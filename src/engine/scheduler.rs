@@ -135,7 +135,9 @@ impl WriteQueue {
                 self.holder = if holds_lock { Holder::Transaction(conn, Some(now)) } else { Holder::Nobody };
             }
             // The statement did not look like a write, and took the free write lock without a grant.
-            Holder::Nobody if holds_lock => self.holder = Holder::Transaction(conn, Some(now)),
+            Holder::Nobody | Holder::Running(_) if holds_lock => {
+                self.holder = Holder::Transaction(conn, Some(now));
+            }
             Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) => {}
         }
         if holds_lock && self.timeouts.wait.is_zero() {

@@ -184,6 +184,19 @@ fn the_busy_timeout_holds_for_a_writer_that_is_refused_while_a_transaction_runs_
 }
 
 #[test]
+fn a_transaction_that_took_the_lock_before_a_granted_writer_does_not_wait_for_itself() {
+    let mut queue = queue(100);
+    queue.handle_request(B, Time(0));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+    queue.handle_done(A, true, Time(1));
+    queue.handle_request(A, Time(2));
+    queue.handle_refused(B, Some((A, true)), Time(3));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
+    queue.handle_done(A, false, Time(4));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+}
+
+#[test]
 fn a_grant_that_nobody_took_does_not_meet_the_next_request_of_its_connection() {
     let mut queue = queue(100);
     queue.handle_request(A, Time(0));
