@@ -105,13 +105,13 @@ pub fn run(
             (held, reports)
         },
         |event_loop, (held, reports)| {
+            // Before `held` is released: else the log writer's thread could report later work earlier.
             let Some(event_loop) = event_loop else {
-                // Before `held` is released: else the log writer's thread could report later work earlier.
                 return reports.into_iter().for_each(|done| handle.deliver(Message::Disk(done)));
             };
-            drop(held);
             event_loop.single_writer.handle_synced(clock.now().since(began));
             reports.into_iter().for_each(|done| event_loop.step(Message::Disk(done)));
+            drop(held);
         },
     )
 }
