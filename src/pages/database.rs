@@ -28,6 +28,7 @@ pub struct Database {
     chain: Mutex<Chain>,
     pins: Pins,
     instance: AtomicU64,
+    schema_epoch: AtomicU64,
     takes_pages: AtomicBool,
     /// Takes the pages that the memory budget leaves no room for.
     store: OnceLock<Arc<PageStore>>,
@@ -90,6 +91,7 @@ impl Database {
             chain: Mutex::new(Chain::new(first)),
             pins: Pins::default(),
             instance: AtomicU64::new(0),
+            schema_epoch: AtomicU64::new(0),
             takes_pages: AtomicBool::new(false),
             store: OnceLock::new(),
         })
@@ -121,6 +123,13 @@ impl Database {
     /// Sets [`Self::instance`], before any client opens the database.
     pub fn set_instance(&self, instance: u64) {
         self.instance.store(instance, Ordering::Relaxed);
+    }
+
+    /// Grows when the schema cookie may go back, and then come to stand for another schema: versions were
+    /// discarded, or the database was deleted. SQLite would not notice that.
+    #[must_use]
+    pub fn schema_epoch(&self) -> u64 {
+        self.schema_epoch.load(Ordering::Acquire)
     }
 
     /// Whether clients may write pages, which only SQLite could check in full.
@@ -347,7 +356,9 @@ impl Database {
     /// Drops every version beyond the committed one, and breaks the write lock of a running writer: its commit
     /// is refused for the reason that was set with [`Self::set_writable`]. Returns the garbage.
     pub fn discard_speculative(&self) -> Garbage {
-        self.chain().discard()
+        let garbage = self.chain().discard();
+        self.schema_epoch.fetch_add(1, Ordering::Release);
+        garbage
     }
 
     /// Applies one whole transaction from the log, and returns the garbage. Nothing changes on an error.
@@ -373,12 +384,18 @@ impl Database {
             }
             Some(count) => count,
         };
+        // A leader that has forgotten the deleted database begins with the first cookie again.
+        let begins_anew =
+            first.is_some_and(|(_, new)| page1::is_marker(new.as_slice()) || page1::is_marker(base.first()));
         let changes = Finished { pages, n_pages, deletes: false, prepared: None, id: None };
         let large = changes.pages.len() > IN_PLACE_PAGES_MAX;
         let built = large.then(|| advanced(&base, &changes));
         // The store has the only reference then, so a small change can reuse its nodes.
         drop(base);
         let garbage = self.chain().apply(&changes, built)?;
+        if begins_anew {
+            self.schema_epoch.fetch_add(1, Ordering::Release);
+        }
         self.note_committed(changes.pages.len());
         Ok(garbage)
     }

@@ -137,6 +137,11 @@ pub(super) fn schema_cookie(image: &[u8]) -> u32 {
     get(image, COOKIE)
 }
 
+/// Gives the header another schema cookie.
+pub fn spoil_schema_cookie(image: &mut [u8]) {
+    put(image, COOKIE, &(schema_cookie(image) ^ 0x4000_0000).to_be_bytes());
+}
+
 /// The change counter in the header.
 #[must_use]
 pub fn counter(image: &[u8]) -> u32 {

@@ -32,6 +32,8 @@ pub struct Control {
     only_read: AtomicBool,
     /// The open transaction deletes the database at its commit.
     deletes: AtomicBool,
+    /// Page 1 shows a wrong schema cookie when it is read next.
+    spoils_schema: AtomicBool,
     refusal: Mutex<Option<WriteLockError>>,
 }
 
@@ -53,6 +55,7 @@ impl Control {
             changed: AtomicU64::new(NONE),
             only_read: AtomicBool::new(false),
             deletes: AtomicBool::new(false),
+            spoils_schema: AtomicBool::new(false),
             refusal: Mutex::new(None),
         })
     }
@@ -118,6 +121,30 @@ impl Control {
     #[must_use]
     pub fn pinned_seq(&self) -> Option<u64> {
         self.pinned.pin().seq()
+    }
+
+    /// The reply that had to wait for the pinned version did not: the next one does.
+    pub fn report_pin_again(&self) {
+        if let Some(seq) = self.pinned_seq() {
+            self.read.store(seq, Ordering::Release);
+            self.only_read.store(true, Ordering::Release);
+        }
+    }
+
+    /// Shows SQLite a wrong schema cookie once, in `check`, which must pin a version and write nothing. Then
+    /// SQLite reads the schema again. Returns whether it has seen the cookie.
+    pub fn spoil_schema(&self, check: impl FnOnce()) -> bool {
+        self.spoils_schema.store(true, Ordering::Release);
+        check();
+        !self.spoils_schema.swap(false, Ordering::AcqRel)
+    }
+
+    pub(super) fn spoils_schema(&self) -> bool {
+        self.spoils_schema.load(Ordering::Acquire)
+    }
+
+    pub(super) fn note_schema_spoiled(&self) {
+        self.spoils_schema.store(false, Ordering::Release);
     }
 
     /// Takes the reason why the write lock or the commit was last refused.

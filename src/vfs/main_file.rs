@@ -215,6 +215,14 @@ impl MainFile {
         }
         let (counter, pinned) = (version.full_counter(), self.pin.is_some());
         self.cached |= beyond_first;
+        if pinned && self.control.spoils_schema() {
+            // The pager drops its cache before it reads that page, and again afterwards.
+            self.spoil = true;
+            if offset == 0 {
+                page1::spoil_schema_cookie(out);
+                self.control.note_schema_spoiled();
+            }
+        }
         if pinned && (offset, len) == CACHE_CHECK {
             self.answer_cache_check(counter, out);
         }

@@ -41,6 +41,8 @@ pub struct SqlConn {
     control: Arc<Control>,
     /// The client's prepared statements, by its own ids.
     kept: BTreeMap<u32, StmtId>,
+    /// The [`Database::schema_epoch`] of the schema that SQLite has.
+    schema_epoch: u64,
     job: Option<Job>,
     /// The statement that began the client's transaction, up to the one that ends it.
     opener: Option<Boundary>,
@@ -108,13 +110,14 @@ impl SqlConn {
     /// [`SqlError`] from SQLite.
     pub fn open(database: &Arc<Database>, who: u64) -> Result<Self, SqlError> {
         let control = Control::new(Arc::clone(database), WriterId(who));
-        let untrusted = database.takes_pages();
+        let (untrusted, schema_epoch) = (database.takes_pages(), database.schema_epoch());
         let conn = Conn::open(&control, &ConnOptions { untrusted, ..ConnOptions::default() })?;
         let _nobodys_answer = (control.read_seq(), control.last_published(), control.refusal());
         Ok(Self {
             conn,
             control,
             kept: BTreeMap::new(),
+            schema_epoch,
             job: None,
             opener: None,
             began: false,
@@ -157,6 +160,8 @@ impl SqlConn {
     /// Starts a request. An unfinished one is dropped.
     pub fn start(&mut self, request: SqlRequest) -> Progress {
         let _guard = threads::enter();
+        let ends_wait =
+            matches!(request, SqlRequest::Abandon) && !matches!(self.job, None | Some(Job::Rows(_)));
         self.drop_job();
         (self.published, self.read, self.changed_from) = (None, None, None);
         self.began &= matches!(request, SqlRequest::Rollback { failed: true, .. });
@@ -176,7 +181,11 @@ impl SqlConn {
                 Turn::Silent
             }
         };
-        self.progress(turn)
+        let progress = self.progress(turn);
+        if ends_wait {
+            self.control.report_pin_again();
+        }
+        progress
     }
 
     /// Continues the current request: its rows were sent, or the write lock is free for it.

@@ -3,7 +3,7 @@
 use super::SqlConn;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
-use crate::sqlite::{Prepared, SqlError, Step, StmtId, ValueRef, codes, threads};
+use crate::sqlite::{Conn, Prepared, SqlError, Step, StmtId, ValueRef, codes, threads};
 use crate::vfs::{self, ClientFile};
 
 /// How often a statement that has read nothing yet is restarted on the newest version, before it waits for
@@ -71,6 +71,14 @@ fn no_rows(step: Step) -> Result<(), Halt> {
     }
 }
 
+/// Compiles a statement on a missing table, for which SQLite checks its schema without running anything.
+fn compare_cookies(conn: &mut Conn) -> Result<(), SqlError> {
+    if let Some(id) = conn.prepare(b"SELECT 1 FROM sqlite_missing", false)?.id {
+        conn.finalize(id);
+    }
+    Ok(())
+}
+
 impl SqlConn {
     /// The failure for the client after an error of a step.
     pub(super) fn failure(&self, error: SqlError) -> Failure {
@@ -102,21 +110,31 @@ impl SqlConn {
     }
 
     /// Compiles a statement. SQLite uses the schema as it last saw it, which other connections may have
-    /// changed. So an error counts only when it comes again after SQLite has checked the schema. Compiling a
-    /// statement on a missing table triggers that check without running anything. Running one would be a
-    /// read, which later writes of others would make stale within a transaction.
+    /// changed. So an error counts only when it comes again after SQLite has checked the schema. Running a
+    /// statement for that would be a read, which later writes of others would make stale within a transaction.
     pub(super) fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
+        self.leave_old_schema()?;
         match self.conn.prepare(sql, cached) {
             Err(error) if error.code == codes::ERROR => {
-                if let Ok(Prepared { id: Some(id), .. }) =
-                    self.conn.prepare(b"SELECT 1 FROM sqlite_missing", false)
-                {
-                    self.conn.finalize(id);
-                }
+                let _no_such_table = compare_cookies(&mut self.conn);
                 self.conn.prepare(sql, cached)
             }
             other => other,
         }
+    }
+
+    /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.
+    fn leave_old_schema(&mut self) -> Result<(), SqlError> {
+        let epoch = self.control.database().schema_epoch();
+        if epoch == self.schema_epoch || self.control.pinned_seq().is_some() {
+            return Ok(());
+        }
+        let mut compiled = Ok(());
+        if self.control.spoil_schema(|| compiled = compare_cookies(&mut self.conn)) {
+            self.schema_epoch = epoch;
+            return Ok(());
+        }
+        compiled
     }
 
     /// Makes SQLite read the schema again if it has changed. Returns whether it had.
@@ -193,6 +211,7 @@ impl SqlConn {
         let in_transaction = self.conn.in_transaction();
         let newest = in_transaction || self.writes(id) || self.published.is_some();
         self.control.set_view(if newest { View::Head } else { View::Committed });
+        self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
         let mut compiled_anew = false;
         for _ in 0..=REPINS_MAX {
             let _an_earlier_one = self.control.refusal();

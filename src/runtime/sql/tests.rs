@@ -16,6 +16,7 @@ use crate::sqlite::Value;
 mod lost_transactions;
 mod pages;
 mod queries;
+mod schemas;
 mod transactions;
 
 fn database() -> Arc<Database> {

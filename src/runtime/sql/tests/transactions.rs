@@ -487,3 +487,15 @@ fn a_large_statement_ends_as_soon_as_it_is_known_that_it_cannot_be_committed() {
     assert_eq!(count(&mut conn), 9001);
     assert_eq!(query(&mut conn, "PRAGMA integrity_check")[0][0].1, Value::Text(b"ok".to_vec()));
 }
+
+#[test]
+fn rows_wait_for_a_version_that_was_pinned_by_a_request_that_did_not_get_the_lock() {
+    let (database, mut writer) = with_table();
+    exec(&mut writer, "INSERT INTO t VALUES(1, 1); BEGIN IMMEDIATE");
+    let mut conn = open(&database, 2);
+    let text = exec_sql("BEGIN; SELECT 1 FROM t WHERE a = 5; INSERT INTO t VALUES(2, 2)", &[]);
+    assert!(matches!(start(&mut conn, text), Progress::NeedsLock { .. }));
+    done(conn.start(SqlRequest::Abandon));
+    let outcome = done(start(&mut conn, query_sql("SELECT * FROM t", &[])));
+    assert_eq!((outcome.read_seq, outcome.only_read), (Some(database.head_seq()), true));
+}

@@ -1,0 +1,52 @@
+//! One schema cookie for two schemas: no connection goes on with the one that is gone.
+
+use super::*;
+
+fn commit(database: &Database, conn: &mut SqlConn, sql: &str) {
+    exec(conn, sql);
+    database.commit_to(database.head_seq());
+}
+
+#[test]
+fn a_table_that_a_full_disk_has_lost_is_not_taken_for_its_successor() {
+    let insert = "INSERT INTO lost VALUES(2)";
+    for (begin, prepared) in [("", false), ("", true), ("BEGIN", false), ("BEGIN", true)] {
+        let (database, mut conn) = with_table();
+        exec(&mut conn, &format!("CREATE TABLE lost(x); {insert}; BEGIN"));
+        done(start(&mut conn, Sql::Prepare { schema: Schema::V0, stmt: 7, sql: insert.into() }));
+        exec(&mut conn, &format!("COMMIT; {begin}"));
+        database.discard_speculative();
+        commit(&database, &mut open(&database, 2), "CREATE TABLE other(y); INSERT INTO other VALUES(1)");
+        let again = if prepared {
+            Sql::Exec { stmt: 7, params: OwnedParams::new(&[]) }
+        } else {
+            exec_sql(insert, &[])
+        };
+        assert_eq!(told(failure_of(done(start(&mut conn, again)))).1, "no such table: lost");
+        assert_eq!(query(&mut conn, "SELECT y FROM other"), [integer(1)]);
+        commit(&database, &mut conn, "CREATE TABLE lost(x)");
+        assert_eq!(query(&mut conn, "PRAGMA schema_version"), [integer(3)]);
+    }
+}
+
+#[test]
+fn a_reader_on_a_follower_sees_the_tables_of_a_database_that_was_deleted_and_made_again() {
+    for reads_between in [false, true] {
+        let follower = database();
+        let replicate = |leader: &Arc<Database>, sql: &str| {
+            exec(&mut open(leader, 1), sql);
+            follower.apply_pages(leader.take_group(usize::MAX, usize::MAX).unwrap().pages).unwrap();
+            leader.commit_to(leader.head_seq());
+        };
+        let (old, new, mut reader) = (database(), database(), open(&follower, 2));
+        replicate(&old, "CREATE TABLE t(a)");
+        assert_eq!(count(&mut reader), 0);
+        replicate(&old, "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT");
+        if reads_between {
+            assert_eq!(query(&mut reader, "SELECT count(*) FROM sqlite_master"), [integer(0)]);
+            replicate(&new, "CREATE TABLE first(x)");
+        }
+        replicate(&new, "CREATE TABLE other(y); INSERT INTO other VALUES(1)");
+        assert_eq!(query(&mut reader, "SELECT y FROM other"), [integer(1)]);
+    }
+}
