@@ -11,7 +11,7 @@
 //!
 //! - `adapter`: `new`, `propose`, `handle_applied`, `compact`, and every call into raft-rs
 //! - `ready`: `poll_effect`, `handle_persisted`
-//! - `timer`: `handle_time`, `poll_timeout`
+//! - `timer`: `note_time`, `handle_time`, `poll_timeout`
 //! - `inbound`: `handle_peer`, and in it `handle_append`, `handle_append_result`, `handle_timeout_now`
 //! - `votes`: `handle_vote_request`, `handle_vote_result`
 //! - `outbound`: `handle_send_failed`, `handle_entries_read`

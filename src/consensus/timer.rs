@@ -40,9 +40,14 @@ impl PinnedTimeout {
 }
 
 impl Consensus {
+    /// Sets the clock, before a request whose deadline counts from now: a node without ticks may have slept.
+    pub fn note_time(&mut self, now: Time) {
+        self.now = self.now.max(now);
+    }
+
     /// Time has passed. Early or repeated calls are harmless.
     pub fn handle_time(&mut self, now: Time) {
-        self.now = self.now.max(now);
+        self.note_time(now);
         if !self.needs_ticks() {
             self.next_tick = now.after(self.tick);
             return;

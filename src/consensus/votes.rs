@@ -41,7 +41,9 @@ impl Consensus {
             foreign || lacking || stale || self.is_installing() || (has_leader && !request.disrupt_leader);
         if request.pre_vote {
             let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
-            let mut answer = raft_message(MessageType::MsgRequestPreVoteResponse, me, from, request.term);
+            // Without a leader nobody else tells a stale candidate the term, and it may be the only one to win.
+            let told = if has_leader { request.term } else { request.term.max(term) };
+            let mut answer = raft_message(MessageType::MsgRequestPreVoteResponse, me, from, told);
             answer.reject = !granted;
             self.answer(answer);
         } else if refused {

@@ -694,6 +694,19 @@ fn a_dump_is_the_committed_image_with_an_empty_wal() {
 }
 
 #[test]
+fn the_time_of_a_promotion_does_not_include_the_sleep_of_an_idle_node() {
+    let mut world = World::new();
+    world.connect(A);
+    world.send(A, &Request::Add { id: NodeId(2), address: b"127.0.0.1:9002" });
+    world.sync();
+    world.answers(A);
+    world.now = world.now.after(Duration::from_secs(600));
+    world.send(A, &Request::Assign { id: NodeId(2), role: Role::Voter });
+    world.pass(Duration::from_secs(1));
+    assert_eq!(world.answers(A), [""; 0]);
+}
+
+#[test]
 fn adding_a_spare_is_answered_when_it_is_durable() {
     let mut world = World::new();
     world.connect(A);

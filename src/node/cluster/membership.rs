@@ -118,6 +118,7 @@ impl Core {
     }
 
     fn change(&mut self, conn: ConnectionId, change: &Change, now: Time) {
+        self.consensus.note_time(now);
         match self.consensus.request_change(change) {
             Ok(Started::Entry(index, term)) => {
                 self.wait_for_change(ChangeRequester::Client(conn), Pending::Entry(index, term))
