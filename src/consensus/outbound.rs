@@ -224,14 +224,16 @@ impl Consensus {
         }
         let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else { return };
         for Wanted { first, last, context } in wanted {
+            let peers = raw.raft.prs().iter().filter(|(id, _)| **id != raw.raft.id);
+            let mut needing =
+                peers.map(|(_, progress)| progress).filter(|it| it.next_idx == first.0).peekable();
             // A peer that is being probed is not known to have messages on their way.
-            let busy = raw.raft.prs().iter().map(|(_, progress)| progress).any(|progress| {
+            let is_busy = |progress: &raft::Progress| {
                 let window = limits::APPEND_BYTES_IN_FLIGHT;
-                progress.next_idx == first.0
-                    && progress.state == ProgressState::Replicate
+                progress.state == ProgressState::Replicate
                     && raw.store().bytes_between(progress.matched + 1, first.0, window) > window
-            });
-            if busy {
+            };
+            if needing.peek().is_some() && needing.all(is_busy) {
                 continue;
             }
             // A peer that answers older messages needs entries from further on, which are being read already.

@@ -119,6 +119,10 @@ impl Consensus {
         let Some(raw) = &self.raw else { return };
         let elects = raw.raft.state != StateRole::Leader && raw.raft.election_elapsed + 1 >= self.pin.ticks;
         if elects && !self.is_settled() {
+            // The silent leader's lease ends all the same, also with the shortest timeout: others need this vote.
+            if let Some(raw) = &mut self.raw {
+                raw.raft.election_elapsed = self.pin.ticks;
+            }
             return;
         }
         let unasked = elects && self.may_finish_own_removal();

@@ -89,6 +89,22 @@ fn a_stand_by_gives_its_vote_once_the_leader_was_silent_for_an_election_timeout(
 }
 
 #[test]
+fn a_server_that_may_not_campaign_votes_when_its_leader_is_dead_whatever_timeout_it_drew() {
+    for seed in 0..200 {
+        let stored = Stored { term: Term(3), ..Stored::fresh(&voters(&[1, 2, 3])) };
+        let restored = Restored { lacks: Some((Term(3), Index(4))), ..stored.restored() };
+        let mut node = Node::start_with(crate::consensus::Config { seed, ..config(1) }, stored, restored);
+        node.receive(3, append(3, (1, 1), 1, &[]));
+        node.wait(3 * ELECTION);
+        for pre_vote in [true, false] {
+            node.receive(2, Message::RequestVote(asks(2, 4, (4, 3), pre_vote)));
+            node.persist_all();
+            assert_eq!(node.sent_to(2), [vote(4, true, Some(pre_vote))], "seed {seed}");
+        }
+    }
+}
+
+#[test]
 fn a_server_that_has_lost_entries_helps_nobody_to_lead_who_lacks_them_and_does_not_try_itself() {
     let mut stored = Stored::fresh(&voters(&[1, 2, 3]));
     stored.term = Term(3);

@@ -499,6 +499,26 @@ fn entries_that_are_being_read_for_a_peer_are_not_read_again() {
 }
 
 #[test]
+fn entries_are_read_for_a_peer_though_another_one_is_stuck_at_the_same_entry() {
+    let mut node = leader();
+    (2..=3).for_each(|peer| node.receive(peer, result(2, 0, 2)));
+    node.consensus.propose(EntryKind::Command, crate::base::Payload::from_bytes(&vec![7; 9 << 20])).unwrap();
+    node.propose(4);
+    node.persist_all();
+    node.consensus.handle_send_failed(NodeId(3));
+    let raw = node.consensus.raw.as_mut().unwrap();
+    raw.raft.mut_prs().get_mut(2).unwrap().next_idx = 4;
+    raw.mut_store().forget_payloads();
+    node.take_news();
+    node.receive(3, result(2, 0, 3));
+    let news = node.take_news();
+    assert!(
+        news.contains(&crate::consensus::Effect::ReadEntries { first: Index(4), last: Index(4) }),
+        "{news:?}"
+    );
+}
+
+#[test]
 fn a_log_that_a_snapshot_cuts_while_it_is_read_has_no_error() {
     let mut node = reading();
     node.consensus.compact(snapshot_at_9(), Index(10));
