@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use dqlite_wire::{Error, Role, Server, code};
+use dqlite_wire::{Connection, Error, Role, Server, code};
 
 use crate::connect::{self, changed};
 use crate::stdio::print;
@@ -15,6 +15,12 @@ pub const CATCHING_UP: &str = "catching_up";
 /// The ids in such an item.
 pub fn ids(text: &str) -> Vec<u64> {
     text.split(',').filter_map(|id| id.parse().ok()).collect()
+}
+
+/// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.
+pub fn catching_up(leader: &mut Connection) -> Result<Vec<u64>, Error> {
+    let report = if leader.has_extensions()? { leader.report()? } else { Vec::new() };
+    Ok(report.iter().find(|(name, _)| name == CATCHING_UP).map(|(_, text)| ids(text)).unwrap_or_default())
 }
 
 #[derive(Args)]
@@ -53,12 +59,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
     }
     let mut removed = leader.remove(node.id);
     if matches!(removed, Err(Error::Refused { code: code::BUSY, .. })) && voters > 1 {
-        let report = if leader.has_extensions()? { leader.report()? } else { Vec::new() };
-        let awaited = report
-            .iter()
-            .find(|(name, _)| name == CATCHING_UP)
-            .map(|(_, text)| ids(text))
-            .unwrap_or_default();
+        let awaited = catching_up(&mut leader)?;
         let cluster = options.cluster.cluster()?;
         let mut others = servers.iter().filter(|it| it.id != node.id && awaited.contains(&it.id));
         if let Some(other) = others.find(|it| cluster.connect(&it.address).is_ok()) {

@@ -172,9 +172,9 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
 }
 
 #[test]
-fn no_removal_ends_the_catch_up_of_another_node() {
+fn a_removal_is_refused_and_a_new_node_waits_while_another_one_catches_up() {
     let place = TempDir::new().unwrap();
-    let ([one, _two, three], slow) = (three(&place), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let ([one, two, three], slow) = (three(&place), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let cluster = Cluster::new(Arc::new(Tcp { to_secure: "" }), std::slice::from_ref(&one.address));
     let leader = || cluster.leader(Duration::from_secs(60)).unwrap();
     let (mut promoting, address) = (leader(), slow.local_addr().unwrap().to_string());
@@ -185,7 +185,14 @@ fn no_removal_ends_the_catch_up_of_another_node() {
         let report = leader.has_extensions().and_then(|_| leader.report()).unwrap();
         report.contains(&("catching_up".into(), "7".into())).then_some(()).ok_or(format!("{report:?}"))
     });
+    let options = ["--address", &support::address(), "--join", &two.address];
+    let next = Node::spawn(program(), &place.path().join("next"), &options);
     assert!(refused(&on(&one, "remove", &[&three.address])).contains(&format!("{address} is getting")));
+    next.wait_for_line("this node joins after it");
+    // The promotion ends with its leader.
+    drop(slow);
+    stdout(&on(&one, "transfer", &[]));
+    next.wait_for_line(" serves at ");
 }
 
 #[test]

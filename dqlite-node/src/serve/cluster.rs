@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dqlite_wire::{Connection, Connector, Error, Server, Socket, Stream, with_port};
+use dqlite_wire::{Cluster, Connection, Connector, Error, Server, Socket, Stream, with_port};
 
 use super::Plan;
 use super::network::Network;
+use crate::members::catching_up;
+use crate::stdio::print_error;
 use crate::tls;
 
 /// How long a new node looks for the leader of the cluster that it is to join.
@@ -20,6 +22,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long another node may take to accept a connection before this one counts it as down.
 const REACH_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// How often a node that waits for its turn to join asks the leader.
+const CATCH_UP_POLL: Duration = Duration::from_secs(1);
 
 /// Checks, before anything is changed, that the node can join: the cluster has a leader, and the address is free.
 pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
@@ -43,6 +48,25 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
             Err(error) => bail!("--join: no node of the cluster can be used: {error}"),
         }
     }
+}
+
+/// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
+pub fn wait_for_catch_up(plan: &Plan) -> bool {
+    let cluster = Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join);
+    let busy = || {
+        let mut leader = cluster.leader(LEADER_TIMEOUT).ok()?;
+        let ids = catching_up(&mut leader).ok()?;
+        leader.servers().ok()?.into_iter().find(|it| ids.contains(&it.id) && it.address != plan.address)
+    };
+    let Some(other) = busy() else { return false };
+    print_error(format_args!(
+        "dqlite-node: {} is getting the databases: this node joins after it",
+        other.address
+    ));
+    while busy().is_some() {
+        std::thread::park_timeout(CATCH_UP_POLL);
+    }
+    true
 }
 
 /// Whether the cluster has a member with this node's address; `None` if it does not answer.

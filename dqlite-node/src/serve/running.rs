@@ -26,6 +26,9 @@ const CHECK: Duration = Duration::from_secs(2);
 /// How long the end may take, duties handed over included.
 const END_TIMEOUT: Duration = Duration::from_secs(9);
 
+/// Part of the library's error where the leader did not add a new node.
+const NOT_ADDED: &str = "joining the cluster";
+
 /// The exit status after a second signal, as of a program that it has killed.
 const AT_ONCE: i32 = 143;
 
@@ -71,7 +74,12 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
         // The library takes the address itself.
         _ => drop(listener),
     }
-    let (mut server, id) = start(&plan, &network)?;
+    let (mut server, id) = loop {
+        match start(&plan, &network) {
+            Err(error) if format!("{error:#}").contains(NOT_ADDED) && cluster::wait_for_catch_up(&plan) => {}
+            started => break started?,
+        }
+    };
     // Not before: the directory may be that of a node that runs.
     let kept = plan.settings.keep(&plan.directory).inspect_err(|error| {
         print_error(format_args!(

@@ -55,7 +55,15 @@ impl Node {
     }
 
     /// As [`Self::start`], with an environment for the program.
-    pub fn start_as(mut program: Command, directory: &Path, options: &[&str]) -> Self {
+    pub fn start_as(program: Command, directory: &Path, options: &[&str]) -> Self {
+        let mut node = Self::spawn(program, directory, options);
+        let line = node.wait_for_line(" serves at ");
+        node.address = line.rsplit(' ').next().unwrap().to_owned();
+        node
+    }
+
+    /// As [`Self::start_as`], without waiting.
+    pub fn spawn(mut program: Command, directory: &Path, options: &[&str]) -> Self {
         let mut process =
             program.arg("--data").arg(directory).args(options).stderr(Stdio::piped()).spawn().unwrap();
         let (report, lines) = channel();
@@ -63,10 +71,7 @@ impl Node {
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).try_for_each(|line| report.send(line))
         });
-        let mut node = Self { directory: directory.to_owned(), address: String::new(), process, lines };
-        let line = node.wait_for_line(" serves at ");
-        node.address = line.rsplit(' ').next().unwrap().to_owned();
-        node
+        Self { directory: directory.to_owned(), address: String::new(), process, lines }
     }
 
     /// The next line with this text.
