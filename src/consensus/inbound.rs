@@ -5,7 +5,7 @@
 //! never before their term is durable. Elections are in `votes`.
 
 use raft::eraftpb::{Message as RaftMessage, MessageType};
-use raft::{ProgressState, SnapshotStatus, StateRole};
+use raft::{ProgressState, StateRole};
 
 use super::adapter::Consensus;
 use super::log_view::handle;
@@ -316,12 +316,11 @@ impl Consensus {
         let Some(sent_to) = peer.sent_to else { return };
         peer.heard = Some(self.now);
         let mut message = raft_message(MessageType::MsgAppendResponse, from, me, result.term);
-        let matched = progress.matched;
+        let (matched, last) = (progress.matched, Index(raw.raft.raft_log.last_index()));
         let installs = progress.state == ProgressState::Snapshot;
         let stepped = if result.rejected == 0 && unverified {
             if installs && result.last_index.0 >= progress.pending_snapshot {
-                // If that is not true, the next append is refused.
-                self.call("snapshot sent", |raw| raw.report_snapshot(from.0, SnapshotStatus::Finish));
+                self.assume_installed(from);
             }
             None
         } else if result.rejected > 0 && installs {
@@ -334,11 +333,10 @@ impl Consensus {
             self.handle_denial(from, Index(matched), result.last_index);
             None
         } else if result.rejected > 0 {
-            let hint = result.last_index.0.clamp(matched, raw.raft.raft_log.last_index().max(matched));
+            let hint = result.last_index.0.clamp(matched, last.0.max(matched));
             (message.index, message.reject, message.reject_hint) = (result.rejected, true, hint);
             Some(message)
         } else {
-            let last = Index(raw.raft.raft_log.last_index());
             message.index =
                 if uncapped { result.last_index } else { result.last_index.min(last).min(sent_to) }.0;
             Some(message)
@@ -347,7 +345,7 @@ impl Consensus {
             Some(message) if message.reject => self.step(message),
             Some(message) => {
                 self.step(message);
-                self.note_success(from, installs);
+                self.note_success(from, Index(matched), installs);
             }
             None => self.note_active(from),
         }

@@ -63,7 +63,12 @@ impl Consensus {
             MessageType::MsgAppendResponse => Message::AppendResult(AppendResult {
                 term,
                 rejected: if message.reject { index.0 } else { 0 },
-                last_index: if message.reject { Index(message.reject_hint) } else { index },
+                last_index: match message.reject {
+                    // As in answers to labels: the leader takes another index for the end of the installation.
+                    true if self.is_installing() => Index(0),
+                    true => Index(message.reject_hint),
+                    false => index,
+                },
                 features: Some(0),
             }),
             kind @ (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote) => {
@@ -265,6 +270,10 @@ impl Consensus {
                 Err(_) if first.0 < raw.store().first() => {}
                 Err(unread) => {
                     log::error!("log entries from {first} to {last} for a peer: {unread}");
+                    // Segments before the snapshot are deleted where room is short. Those behind it may be readable.
+                    let covered =
+                        raw.store().snapshot_meta().map(|meta| meta.index).filter(|index| first <= *index);
+                    let last = covered.map_or(last, |index| index.min(last));
                     raw.mut_store().note_unreadable(last, unread.passes.then_some(retry_at));
                 }
             }

@@ -41,16 +41,33 @@ pub(super) struct PeerProgress {
     /// All data of a snapshot were written to it: the time until which it may take to acknowledge the
     /// snapshot.
     pub(super) installs_until: Option<Time>,
-    /// Its last answer reported no log: it installs a snapshot, perhaps that of another leader.
-    pub(super) installs: bool,
+    /// The end of its log by its last answer; 0 while it installs a snapshot, perhaps that of another leader.
+    pub(super) log_end: Option<Index>,
     /// Failed snapshots in a row.
     pub(super) snapshot_failures: u32,
-    /// It has installed a snapshot, and gets the entries up to this one next: so many.
-    pub(super) catches_up_to: Option<(Index, u64)>,
+    pub(super) tail: Option<Tail>,
     /// When it answered last.
     pub(super) heard: Option<Time>,
     /// Answers in a row without entries that it had acknowledged.
     pub(super) denials: u32,
+}
+
+/// The entries that a peer gets after it has installed a snapshot. They stay in the log for it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tail {
+    pub(super) last: Index,
+    /// How many they were at first.
+    pub(super) count: u64,
+    /// The last entry that the peer has.
+    pub(super) stored: Index,
+    /// When `stored` grew last.
+    pub(super) moved_at: Time,
+}
+
+impl Tail {
+    pub(super) fn new(stored: Index, last: Index, now: Time) -> Self {
+        Self { last, count: last.0.saturating_sub(stored.0), stored, moved_at: now }
+    }
 }
 
 impl LeaderState {

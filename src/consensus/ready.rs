@@ -336,7 +336,6 @@ impl Consensus {
         if changed {
             self.sync_members();
         }
-        self.send(work.messages);
         // A later request may cut these entries off again, and bring others whose last one has the same index
         // and term. raft-rs compares only that one, and would take those for durable. So the acknowledgement
         // waits, and their own covers both.
@@ -349,6 +348,8 @@ impl Consensus {
                 raw.advance_apply_to(index.0);
             }
         });
+        // With the commit index of now: a stand-by takes that of a sole voter for all there is.
+        self.send(work.messages);
     }
 
     /// Decodes the configuration in an entry that holds one. If that fails this node becomes unavailable.

@@ -20,6 +20,7 @@ use super::inbound::{LABELS_FROM, TERMS_FROM, raft_message};
 use super::log_view::{LogView, SnapshotPause};
 use super::membership::{Ownership, Placed, RaftMembers};
 use super::outbound::Translated;
+use super::peer_progress::Tail;
 use super::seeded_bugs::SeededBug;
 use super::start::conf_state;
 use crate::base::limits::{
@@ -142,31 +143,38 @@ impl Consensus {
         }
     }
 
-    /// A peer has accepted an append. If it was `awaited` to install a snapshot, it may just have done so.
-    pub(super) fn note_success(&mut self, from: NodeId, awaited: bool) {
+    /// A peer that had entries up to `before` has accepted an append. If it was `awaited` to install a snapshot, it may
+    /// just have done so.
+    pub(super) fn note_success(&mut self, from: NodeId, before: Index, awaited: bool) {
         let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else { return };
         let last = Index(raw.raft.raft_log.last_index());
         let peer = leadership.peer(from);
-        (peer.snapshot_failures, peer.denials) = (0, 0);
-        if let Some(progress) = raw.raft.prs().get(from.0) {
-            let gap = last.0.saturating_sub(progress.matched);
-            if awaited && progress.state != ProgressState::Snapshot {
-                peer.catches_up_to = Some((last, gap));
-            }
-            if let Some((_, before)) = peer.catches_up_to.filter(|(to, _)| progress.matched >= to.0) {
-                // More has come meanwhile. That stays for it as well, as long as it gains on the writers.
-                peer.catches_up_to = (1..before).contains(&gap).then_some((last, gap));
-            }
+        peer.denials = 0;
+        // A heartbeat is accepted even with a full disk.
+        let progress = raw.raft.prs().get(from.0);
+        let Some(progress) = progress.filter(|progress| progress.matched > before.0) else { return };
+        peer.snapshot_failures = 0;
+        let stored = Index(progress.matched);
+        let rest = Tail::new(stored, last, self.now);
+        if awaited && progress.state != ProgressState::Snapshot {
+            peer.tail = Some(rest);
         }
+        peer.tail = match peer.tail {
+            // More has come meanwhile. That stays for it as well, as long as it gains on the writers.
+            Some(tail) if stored >= tail.last => (1..tail.count).contains(&rest.count).then_some(rest),
+            tail => tail.map(|tail| Tail { stored, moved_at: self.now, ..tail }),
+        };
         self.end_pauses(|id, _| id == from);
     }
 
-    /// Gives up on peers that do not acknowledge their snapshot in time.
+    /// Gives up on peers that do not acknowledge their snapshot in time, or store nothing behind it.
     pub(super) fn check_snapshots_sent(&mut self) {
         let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else { return };
         let mut late = Vec::new();
         for (&id, progress) in raw.raft.prs().iter() {
             let peer = leadership.peer(NodeId(id));
+            // It may answer all the same, with a full disk for example.
+            peer.tail.take_if(|tail| self.now.since(tail.moved_at) >= SNAPSHOT_TIMEOUT);
             if progress.state != ProgressState::Snapshot {
                 peer.installs_until = None;
             } else if peer.installs_until.is_some_and(|until| until < self.now) {
@@ -189,21 +197,14 @@ impl Consensus {
     }
 
     /// The first index that a peer needs after it has installed its snapshot. The entries that were appended
-    /// meanwhile must still be there, or the next snapshot would help as little. A peer that is silent for as
-    /// long as a snapshot may take does not count.
+    /// meanwhile must still be there, or the next snapshot would help as little.
     #[must_use]
     pub fn first_awaited(&self) -> Option<Index> {
         let keeps = !self.has_bug(SeededBug::ForgottenTail);
         let raw = self.raw.as_ref().filter(|raw| raw.raft.state == StateRole::Leader && keeps)?;
-        let awaited = raw.raft.prs().iter().filter_map(|(&id, progress)| {
-            let peer = self.leadership.as_ref().and_then(|leadership| leadership.known_peer(NodeId(id)));
-            let heard = peer.and_then(|peer| peer.heard);
-            let lives = heard.is_some_and(|heard| self.now.since(heard) < SNAPSHOT_TIMEOUT);
-            match progress.state {
-                ProgressState::Snapshot => Some(Index(progress.pending_snapshot).next()),
-                _ if lives && peer?.catches_up_to.is_some() => Some(Index(progress.matched).next()),
-                _ => None,
-            }
+        let awaited = raw.raft.prs().iter().filter_map(|(&id, progress)| match progress.state {
+            ProgressState::Snapshot => Some(Index(progress.pending_snapshot).next()),
+            _ => Some(self.leadership.as_ref()?.known_peer(NodeId(id))?.tail?.stored.next()),
         });
         awaited.min()
     }
@@ -223,11 +224,25 @@ impl Consensus {
             // It may be sent nothing but labels, whose answers do not count elsewhere.
             peer.heard = Some(self.now);
         }
-        let installed = std::mem::replace(&mut peer.installs, last == Index(0)) && last > Index(0);
-        let awaited = progress.state == ProgressState::Snapshot && peer.installs_until.is_some();
-        if installed && awaited && last.0 < progress.pending_snapshot {
-            self.report_snapshot_failed(from, false, "it was busy with that of another leader");
+        let before = peer.log_end.replace(last).filter(|before| *before != last);
+        if progress.state != ProgressState::Snapshot || peer.installs_until.is_none() {
+            return;
         }
+        if before == Some(Index(0)) && last.0 < progress.pending_snapshot {
+            self.report_snapshot_failed(from, false, "it was busy with that of another leader");
+        } else if before.is_some() && answer.rejected > 0 && last.0 == progress.pending_snapshot {
+            // Its acknowledgement was lost, and comes only once.
+            self.assume_installed(from);
+        }
+    }
+
+    /// Goes on behind the snapshot that this peer was sent. If it does not have that, the next append is refused.
+    pub(super) fn assume_installed(&mut self, id: NodeId) {
+        let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else { return };
+        let Some(progress) = raw.raft.prs().get(id.0) else { return };
+        let last = Index(raw.raft.raft_log.last_index());
+        leadership.peer(id).tail = Some(Tail::new(Index(progress.pending_snapshot), last, self.now));
+        self.call("snapshot sent", |raw| raw.report_snapshot(id.0, SnapshotStatus::Finish));
     }
 
     /// Whether this peer still needs the snapshot that is being sent to it in this term.
@@ -250,10 +265,7 @@ impl Consensus {
 
     /// Whether this peer gets the entries that were appended during its snapshot.
     pub(super) fn catches_up_after_snapshot(&self, id: NodeId) -> bool {
-        self.leadership
-            .as_ref()
-            .and_then(|it| it.known_peer(id))
-            .is_some_and(|peer| peer.catches_up_to.is_some())
+        self.leadership.as_ref().and_then(|it| it.known_peer(id)).is_some_and(|peer| peer.tail.is_some())
     }
 
     /// Whether a heartbeat of `from`, after an entry that is not here, would be refused with the index of the

@@ -107,7 +107,9 @@ impl Consensus {
     /// The term of an entry of the log, or of the one before its first.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
-        self.raw.as_ref()?.store().term_at(index)
+        let raw = self.raw.as_ref()?;
+        // The store follows raft-rs only with the next Ready, and several messages may come before that.
+        raw.raft.raft_log.unstable.maybe_term(index.0).map(Term).or_else(|| raw.store().term_at(index))
     }
 
     /// The first index that the log in memory knows.

@@ -338,6 +338,21 @@ fn an_only_voter_without_peers_asks_for_no_wake_ups() {
 }
 
 #[test]
+fn a_sole_voter_that_starts_again_tells_a_stand_by_no_older_commit_index() {
+    let mut node = Node::start(config(1), Stored::fresh(&servers(&[(1, Role::Voter), (2, Role::StandBy)])));
+    for number in 0..5 {
+        node.propose(number);
+    }
+    node.persist_all();
+    let committed = node.consensus.applied_index();
+    let mut node = node.crash(config(1));
+    node.persist_all();
+    let sent = node.sent_to(2);
+    let [Message::AppendEntries(first), ..] = sent.as_slice() else { panic!("{sent:?}") };
+    assert!(first.commit >= committed && committed > Index(5), "{first:?}");
+}
+
+#[test]
 fn what_waited_for_the_vote_leaves_before_what_came_later() {
     let mut stored = Stored::fresh(&servers(&[(1, Role::Voter), (2, Role::StandBy)]));
     stored.term = Term(4);

@@ -160,6 +160,34 @@ fn what_came_into_the_log_while_a_snapshot_was_sent_is_kept_until_the_peer_has_i
     assert_eq!(node.consensus.first_awaited(), None);
 }
 
+#[test]
+fn the_log_is_kept_for_a_slow_peer_after_its_snapshot_but_not_for_one_that_only_answers() {
+    let mut node = far_ahead();
+    for number in 21..=30 {
+        node.propose(number);
+    }
+    node.persist_all();
+    for (stored, awaited) in [(20, Some(21)), (21, Some(22)), (22, Some(23)), (22, None)] {
+        for _ in 0..40 {
+            node.receive(3, result(2, 0, stored));
+            node.wait(HEARTBEAT);
+            node.receive(2, result(2, 0, 30));
+        }
+        assert_eq!(node.consensus.first_awaited(), awaited.map(Index));
+    }
+}
+
+#[test]
+fn the_log_is_kept_behind_the_snapshot_of_a_node_before_raft_0_17_too() {
+    let mut node = far_ahead();
+    node.propose(21);
+    node.persist_all();
+    let short = AppendResult { term: Term(2), rejected: 0, last_index: Index(20), features: None };
+    node.receive(3, Message::AppendResult(short));
+    assert_ne!(node.progress(3).state, raft::ProgressState::Snapshot);
+    assert_eq!(node.consensus.first_awaited(), Some(Index(21)));
+}
+
 /// Waits for another snapshot for node 3, which answers and has nothing of what it is sent.
 fn wait_for_another(node: &mut Node) -> Duration {
     let from = node.now;
@@ -232,6 +260,33 @@ fn a_c_server_that_was_busy_with_another_leaders_snapshot_gets_ours_again_when_i
     node.consensus.handle_snapshot_sent(NodeId(3), Ok(8));
     node.receive(3, result(2, 21, 12));
     assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
+}
+
+#[test]
+fn a_peer_whose_acknowledgement_of_a_snapshot_was_lost_gets_the_entries_behind_it() {
+    let mut node = far_ahead();
+    node.consensus.handle_snapshot_sent(NodeId(3), Ok(10 << 30));
+    node.propose(21);
+    node.receive(3, result(2, 21, 20));
+    node.wait(HEARTBEAT);
+    let has_entries =
+        |message: &Message| matches!(message, Message::AppendEntries(it) if it.entries.len() == 1);
+    assert_ne!(node.progress(3).state, raft::ProgressState::Snapshot);
+    node.receive(3, result(2, 0, 20));
+    assert!(node.sent_to(3).iter().any(has_entries));
+}
+
+#[test]
+fn a_node_that_installs_a_snapshot_names_no_log_in_any_refusal() {
+    let three = voters(&[1, 2, 3]);
+    let mut node = Node::start(config(1), Stored::fresh(&three));
+    assert_eq!(node.offer(2, head(2, 30, 2, &three)), Offer::Take);
+    node.persist_all();
+    assert!(node.consensus.handle_snapshot_received());
+    for before in [LABELS_FROM, 31] {
+        node.receive(2, append(2, (before, 2), 30, &[]));
+        assert_eq!(node.take_sent(), [(NodeId(2), result(2, before, 0))]);
+    }
 }
 
 #[test]

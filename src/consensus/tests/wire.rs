@@ -554,6 +554,59 @@ fn a_peer_for_which_the_log_cannot_be_read_gets_a_snapshot() {
 }
 
 #[test]
+fn an_entry_that_was_replaced_within_a_burst_of_messages_is_no_conflict() {
+    let mut node = follower();
+    assert_eq!(node.consensus.term_at(Index(2)), Some(Term(2)));
+    let replacing = append(3, (1, 1), 2, &[entry(2, 3, EntryKind::Command, bytes(1))]);
+    for message in [replacing, append(3, (2, 3), 2, &[])] {
+        node.consensus.handle_peer(NodeId(3), "node-3", message, node.now);
+    }
+    assert!(node.consensus.logged_conflict.is_none());
+}
+
+/// A leader whose segments up to its snapshot at 5 are deleted, though its log has them. Node 3 has entries up to 3, and
+/// is sent the snapshot.
+fn without_old_segments() -> Node {
+    let mut node = leader();
+    (2..=3).for_each(|peer| node.receive(peer, result(2, 0, 2)));
+    for number in 3..=9 {
+        node.propose(number);
+    }
+    node.persist_all();
+    node.receive(2, result(2, 0, 9));
+    node.consensus
+        .compact(crate::codec::membership::SnapshotMeta { index: Index(5), ..snapshot_at_9() }, Index(1));
+    node.consensus.handle_send_failed(NodeId(3));
+    node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+    node.receive(3, result(2, 0, 3));
+    node.consensus.handle_entries_read(Index(4), Err("not found".to_owned().into()));
+    node.wait(HEARTBEAT);
+    node.receive(3, result(2, 0, 3));
+    assert!(sends_snapshot(&mut node));
+    node
+}
+
+fn sends_snapshot(node: &mut Node) -> bool {
+    node.take_news().iter().any(|effect| matches!(effect, crate::consensus::Effect::SendSnapshot { .. }))
+}
+
+#[test]
+fn entries_behind_a_snapshot_are_read_though_those_before_it_are_gone() {
+    let mut node = without_old_segments();
+    node.receive(3, result(2, 0, 5));
+    assert_eq!(node.take_news(), [crate::consensus::Effect::ReadEntries { first: Index(6), last: Index(9) }]);
+}
+
+#[test]
+fn an_accepted_heartbeat_does_not_end_the_pause_after_a_failed_snapshot() {
+    let mut node = without_old_segments();
+    node.receive(3, result(2, 5, 3));
+    node.wait(HEARTBEAT);
+    node.receive(3, result(2, 0, 3));
+    assert!(!sends_snapshot(&mut node));
+}
+
+#[test]
 fn a_log_that_could_not_be_read_is_read_again_by_the_next_leadership() {
     let mut node = unable_to_read(false);
     node.receive(2, append(3, (9, 2), 9, &[]));
