@@ -189,7 +189,7 @@ impl<F> OpenSegment<F> {
         self.used == SEGMENT_HEADER.len() as u64
     }
 
-    /// Zeroes the rest of a failed write behind the last good batch.
+    /// Zeroes the rest of a failed write behind the last good batch, or cuts it off.
     ///
     /// Old bytes there could continue the next batch as if they were part of the log: a batch of a given up
     /// write may begin exactly where the next one, of the same size, ends.
@@ -204,7 +204,15 @@ impl<F> OpenSegment<F> {
         let mut at = self.used;
         while at < self.dirty_to {
             let step = ZERO_STEP_BYTES.min(self.dirty_to - at);
-            io.write_at(&self.name, &mut self.file, at, zeros(step))?;
+            match io.write_at(&self.name, &mut self.file, at, zeros(step)) {
+                // A file system that copies on write needs room even for this.
+                Err(StorageError::NoSpace { .. }) => {
+                    io.set_len(&self.name, &mut self.file, self.used)?;
+                    self.len = self.used;
+                    break;
+                }
+                written => written?,
+            }
             at += step;
         }
         // Before the next batch is written: else a crash can keep that one and the old bytes behind it.

@@ -151,10 +151,7 @@ impl<D: Disk> DirectoryWriter<D> {
     /// the writer is of no use any more, and any of them may be on disk.
     pub fn append(&mut self, batches: &[Vec<Entry>]) -> Result<(), StorageError> {
         let bytes = in_parts(batches).map(batch_bytes).sum();
-        match self.try_append(batches, bytes) {
-            Err(StorageError::NoSpace { .. }) if self.make_room(bytes)? => self.try_append(batches, bytes),
-            done => done,
-        }
+        self.with_room(bytes, |writer| writer.try_append(batches, bytes))
     }
 
     /// Appends batches that have so many bytes.
@@ -240,7 +237,7 @@ impl<D: Disk> DirectoryWriter<D> {
         // Never in place, as C does it: a write that fails halfway would leave a new version with an old
         // vote.
         let temporary = names::temporary_name(name);
-        self.io.write_temporary(&temporary, &bytes)?;
+        self.with_room(bytes.len() as u64, |writer| writer.io.write_temporary(&temporary, &bytes))?;
         self.io.rename(&temporary, name)?;
         // Before any message depends on the term or the vote: else a crash lets this node vote twice.
         self.io.sync_dir()?;

@@ -30,7 +30,7 @@ impl EventLoop {
 
     pub(super) fn handle_page_event(&mut self, event: PageEvent, now: Time) {
         if matches!(event, PageEvent::Full(_)) {
-            self.submit(DiskWork::ReleaseRoom);
+            self.submit(DiskWork::ReleaseRoom { bytes: 0 });
         }
         self.core.handle_page_event(event, now);
     }

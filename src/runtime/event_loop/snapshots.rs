@@ -155,6 +155,7 @@ impl EventLoop {
         self.transfers.attempts += 1;
         let attempt = self.transfers.attempts;
         let InstallSnapshot { meta, configuration_bytes, data_bytes, .. } = head;
+        self.submit(DiskWork::ReleaseRoom { bytes: data_bytes });
         let header = SnapshotHeader { meta, configuration_bytes, time: self.next_snapshot_time() };
         let job = IntakeJob { header, data_bytes, compress: self.compress, page_file: self.page_file() };
         let (woken, done, held) = (self.handle.clone(), self.handle.clone(), Arc::clone(&self.lock));

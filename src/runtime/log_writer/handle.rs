@@ -126,7 +126,7 @@ impl LogWriterHandle {
                 }
             }
             DiskWork::Install { .. } | DiskWork::Restore { .. } => self.installs += 1,
-            DiskWork::Discard { .. } | DiskWork::ReleaseRoom => {}
+            DiskWork::Discard { .. } | DiskWork::ReleaseRoom { .. } => {}
             DiskWork::Close => self.requester.end(),
         }
         self.hand_over();

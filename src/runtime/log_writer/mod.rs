@@ -41,8 +41,8 @@ pub enum DiskWork {
     Restore { snapshot: FinishedSnapshot },
     /// Deletes the files of a snapshot that is no longer needed.
     Discard { snapshot: FinishedSnapshot },
-    /// Deletes what only nodes that lag would need: the page file has no room.
-    ReleaseRoom,
+    /// Deletes what only nodes that lag would need, for the page file or for a leader's snapshot of so many bytes.
+    ReleaseRoom { bytes: u64 },
     /// Closes the files and ends the thread.
     Close,
 }
@@ -138,7 +138,7 @@ fn refused(work: &DiskWork) -> Option<DiskDone> {
         DiskWork::Persist { ticket, .. } => DiskDone::Failed { ticket: *ticket, no_space: false, text },
         DiskWork::Install { .. } => DiskDone::NotInstalled { text },
         DiskWork::Restore { .. } => DiskDone::NotRestored { next: Index(0), no_space: false, text },
-        DiskWork::Discard { .. } | DiskWork::ReleaseRoom => return None,
+        DiskWork::Discard { .. } | DiskWork::ReleaseRoom { .. } => return None,
         DiskWork::Close => DiskDone::Closed { error: Some(text) },
     })
 }
@@ -250,7 +250,7 @@ impl<D: Disk> LogWriter<D> {
                     report(DiskDone::Discarded);
                 }
                 // After a failure the next append fails, and tells.
-                DiskWork::ReleaseRoom => drop(writer.release_room()),
+                DiskWork::ReleaseRoom { bytes } => drop(writer.release_room(bytes)),
                 DiskWork::Close => {
                     *closed = true;
                     batch.flush(writer, report);

@@ -57,7 +57,7 @@ impl<D: Disk> DirectoryWriter<D> {
         if let Some(reserved) = self.preparation.take_if(|begun| begun.is_reserved()) {
             return Ok(reserved);
         }
-        self.keep_room()?;
+        self.keep_room(0)?;
         let free = self.io.free_bytes();
         if free > 0 && free / 2 < self.segment_len() {
             return Err(StorageError::NoSpace {

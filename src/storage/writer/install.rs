@@ -33,7 +33,7 @@ impl<D: Disk> DirectoryWriter<D> {
         let snapshot = snap.name;
         without_room(self.drop_snapshots(snapshot, SNAPSHOTS_KEPT, false))?;
         without_room(self.drop_segments(snapshot, trailing))?;
-        without_room(self.keep_room())
+        without_room(self.keep_room(0))
     }
 
     /// Replaces the whole log by a leader's snapshot, whose last entry the log of this node does not have:
@@ -59,12 +59,12 @@ impl<D: Disk> DirectoryWriter<D> {
         without_room(self.delete_obsolete())
     }
 
-    /// The page file has no room: deletes what only nodes that lag would need.
+    /// Deletes what only nodes that lag would need, as far as a snapshot of so many bytes needs the room.
     ///
     /// # Errors
     /// As [`StorageError`] says.
-    pub fn release_room(&mut self) -> Result<(), StorageError> {
-        without_room(self.begin().and_then(|()| self.keep_room()))
+    pub fn release_room(&mut self, bytes: u64) -> Result<(), StorageError> {
+        without_room(self.begin().and_then(|()| self.keep_room(bytes)))
     }
 
     fn install(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {

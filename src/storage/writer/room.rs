@@ -78,8 +78,9 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 
     /// Frees space for the next snapshot and some segments, if too little is free. Deletes only data before the
-    /// newest snapshot: first older snapshots, then the oldest entries.
-    pub(super) fn keep_room(&mut self) -> Result<(), StorageError> {
+    /// newest snapshot: first older snapshots, then the oldest entries. The next one has the size of the newest, and
+    /// `at_least` bytes.
+    pub(super) fn keep_room(&mut self, at_least: u64) -> Result<(), StorageError> {
         let mut free = self.io.free_bytes();
         if free == u64::MAX {
             return Ok(());
@@ -89,7 +90,8 @@ impl<D: Disk> DirectoryWriter<D> {
             |wanted: String| listing.iter().find(|(name, _)| *name == wanted).map_or(0, |found| found.1);
         let all = complete_snapshots(&listing);
         let Some(newest) = self.newest_of(&all) else { return Ok(()) };
-        let wanted = size(names::snapshot_name(newest)).saturating_add(limits::SPARE_ROOM_BYTES);
+        let wanted =
+            size(names::snapshot_name(newest)).max(at_least).saturating_add(limits::SPARE_ROOM_BYTES);
         if free >= wanted {
             return Ok(());
         }
@@ -111,9 +113,21 @@ impl<D: Disk> DirectoryWriter<D> {
         Ok(())
     }
 
+    /// Does work that writes so many bytes. If the disk is full, makes room and does it again.
+    pub(super) fn with_room(
+        &mut self,
+        bytes: u64,
+        work: impl Fn(&mut Self) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        match work(self) {
+            Err(StorageError::NoSpace { .. }) if self.make_room(bytes)? => work(self),
+            done => done,
+        }
+    }
+
     /// Deletes files before the newest snapshot, if that can free `bytes`: entries that would spare lagging
     /// nodes a snapshot, and with them older snapshots, which are of no use without. Returns whether it did.
-    pub(super) fn make_room(&mut self, bytes: u64) -> Result<bool, StorageError> {
+    fn make_room(&mut self, bytes: u64) -> Result<bool, StorageError> {
         let free = self.io.free_bytes();
         if free.saturating_sub(bytes) >= limits::SPARE_ROOM_BYTES {
             // The cause was another one: no descriptor was left.

@@ -15,6 +15,11 @@ impl<D: Disk> DirectoryWriter<D> {
     /// [`StorageError::NoSpace`]: the log is as before, or some of the entries are gone and
     /// [`DirectoryWriter::next_index`] gives the new end. Call it again when there is room.
     pub fn truncate(&mut self, from: Index) -> Result<(), StorageError> {
+        // How much of its segment is copied is not known yet.
+        self.with_room(0, |writer| writer.try_truncate(from))
+    }
+
+    fn try_truncate(&mut self, from: Index) -> Result<(), StorageError> {
         self.begin()?;
         if from >= self.next_index {
             return Ok(());

@@ -172,6 +172,21 @@ fn what_a_failed_append_left_never_follows_the_next_one() {
 }
 
 #[test]
+fn a_refused_append_leaves_nothing_where_not_even_zeros_have_room() {
+    let disk = SimulatedDisk::new(1);
+    let mut run = Run::new(&disk, false);
+    run.step(&Step::Append { term: 1, sizes: &[(1, 64)] }).unwrap();
+    let used = run.writer.current.as_ref().unwrap().used;
+    (0..2).for_each(|number| disk.fail_at(number, Fault::NoSpace));
+    let refused = run.step(&Step::Append { term: 1, sizes: &[(1, 64), (1, 64), (1, 64), (1, 64)] });
+    assert!(matches!(refused, Err(StorageError::NoSpace { .. })));
+    // Else a start after a kill would find whole batches there.
+    assert_eq!(disk.content("open-1").unwrap().len() as u64, used);
+    run.step(&Step::Append { term: 2, sizes: &[(1, 64)] }).unwrap();
+    check_all(&run, 16);
+}
+
+#[test]
 fn a_failed_append_leaves_no_bytes_and_no_file_behind() {
     let disk = SimulatedDisk::new(1);
     let mut writer = fresh(&disk);
@@ -294,6 +309,41 @@ fn a_full_disk_costs_the_log_before_the_newest_snapshot_and_no_write() {
     }
     assert!(!names(&disk).contains(&oldest));
     check_all(&run, 3);
+}
+
+/// A log of several segments and two snapshots, on a disk with so much room.
+fn with_old_files(free: u64) -> Run {
+    let disk = SimulatedDisk::new(1);
+    let mut run = Run::new(&disk, false);
+    for _ in 0..8 {
+        run.step(&Step::Append { term: 1, sizes: &[(1, 1000), (1, 1000), (1, 1000)] }).unwrap();
+    }
+    run.step(&Step::Snapshot { index: 3, trailing: 100 }).unwrap();
+    run.step(&Step::Snapshot { index: 18, trailing: 100 }).unwrap();
+    disk.set_capacity(Some(disk.used_bytes() + free));
+    run
+}
+
+#[test]
+fn a_vote_and_a_truncation_make_room_for_themselves() {
+    for step in [Step::Metadata { term: 2, vote: 1 }, Step::Truncate(21)] {
+        let mut run = with_old_files(0);
+        // Else the room of the open segment is enough.
+        run.step(&Step::Truncate(22)).unwrap();
+        run.disk.set_capacity(Some(run.disk.used_bytes()));
+        run.step(&step).unwrap();
+        run.disk.set_capacity(None);
+        check_all(&run, 3);
+    }
+}
+
+#[test]
+fn a_leaders_snapshot_that_is_larger_than_the_own_one_gets_the_room_of_old_files() {
+    let mut run = with_old_files(limits::SPARE_ROOM_BYTES + (1 << 20));
+    for (bytes, stays) in [(1 << 20, true), (2 << 20, false)] {
+        run.writer.release_room(bytes).unwrap();
+        assert_eq!(names(&run.disk).contains(&crate::format::names::closed_name(Index(1), Index(3))), stays);
+    }
 }
 
 #[test]
