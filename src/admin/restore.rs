@@ -132,8 +132,10 @@ impl SourceFile {
         if !found.is_file() {
             return Err(format!("{shown}: an SQLite file expected"));
         }
+        // SQLite keeps its other files beside the target of a link.
+        let target = fs::canonicalize(&database.path).map_err(failed)?;
         for kind in ["-wal", "-journal"] {
-            let mut beside = database.path.clone().into_os_string();
+            let mut beside = target.clone().into_os_string();
             beside.push(kind);
             if fs::metadata(beside).is_ok_and(|found| found.len() > 0) {
                 return Err(format!(
@@ -199,7 +201,13 @@ fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
     {
         return Err(format!("whole pages of {PAGE_BYTES} bytes expected, found {length} bytes"));
     }
-    Ok(n_pages)
+    match page1::valid_page_count(first) {
+        Some(count) if count > n_pages => {
+            Err(format!("{count} pages expected, found {n_pages}: its end is missing"))
+        }
+        // A program may have reserved room behind the last page.
+        count => Ok(count.unwrap_or(n_pages)),
+    }
 }
 
 impl PageSource for SourceFile {

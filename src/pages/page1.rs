@@ -132,6 +132,12 @@ pub fn page_count(image: &[u8]) -> u32 {
     get(image, PAGE_COUNT)
 }
 
+/// The page count of a file's header, where SQLite trusts it: very old releases did not keep it up to date.
+#[must_use]
+pub fn valid_page_count(image: &[u8]) -> Option<u32> {
+    Some(page_count(image)).filter(|count| *count > 0 && get(image, COUNTER) == get(image, VALID_FOR))
+}
+
 /// The schema cookie in the header.
 pub(super) fn schema_cookie(image: &[u8]) -> u32 {
     get(image, COOKIE)

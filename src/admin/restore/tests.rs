@@ -71,6 +71,12 @@ fn the_databases_are_those_of_the_new_clusters_first_snapshot() {
 }
 
 #[test]
+fn room_behind_the_last_page_is_no_part_of_the_database() {
+    let padded = [sqlite_file(3), vec![0; 8192]].concat();
+    assert_eq!(SourceFile::open(&Place::new().file("a", &padded)).unwrap().n_pages, 3);
+}
+
+#[test]
 fn what_no_node_can_have_is_refused_and_leaves_nothing() {
     let place = Place::new();
     let good = sqlite_file(3);
@@ -81,6 +87,7 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
         (&b"no database"[..], "an SQLite file expected"),
         (&good[..99], "whole pages of 4096 bytes expected, found 99 bytes"),
         (&good[..5000], "whole pages of 4096 bytes expected, found 5000 bytes"),
+        (&good[..8192], "3 pages expected, found 2: its end is missing"),
         (&large_pages, "found 8192 with 0: copy it"),
     ] {
         let error = place.refused(&[place.file("good", &good), place.file("bad", bytes)]);
@@ -96,6 +103,9 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
     let gone = DatabaseFile { path: place.files.path().join("gone"), ..file.clone() };
     assert!(place.refused(&[gone]).contains("gone: No such file"));
     place.file("twice-wal", b"x");
+    let link = DatabaseFile { path: place.files.path().join("link"), ..file.clone() };
+    std::os::unix::fs::symlink(&file.path, &link.path).unwrap();
+    assert!(place.refused(&[link]).contains("link: a closed database expected"));
     assert!(place.refused(&[file]).contains("twice: a closed database expected, found a file with -wal"));
 }
 
