@@ -336,7 +336,7 @@ impl Database {
     /// # Panics
     /// If the version is neither: an entry that was discarded must be applied from its bytes.
     pub fn commit_to(&self, seq: u64) -> Garbage {
-        let garbage = self.chain().commit_to(seq);
+        let garbage = self.change_committed(|chain| chain.commit_to(seq));
         self.note_committed(garbage.pages());
         garbage
     }
@@ -344,11 +344,10 @@ impl Database {
     /// The same for the versions that log entry `entry` holds. In one step: a reader that is told the entry of the
     /// version before may go on with its transaction on another leader, over the changes of this one.
     pub fn commit_entry(&self, entry: u64, seq: u64) -> Garbage {
-        let garbage = {
-            let mut chain = self.chain();
+        let garbage = self.change_committed(|chain| {
             chain.ids().note_entry(entry);
             chain.commit_to(seq)
-        };
+        });
         self.note_committed(garbage.pages());
         garbage
     }
@@ -392,7 +391,7 @@ impl Database {
         let built = large.then(|| advanced(&base, &changes));
         // The store has the only reference then, so a small change can reuse its nodes.
         drop(base);
-        let garbage = self.chain().apply(&changes, built)?;
+        let garbage = self.change_committed(|chain| chain.apply(&changes, built))?;
         if begins_anew {
             self.schema_epoch.fetch_add(1, Ordering::Release);
         }
@@ -417,7 +416,7 @@ impl Database {
             return Err(ApplyError::PageSize { expected: self.page_size, found: fresh.page_size as usize });
         }
         let state = fresh.pin(View::Committed);
-        let old = self.chain().restore(&state);
+        let old = self.change_committed(|chain| chain.restore(&state));
         self.note_held();
         Ok(old)
     }

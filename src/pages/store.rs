@@ -151,7 +151,7 @@ pub struct PageStore {
     awaited: AtomicBool,
     /// The last write failed.
     full: AtomicBool,
-    /// A database is gone since the last sweep.
+    /// A database is gone since the last sweep, or most of one.
     sweep_wanted: AtomicBool,
     databases: Mutex<Vec<Weak<Database>>>,
     /// Held by the thread that writes.

@@ -112,7 +112,10 @@ fn replace_tables<D: SharedDisk>(disk: &mut D, options: &StartOptions) -> Result
     file.adopt(disk, newest.as_ref().map(|(name, _)| *name))?;
     file.replace_tables(disk, newest, options.compress).map_err(|error| {
         format!("io: LIBDQLITE_MEMORY_MIB is 0: {error}; with a budget the node starts as before")
-    })
+    })?;
+    // Before all pages are loaded, which may be more than the process survives.
+    file.close(disk);
+    Ok(())
 }
 
 /// Converts what the loader found for the core.

@@ -332,6 +332,20 @@ fn the_way_back_leaves_neither_table_nor_page_file_and_another_programs_file_sta
 }
 
 #[test]
+fn the_page_file_is_gone_before_the_way_back_loads_all_pages() {
+    let before = SimulatedDisk::new(1);
+    drop(with_tables(&before));
+    let whole = before.fork(1);
+    Node::start(&whole, MemorySetting::Unlimited).unwrap();
+    for number in 0..whole.operations() {
+        let disk = before.fork(1);
+        disk.fail_at(number, Fault::PowerOff);
+        let _failed = Node::start(&disk, MemorySetting::Unlimited);
+        assert!(disk.content("pages").is_none() || disk.read_bytes() < whole.read_bytes(), "at {number}");
+    }
+}
+
+#[test]
 fn a_start_without_room_for_the_page_file_serves_a_small_snapshot_from_memory() {
     let disk = SimulatedDisk::new(1);
     let mut node = Node::start(&disk, MemorySetting::Unset).unwrap();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Database;
+use crate::pages::chain::Chain;
 use crate::pages::store::Lease;
 use crate::pages::tree::Written;
 use crate::pages::{Version, View, WriterId};
@@ -43,6 +44,20 @@ impl Database {
         let waiting = |version: &Version| version.lease.as_deref().map_or(0, Lease::kept_bytes);
         let found = self.pins.versions().map(|(who, version)| (who, version.seq(), waiting(&version)));
         found.filter(|(.., bytes)| *bytes > limit).collect()
+    }
+
+    /// Changes the committed version. Where that loses most of its pages, as when the database is deleted, the store is
+    /// told: else their slots stay until others are taken.
+    pub(super) fn change_committed<T>(&self, change: impl FnOnce(&mut Chain) -> T) -> T {
+        let mut chain = self.chain();
+        let before = chain.committed().n_pages();
+        let changed = change(&mut chain);
+        let has_shrunk = chain.committed().n_pages() < before / 2;
+        drop(chain);
+        if let Some(store) = self.store.get().filter(|_| has_shrunk) {
+            store.note_dropped();
+        }
+        changed
     }
 
     /// All committed pages in memory are new to the store.

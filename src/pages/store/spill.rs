@@ -42,7 +42,7 @@ impl PageStore {
         })
     }
 
-    /// A database is gone, whose slots a sweep would free.
+    /// A database is gone, or most of its pages, whose slots a sweep would free.
     pub(in crate::pages) fn note_dropped(&self) {
         self.sweep_wanted.store(true, Ordering::SeqCst);
         self.file.request_spill();

@@ -477,6 +477,24 @@ fn a_large_transaction_keeps_its_pages_and_takes_none_back_that_were_evicted_mea
 }
 
 #[test]
+fn the_file_shrinks_with_a_database_that_loses_its_pages() {
+    let by_commit = |db: &Database| {
+        let seq = publish(db, 1, &BTreeMap::new()).seq();
+        drop(db.commit_to(seq));
+    };
+    let by_snapshot = |db: &Database| drop(db.restore_from(&database()).unwrap());
+    for shrink in [by_commit, by_snapshot] {
+        let file = MemoryFile::default();
+        let (store, db) = spilled(&file, 1000);
+        // No sweep is due after this one.
+        store.spill().unwrap();
+        shrink(&db);
+        store.spill().unwrap();
+        assert_eq!(lock(&file.bytes).len(), 64 * 4096);
+    }
+}
+
+#[test]
 fn the_file_shrinks_with_its_databases() {
     let file = MemoryFile::default();
     let (store, db) = spilled(&file, 1000);

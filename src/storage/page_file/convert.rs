@@ -20,6 +20,8 @@ impl PageFile {
         header: &SnapshotHeader,
         databases: Vec<(Vec<u8>, Version)>,
     ) -> Result<(), String> {
+        // The long sync first: a start that is killed after the header has named a table leaves its pages to the next.
+        self.flush()?;
         self.write_snapshot(disk, header, databases)?
             .place(&mut Io::new(disk))
             .map_err(|error| error.to_string())
