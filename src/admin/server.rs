@@ -14,7 +14,7 @@ use super::server_files::{NODE_STORE, SERVER_INFO, ServerInfo, decode_store, rea
 use crate::base::{NodeId, Role, ids::BOOTSTRAP_IDS};
 use crate::format::names::METADATA;
 use crate::runtime::cluster::client::Client;
-use crate::runtime::cluster::describe::DescribeClient;
+use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::logging;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::DIAL_TIMEOUT;
@@ -158,7 +158,7 @@ impl ManagedServer {
         let new = info.is_none();
         let mut info = info.map_or_else(|| self.new_info(), Ok)?;
         if new && lost && !self.auto_bootstrap {
-            info.id = self.known_as(&info.address).unwrap_or(info.id);
+            info.id = self.known_as(&info.address)?.unwrap_or(info.id);
         }
         self.id = info.id;
         let mut node = self.start_node(&info)?;
@@ -210,16 +210,23 @@ impl ManagedServer {
 
     /// The id that the cluster has for this address. A power failure right after joining may leave the
     /// server's files empty. Then it could neither join again, since its address is taken, nor be found by
-    /// the others. It has lost its votes, so it must not come back as a voter.
-    fn known_as(&self, address: &str) -> Option<NodeId> {
+    /// the others. If it has lost its votes, too, it must not come back as a voter. Nor as the first server, whose
+    /// id makes a new cluster of an empty directory.
+    ///
+    /// # Errors
+    /// The cluster cannot be asked. A new id would stay for ever, and never be let in.
+    fn known_as(&self, address: &str) -> Result<Option<NodeId>, String> {
         let describe = DescribeClient::new(self.connector.clone());
         let budget = describe.budget(BUDGET);
-        let leader = describe.find_leader(&self.auto_join, &budget);
-        let members = leader.ok().and_then(|mut client| client.cluster(&budget).ok());
+        let leader = describe.find_leader(Known::Some(&self.auto_join), &budget);
+        let members =
+            leader.and_then(|mut client| client.cluster(&budget).map_err(|error| error.to_string()));
         describe.stop(DIAL_TIMEOUT);
-        let member = members?.into_iter().find(|member| member.address == address.as_bytes())?;
         let has_votes = METADATA.iter().any(|name| self.directory.join(name).exists());
-        (has_votes || member.role != Role::Voter).then_some(member.id)
+        let may_be_empty =
+            |member: &Member| member.role != Role::Voter && !BOOTSTRAP_IDS.contains(&member.id);
+        let member = members?.into_iter().find(|member| member.address == address.as_bytes());
+        Ok(member.filter(|member| has_votes || may_be_empty(member)).map(|member| member.id))
     }
 
     fn start_node(&self, info: &ServerInfo) -> Result<Node, String> {
@@ -275,7 +282,8 @@ impl ManagedServer {
         }
         // If it was removed meanwhile, joining would give it its vote back. Its refresh notices the removal.
         let was_member = self.role_targets.is_some() && has_list && !store.is_empty();
-        match join(describe, &addresses, (!was_member).then(own).as_ref(), &budget) {
+        let known = if store.is_empty() { Known::Some(&addresses) } else { Known::All(&addresses) };
+        match join(describe, known, (!was_member).then(own).as_ref(), &budget) {
             Ok((client, members)) => Ok((Some(client), members)),
             Err(text) if store.iter().any(|member| member.id == info.id) => {
                 log::warn!("server {}: the cluster was not found yet: {text}", info.id);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, bounded};
 
 use super::cluster::client::{AskError, Budget, Client, Member};
-use super::cluster::describe::{ANSWER_TIMEOUT, DescribeClient};
+use super::cluster::describe::{ANSWER_TIMEOUT, DescribeClient, Known};
 use super::event_loop::{LoopHandle, Message};
 use crate::base::{NodeId, Role};
 use crate::codec::client::failure;
@@ -130,8 +130,9 @@ fn pass_vote(
             }
             std::thread::park_timeout(RETRY);
             if let AskError::Broken(text) = error {
-                let found =
-                    describe.find_leader(others, &budget).map_err(|other| format!("{text}; {other}"))?;
+                let found = describe
+                    .find_leader(Known::All(others), &budget)
+                    .map_err(|other| format!("{text}; {other}"))?;
                 found.address().clone_into(&mut leader);
                 client = Some(found);
                 continue;

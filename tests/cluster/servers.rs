@@ -137,7 +137,7 @@ fn a_server_comes_back_with_nothing_but_its_directory() {
 
 #[test]
 fn a_server_that_joined_and_whose_files_a_power_cut_emptied_is_who_it_was() {
-    let first = Managed::started(&[]);
+    let mut first = Managed::started(&[]);
     let mut second = Managed::started(&[&first.address]);
     let id = second.id();
     second.server.stop().unwrap();
@@ -147,6 +147,10 @@ fn a_server_that_joined_and_whose_files_a_power_cut_emptied_is_who_it_was() {
     second.reopen();
     second.server.set_address(second.address.as_bytes());
     second.server.add_auto_join(&[first.address.as_bytes()]);
+    // The other machine takes longer to come back.
+    first.server.stop().unwrap();
+    second.server.start().unwrap_err();
+    first.server.start().unwrap();
     second.server.start().unwrap();
     assert_eq!(second.id(), id);
     assert_eq!(listed(&first.address).len(), 2, "nobody joined twice");
@@ -196,6 +200,28 @@ fn an_address_that_a_member_has_is_refused_in_words() {
     let mut again = open(place.path());
     again.set_address(second.address.as_bytes());
     again.add_auto_join(&[first.address.as_bytes()]);
+    assert_eq!(again.start().unwrap_err(), "joining the cluster: failure 1 'server address already in use'");
+}
+
+#[test]
+fn the_first_server_makes_no_second_cluster_after_it_has_lost_its_directory() {
+    let [mut first, second, third] = three_voters();
+    wait_for("a spare", || {
+        let leader = leader(&[&first, &second, &third])?;
+        let mut client = Client::connect(&leader.address).map_err(|error| error.to_string())?;
+        match client.assign(FIRST, Role::Spare) {
+            Answer::Empty => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    first.server.stop().unwrap();
+    wait_for("another leader", || leader(&[&second, &third]));
+    // As a start leaves it that could not listen.
+    let place = TempDir::new().unwrap();
+    std::fs::write(place.path().join("server-info"), "").unwrap();
+    let mut again = open(place.path());
+    again.set_address(first.address.as_bytes());
+    again.add_auto_join(&[second.address.as_bytes(), third.address.as_bytes()]);
     assert_eq!(again.start().unwrap_err(), "joining the cluster: failure 1 'server address already in use'");
 }
 

@@ -11,7 +11,7 @@ use super::{BUDGET, Member};
 use crate::admin::server_files::{NODE_STORE, encode_store, replace};
 use crate::base::{NodeId, Role};
 use crate::runtime::cluster::client::{AskError, Budget, Client};
-use crate::runtime::cluster::describe::DescribeClient;
+use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::os::threads::{self, DIAL_TIMEOUT};
 
 /// Delay before the next request to a leader that is busy with another change.
@@ -35,12 +35,12 @@ const PASSING: [u64; 3] = [5, 10250, 10506];
 /// servers that join at the same time delay each other.
 pub fn join(
     describe: &DescribeClient,
-    addresses: &[Vec<u8>],
+    known: Known<'_>,
     own: Option<&Member>,
     budget: &Budget,
 ) -> Result<(Client, Vec<Member>), String> {
     loop {
-        let mut client = describe.find_leader(addresses, budget)?;
+        let mut client = describe.find_leader(known, budget)?;
         let text = match try_join(&mut client, own, budget) {
             Ok(members) => return Ok((client, members)),
             Err(AskError::Refused { code, text }) if PASSING.contains(&code) => text,
@@ -114,7 +114,7 @@ impl Cluster {
             Some(client) => client,
             None => {
                 let addresses: Vec<_> = self.members.iter().map(|member| member.address.clone()).collect();
-                self.describe.find_leader(&addresses, &budget)?
+                self.describe.find_leader(Known::All(&addresses), &budget)?
             }
         };
         let members = client.cluster(&budget).map_err(|error| error.to_string())?;

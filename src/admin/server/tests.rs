@@ -46,7 +46,7 @@ fn addresses(names: &[&str]) -> Vec<Vec<u8>> {
 /// The list of servers after the first connection to the leader.
 fn find(connector: Connector, names: &[&str]) -> Result<Vec<Member>, String> {
     let (describe, budget) = (DescribeClient::new(connector), Budget::new(BUDGET));
-    let mut client = describe.find_leader(&addresses(names), &budget)?;
+    let mut client = describe.find_leader(Known::Some(&addresses(names)), &budget)?;
     client.cluster(&budget).map_err(|error| error.to_string())
 }
 
@@ -56,6 +56,22 @@ fn any_server_that_answers_shows_the_way_to_the_leader() {
     let peers = by_address(vec![("b", answering(vec![server(3, "c")])), ("c", leader)]);
     let found = Member { id: NodeId(3), address: b"c".to_vec(), role: Role::Voter };
     assert_eq!(find(peers, &["a", "b"]).unwrap(), [found]);
+}
+
+#[test]
+fn a_server_without_a_vote_shows_the_way_by_its_list_of_voters() {
+    let leader = answering(vec![server(3, "c"), list(3, "c")]);
+    let peers = by_address(vec![("b", answering(vec![server(0, ""), list(3, "c")])), ("c", leader)]);
+    assert_eq!(find(peers, &["b"]).unwrap().len(), 1);
+}
+
+#[test]
+fn the_old_list_of_a_spare_leads_no_member_into_another_cluster() {
+    let place = tempfile::tempdir().unwrap();
+    let foreign = answering(vec![server(9, "x"), list(9, "x")]);
+    let peers = by_address(vec![("b", answering(vec![server(0, ""), list(9, "x")])), ("x", foreign)]);
+    let mut cluster = Cluster::new(place.path().to_owned(), DescribeClient::new(peers), None, vec![own()]);
+    cluster.refresh().unwrap_err();
 }
 
 #[test]
@@ -71,7 +87,7 @@ fn a_leader_that_was_not_there_at_first_is_asked_once_it_is_named() {
 
 #[test]
 fn while_there_is_no_leader_it_is_asked_again() {
-    let peer = answering(vec![server(0, ""), server(0, ""), server(1, "a"), list(1, "a")]);
+    let peer = answering(vec![server(0, ""), list(1, "a"), server(0, ""), server(1, "a"), list(1, "a")]);
     assert_eq!(find(peer, &["a"]).unwrap().len(), 1);
 }
 
@@ -119,8 +135,13 @@ fn own() -> Member {
 #[test]
 fn a_server_is_added_to_the_cluster_that_it_is_not_in() {
     let (leader, asked) = recording(vec![server(1, "a"), list(1, "a"), Response::Empty, joined()]);
-    let (_, members) =
-        join(&DescribeClient::new(leader), &addresses(&["a"]), Some(&own()), &Budget::new(BUDGET)).unwrap();
+    let (_, members) = join(
+        &DescribeClient::new(leader),
+        Known::Some(&addresses(&["a"])),
+        Some(&own()),
+        &Budget::new(BUDGET),
+    )
+    .unwrap();
     let roles: Vec<_> = members.iter().map(|member| (member.id.0, member.role)).collect();
     assert_eq!(roles, [(1, Role::Voter), (2, Role::Spare)]);
     assert_eq!(*asked.lock().unwrap(), [0, 16, 12, 16], "leader, cluster, add, cluster");
@@ -129,7 +150,8 @@ fn a_server_is_added_to_the_cluster_that_it_is_not_in() {
 #[test]
 fn a_server_that_is_in_the_cluster_is_not_added() {
     let (leader, asked) = recording(vec![server(1, "a"), joined()]);
-    join(&DescribeClient::new(leader), &addresses(&["a"]), Some(&own()), &Budget::new(BUDGET)).unwrap();
+    join(&DescribeClient::new(leader), Known::Some(&addresses(&["a"])), Some(&own()), &Budget::new(BUDGET))
+        .unwrap();
     assert_eq!(*asked.lock().unwrap(), [0, 16]);
 }
 
@@ -139,7 +161,7 @@ fn servers_that_join_at_the_same_time_wait_for_each_other() {
     let (free, asked) = recording(vec![server(1, "a"), list(1, "a"), Response::Empty, joined()]);
     join(
         &DescribeClient::new(in_turn(vec![busy, free])),
-        &addresses(&["a"]),
+        Known::Some(&addresses(&["a"])),
         Some(&own()),
         &Budget::new(BUDGET),
     )
@@ -153,7 +175,7 @@ fn a_leader_that_dies_when_it_has_added_the_server_is_not_the_end() {
     let (next, asked) = recording(vec![server(1, "a"), joined()]);
     join(
         &DescribeClient::new(in_turn(vec![gone, next])),
-        &addresses(&["a"]),
+        Known::Some(&addresses(&["a"])),
         Some(&own()),
         &Budget::new(BUDGET),
     )
@@ -165,8 +187,13 @@ fn a_leader_that_dies_when_it_has_added_the_server_is_not_the_end() {
 fn a_refusal_to_add_it_is_told() {
     let refusal = Response::Failure { code: 1, text: b"server address already in use" };
     let leader = answering(vec![server(1, "a"), list(1, "a"), refusal]);
-    let refused =
-        join(&DescribeClient::new(leader), &addresses(&["a"]), Some(&own()), &Budget::new(BUDGET)).map(drop);
+    let refused = join(
+        &DescribeClient::new(leader),
+        Known::Some(&addresses(&["a"])),
+        Some(&own()),
+        &Budget::new(BUDGET),
+    )
+    .map(drop);
     assert_eq!(refused.unwrap_err(), "joining the cluster: failure 1 'server address already in use'");
 }
 
@@ -265,7 +292,8 @@ fn a_role_that_was_refused_is_asked_for_again() {
         Err(16)
     });
     let describe = DescribeClient::new(in_turn(vec![leader, after_it]));
-    let (client, members) = join(&describe, &addresses(&["a"]), Some(&own()), &Budget::new(BUDGET)).unwrap();
+    let (client, members) =
+        join(&describe, Known::Some(&addresses(&["a"])), Some(&own()), &Budget::new(BUDGET)).unwrap();
     let cluster = Cluster::new(place.path().to_owned(), describe, Some(client), members);
     let targets = Some(RoleTargets { voters: 2, standbys: 0 });
     let refresh = Refresh::start(cluster, NodeId(2), Duration::from_millis(1), targets).unwrap();

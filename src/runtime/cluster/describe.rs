@@ -19,6 +19,8 @@ use crate::runtime::os::threads::{self, Calls};
 
 mod leader;
 
+pub use leader::Known;
+
 /// Time limit for a server's response.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -6,14 +6,24 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crossbeam_channel::{Sender, unbounded};
 
 use super::{CANCEL_DELAY, DescribeClient, RunningRequest};
+use crate::base::Role;
 use crate::base::limits::SERVERS_ASKED_MAX;
 use crate::runtime::cluster::client::{Budget, Client};
 use crate::runtime::os::threads;
 
+/// The addresses with which a search begins.
+#[derive(Clone, Copy, Debug)]
+pub enum Known<'a> {
+    /// All members. The list of a spare may be years old, and name what belongs to another cluster by now.
+    All(&'a [Vec<u8>]),
+    /// Servers that a user has named. Stand-bys and spares name no leader, so their lists of voters count.
+    Some(&'a [Vec<u8>]),
+}
+
 /// Response of a server.
 enum Answer {
     Leads(Client),
-    /// The address of the leader, as far as this server knows.
+    /// The address of the leader, as far as this server knows; or of a voter, if it knows no leader.
     Names(String),
     /// The server knows of no leader.
     KnowsNone,
@@ -32,7 +42,9 @@ impl DescribeClient {
     ///
     /// # Errors
     /// No server responds, or none knows the leader.
-    pub fn find_leader(&self, addresses: &[Vec<u8>], budget: &Budget) -> Result<Client, String> {
+    pub fn find_leader(&self, known: Known<'_>, budget: &Budget) -> Result<Client, String> {
+        let (Known::All(addresses) | Known::Some(addresses)) = known;
+        let wants_voters = matches!(known, Known::Some(_));
         let mut queue: VecDeque<String> =
             addresses.iter().map(|address| String::from_utf8_lossy(address).into_owned()).collect();
         // Addresses with a running or a planned request.
@@ -45,7 +57,7 @@ impl DescribeClient {
                 && let Some(address) = queue.pop_front()
             {
                 if let Some(request) = self.begin(&address) {
-                    self.ask_for_leader(address, request, report.clone(), budget.clone())?;
+                    self.ask_for_leader(address, wants_voters, request, report.clone(), budget.clone())?;
                     running += 1;
                 } else {
                     last = format!("'{address}': the connect function has not returned");
@@ -78,6 +90,7 @@ impl DescribeClient {
     fn ask_for_leader(
         &self,
         address: String,
+        wants_voters: bool,
         request: RunningRequest,
         report: Sender<Answer>,
         budget: Budget,
@@ -93,7 +106,7 @@ impl DescribeClient {
                     budget.left().ok_or_else(|| format!("'{address}': not asked, it is too late"))?;
                     let connected = Client::connect(&connector, &address, &budget);
                     drop(request);
-                    follow(connected?, &report, &budget)
+                    follow(connected?, wants_voters, &report, &budget)
                 };
                 let end = catch_unwind(AssertUnwindSafe(ask))
                     .unwrap_or_else(|_| Err(format!("'{address}': the thread that asked it panicked")));
@@ -109,7 +122,12 @@ impl DescribeClient {
 ///
 /// # Errors
 /// The reason why it gets no further requests: no server listens there, or its answer is not usable.
-fn follow(mut client: Client, report: &Sender<Answer>, budget: &Budget) -> Result<Client, String> {
+fn follow(
+    mut client: Client,
+    mut wants_voters: bool,
+    report: &Sender<Answer>,
+    budget: &Budget,
+) -> Result<Client, String> {
     loop {
         let answer = match client.leader(budget) {
             Ok(Some((_, leader))) if leader == client.address() => return Ok(client),
@@ -117,8 +135,17 @@ fn follow(mut client: Client, report: &Sender<Answer>, budget: &Budget) -> Resul
             Ok(None) => Answer::KnowsNone,
             Err(error) => return Err(format!("'{}': {error}", client.address())),
         };
+        let knows_none = matches!(answer, Answer::KnowsNone);
         if report.send(answer).is_err() || budget.left().is_none() {
             return Err(format!("'{}': it does not lead", client.address()));
+        }
+        if knows_none && std::mem::take(&mut wants_voters) {
+            let members =
+                client.cluster(budget).map_err(|error| format!("'{}': {error}", client.address()))?;
+            for voter in members.iter().filter(|member| member.role == Role::Voter) {
+                // The search may be over; the next report finds that out.
+                let _ = report.send(Answer::Names(String::from_utf8_lossy(&voter.address).into_owned()));
+            }
         }
         std::thread::park_timeout(CANCEL_DELAY);
     }

@@ -111,10 +111,10 @@ fn a_connect_function_that_hangs_is_not_called_with_each_search_for_the_leader()
     let describe = DescribeClient::new(connector);
     let addresses = [b"gone".to_vec(), b"leader".to_vec()];
     for _ in 0..10 * INQUIRIES_PER_SERVER_MAX {
-        assert!(describe.find_leader(&addresses, &describe.budget(TIMEOUT)).is_ok());
+        assert!(describe.find_leader(Known::All(&addresses), &describe.budget(TIMEOUT)).is_ok());
     }
     let budget = describe.budget(Duration::from_millis(50));
-    let text = describe.find_leader(&addresses[..1], &budget).map(drop).unwrap_err();
+    let text = describe.find_leader(Known::All(&addresses[..1]), &budget).map(drop).unwrap_err();
     assert_eq!(text, "'gone': the connect function has not returned");
     drop(release);
     describe.stop(TIMEOUT);
@@ -139,7 +139,7 @@ fn the_connect_function_is_not_called_for_whoever_has_given_up() {
     let (enter, entered) = crossbeam_channel::unbounded();
     let describe = DescribeClient::new(Connector::new(move |_| enter.send(()).map_err(|_| 16).and(Err(16))));
     describe.cancel();
-    assert!(describe.find_leader(&[b"a".to_vec()], &describe.budget(TIMEOUT)).is_err());
+    assert!(describe.find_leader(Known::All(&[b"a".to_vec()]), &describe.budget(TIMEOUT)).is_err());
     assert!(describe.ask(&servers(&[1]), TIMEOUT).is_empty());
     describe.stop(TIMEOUT);
     assert!(entered.try_recv().is_err());
