@@ -41,7 +41,11 @@ pub(super) fn check_with<P>(snapshot: &LoadedSnapshot<P>, read: &ReadPage<'_, P>
 }
 
 pub(super) fn check_database<P>(found: &SnapshotDatabase<P>, read: &ReadPage<'_, P>) -> Result<(), String> {
-    btree::check(&found.pages, found.page_size, read).map_err(|text| of(&found.name, &text))
+    let unused = btree::check(&found.pages, found.page_size, read).map_err(|text| of(&found.name, &text))?;
+    if unused > 0 {
+        log::warn!("{unused} pages of database '{}' have no use", String::from_utf8_lossy(&found.name));
+    }
+    Ok(())
 }
 
 fn of(name: &[u8], text: &str) -> String {

@@ -2,7 +2,7 @@
 //! whatever its release, schema and extensions. SQLite's own checks are not used: they need a schema that
 //! they can read, and complain of harmless things too.
 //!
-//! Each page has one use. Within a page, cells, free blocks and fragments cover the content once. Rowids
+//! No page has two uses. Within a page, cells, free blocks and fragments cover the content once. Rowids
 //! grow, leaves are at one depth, and records are as long as their headers say. The values of rows are not
 //! checked.
 
@@ -30,11 +30,12 @@ type Checked<T> = Result<T, String>;
 /// Reads one of the pages, which may be on disk.
 pub type ReadPage<'a, P> = dyn Fn(&P) -> Checked<Arc<[u8]>> + 'a;
 
-/// Checks all pages of a database.
+/// Checks all pages of a database. Returns how many have no use, which only wastes room: a table that is deleted
+/// from the schema by hand leaves such.
 ///
 /// # Errors
 /// The first damage: the page, what was expected there, and what was found.
-pub fn check<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> Checked<()> {
+pub fn check<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> Checked<usize> {
     let first = Page { no: 1, bytes: pages.first().map_or_else(|| Ok(Arc::default()), read)? };
     let usable = (page_size as usize).saturating_sub(first.number(20, 1)? as usize);
     if usable < 480 {
@@ -53,7 +54,7 @@ pub fn check<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> Checked<
         let root = u32::try_from(root).map_err(|_| unlike(1, "page numbers in the schema", root))?;
         walk.tree(root, &mut |payload| payload.check())?;
     }
-    walk.every_page_is_used()
+    Ok(walk.unused())
 }
 
 fn unlike(page: u32, expected: &str, found: impl Display) -> String {
@@ -307,13 +308,9 @@ impl<P> Walk<'_, P> {
         }
     }
 
-    fn every_page_is_used(&self) -> Checked<()> {
-        for (no, _) in (1..).zip(&self.used).filter(|(_, used)| !**used) {
-            if no != self.pending && !(self.has_map && self.map_page(no) == no) {
-                return Err(unlike(no, "some use", "none"));
-            }
-        }
-        Ok(())
+    fn unused(&self) -> usize {
+        let is_reserved = |no: u32| no == self.pending || (self.has_map && self.map_page(no) == no);
+        (1..).zip(&self.used).filter(|(no, used)| !**used && !is_reserved(*no)).count()
     }
 }
 

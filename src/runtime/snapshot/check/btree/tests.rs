@@ -31,7 +31,7 @@ impl File {
         bytes.chunks(self.page_size as usize).map(Arc::from).collect()
     }
 
-    fn check(&self) -> Checked<()> {
+    fn check(&self) -> Checked<usize> {
         check(&self.pages(), self.page_size, &|page| Ok(Arc::clone(page)))
     }
 
@@ -64,9 +64,9 @@ fn whatever_sqlite_has_written_is_sound() {
     for page_size in [512, 4096, 65536] {
         for vacuum in 0..3 {
             let file = File::filled(page_size, vacuum, 400);
-            assert_eq!(file.check(), Ok(()), "{page_size} {vacuum}");
+            assert_eq!(file.check(), Ok(0), "{page_size} {vacuum}");
             file.run("DELETE FROM t; DELETE FROM w WHERE k < '000002000'; PRAGMA incremental_vacuum(3);");
-            assert_eq!(file.check(), Ok(()), "{page_size} {vacuum}");
+            assert_eq!(file.check(), Ok(0), "{page_size} {vacuum}");
         }
     }
 }
@@ -80,7 +80,17 @@ fn what_sqlite_complains_of_without_any_damage_is_sound() {
          CREATE TABLE later(a); PRAGMA writable_schema=1;
          UPDATE sqlite_schema SET sql='CREATE TABLE later(a) OF_ANOTHER_RELEASE' WHERE name='later';",
     );
-    assert_eq!(file.check(), Ok(()));
+    assert_eq!(file.check(), Ok(0));
+}
+
+#[test]
+fn pages_of_a_table_that_was_deleted_from_the_schema_are_no_damage() {
+    let file = File::new(4096, 0);
+    file.run(
+        "CREATE TABLE t(a); INSERT INTO t VALUES(zeroblob(5000));
+         PRAGMA writable_schema=1; DELETE FROM sqlite_schema;",
+    );
+    assert_eq!(file.check(), Ok(2));
 }
 
 /// The first error of the structure that SQLite's own check reports.
