@@ -17,6 +17,7 @@ use crate::engine::ConnectionId;
 use crate::node::Core;
 use crate::node::logged::Logged;
 use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, Stream, WriteOutcome};
+use crate::runtime::peers::Peers;
 use crate::runtime::sql::SqlConn;
 use crate::runtime::sql::cost::StatementKind;
 use crate::runtime::sql::pool::SqlWork;
@@ -137,7 +138,8 @@ impl EventLoop {
         loop {
             match acceptor.accept() {
                 Ok(Some(stream)) => {
-                    if let Err(error) = self.sockets.add(stream, &self.registry, &mut self.core) {
+                    let place = self.sockets.next_place(&self.peers);
+                    if let Err(error) = self.sockets.add(stream, place, &self.registry, &mut self.core) {
                         self.sockets.logged.warn(&format!("a client could not be accepted: {error}"), now);
                     }
                 }
@@ -212,22 +214,23 @@ impl Sockets {
         self.accept_again = Some(now.after(ACCEPT_RETRY));
     }
 
-    fn add(&mut self, stream: Stream, registry: &Registry, core: &mut Core) -> io::Result<()> {
-        let (conn, token) = self.next_place();
+    fn add(
+        &mut self,
+        stream: Stream,
+        (conn, token): (ConnectionId, Token),
+        registry: &Registry,
+        core: &mut Core,
+    ) -> io::Result<()> {
         let connection = Connection::new(stream, registry, token)?;
         self.connections.insert(conn, connection);
         core.handle_connected(conn);
         Ok(())
     }
 
-    /// A new connection id and its `mio` token, both unused so far.
-    pub(super) fn next_place(&mut self) -> (ConnectionId, Token) {
+    /// A new connection id and its `mio` token, which no open connection has.
+    pub(super) fn next_place(&mut self, peers: &Peers) -> (ConnectionId, Token) {
         self.next += 1;
-        while self
-            .next
-            .checked_sub(TOKENS)
-            .is_some_and(|old| self.connections.contains_key(&ConnectionId(old)))
-        {
+        while older_with_token(self.next, TOKENS).any(|old| self.is_open(old, peers)) {
             self.next += 1;
         }
         let place = usize::try_from(self.next % TOKENS).unwrap_or(usize::MAX);
@@ -235,8 +238,13 @@ impl Sockets {
     }
 
     /// The connection with this `mio` token.
-    pub(super) fn conn_at(&self, token: usize) -> ConnectionId {
-        newest_at(token.saturating_sub(FIRST_CONNECTION) as u64, self.next, TOKENS)
+    pub(super) fn conn_at(&self, token: usize, peers: &Peers) -> ConnectionId {
+        let newest = newest_at(token.saturating_sub(FIRST_CONNECTION) as u64, self.next, TOKENS);
+        older_with_token(newest.0, TOKENS).find(|old| self.is_open(*old, peers)).unwrap_or(newest)
+    }
+
+    fn is_open(&self, conn: ConnectionId, peers: &Peers) -> bool {
+        self.connections.contains_key(&conn) || peers.owns(conn)
     }
 
     /// Takes a client's SQL connection out, for an SQL thread.
@@ -264,11 +272,16 @@ fn newest_at(place: u64, newest: u64, tokens: u64) -> ConnectionId {
     ConnectionId(newest.saturating_sub(behind))
 }
 
+/// The earlier ids with the same token. There are none unless tokens have 32 bits.
+fn older_with_token(id: u64, tokens: u64) -> impl Iterator<Item = ConnectionId> {
+    std::iter::successors(id.checked_sub(tokens), move |id| id.checked_sub(tokens)).map(ConnectionId)
+}
+
 #[cfg(test)]
 mod tests {
     use std::io;
 
-    use super::{ACCEPT_RETRY, Sockets, TOKENS, newest_at};
+    use super::{ACCEPT_RETRY, Peers, Sockets, TOKENS, newest_at, older_with_token};
     use crate::base::Time;
     use crate::base::log_lines::lines_of;
     use crate::engine::ConnectionId;
@@ -293,10 +306,11 @@ mod tests {
                 assert_eq!(newest_at(id % 10, newest, 10), ConnectionId(id), "of {newest}");
             }
         }
-        let mut sockets = Sockets { next: TOKENS - 3, ..Sockets::default() };
+        assert!(older_with_token(25, 10).eq([15, 5].map(ConnectionId)), "these may still be open");
+        let (mut sockets, peers) = (Sockets { next: TOKENS - 3, ..Sockets::default() }, Peers::default());
         for _ in 0..5 {
-            let (conn, token) = sockets.next_place();
-            assert_eq!(sockets.conn_at(token.0), conn);
+            let (conn, token) = sockets.next_place(&peers);
+            assert_eq!(sockets.conn_at(token.0, &peers), conn);
         }
     }
 }

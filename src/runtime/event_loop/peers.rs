@@ -27,7 +27,7 @@ impl EventLoop {
         result: Result<OwnedFd, String>,
         now: Time,
     ) {
-        let place = self.sockets.next_place();
+        let place = self.sockets.next_place(&self.peers);
         let refused = result.is_err();
         if let Err(text) = &result {
             self.core.handle_unreachable(to, text, now);
@@ -49,7 +49,7 @@ impl EventLoop {
                     let report = move |result| handle.deliver(Message::Dialed { to, attempt, result });
                     let member = self.core.is_member(to);
                     if let Err(error) = self.dials.start(address, member, report) {
-                        let place = self.sockets.next_place();
+                        let place = self.sockets.next_place(&self.peers);
                         let result = Err(format!("no thread to connect: {error}"));
                         self.peers.handle_dialed((to, attempt), result, place, &self.registry, now);
                     }

@@ -189,7 +189,7 @@ impl EventLoop {
                 WAKE => {}
                 LISTEN => self.accept(),
                 Token(at) => {
-                    let conn = self.sockets.conn_at(at);
+                    let conn = self.sockets.conn_at(at, &self.peers);
                     if self.peers.owns(conn) {
                         let readable = event.is_readable() || event.is_read_closed() || event.is_error();
                         self.peers.handle_ready(conn, readable, buffer, now);
