@@ -8,11 +8,12 @@ mod trust;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::transport::{Connector, Socket, Stream, connect_tcp};
+use crate::transport::{Connector, Stream, connect_tcp};
+use crate::waiting::left;
 
 pub use explain::explained;
 pub use identity::{Configs, Files, Identity, now};
@@ -22,21 +23,59 @@ pub struct Secured(pub Arc<Identity>);
 
 impl Connector for Secured {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        let configs = self.0.current();
-        let mut tcp = connect_tcp(address, timeout)?;
-        tcp.set_timeout(timeout)?;
+        let (configs, deadline) = (self.0.current(), Instant::now() + timeout);
         let tls = ClientConnection::new(Arc::clone(&configs.client), configs.name.clone());
-        let mut tls = tls.map_err(io::Error::other)?;
-        while tls.is_handshaking() {
-            tls.complete_io(&mut tcp).map_err(explained)?;
+        shake_hands(tls.map_err(io::Error::other)?, Box::new(connect_tcp(address, timeout)?), deadline)
+    }
+}
+
+fn shake_hands(
+    mut tls: ClientConnection,
+    tcp: Box<dyn Stream>,
+    deadline: Instant,
+) -> io::Result<Box<dyn Stream>> {
+    let mut tcp = Interruptible(tcp);
+    while tls.is_handshaking() {
+        tcp.0.set_timeout(left(deadline)?)?;
+        match tls.complete_io(&mut tcp).map_err(unwrapped) {
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(explained(error)),
+            _ => {}
         }
-        Ok(Box::new(SecuredStream { stream: StreamOwned::new(tls, tcp), answered: false }))
+    }
+    Ok(Box::new(SecuredStream { stream: StreamOwned::new(tls, tcp), answered: false }))
+}
+
+/// A stream whose interruptions pass through rustls, wrapped in other errors. It would repeat the call each time with a
+/// whole timeout, for ever in a program that gets signals.
+struct Interruptible(Box<dyn Stream>);
+
+fn wrapped(error: io::Error) -> io::Error {
+    if error.kind() == io::ErrorKind::Interrupted { io::Error::other(error) } else { error }
+}
+
+fn unwrapped(error: io::Error) -> io::Error {
+    error.downcast().unwrap_or_else(|other| other)
+}
+
+impl Read for Interruptible {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(wrapped)
+    }
+}
+
+impl Write for Interruptible {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).map_err(wrapped)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 
 /// A connection with TLS, whose errors say what to do.
 struct SecuredStream {
-    stream: StreamOwned<ClientConnection, Socket>,
+    stream: StreamOwned<ClientConnection, Interruptible>,
     /// The server has sent something since the handshake, so it has accepted the certificate.
     answered: bool,
 }
@@ -51,7 +90,7 @@ impl SecuredStream {
                 error.kind(),
                 "it refuses this certificate, or has just ended: both need one of the same authority",
             ),
-            false => explained(error),
+            false => explained(unwrapped(error)),
         }
     }
 }
@@ -76,6 +115,25 @@ impl Write for SecuredStream {
 
 impl Stream for SecuredStream {
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        self.stream.sock.set_timeout(timeout)
+        self.stream.sock.0.set_timeout(timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{ClientConfig, RootCertStore};
+
+    use super::*;
+    use crate::waiting::tests::Frozen;
+
+    #[test]
+    fn signals_do_not_put_off_the_end_of_a_handshake() {
+        let config = ClientConfig::builder_with_provider(Arc::new(identity::provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+        let tls = ClientConnection::new(Arc::new(config), "a".try_into().unwrap()).unwrap();
+        let ended = shake_hands(tls, Box::<Frozen>::default(), Instant::now() + Duration::from_millis(20));
+        assert_eq!(ended.err().unwrap().kind(), io::ErrorKind::TimedOut);
     }
 }

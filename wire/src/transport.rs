@@ -1,10 +1,12 @@
 //! What the client speaks over: plain TCP here, TLS in `tls`.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv6Addr, Shutdown, TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::{Duration, Instant};
 
 use socket2::{SockRef, TcpKeepalive};
+
+use crate::waiting::left;
 
 /// The port of addresses that name none.
 pub const DEFAULT_PORT: u16 = 8080;
@@ -103,22 +105,38 @@ impl Connector for Tcp {
     }
 }
 
-/// Tries each address that a name stands for, with `timeout` for each, and returns the last error if all fail.
+/// Connects to any address that a name stands for, within `timeout`.
 pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
+    let stream = connect_any(&with_port(address).to_socket_addrs()?.collect::<Vec<_>>(), timeout)?;
+    prepare(&stream)?;
+    // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a quarter of an
+    // hour. Not for a server's connections: a client may pause while it reads a result.
+    SockRef::from(&stream).set_tcp_user_timeout(Some(Duration::from_secs(120)))?;
+    Ok(stream.into())
+}
+
+/// Each address gets its share of the time, so that a silent one does not hide the others. Returns the last error if
+/// all fail.
+fn connect_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+    let deadline = Instant::now() + timeout;
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for candidate in with_port(address).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&candidate, timeout) {
-            Ok(stream) => {
-                prepare(&stream)?;
-                // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a
-                // quarter of an hour. Not for a server's connections: a client may pause while it reads a result.
-                SockRef::from(&stream).set_tcp_user_timeout(Some(Duration::from_secs(120)))?;
-                return Ok(stream.into());
+    let mut slow = None;
+    for (address, untried) in
+        addresses.iter().zip((1..=u32::try_from(addresses.len()).unwrap_or(u32::MAX)).rev())
+    {
+        match TcpStream::connect_timeout(address, left(deadline)? / untried) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => {
+                slow = slow.or((error.kind() == io::ErrorKind::TimedOut).then_some(address));
+                failure = error;
             }
-            Err(error) => failure = error,
         }
     }
-    Err(failure)
+    // What those that refused have left is for one that may only be far away.
+    match (slow, left(deadline)) {
+        (Some(address), Ok(left)) => TcpStream::connect_timeout(address, left),
+        _ => Err(failure),
+    }
 }
 
 /// Small messages leave at once, and a machine that has vanished is noticed: one that is back after a power cut answers
@@ -144,11 +162,12 @@ pub fn with_port(address: &str) -> String {
 #[cfg(test)]
 mod tests {
     use std::io::Read;
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
+    use std::time::{Duration, Instant};
 
     use socket2::SockRef;
 
-    use super::{connect_tcp, prepare, with_port};
+    use super::{connect_any, connect_tcp, prepare, with_port};
     use crate::waiting::SHORT;
 
     #[test]
@@ -162,6 +181,18 @@ mod tests {
         let (client, _) = server.accept().unwrap();
         prepare(&client).unwrap();
         assert_eq!(SockRef::from(&client).tcp_user_timeout().unwrap(), None, "it may pause while it reads");
+    }
+
+    #[test]
+    fn a_silent_address_leaves_time_for_the_next_one() {
+        let [silent, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = [&silent, &live].map(|listener| listener.local_addr().unwrap());
+        // With a full backlog the system answers no more.
+        SockRef::from(&silent).listen(0).unwrap();
+        let _waiting = TcpStream::connect(addresses[0]).unwrap();
+        let (began, timeout) = (Instant::now(), Duration::from_secs(4));
+        assert_eq!(connect_any(&addresses, timeout).unwrap().peer_addr().unwrap(), addresses[1]);
+        assert!(began.elapsed() < timeout, "no time is left for a request");
     }
 
     #[test]

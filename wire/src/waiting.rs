@@ -9,7 +9,7 @@ use crate::codec::{Encoder, WORD, request};
 use crate::transport::{Connector, Stream};
 
 /// How long a connection may be silent before the server is asked on another one.
-const SILENCE: Duration = Duration::from_secs(10);
+const SILENCE: Duration = if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(10) };
 
 /// How long connecting and a short answer may take.
 pub const SHORT: Duration = Duration::from_secs(5);
@@ -58,6 +58,7 @@ impl WaitingStream {
         &mut self,
         mut step: impl FnMut(&mut BufReader<Box<dyn Stream>>) -> io::Result<usize>,
     ) -> io::Result<usize> {
+        let mut interrupted_at = None;
         loop {
             let timeout = match self.patience {
                 Patience::Until(deadline) => left(deadline)?,
@@ -68,8 +69,17 @@ impl WaitingStream {
                 self.timeout = Some(timeout);
             }
             match step(&mut self.stream) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                // The timeout begins anew after each signal, and a program may get them all the time.
+                Err(error)
+                    if error.kind() == ErrorKind::Interrupted
+                        && interrupted_at.get_or_insert_with(Instant::now).elapsed() < SILENCE => {}
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::Interrupted | ErrorKind::WouldBlock | ErrorKind::TimedOut
+                    ) =>
+                {
+                    interrupted_at = None;
                     if self.patience == Patience::WhileAlive {
                         self.check_alive()?;
                     }
@@ -96,7 +106,7 @@ impl WaitingStream {
 }
 
 /// The time left until the deadline.
-fn left(deadline: Instant) -> io::Result<Duration> {
+pub fn left(deadline: Instant) -> io::Result<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() { Err(io::Error::new(ErrorKind::TimedOut, "no answer in time")) } else { Ok(left) }
 }
@@ -114,5 +124,63 @@ impl io::Write for WaitingStream {
 
     fn flush(&mut self) -> io::Result<()> {
         self.patiently(|stream| stream.get_mut().flush().map(|()| 0)).map(drop)
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use std::io::{Read, Write};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    /// A server that stands still, seen by a program that gets a signal each millisecond. It takes one connection.
+    #[derive(Default)]
+    pub struct Frozen {
+        is_taken: AtomicBool,
+        reads: u32,
+    }
+
+    impl Read for Frozen {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            self.reads += 1;
+            assert!(self.reads < 1000, "the wait does not end");
+            std::thread::park_timeout(Duration::from_millis(1));
+            Err(ErrorKind::Interrupted.into())
+        }
+    }
+
+    impl Write for Frozen {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    impl Stream for Frozen {
+        fn set_timeout(&mut self, _: Duration) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    impl Connector for Frozen {
+        fn connect(&self, _: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+            if self.is_taken.swap(true, Ordering::Relaxed) {
+                return Err(ErrorKind::TimedOut.into());
+            }
+            Ok(Box::<Self>::default())
+        }
+    }
+
+    #[test]
+    fn signals_do_not_hide_a_server_that_stands_still() {
+        let connector: Arc<dyn Connector> = Arc::<Frozen>::default();
+        let mut stream = WaitingStream::connect(&connector, "a", Instant::now() + SHORT).unwrap();
+        stream.patience = Patience::WhileAlive;
+        let error = stream.read(&mut [0]).unwrap_err().to_string();
+        assert!(error.starts_with("the server does not answer any more"), "{error}");
     }
 }

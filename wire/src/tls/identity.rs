@@ -141,7 +141,7 @@ impl Configs {
     deprecated,
     reason = "the one with post-quantum algorithms takes minutes to compile, and needs cmake"
 )]
-fn provider() -> CryptoProvider {
+pub(super) fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
