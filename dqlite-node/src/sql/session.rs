@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{bail, ensure};
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement};
 
 use super::output::{self, Format};
@@ -58,7 +58,7 @@ impl Session {
                 return Err(error);
             }
             self.connection = None;
-            let lost = std::mem::take(&mut self.state);
+            let lost = self.state.handle_end();
             let in_doubt = begun && error.downcast_ref().is_some_and(Error::is_in_doubt);
             if lost.in_transaction() && !(may_commit(sql) && in_doubt) {
                 error = error.context(
@@ -89,21 +89,25 @@ impl Session {
     }
 
     fn try_first(&mut self, sql: &str, format: Format, out: &mut dyn Write) -> Result<usize, Failed> {
-        let connection = self.connect().map_err(Failed::before)?;
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            none => {
+                let mut connection = connect::leader(&self.cluster, self.patience).map_err(Failed::before)?;
+                connection.open(&self.database).map_err(Failed::before)?;
+                none.insert(connection)
+            }
+        };
         let statement = match connection.prepare(sql) {
             // Only blanks and comments are left.
             Err(Error::Refused { code: EMPTY, .. }) => return Ok(sql.len()),
             prepared => prepared.map_err(Failed::before)?,
         };
-        let length = match statement.tail {
-            Some(tail) => tail,
-            // An old release runs the first statement and forgets the others.
-            None if has_one_statement(sql) => sql.len(),
-            None => {
-                connection.finalize(statement).map_err(Failed::before)?;
-                return Err(Failed::before(anyhow!(
-                    "one statement at a time expected: this server is too old for more"
-                )));
+        let text = match first_statement(sql, statement.tail, &self.state) {
+            Ok(text) => text,
+            Err(error) => {
+                // If the connection is of no use any more, the next request shows it.
+                let _ = connection.finalize(statement);
+                return Err(Failed::before(error));
             }
         };
         let ran = run_prepared(connection, statement, format, out);
@@ -112,23 +116,34 @@ impl Session {
             // The statement has its answer. If the connection is of no use any more, the next request shows it.
             let _ = connection.finalize(statement);
         }
-        if ran.is_ok() {
-            self.state.handle_success(sql.get(..length).unwrap_or(sql));
+        match ran.as_ref().map_err(|failed| failed.error.downcast_ref()) {
+            Ok(()) => self.state.handle_success(text),
+            Err(Some(Error::Refused { text: reason, .. })) => self.state.handle_refusal(text, reason),
+            Err(_) => {}
         }
-        ran.map(|()| length)
+        ran.map(|()| text.len())
     }
+}
 
-    fn connect(&mut self) -> anyhow::Result<&mut Connection> {
-        if self.connection.is_none() {
-            let mut connection = connect::leader(&self.cluster, self.patience)?;
-            connection.open(&self.database)?;
-            self.connection = Some(connection);
-        }
-        match &mut self.connection {
-            Some(connection) => Ok(connection),
-            None => bail!("no connection"),
-        }
+/// The statement that the server has prepared of this text, if it may run.
+fn first_statement<'a>(
+    sql: &'a str,
+    tail: Option<usize>,
+    state: &ConnectionState,
+) -> anyhow::Result<&'a str> {
+    // An old release runs the first statement and forgets the others.
+    ensure!(
+        tail.is_some() || has_one_statement(sql),
+        "one statement at a time expected: this server is too old for more"
+    );
+    let text = tail.and_then(|tail| sql.get(..tail)).unwrap_or(sql);
+    if let Some(name) = state.lost_function(text) {
+        bail!(
+            "the value of {}() ended with the connection to the leader: use a transaction",
+            name.to_lowercase()
+        );
     }
+    Ok(text)
 }
 
 /// A failure, and whether the statement may have had an effect.
@@ -294,6 +309,19 @@ mod tests {
         session.run(pragma, Format::Csv, &mut io::sink()).unwrap();
         let error = session.run("DROP TABLE parent", Format::Csv, &mut io::sink()).unwrap_err();
         assert!(error.to_string().starts_with("PRAGMAs"), "{error}");
+    }
+
+    #[test]
+    fn the_next_leader_is_not_asked_for_the_row_that_the_last_one_has_inserted() {
+        let (parent, child) =
+            ("INSERT INTO parent DEFAULT VALUES       ", "INSERT INTO c SELECT last_insert_rowid()");
+        // Each connection gets these answers, and the texts are equally long.
+        let mut session = session(&[prepared(parent), done(), finalized(), refused(10250)]);
+        session.run(parent, Format::Csv, &mut io::sink()).unwrap();
+        let error = session.run(child, Format::Csv, &mut io::sink()).unwrap_err();
+        assert!(error.to_string().starts_with("the value of last_insert_rowid() ended"), "{error}");
+        session.state.handle_success("WITH a AS (SELECT 1) INSERT INTO parent SELECT * FROM a");
+        assert_eq!(session.state.lost_function(child), None);
     }
 
     #[test]

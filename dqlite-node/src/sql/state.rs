@@ -24,14 +24,50 @@ const STATELESS_PRAGMAS: [&str; 15] = [
 /// Enough for `CREATE VIRTUAL TABLE IF NOT EXISTS temp.`
 const TOKENS_MAX: usize = 8;
 
+/// Functions that answer from what a connection has done, each with the statements that give it a new answer.
+const COUNTERS: [(&str, &[&str]); 2] =
+    [("LAST_INSERT_ROWID", &["INSERT", "REPLACE"]), ("CHANGES", &["INSERT", "REPLACE", "UPDATE", "DELETE"])];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Counter {
+    #[default]
+    Unused,
+    Set,
+    /// It was set on an earlier connection.
+    Lost,
+}
+
 #[derive(Debug, Default)]
 pub struct ConnectionState {
     /// The open savepoints, the outermost first. `None` stands for BEGIN.
     levels: Vec<Option<String>>,
     has_settings: bool,
+    counters: [Counter; COUNTERS.len()],
 }
 
 impl ConnectionState {
+    /// The connection has ended, and this becomes the state of the next one. Returns the old state.
+    pub fn handle_end(&mut self) -> Self {
+        let counters = self.counters.map(|it| if it == Counter::Unused { it } else { Counter::Lost });
+        std::mem::replace(self, Self { counters, ..Self::default() })
+    }
+
+    /// A function of this statement that would answer 0, for what was done on an earlier connection.
+    pub fn lost_function(&self, sql: &str) -> Option<&'static str> {
+        // These only store the call.
+        let is_stored = || {
+            let mut words = tokens(sql).filter(|word| !word.starts_with("TEMP"));
+            words.next().as_deref() == Some("CREATE")
+                && matches!(words.next().as_deref(), Some("TRIGGER" | "VIEW"))
+        };
+        let calls =
+            |name: &str| tokens(sql).collect::<Vec<_>>().windows(3).any(|call| call == [name, "(", ")"]);
+        let mut counters = COUNTERS.iter().zip(self.counters);
+        counters
+            .find(|((name, _), counter)| *counter == Counter::Lost && calls(name) && !is_stored())
+            .map(|((name, _), _)| *name)
+    }
+
     pub fn in_transaction(&self) -> bool {
         !self.levels.is_empty()
     }
@@ -41,8 +77,29 @@ impl ConnectionState {
         self.has_settings
     }
 
+    /// A statement has failed for this reason. Its transaction may have ended earlier: by `OR ROLLBACK`, or as it idled.
+    pub fn handle_refusal(&mut self, sql: &str, reason: &str) {
+        let is_end = may_commit(sql) || tokens(sql).next().as_deref() == Some("ROLLBACK");
+        if is_end
+            && ["no transaction is active", "the transaction was rolled back"]
+                .iter()
+                .any(|it| reason.ends_with(it))
+        {
+            self.handle_success(sql);
+        }
+    }
+
     /// This statement has succeeded.
     pub fn handle_success(&mut self, sql: &str) {
+        let has_prefix = tokens(sql).next().as_deref() == Some("WITH");
+        for ((_, verbs), counter) in COUNTERS.iter().zip(&mut self.counters) {
+            if tokens(sql)
+                .take(if has_prefix { usize::MAX } else { 1 })
+                .any(|word| verbs.contains(&word.as_str()))
+            {
+                *counter = Counter::Set;
+            }
+        }
         let tokens: Vec<String> = tokens(sql).take(TOKENS_MAX).collect();
         let tokens: Vec<&str> = tokens.iter().map(String::as_str).collect();
         let level = |name| self.levels.iter().rposition(|level| level.as_deref() == Some(name));
@@ -139,6 +196,36 @@ mod tests {
                 }
                 assert_eq!(state.in_transaction(), !sqlite.is_autocommit(), "{sequence:o}: {sql}");
             }
+        }
+    }
+
+    #[test]
+    fn only_a_call_needs_what_an_earlier_connection_has_counted() {
+        let mut state = ConnectionState::default();
+        state.handle_success("DELETE FROM t");
+        state.handle_end();
+        for (sql, expected) in [
+            ("SELECT changes ( )", Some("CHANGES")),
+            ("SELECT last_insert_rowid()", None),
+            ("INSERT INTO changes(a) VALUES(1)", None),
+            ("CREATE TEMP VIEW v AS SELECT changes()", None),
+        ] {
+            assert_eq!(state.lost_function(sql), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_transaction_that_was_rolled_back_is_over_though_its_end_is_refused() {
+        let (sqlite, mut state) =
+            (rusqlite::Connection::open_in_memory().unwrap(), ConnectionState::default());
+        state.handle_success("BEGIN");
+        state.handle_refusal("ROLLBACK", &sqlite.execute_batch("ROLLBACK").unwrap_err().to_string());
+        assert!(!state.in_transaction());
+        state.handle_success("BEGIN");
+        // The node refuses all statements up to its end.
+        for (sql, goes_on) in [("DELETE FROM t", true), ("COMMIT", false)] {
+            state.handle_refusal(sql, "idle; the transaction was rolled back");
+            assert_eq!(state.in_transaction(), goes_on);
         }
     }
 
