@@ -14,7 +14,7 @@ use crate::tls;
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
-    /// Servers of the cluster: one that runs is enough, it knows the others
+    /// Servers of the cluster: one voter or stand-by that runs is enough, it knows the others
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required_unless_present = "config")]
     servers: Vec<String>,
     /// The configuration file of a node of the cluster, for its addresses and its certificate

@@ -5,6 +5,7 @@ mod member;
 use std::io;
 use std::process::ExitCode;
 use std::thread;
+use std::time::Duration;
 
 use clap::Args;
 use dqlite_wire::{Cluster, Connection, Server};
@@ -33,7 +34,7 @@ enum State {
     Healthy = 0,
     /// It serves, and something needs care.
     Degraded = 1,
-    /// There is no leader, so nothing can be read or written.
+    /// No leader was found, so nothing can be read or written.
     Down = 2,
 }
 
@@ -45,20 +46,15 @@ struct Status {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let cluster = options.cluster.cluster()?;
-    let status = match connect::leader(&cluster, options.cluster.patience()) {
-        Ok(mut leader) => {
-            let servers = leader.servers()?;
-            Status::of(&cluster, Some(leader), servers)
-        }
-        Err(error) => {
-            // Any server that runs still knows the members.
-            let known =
-                cluster.servers().iter().find_map(|address| cluster.connect(address).ok()?.servers().ok());
-            let mut status = Status::of(&cluster, None, known.unwrap_or_default());
-            status.problems.insert(0, format!("{error:#}"));
-            status
-        }
+    let status = match options.cluster.cluster() {
+        Ok(cluster) => Status::ask(&cluster, options.cluster.patience()),
+        // An expired certificate for example. As an error its exit status would say that the cluster serves.
+        Err(error) => Status {
+            state: State::Down,
+            leader: None,
+            members: Vec::new(),
+            problems: vec![format!("{error:#}")],
+        },
     };
     if options.json {
         status.print_json()?;
@@ -69,6 +65,22 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 impl Status {
+    fn ask(cluster: &Cluster, patience: Duration) -> Self {
+        match connect::leader(cluster, patience).and_then(|mut leader| Ok((leader.servers()?, leader))) {
+            Ok((servers, leader)) => Self::of(cluster, Some(leader), servers),
+            Err(error) => {
+                // Any server that runs still knows the members.
+                let known = cluster
+                    .servers()
+                    .iter()
+                    .find_map(|address| cluster.connect(address).ok()?.servers().ok());
+                let mut status = Self::of(cluster, None, known.unwrap_or_default());
+                status.problems.insert(0, format!("{error:#}"));
+                status
+            }
+        }
+    }
+
     /// Asks all members. The leader comes first: one that is asked later and has as many entries does not lag.
     fn of(cluster: &Cluster, leader: Option<Connection>, servers: Vec<Server>) -> Self {
         let address = leader.as_ref().map(|leader| leader.address().to_owned());

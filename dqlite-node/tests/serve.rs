@@ -45,6 +45,21 @@ fn three_nodes_become_voters_and_come_back_with_nothing_but_their_directories() 
 }
 
 #[test]
+fn a_node_joins_by_way_of_a_stand_by() {
+    let place = TempDir::new().unwrap();
+    let first = first(place.path());
+    let join = |name: &str, member: &Node| {
+        Node::start(&place.path().join(name), &["--join", &member.address, "--address", &address()])
+    };
+    let _voters = [join("2", &first), join("3", &first)];
+    first.wait_for_roles(3, 0);
+    let stand_by = join("4", &first);
+    stand_by.wait_for_roles(3, 1);
+    let _fifth = join("5", &stand_by);
+    first.wait_for_roles(3, 2);
+}
+
+#[test]
 fn a_node_serves_although_nobody_reads_what_it_says() {
     let (place, own) = (TempDir::new().unwrap(), address());
     let (reader, writer) = std::io::pipe().unwrap();

@@ -108,6 +108,17 @@ fn other_certificates_are_refused_with_the_reason() {
 }
 
 #[test]
+fn with_an_expired_certificate_status_does_not_say_that_the_cluster_serves() {
+    let place = TempDir::new().unwrap();
+    let expired =
+        self_signed(place.path(), "old", |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
+    let expired = expired.each_ref().map(String::as_str);
+    let output = run(&[&["status", "--json", "--servers", &address()], &expired[..]].concat());
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8(output.stdout).unwrap().contains("expired on"));
+}
+
+#[test]
 fn a_renewed_certificate_is_in_use_without_a_restart() {
     let place = TempDir::new().unwrap();
     let certs = place.path().join("certs");

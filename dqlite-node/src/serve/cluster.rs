@@ -1,15 +1,16 @@
 //! Questions of a node to its cluster, asked as a client.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dqlite_wire::{Cluster, Connection, Connector, Error, Server, Socket, Stream, with_port};
+use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Server, Socket, Stream, with_port};
 
 use super::Plan;
-use super::network::Network;
+use super::network::{Network, connect_tcp};
 use crate::members::catching_up;
 use crate::stdio::print_error;
 use crate::tls;
@@ -20,8 +21,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long another node may take to accept a connection before this one counts it as down.
-const REACH_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long another node may take to accept a connection before this one counts it as down: time for two addresses.
+const REACH_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// How often a node that waits for its turn to join asks the leader.
 const CATCH_UP_POLL: Duration = Duration::from_secs(1);
@@ -80,20 +81,19 @@ fn members(plan: &Plan) -> Result<Option<Vec<Server>>, String> {
     let connector = tls::connector(plan.identity.clone());
     let mut reasons = Vec::new();
     let mut answered = false;
-    for address in &plan.settings.join {
-        let found = ask(&connector, address, ANSWER_TIMEOUT).and_then(|(leader, members)| {
-            answered = true;
-            match leader {
-                Some(leader) if leader != *address => {
-                    let (again, members) = ask(&connector, &leader, ANSWER_TIMEOUT)?;
-                    Ok((again == Some(leader)).then_some(members))
-                }
-                leader => Ok(leader.map(|_| members)),
+    let (mut queue, mut asked) = (VecDeque::from(plan.settings.join.clone()), BTreeSet::new());
+    while let Some(address) = queue.pop_front() {
+        if !asked.insert(address.clone()) {
+            continue;
+        }
+        match ask(&connector, &address, ANSWER_TIMEOUT) {
+            Ok((Some(leader), members)) if leader == address => return Ok(Some(members)),
+            Ok((leader, members)) => {
+                answered = true;
+                // Stand-bys and spares name no leader.
+                queue.extend(members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address));
+                leader.into_iter().for_each(|leader| queue.push_front(leader));
             }
-        });
-        match found {
-            Ok(Some(members)) => return Ok(Some(members)),
-            Ok(None) => {}
             Err(error) => reasons.push(error.to_string()),
         }
     }
@@ -130,10 +130,7 @@ pub async fn others_answer(network: &Arc<Network>, own: &str) -> bool {
     let Ok(Ok((own, members))) = known.await else { return false };
     let mut others = tokio::task::JoinSet::new();
     for member in members.into_iter().filter(|member| member.address != own) {
-        others.spawn(tokio::time::timeout(
-            REACH_TIMEOUT,
-            tokio::net::TcpStream::connect(with_port(&member.address)),
-        ));
+        others.spawn(tokio::time::timeout(REACH_TIMEOUT, connect_tcp(with_port(&member.address))));
     }
     while let Some(reached) = others.join_next().await {
         if matches!(reached, Ok(Ok(Ok(_)))) {

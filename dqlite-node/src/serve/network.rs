@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::pin::pin;
@@ -17,10 +17,10 @@ use dqlite_wire::{prepare, with_port};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, copy, split};
 use tokio::net::unix::OwnedReadHalf;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -28,6 +28,9 @@ use crate::stdio::print_error;
 
 /// How long a connection to another node may take, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long one address of a name is tried alone, as RFC 8305 has it.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a client may take for its part of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,7 +142,7 @@ impl Network {
             _ => with_port(address),
         };
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 seconds");
-        let tcp = timeout(CONNECT_TIMEOUT, TcpStream::connect(place)).await.map_err(late)??;
+        let tcp = timeout(CONNECT_TIMEOUT, connect_tcp(place)).await.map_err(late)??;
         prepare(&tcp)?;
         SockRef::from(&tcp).set_tcp_user_timeout(Some(SILENCE_MAX))?;
         let Some(identity) = &self.identity else { return Ok(tcp.into_std()?.into()) };
@@ -161,6 +164,32 @@ impl Network {
         let far = UnixStream::from_std(far)?;
         tokio::spawn(relay(tls, far, CLOSE_TIMEOUT, handle_backlog));
         Ok(near.into())
+    }
+}
+
+/// Connects to any of the addresses that `HOST:PORT` stands for.
+pub async fn connect_tcp(place: String) -> io::Result<TcpStream> {
+    connect_any(lookup_host(place).await?).await
+}
+
+/// The next address is tried too when one has been silent for a moment.
+async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+    let mut addresses = addresses.peekable();
+    let (mut tries, mut failure) =
+        (JoinSet::new(), io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    loop {
+        if let Some(address) = addresses.next() {
+            tries.spawn(TcpStream::connect(address));
+        }
+        let patience = if addresses.peek().is_some() { NEXT_ADDRESS_DELAY } else { CONNECT_TIMEOUT };
+        match timeout(patience, tries.join_next()).await {
+            Ok(Some(tried)) => match tried? {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = error,
+            },
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
     }
 }
 
@@ -291,7 +320,20 @@ mod tests {
     use tokio::runtime::Builder;
     use tokio::time::timeout;
 
-    use super::{FAILURES_MAX, Inside, Network, relay};
+    use super::{CONNECT_TIMEOUT, FAILURES_MAX, Inside, Network, SockRef, TcpListener, connect_any, relay};
+
+    #[test]
+    fn a_silent_address_does_not_hide_the_next_one() {
+        let [silent, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = [&silent, &live].map(|listener| listener.local_addr().unwrap());
+        // With a full backlog the system answers no more.
+        SockRef::from(&silent).listen(0).unwrap();
+        let _waiting = std::net::TcpStream::connect(addresses[0]).unwrap();
+        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let stream = timeout(CONNECT_TIMEOUT, connect_any(addresses.into_iter())).await.unwrap().unwrap();
+            assert_eq!(stream.peer_addr().unwrap(), addresses[1]);
+        });
+    }
 
     #[test]
     fn a_client_that_reads_nothing_is_given_up_when_the_library_closes_its_connection() {

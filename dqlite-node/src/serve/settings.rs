@@ -26,7 +26,7 @@ pub struct Settings {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<PathBuf>,
-    /// Nodes of the cluster to join; one that answers is enough. Only an empty directory joins
+    /// Nodes of the cluster to join; one voter or stand-by that answers is enough. Only an empty directory joins
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub join: Vec<String>,
