@@ -1,34 +1,28 @@
 //! Backups of a running cluster: one database as a file, or all of them as of one moment.
 //!
-//! A backup has its name only when it is whole and durable. Nobody but its owner can read it. `collection` keeps the
-//! newest ones.
+//! A backup has its name only when it is whole and durable. Nobody but its owner can read it. `partial` writes a file,
+//! `collection` keeps the newest backups.
 
 mod collection;
+mod partial;
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
-use dqlite_wire::{Connection, Error, Files, Parts, code};
+use dqlite_wire::{Connection, Error, Parts, code};
 
+use self::partial::Partial;
 use crate::cancel::until_signal;
 use crate::files::{self, parent, sync_names};
 use crate::stdio::{print, print_error};
 use crate::{connect, database_name, sqlite};
 
 const BROKE_OFF: &str = "the backup broke off; nothing was kept of it";
-
-/// Bytes of a backup that are written before they are synced.
-const PART_BYTES: usize = 4 << 20;
-
-/// The least time for so many bytes, which makes 50 MiB a second: the writers of the node that sends them go before.
-const PART_TIME: Duration = Duration::from_millis(80);
 
 /// How much a node on this machine is preferred by the processor.
 const NICENESS: i32 = 10;
@@ -168,7 +162,7 @@ fn write_database(parts: &mut Parts, next: &mut Option<(String, u64)>, target: &
     let mut partial = Partial::new(target)?;
     let database = next.as_ref().map(|(name, _)| name.clone());
     while let Some((_, offset)) = next.take_if(|(name, _)| Some(&*name) == database.as_ref()) {
-        partial.seek(SeekFrom::Start(offset))?;
+        partial.go_to(offset);
         parts.copy_to(&mut partial).context(BROKE_OFF)?;
         *next = parts.next_part().context(BROKE_OFF)?;
     }
@@ -208,68 +202,5 @@ impl Drop for Unfinished {
         if let Err(error) = files::remove(&self.path) {
             print_error(format_args!("dqlite-node: cannot delete {}: {error}", self.path.display()));
         }
-    }
-}
-
-/// A database that is being written. Its bytes reach the disk as they come: all at once they would hold up the syncs of a
-/// node on the same disk.
-struct Partial {
-    path: PathBuf,
-    file: File,
-    unsynced: usize,
-    /// When the first of the unsynced bytes was awaited.
-    began: Instant,
-}
-
-impl Partial {
-    fn new(path: &Path) -> anyhow::Result<Self> {
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-        let file = file.with_context(|| format!("{}: cannot write there", path.display()))?;
-        Ok(Self { path: path.to_owned(), file, unsynced: 0, began: Instant::now() })
-    }
-
-    /// Adds the log to the database.
-    fn fill_log(&self, files: &mut Files) -> anyhow::Result<()> {
-        let path = PathBuf::from(format!("{}-wal", self.path.display()));
-        let mut log = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        let copied = files.copy_to(&mut log).context(BROKE_OFF);
-        let copied = copied.and_then(|()| sqlite::settle(&self.path));
-        match fs::remove_file(&path) {
-            // SQLite has deleted it.
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed?,
-        }
-        copied
-    }
-
-    fn finish(self) -> anyhow::Result<()> {
-        sqlite::settle(&self.path).context("the server sent no database")?;
-        // Before the backup gets its name: else a crash can leave that with half of it.
-        self.file.sync_all()?;
-        Ok(sync_names(parent(&self.path))?)
-    }
-}
-
-impl Write for Partial {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.file.write(bytes)?;
-        self.unsynced += count;
-        if self.unsynced >= PART_BYTES {
-            self.flush()?;
-            std::thread::park_timeout(PART_TIME.saturating_sub(self.began.elapsed()));
-            self.began = Instant::now();
-        }
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.unsynced = 0;
-        self.file.sync_data()
-    }
-}
-
-impl Seek for Partial {
-    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        self.file.seek(position)
     }
 }
