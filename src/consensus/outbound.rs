@@ -5,11 +5,11 @@
 //! asking node gave when it connected.
 
 use raft::eraftpb::{Message as RaftMessage, MessageType};
-use raft::{ProgressState, RawNode};
+use raft::{Progress, ProgressState, RawNode};
 
 use super::Effect;
 use super::adapter::Consensus;
-use super::log_view::Wanted;
+use super::log_view::{LogView, Wanted};
 use super::seeded_bugs::SeededBug;
 use crate::base::{Entry, Index, NodeId, Term, Unread, limits};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, TimeoutNow, VoteResult};
@@ -138,7 +138,8 @@ impl Consensus {
 
     /// Builds a heartbeat: an append without entries, after an entry of this term. That is the last one that
     /// the peer is known to have. Where that is of an older term or no longer in the log, it is the last of
-    /// all.
+    /// all. For a peer that gets no more entries for now it is the last one that was sent: if that was lost, nothing
+    /// else would be refused.
     fn translate_heartbeat(&mut self, message: &RaftMessage) -> Translated {
         let short = self.has_bug(SeededBug::ShortAppends);
         let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else {
@@ -157,7 +158,10 @@ impl Consensus {
                 .filter(|_| index >= leadership.first || short)
                 .map(|term| (index, term))
         };
-        let Some((prev_index, prev_term)) = term_at(matched).or_else(|| term_at(last)) else {
+        let sent_to = leadership.known_peer(NodeId(message.to)).and_then(|peer| peer.sent_to);
+        let sent =
+            sent_to.filter(|_| is_busy(progress, raw.store())).min(Some(Index(progress.next_idx).prev()));
+        let Some((prev_index, prev_term)) = term_at(sent.unwrap_or(matched)).or_else(|| term_at(last)) else {
             return Translated::Nothing;
         };
         let peer = leadership.peer(NodeId(message.to));
@@ -232,13 +236,7 @@ impl Consensus {
             let peers = raw.raft.prs().iter().filter(|(id, _)| **id != raw.raft.id);
             let mut needing =
                 peers.map(|(_, progress)| progress).filter(|it| it.next_idx == first.0).peekable();
-            // A peer that is being probed is not known to have messages on their way.
-            let is_busy = |progress: &raft::Progress| {
-                let window = limits::APPEND_BYTES_IN_FLIGHT;
-                progress.state == ProgressState::Replicate
-                    && raw.store().bytes_between(progress.matched + 1, first.0, window) > window
-            };
-            if needing.peek().is_some() && needing.all(is_busy) {
+            if needing.peek().is_some() && needing.all(|progress| is_busy(progress, raw.store())) {
                 continue;
             }
             // A peer that answers older messages needs entries from further on, which are being read already.
@@ -285,4 +283,12 @@ impl Consensus {
     pub fn handle_send_failed(&mut self, to: NodeId) {
         self.call("unreachable", |raw| raw.report_unreachable(to.0));
     }
+}
+
+/// Whether so many bytes are on their way to a peer that no more are read from disk for it. One that is being probed is
+/// not known to have any.
+fn is_busy(progress: &Progress, log: &LogView) -> bool {
+    let window = log.bytes_in_flight_max();
+    progress.state == ProgressState::Replicate
+        && log.bytes_between(progress.matched + 1, progress.next_idx, window) > window
 }

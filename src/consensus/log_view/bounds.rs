@@ -20,6 +20,11 @@ impl LogView {
         limits::APPEND_BYTES
     }
 
+    /// Bytes on their way to one peer above which no more are read from disk for it: as many appends with any bounds.
+    pub(in crate::consensus) fn bytes_in_flight_max(&self) -> u64 {
+        limits::APPEND_BYTES_IN_FLIGHT / limits::APPEND_BYTES * self.append_bytes()
+    }
+
     /// Acts as if the bound of the cache were zero.
     #[cfg(test)]
     pub(in crate::consensus) fn forget_payloads(&mut self) {

@@ -3,7 +3,7 @@
 use super::harness::*;
 use crate::base::log_lines::lines_of;
 use crate::base::{EntryKind, Index, NodeId, Role, Term, Unread, limits};
-use crate::codec::peer::{Message, RequestVote, TimeoutNow, VoteResult};
+use crate::codec::peer::{AppendEntries, Message, RequestVote, TimeoutNow, VoteResult};
 use crate::consensus::Change;
 
 /// Node 1 of three follows 2 in term 2; entries 1 of term 1 and 2 of term 2 are durable.
@@ -516,6 +516,34 @@ fn entries_are_read_for_a_peer_though_another_one_is_stuck_at_the_same_entry() {
         news.contains(&crate::consensus::Effect::ReadEntries { first: Index(4), last: Index(4) }),
         "{news:?}"
     );
+}
+
+#[test]
+fn a_peer_that_has_lost_a_whole_window_of_entries_gets_them_again() {
+    let mut node = leader();
+    (2..=3).for_each(|peer| node.receive(peer, result(2, 0, 2)));
+    node.consensus.propose(EntryKind::Command, crate::base::Payload::from_bytes(&vec![7; 9 << 20])).unwrap();
+    node.persist_all();
+    node.propose(4);
+    node.persist_all();
+    node.receive(3, result(2, 0, 4));
+    let raw = node.consensus.raw.as_mut().unwrap();
+    raw.raft.mut_prs().get_mut(2).unwrap().next_idx = 4;
+    raw.mut_store().forget_payloads();
+    node.sent.clear();
+    node.take_news();
+    for _ in 0..3 {
+        node.wait(HEARTBEAT);
+        // Its log ends at 2.
+        for message in node.sent_to(2) {
+            let Message::AppendEntries(AppendEntries { prev_index: Index(prev), .. }) = message else {
+                panic!("{message:?}")
+            };
+            node.receive(2, result(2, if prev > 2 { prev } else { 0 }, 2));
+        }
+    }
+    let reads = |effect: &_| matches!(effect, crate::consensus::Effect::ReadEntries { first: Index(3), .. });
+    assert!(node.take_news().iter().any(reads));
 }
 
 #[test]
