@@ -101,6 +101,10 @@ impl Consensus {
                 log::warn!("committed entries from {first} on cannot be read yet: {text}");
                 self.application.again_at = Some(self.now.after(limits::LOG_READ_RETRY));
             }
+            // Their segments are deleted before the snapshot is reported as installed.
+            Err(_) if self.is_installing() => {
+                self.application.again_at = Some(self.now.after(limits::LOG_READ_RETRY))
+            }
             Err(_) if self.application.failures < TRIES => {
                 self.application.failures += 1;
                 self.hand_out();

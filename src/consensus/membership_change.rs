@@ -222,7 +222,9 @@ impl Consensus {
     /// The configuration in which this node does not vote is committed: another one has to lead.
     pub(super) fn step_down_if_removed(&mut self) {
         let leads = self.raw.as_ref().is_some_and(|raw| raw.raft.state == StateRole::Leader);
-        if leads && !is_voter(&self.membership.committed().configuration, self.config.id) {
+        // A node that still replays its log may have got its vote by a later one.
+        let configurations = [self.membership.committed(), self.membership.in_force()];
+        if leads && !configurations.iter().any(|placed| is_voter(&placed.configuration, self.config.id)) {
             self.step_down();
         }
     }

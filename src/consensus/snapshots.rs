@@ -122,6 +122,7 @@ impl Consensus {
         let Some(leadership) = &mut self.leadership else { return };
         let peer = leadership.peer(to);
         peer.installs_until = None;
+        peer.log_end.take_if(|end| *end == Index(0));
         peer.snapshot_failures = peer.snapshot_failures.saturating_add(1);
         let pause = snapshot_pause(peer.snapshot_failures);
         let paused = SnapshotPause { until: self.now.after(pause), unreadable };
@@ -223,6 +224,10 @@ impl Consensus {
         if progress.state == ProgressState::Snapshot {
             // It may be sent nothing but labels, whose answers do not count elsewhere.
             peer.heard = Some(self.now);
+        }
+        if answer.rejected == 0 && last.0 == progress.matched && last > Index(0) {
+            // It has accepted a heartbeat, as it does during an installation, too.
+            return;
         }
         let before = peer.log_end.replace(last).filter(|before| *before != last);
         if progress.state != ProgressState::Snapshot || peer.installs_until.is_none() {

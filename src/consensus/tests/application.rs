@@ -1,6 +1,7 @@
 //! Application of a log of which only the end is in memory after a start.
 
 use super::harness::*;
+use super::snapshots::head;
 use crate::base::{Entry, EntryKind, Index, Payload, Role, Unread, limits};
 use crate::consensus::{Effect, Restored};
 
@@ -10,10 +11,17 @@ fn started() -> Node {
 }
 
 fn started_as(ids: &[u64]) -> Node {
-    let mut stored = Stored::fresh(&voters(ids));
-    stored.entries.extend((2..=9).map(|index| entry(index, 1, EntryKind::Command, bytes(index))));
+    started_with(Stored::fresh(&voters(ids)))
+}
+
+/// Fills the log with commands up to 9.
+fn started_with(mut stored: Stored) -> Node {
+    let first = stored.entries.len() as u64 + 1;
+    stored.entries.extend((first..=9).map(|index| entry(index, 1, EntryKind::Command, bytes(index))));
     let on_disk = |entry: Entry| match entry.index.0 {
-        2..=7 => Entry { payload: Payload::on_disk(entry.payload.len()), ..entry },
+        ..=7 if entry.kind == EntryKind::Command => {
+            Entry { payload: Payload::on_disk(entry.payload.len()), ..entry }
+        }
         _ => entry,
     };
     let restored = stored.restored();
@@ -54,6 +62,23 @@ fn what_is_on_disk_only_is_read_and_applied_piece_by_piece() {
     assert_eq!(node.applied_numbers(), [2, 3, 4, 5, 6, 7, 8, 9, 11]);
     assert!(node.consensus.has_applied_own_term());
     assert_eq!(node.take_news(), []);
+}
+
+#[test]
+fn entries_that_a_snapshot_deletes_while_they_are_read_are_not_missed() {
+    let mut node = started_as(&[1, 2, 3]);
+    node.receive(2, append(2, (9, 1), 9, &[]));
+    node.offer(2, head(2, 30, 2, &voters(&[1, 2, 3])));
+    node.persist_all();
+    assert!(node.consensus.handle_snapshot_received());
+    assert!(node.take_news().contains(&Effect::ReadEntries { first: Index(2), last: Index(3) }));
+    for _ in 0..10 {
+        node.consensus.handle_entries_read(Index(2), Err("gone".to_owned().into()));
+        node.poll();
+    }
+    node.consensus.handle_snapshot_installed(Ok(()));
+    node.poll();
+    assert_eq!((node.consensus.unavailable(), node.consensus.applied_index()), (None, Index(30)));
 }
 
 #[test]
@@ -114,4 +139,26 @@ fn a_committed_membership_survives_a_truncation_before_it_is_applied() {
     assert_eq!([read(&mut node), read(&mut node)], [(4, 5), (6, 7)]);
     assert_eq!(node.applied_numbers(), [2, 3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(node.consensus.configuration(), &with_spare(4));
+}
+
+#[test]
+fn a_leader_does_not_step_down_when_it_replays_the_time_before_its_vote() {
+    let mut stored = Stored::fresh(&voters(&[2, 3]));
+    stored.entries.push(change(2, 1, &servers(&[(1, Role::StandBy), (2, Role::Voter), (3, Role::Voter)])));
+    let mut node = started_with(stored);
+    node.receive(2, append(2, (9, 1), 9, &[change(10, 2, &voters(&[1, 2, 3]))]));
+    node.persist_all();
+    let mut news = node.take_news().into_iter();
+    let Some(Effect::ReadEntries { first, last }) = news.rfind(|it| matches!(it, Effect::ReadEntries { .. }))
+    else {
+        panic!("no read")
+    };
+    node.wait(2 * ELECTION);
+    for pre_vote in [true, false] {
+        node.receive(2, vote(3, true, Some(pre_vote)));
+        node.persist_all();
+    }
+    assert!(node.consensus.is_leader() && node.consensus.applied_index() < Index(2));
+    return_entries(&mut node, first, last);
+    assert!(node.consensus.is_leader() && node.consensus.applied_index() >= Index(2));
 }

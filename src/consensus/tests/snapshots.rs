@@ -16,7 +16,7 @@ fn meta(index: u64, term: u64, configuration: &Configuration) -> SnapshotMeta {
     SnapshotMeta { index: Index(index), term: Term(term), configuration, configuration_index: Index(1) }
 }
 
-fn head(term: u64, index: u64, last_term: u64, configuration: &Configuration) -> InstallSnapshot {
+pub(super) fn head(term: u64, index: u64, last_term: u64, configuration: &Configuration) -> InstallSnapshot {
     InstallSnapshot {
         term: Term(term),
         meta: meta(index, last_term, configuration),
@@ -26,7 +26,7 @@ fn head(term: u64, index: u64, last_term: u64, configuration: &Configuration) ->
 }
 
 impl Node {
-    fn offer(&mut self, from: u64, head: InstallSnapshot) -> Offer {
+    pub(super) fn offer(&mut self, from: u64, head: InstallSnapshot) -> Offer {
         let offer = self.consensus.handle_snapshot_offer(NodeId(from), "address", head, self.now);
         self.poll();
         offer

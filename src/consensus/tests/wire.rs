@@ -626,6 +626,31 @@ fn entries_behind_a_snapshot_are_read_though_those_before_it_are_gone() {
 }
 
 #[test]
+fn an_accepted_heartbeat_is_not_the_end_of_an_installation() {
+    let mut node = without_old_segments();
+    node.consensus.handle_snapshot_sent(NodeId(3), Ok(8));
+    node.receive(3, result(2, crate::consensus::inbound::LABELS_FROM, 0));
+    node.receive(3, result(2, 0, 3));
+    assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
+}
+
+#[test]
+fn a_failed_installation_is_over_when_the_next_snapshot_is_sent() {
+    let mut node = without_old_segments();
+    node.receive(3, result(2, 5, 0));
+    let is_sent_again = |_| {
+        node.wait(HEARTBEAT);
+        node.receive(2, result(2, 0, 9));
+        node.receive(3, result(2, 0, 3));
+        sends_snapshot(&mut node)
+    };
+    assert!((0..10).any(is_sent_again));
+    node.consensus.handle_snapshot_sent(NodeId(3), Ok(8));
+    node.receive(3, result(2, crate::consensus::inbound::LABELS_FROM, 3));
+    assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
+}
+
+#[test]
 fn an_accepted_heartbeat_does_not_end_the_pause_after_a_failed_snapshot() {
     let mut node = without_old_segments();
     node.receive(3, result(2, 5, 3));
