@@ -24,6 +24,9 @@ use crate::{connect, database_name, sqlite};
 
 const BROKE_OFF: &str = "the backup broke off; nothing was kept of it";
 
+/// Files of a backup that are open at a time: half of the usual limit for descriptors.
+const OPEN_FILES_MAX: usize = 512;
+
 /// How much a node on this machine is preferred by the processor.
 const NICENESS: i32 = 10;
 
@@ -105,7 +108,7 @@ fn fill_one(mut leader: Connection, database: &str, file: &Path) -> anyhow::Resu
         let mut parts = leader.dump_parts(database)?;
         return match parts.next_part() {
             Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
-            first => write_database(&mut parts, &mut first?, file),
+            first => write_database(&mut parts, &mut first?, file)?.finish(),
         };
     }
     let mut files = match leader.dump(database) {
@@ -145,20 +148,29 @@ fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<()> {
 }
 
 fn fill_all(leader: Connection, directory: &Path) -> anyhow::Result<usize> {
-    let (mut parts, mut count) = (leader.dump_parts("")?, 0);
+    let (mut parts, mut count, mut large) = (leader.dump_parts("")?, 0, Vec::new());
     let mut next = parts.next_part().context(BROKE_OFF)?;
     while let Some((database, _)) = &next {
         let file = database_name::to_path(directory, database, count)?;
-        write_database(&mut parts, &mut next, &file)?;
+        match write_database(&mut parts, &mut next, &file)? {
+            // The server ends a backup of which nothing is read for long.
+            partial if partial.is_large() && large.len() < OPEN_FILES_MAX => large.push(partial),
+            partial => partial.finish()?,
+        }
         count += 1;
     }
+    large.into_iter().try_for_each(Partial::finish)?;
     // Else it would count as a backup, for which an older one is deleted.
     ensure!(count > 0, "the cluster has no databases: nothing was written");
     Ok(count)
 }
 
 /// Writes the database whose first part is `next`, which is then the first part of another one.
-fn write_database(parts: &mut Parts, next: &mut Option<(String, u64)>, target: &Path) -> anyhow::Result<()> {
+fn write_database(
+    parts: &mut Parts,
+    next: &mut Option<(String, u64)>,
+    target: &Path,
+) -> anyhow::Result<Partial> {
     let mut partial = Partial::new(target)?;
     let database = next.as_ref().map(|(name, _)| name.clone());
     while let Some((_, offset)) = next.take_if(|(name, _)| Some(&*name) == database.as_ref()) {
@@ -166,7 +178,7 @@ fn write_database(parts: &mut Parts, next: &mut Option<(String, u64)>, target: &
         parts.copy_to(&mut partial).context(BROKE_OFF)?;
         *next = parts.next_part().context(BROKE_OFF)?;
     }
-    partial.finish()
+    Ok(partial)
 }
 
 /// A directory beside the target for what is not finished, which only its owner may enter. Dropping it deletes it; what a

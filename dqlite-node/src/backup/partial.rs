@@ -65,6 +65,12 @@ impl Partial {
         copied
     }
 
+    /// Whether [`Self::finish`] may take more than a second.
+    pub fn is_large(&self) -> bool {
+        self.received.whole_to > 32 * STEP_BYTES
+    }
+
+    /// Makes the file an ordinary database, and durable.
     pub fn finish(mut self) -> anyhow::Result<()> {
         while self.received.whole_to - self.written_back > STEP_BYTES {
             self.end_step();

@@ -357,6 +357,23 @@ fn a_server_that_breaks_off_or_sends_nonsense_leaves_no_backup() {
 }
 
 #[test]
+fn a_large_database_is_finished_only_when_the_server_has_sent_all_others() {
+    let part = |name: &[u8; 8], offset: u64, bytes: u32| {
+        let head = [&(2 + bytes / 8).to_le_bytes()[..], &[65, 0, 0, 0], name, &offset.to_le_bytes()];
+        [head.concat(), vec![1; bytes as usize]].concat()
+    };
+    let address = half_a_backup(true, move |mut stream| {
+        let rest = [part(b"app\0\0\0\0\0", 4096, 33 << 20), part(b"next\0\0\0\0", 0, 4096)];
+        stream.write_all(&rest.concat()).and_then(|()| stream.shutdown(Shutdown::Write)).unwrap();
+        std::thread::spawn(move || std::io::copy(&mut stream, &mut std::io::sink()));
+    });
+    let place = TempDir::new().unwrap();
+    let output = run(&["backup", "--servers", &address, "--all", place.path().join("all").to_str().unwrap()]);
+    // Not that the first one is no database.
+    assert!(refused(&output).contains("the backup broke off"), "{}", stderr(&output));
+}
+
+#[test]
 fn a_backup_that_is_cancelled_leaves_nothing_and_takes_along_what_a_killed_one_left() {
     let place = TempDir::new().unwrap();
     let clients = Mutex::new(Vec::new());

@@ -224,8 +224,10 @@ impl Core {
             name => state.database.name() == name,
         };
         let wanted = self.databases.iter().filter(|(_, state)| is_wanted(state));
-        let images: VecDeque<Image> =
+        let mut images: VecDeque<Image> =
             wanted.map(|(db, state)| Image::in_any_order(conn, db, &state.database)).collect();
+        // Each keeps its replaced pages until its turn, and a larger one may keep more.
+        images.make_contiguous().sort_by_key(Image::len);
         if images.is_empty() && !name.is_empty() {
             return self.fail(conn, &failure::DATABASE_MISSING, now);
         }

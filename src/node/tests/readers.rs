@@ -233,6 +233,20 @@ fn a_dump_in_parts_sends_replaced_pages_first_and_each_page_once() {
 }
 
 #[test]
+fn a_small_database_does_not_wait_for_the_dump_of_a_large_one() {
+    let (mut world, other) = (World::with_limits(u64::MAX), ConnectionId(77));
+    world.connect(other);
+    world.send(other, &Request::Open { filename: b"tiny", flags: 0, vfs: b"" });
+    world.answers(other);
+    world.exec(other, "UPDATE");
+    world.run_write(false);
+    world.sync();
+    world.dump_parts(B);
+    let first = world.take(B, 64);
+    assert!(first.windows(4).any(|name| name == b"tiny"), "{first:?}");
+}
+
+#[test]
 fn a_dump_has_the_pages_that_were_evicted() {
     let mut world = World::with_limits(u64::MAX);
     let database = Arc::clone(&world.databases[&A]);
