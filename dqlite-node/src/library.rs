@@ -36,7 +36,13 @@ pub fn set_memory(mib: u32) -> anyhow::Result<()> {
         matches!(mib, 0 | 16..=1_048_576),
         "--memory: 0, or MiB from 16 to 1048576 expected, found {mib}"
     );
-    set_variable("LIBDQLITE_MEMORY_MIB", &mib.to_string());
+    let (name, value) = ("LIBDQLITE_MEMORY_MIB", mib.to_string());
+    if std::env::var(name).is_ok_and(|other| other != value) {
+        crate::stdio::print_error(format_args!(
+            "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"
+        ));
+    }
+    set_variable(name, &value);
     Ok(())
 }
 

@@ -34,6 +34,7 @@ usr/lib/$triplet/libcowsql.so.0 -> libcowsql.so.0.0.1
 usr/lib/$triplet/libdqlite.so -> libdqlite.so.0.0.1
 usr/lib/$triplet/libdqlite.so.0 -> libdqlite.so.0.0.1" "$(tree "$scratch/stage")"
 same "what dqlite-run loads" "/usr/lib/$triplet/libdqlitevfs.so" "$(sed -n 's/^library=//p' "$scratch/stage/usr/bin/dqlite-run")"
+same "the help of dqlite-run" "usage:" "$("$scratch/stage/usr/bin/dqlite-run" --help | awk 'NR == 1 { print $1 }')"
 ask() { PKG_CONFIG_PATH="$scratch/stage/usr/lib/$triplet/pkgconfig" pkg-config "$@" dqlite; }
 same "version of the pkg-config file" "$version" "$(ask --modversion)"
 same "libdir of the pkg-config file" "/usr/lib/$triplet" "$(ask --variable=libdir)"

@@ -36,7 +36,7 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
                 if members.iter().any(|member| member.address == plan.address) {
                     bail!(
                         "the cluster has a node at {0} already: if that one is lost, remove it first (dqlite-node \
-                         remove {0}); else take another --address",
+                         remove --servers ... {0}); else take another --address",
                         plan.address
                     );
                 }
@@ -45,10 +45,18 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
             Ok(None) if Instant::now() > end => bail!(
                 "--join: the nodes answer, but none knows a leader: start more nodes of the cluster, or name another one"
             ),
-            Ok(None) => std::thread::park_timeout(Duration::from_millis(100)),
-            Err(error) => bail!("--join: no node of the cluster can be used: {error}"),
+            Err(errors) if Instant::now() > end || !errors.iter().any(does_not_listen) => {
+                let reasons: Vec<String> = errors.iter().map(Error::to_string).collect();
+                bail!("--join: no node of the cluster can be used: {}", reasons.join("; "));
+            }
+            // Nodes are often started together.
+            Ok(None) | Err(_) => std::thread::park_timeout(Duration::from_millis(100)),
         }
     }
+}
+
+fn does_not_listen(error: &Error) -> bool {
+    matches!(error, Error::Io { error, .. } if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
@@ -77,7 +85,7 @@ pub fn knows(plan: &Plan) -> Option<bool> {
 }
 
 /// The members as the leader lists them; `None` where no node knows a leader. An error has the reasons of all nodes.
-fn members(plan: &Plan) -> Result<Option<Vec<Server>>, String> {
+fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
     let connector = tls::connector(plan.identity.clone());
     let mut reasons = Vec::new();
     let mut answered = false;
@@ -94,10 +102,10 @@ fn members(plan: &Plan) -> Result<Option<Vec<Server>>, String> {
                 queue.extend(members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address));
                 leader.into_iter().for_each(|leader| queue.push_front(leader));
             }
-            Err(error) => reasons.push(error.to_string()),
+            Err(error) => reasons.push(error),
         }
     }
-    if answered { Ok(None) } else { Err(reasons.join("; ")) }
+    if answered { Ok(None) } else { Err(reasons) }
 }
 
 /// The leader and the members, as the node at `address` knows them.
