@@ -170,7 +170,9 @@ class Languages:
         if not self.programs.options.divert:
             raise Missing("no --divert")
         release = "2.1.9"
-        python, tests = self.python(f"SQLAlchemy=={release}", "pytest==8.*"), os.path.join(self.build, f"sqlalchemy-{release}")
+        # The last two read the package with its tests.
+        python = self.python(f"SQLAlchemy=={release}", "pytest==8.*", "setuptools==80.*", "cython")
+        tests = os.path.join(self.build, f"sqlalchemy-{release}")
         if not os.path.exists(tests):
             must([python, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "-d", self.build,
                   f"SQLAlchemy=={release}"])
