@@ -350,7 +350,9 @@ impl Simulation {
                 Server::CNode(it) => it.term_at(last),
                 Server::Down(_) => None,
             };
-            let complete = covered >= last || has == self.checker.committed_term(last);
+            let committed = self.checker.committed_term(last);
+            // Votes may arrive when a later term has committed entries already.
+            let complete = covered >= last || has == committed || committed > Some(term);
             must!(complete, "leads term {term} without the committed entry {last}");
         }
         let place = &self.places[usize::try_from(id - 1).unwrap()];
