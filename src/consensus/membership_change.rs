@@ -152,7 +152,7 @@ impl Consensus {
         let stored = self.stored_by(promotion.id);
         if self.takes_snapshot(promotion.id) {
             promotion.handle_snapshot(None, now);
-        } else if self.catches_up_after_snapshot(promotion.id) {
+        } else if self.tail_of(promotion.id).is_some() {
             promotion.handle_snapshot(Some(stored), now);
         }
         match promotion.handle_progress(stored, last, now, timeout) {

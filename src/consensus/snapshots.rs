@@ -205,7 +205,7 @@ impl Consensus {
         let raw = self.raw.as_ref().filter(|raw| raw.raft.state == StateRole::Leader && keeps)?;
         let awaited = raw.raft.prs().iter().filter_map(|(&id, progress)| match progress.state {
             ProgressState::Snapshot => Some(Index(progress.pending_snapshot).next()),
-            _ => Some(self.leadership.as_ref()?.known_peer(NodeId(id))?.tail?.stored.next()),
+            _ => self.tail_of(NodeId(id)).map(|tail| tail.stored.next()),
         });
         awaited.min()
     }
@@ -268,9 +268,9 @@ impl Consensus {
             && (peer.installs_until.is_none() || answers)
     }
 
-    /// Whether this peer gets the entries that were appended during its snapshot.
-    pub(super) fn catches_up_after_snapshot(&self, id: NodeId) -> bool {
-        self.leadership.as_ref().and_then(|it| it.known_peer(id)).is_some_and(|peer| peer.tail.is_some())
+    /// The entries that were appended during this peer's snapshot, while it gets them.
+    pub(super) fn tail_of(&self, id: NodeId) -> Option<Tail> {
+        self.leadership.as_ref()?.known_peer(id)?.tail
     }
 
     /// Whether a heartbeat of `from`, after an entry that is not here, would be refused with the index of the

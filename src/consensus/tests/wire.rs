@@ -470,9 +470,8 @@ fn unable_to_read(passes: bool) -> Node {
     node
 }
 
-/// A follower that was paused answers many older messages, each of which moves the entry that it needs next.
-#[test]
-fn entries_that_are_being_read_for_a_peer_are_not_read_again() {
+/// A leader that has committed entries up to 9, of which node 3 has acknowledged two.
+fn with_node_3_behind() -> Node {
     let mut node = leader();
     (2..=3).for_each(|peer| node.receive(peer, result(2, 0, 2)));
     for number in 3..=9 {
@@ -480,6 +479,13 @@ fn entries_that_are_being_read_for_a_peer_are_not_read_again() {
     }
     node.persist_all();
     node.receive(2, result(2, 0, 9));
+    node
+}
+
+/// A follower that was paused answers many older messages, each of which moves the entry that it needs next.
+#[test]
+fn entries_that_are_being_read_for_a_peer_are_not_read_again() {
+    let mut node = with_node_3_behind();
     node.consensus.handle_send_failed(NodeId(3));
     node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
     node.take_news();
@@ -595,13 +601,7 @@ fn an_entry_that_was_replaced_within_a_burst_of_messages_is_no_conflict() {
 /// A leader whose segments up to its snapshot at 5 are deleted, though its log has them. Node 3 has entries up to 3, and
 /// is sent the snapshot.
 fn without_old_segments() -> Node {
-    let mut node = leader();
-    (2..=3).for_each(|peer| node.receive(peer, result(2, 0, 2)));
-    for number in 3..=9 {
-        node.propose(number);
-    }
-    node.persist_all();
-    node.receive(2, result(2, 0, 9));
+    let mut node = with_node_3_behind();
     node.consensus
         .compact(crate::codec::membership::SnapshotMeta { index: Index(5), ..snapshot_at_9() }, Index(1));
     node.consensus.handle_send_failed(NodeId(3));
