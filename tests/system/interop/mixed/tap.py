@@ -17,6 +17,7 @@ import hashlib
 import json
 import os
 import random
+import socket
 import struct
 import sys
 import time
@@ -228,18 +229,33 @@ class Tap:
         elif kind == "append_entries_result" and record["rejected"] < 1 << 62:
             self.answered[pair] = [record["term"], record["rejected"], record["last_log_index"], record["went"]]
 
-    async def accept(self, to, reader, writer):
-        self.count += 1
-        link = Link(self, self.count, to, reader, writer)
-        self.links.add(link)
+    def accept(self, to):
         try:
-            await link.run()
-        finally:
-            self.links.discard(link)
+            connection, _ = self.servers[to].accept()
+        except (BlockingIOError, ConnectionError):
+            return
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        link = asyncio.ensure_future(self.serve(to, connection))
+        self.links.add(link)
+        link.add_done_callback(self.links.discard)
 
-    async def up(self, node):
+    async def serve(self, to, connection):
+        reader, writer = await asyncio.open_connection(sock=connection)
+        self.count += 1
+        await Link(self, self.count, to, reader, writer).run()
+
+    def up(self, node):
+        """Without asyncio's server: one that is closed just after an accept leaves that connection open and unread, and the node that
+        made it never dials again."""
         if node not in self.servers:
-            self.servers[node] = await asyncio.start_server(lambda r, w: self.accept(node, r, w), *self.listen[node])
+            self.servers[node] = listener = socket.create_server(self.listen[node])
+            listener.setblocking(False)
+            asyncio.get_running_loop().add_reader(listener, self.accept, node)
+
+    def down(self, node):
+        if listener := self.servers.pop(node, None):
+            asyncio.get_running_loop().remove_reader(listener)
+            listener.close()
 
     async def command(self, what, **args):
         if what == "up":
@@ -247,10 +263,9 @@ class Tap:
                 self.targets[args["node"]] = address(args["target"])
             if args.get("listen"):
                 self.listen[args["node"]] = address(args["listen"])
-            await self.up(args["node"])
+            self.up(args["node"])
         elif what == "down":
-            if server := self.servers.pop(args["node"], None):
-                server.close()
+            self.down(args["node"])
         elif what == "rule":
             for source in args["source"]:
                 for to in args["to"]:
