@@ -211,15 +211,12 @@ impl Consensus {
 
     /// Leadership has begun or ended: the log's state for peers belonged to the last one.
     fn begin_supply(&mut self) {
-        let anywhere = self.has_bug(SeededBug::ShortAppends);
-        let first =
-            self.leadership.as_ref().map_or(Index(0), |it| if anywhere { Index(0) } else { it.first });
         let Some(raw) = &mut self.raw else { return };
         #[cfg(test)]
         if self.seeded_bugs == Some(SeededBug::LastingPause) {
-            return raw.mut_store().begin_supply_wrongly(first);
+            return raw.mut_store().begin_supply_wrongly();
         }
-        raw.mut_store().begin_supply(first);
+        raw.mut_store().begin_supply();
     }
 
     /// Makes this node unavailable, for good.

@@ -11,6 +11,7 @@ use super::adapter::Consensus;
 use super::log_view::handle;
 use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
+use super::partial_appends::withholds_commit;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Entry, EntryKind, Index, NodeId, Term, Time, limits};
 use crate::codec::membership::Configuration;
@@ -101,7 +102,8 @@ impl Consensus {
         let term = Term(raw.raft.term);
         let last_index = if self.is_installing() { Index(0) } else { Index(raw.raft.raft_log.persisted) };
         if self.persistence.durable_term() == Some(term) {
-            let result = AppendResult { term, rejected: label, last_index, features: Some(0) };
+            let result =
+                AppendResult { term, rejected: label, last_index, features: Some(AppendResult::EXACT) };
             self.send(vec![OutboundMessage { to, message: Message::AppendResult(result) }]);
         } else {
             let mut message = raft_message(MessageType::MsgAppendResponse, self.config.id, to, term);
@@ -131,7 +133,9 @@ impl Consensus {
             self.fail(&text);
             return;
         }
-        self.note_commit_of(from, append.term, append.commit);
+        if !withholds_commit(&append) {
+            self.note_commit_of(from, append.term, append.commit);
+        }
         if append.prev_index.0 >= LABELS_FROM {
             self.follow(from, append.term);
             self.answer_label(from, append.prev_index.0);
@@ -302,6 +306,7 @@ impl Consensus {
         if raw.raft.prs().get(from.0).is_none() {
             return;
         }
+        self.note_acknowledges(from, &result);
         let unverified = self.is_unverified(from, &result) && !self.has_bug(SeededBug::NoHandshake);
         let uncapped = self.has_bug(SeededBug::UncappedMatch);
         if result.rejected > 0 {
@@ -375,6 +380,7 @@ impl Consensus {
                 progress.next_idx = last.0 + 1;
             }
         });
+        self.update_append_floor();
     }
 
     /// The peer is active.

@@ -9,9 +9,12 @@
 //! The handshake: a label, the append, another label, in one row. When both labels are answered and the
 //! append was not refused in between, it was accepted. The acknowledgements that did not count come again
 //! with the next heartbeat.
+//!
+//! The same holds for a node that was sent partial appends, and then answers as a C node (`partial_appends`).
 
 use super::adapter::Consensus;
 use super::outbound::OutboundMessage;
+use super::partial_appends::Acknowledges;
 use crate::base::{Index, NodeId, Time};
 use crate::codec::peer::{AppendResult, Message};
 
@@ -45,10 +48,18 @@ impl Consensus {
     pub(super) fn is_unverified(&mut self, from: NodeId, result: &AppendResult) -> bool {
         if result.features.is_some() {
             self.short_peers.remove(&from);
-            return false;
+        } else {
+            self.short_peers.insert(from);
         }
-        self.short_peers.insert(from);
-        self.leadership.as_mut().is_none_or(|leadership| leadership.peer(from).handshake != Handshake::Passed)
+        !result.is_exact()
+            && self.needs_handshake(from)
+            && self.leadership.as_mut().is_none_or(|it| it.peer(from).handshake != Handshake::Passed)
+    }
+
+    fn needs_handshake(&self, id: NodeId) -> bool {
+        let peer = self.leadership.as_ref().and_then(|leadership| leadership.known_peer(id));
+        self.short_peers.contains(&id)
+            || peer.is_some_and(|peer| peer.got_partial && peer.acknowledges == Acknowledges::Log)
     }
 
     /// An append for `to`, with a handshake around it if it needs one.
@@ -60,8 +71,8 @@ impl Consensus {
     ) {
         let now = self.now;
         let lost = self.config.heartbeat * LOST_AFTER;
-        let short = self.short_peers.contains(&to);
-        let labels = self.leadership.as_mut().filter(|_| short).and_then(|leadership| {
+        let needed = self.needs_handshake(to);
+        let labels = self.leadership.as_mut().filter(|_| needed).and_then(|leadership| {
             match leadership.peer(to).handshake {
                 Handshake::Sent { since, .. } if now.since(since) < lost => return None,
                 Handshake::Passed => return None,

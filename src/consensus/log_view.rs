@@ -291,7 +291,7 @@ impl LogView {
             || self.bytes_between(committed + 1, self.last() + 1, max).saturating_add(more) <= max
     }
 
-    /// The end of an append that begins at `low`. It is not before the first entry of the leader's term, and
+    /// The end of an append that begins at `low`. It is not before the floor, and
     /// beyond that the append gets no more bytes than a message should have. `None`: it would be larger than
     /// a peer takes.
     fn end_of_append(&self, low: u64, high: u64) -> Option<u64> {
@@ -304,7 +304,7 @@ impl LogView {
         }
         let mut end = least;
         let skip = usize::try_from(end - self.first()).unwrap_or(usize::MAX);
-        for shape in self.shapes.iter().skip(skip) {
+        for shape in self.shapes.iter().skip(skip).take(limits::PEER_ENTRIES_MAX - entries) {
             bytes += shape.len();
             if end >= high || bytes > self.append_bytes() {
                 break;

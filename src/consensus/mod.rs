@@ -16,6 +16,7 @@
 //! - `votes`: `handle_vote_request`, `handle_vote_result`
 //! - `outbound`: `handle_send_failed`, `handle_entries_read`
 //! - `legacy_peers`: `handle_peer_connected`
+//! - `partial_appends`: which peers get old entries in pieces
 //! - `commit_broadcast`: when followers get the commit index
 //! - `application`: `handle_committed`
 //! - `read_index`: `request_read`, `handle_label_answer`
@@ -70,6 +71,7 @@ mod logger;
 pub mod membership;
 mod membership_change;
 mod outbound;
+mod partial_appends;
 mod peer_progress;
 mod read_index;
 mod ready;

@@ -10,6 +10,7 @@ use raft::{Progress, ProgressState, RawNode};
 use super::Effect;
 use super::adapter::Consensus;
 use super::log_view::{LogView, Wanted};
+use super::partial_appends::{commit_for, is_partial};
 use super::seeded_bugs::SeededBug;
 use crate::base::{Entry, Index, NodeId, Term, Unread, limits};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, TimeoutNow, VoteResult};
@@ -40,8 +41,11 @@ impl Consensus {
         for message in messages {
             let to = NodeId(message.to);
             match self.translate_one(message) {
-                Translated::Message(message @ Message::AppendEntries(_)) => {
-                    self.with_handshake(to, message, &mut outgoing);
+                Translated::Message(Message::AppendEntries(append)) => {
+                    if let Some(leadership) = self.leadership.as_mut().filter(|_| is_partial(&append)) {
+                        leadership.peer(to).got_partial = true;
+                    }
+                    self.with_handshake(to, Message::AppendEntries(append), &mut outgoing);
                 }
                 Translated::Message(message) => outgoing.push(OutboundMessage { to, message }),
                 Translated::Nothing => {}
@@ -69,7 +73,7 @@ impl Consensus {
                     true => Index(message.reject_hint),
                     false => index,
                 },
-                features: Some(0),
+                features: Some(AppendResult::EXACT),
             }),
             kind @ (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote) => {
                 Message::RequestVote(RequestVote {
@@ -114,19 +118,15 @@ impl Consensus {
                 _ => return Translated::Lost,
             }
         }
-        let prev_index = Index(message.index);
+        let (to, prev_index) = (NodeId(message.to), Index(message.index));
         let end = entries.last().map_or(prev_index, |entry| entry.index);
-        if end < leadership.first && !short {
-            log::error!(
-                "append to node {}: an end at {} at least expected, found {end}",
-                message.to,
-                leadership.first
-            );
+        if end < leadership.first && !leadership.takes_partial(to) && !short {
+            // It has answered as a C node since raft-rs made the message.
             return Translated::Lost;
         }
         // The present commit index: a heartbeat before it in the same row carries it too.
         let commit = Index(raw.raft.raft_log.committed);
-        leadership.peer(NodeId(message.to)).note_sent(end, commit);
+        leadership.peer(to).note_sent(end, commit);
         Translated::Message(Message::AppendEntries(AppendEntries {
             term: leadership.term,
             prev_index,
@@ -136,8 +136,8 @@ impl Consensus {
         }))
     }
 
-    /// Builds a heartbeat: an append without entries, after an entry of this term. That is the last one that
-    /// the peer is known to have. Where that is of an older term or no longer in the log, it is the last of
+    /// Builds a heartbeat: an append without entries, after the last one that the peer is known to have. Where
+    /// that is no longer in the log, or of an older term and the peer gets no partial appends, it is the last of
     /// all. For a peer that gets no more entries for now it is the last one that was sent: if that was lost, nothing
     /// else would be refused.
     fn translate_heartbeat(&mut self, message: &RaftMessage) -> Translated {
@@ -152,10 +152,12 @@ impl Consensus {
         let matched = Index(progress.matched);
         let last = Index(raw.store().last());
         let installs = progress.state == ProgressState::Snapshot && progress.pending_snapshot == last.0;
+        let partial =
+            progress.state == ProgressState::Replicate && leadership.takes_partial(NodeId(message.to));
         let term_at = |index| {
             raw.store()
                 .term_at(index)
-                .filter(|_| index >= leadership.first || short)
+                .filter(|_| index >= leadership.first || partial || short)
                 .map(|term| (index, term))
         };
         let sent_to = leadership.known_peer(NodeId(message.to)).and_then(|peer| peer.sent_to);
@@ -164,6 +166,7 @@ impl Consensus {
         let Some((prev_index, prev_term)) = term_at(sent.unwrap_or(matched)).or_else(|| term_at(last)) else {
             return Translated::Nothing;
         };
+        let first = leadership.first;
         let peer = leadership.peer(NodeId(message.to));
         peer.heartbeat_due = true;
         if installs {
@@ -171,7 +174,7 @@ impl Consensus {
             return self.label().map_or(Translated::Nothing, Translated::Message);
         }
         let commit = Index(raw.raft.raft_log.committed);
-        peer.note_sent(prev_index, commit);
+        peer.note_sent(prev_index, if prev_index < first { Index(0) } else { commit });
         Translated::Message(Message::AppendEntries(AppendEntries {
             term: leadership.term,
             prev_index,
@@ -201,7 +204,7 @@ impl Consensus {
                 if self.leadership.as_ref().is_none_or(|leadership| leadership.term != it.term) {
                     continue;
                 }
-                it.commit = Index(raw.raft.raft_log.committed);
+                it.commit = commit_for(it, Index(raw.raft.raft_log.committed));
             }
             let address = match message {
                 Message::AppendResult(_) | Message::VoteResult(_) => self.callers.get(&to),

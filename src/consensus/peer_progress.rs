@@ -7,6 +7,7 @@ use raft::{GetEntriesContext, RawNode, StateRole};
 use super::disk_stall::Lag;
 use super::legacy_peers::Handshake;
 use super::log_view::LogView;
+use super::partial_appends::Acknowledges;
 use super::read_index::ReadIndexRounds;
 use crate::base::{Index, NodeId, Prng, Term, Time};
 
@@ -14,8 +15,8 @@ use crate::base::{Index, NodeId, Prng, Term, Time};
 #[derive(Debug)]
 pub(super) struct LeaderState {
     pub(super) term: Term,
-    /// The first entry of the term. Each append of the term ends there or beyond. So all that a peer stores
-    /// after it accepted one is part of this leader's log, however far the peer's answer says it reaches.
+    /// The first entry of the term. Each append to a C node ends there or beyond. So all that the node stores
+    /// after it accepted one is part of this leader's log, however far its answer says it reaches.
     pub(super) first: Index,
     pub(super) peers: BTreeMap<NodeId, PeerProgress>,
     pub(super) rounds: ReadIndexRounds,
@@ -38,6 +39,9 @@ pub(super) struct PeerProgress {
     /// The highest number of a label that it has answered.
     pub(super) answered: u64,
     pub(super) handshake: Handshake,
+    pub(super) acknowledges: Acknowledges,
+    /// It was sent a partial append.
+    pub(super) got_partial: bool,
     /// All data of a snapshot were written to it: the time until which it may take to acknowledge the
     /// snapshot.
     pub(super) installs_until: Option<Time>,

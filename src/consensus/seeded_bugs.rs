@@ -14,7 +14,7 @@ pub(super) enum SeededBug {
     SteppedLabel,
     /// Acknowledgements of nodes before raft 0.17.1 count at once.
     NoHandshake,
-    /// Appends may end before the first entry of the leader's term.
+    /// Appends to C nodes may end before the first entry of the leader's term.
     ShortAppends,
     /// Acknowledgements count for more than was sent.
     UncappedMatch,

@@ -9,6 +9,7 @@ mod harness;
 mod legacy_peers;
 mod members;
 mod odd;
+mod partial_appends;
 mod peers;
 mod raft_rs;
 mod random;

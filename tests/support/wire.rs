@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use dqlite::base::{EntryKind, NodeId};
+use dqlite::base::{EntryKind, NodeId, Term};
 use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION, Request};
 use dqlite::codec::membership::Configuration;
 use dqlite::codec::peer::{AppendEntries, AppendResult, Incoming, Message, PeerReader, encode_connect};
@@ -197,7 +197,8 @@ impl Check<'_> {
         }
     }
 
-    /// W5 and W6: term and index determine an entry, and our leaders' appends end in their own term.
+    /// W5 and W6: term and index determine an entry, and our leaders' appends end in their own term, unless they go
+    /// to our nodes and commit nothing behind their end.
     fn entries(&mut self, seen: &[Seen]) {
         let mut known: BTreeMap<(u64, u64), (EntryKind, Vec<u8>)> = BTreeMap::new();
         for it in seen {
@@ -225,10 +226,9 @@ impl Check<'_> {
                     self.fail(5, format!("{} to {}: {text}", it.from, it.to));
                 }
             }
-            let last = append.entries.last().map_or(append.prev_term, |entry| entry.term);
-            let is_label = append.prev_index.0 >= LABELS_FROM;
-            if self.is_ours(it.from) && !is_label && last != append.term {
-                let text = format!("an end in term {} expected, found {last}", append.term);
+            let may_be_partial = self.is_ours(it.to) && append.commit.0 <= end(append);
+            if self.is_ours(it.from) && is_partial(append) && !may_be_partial {
+                let text = format!("an end in term {} expected, found {}", append.term, last_term(append));
                 self.fail(
                     6,
                     format!("{} to {}, entries behind {}: {text}", it.from, it.to, append.prev_index),
@@ -346,6 +346,9 @@ impl Check<'_> {
         let mut highest = BTreeMap::new();
         for it in seen {
             let Message::AppendEntries(append) = &it.message else { continue };
+            if self.is_ours(it.from) && is_partial(append) {
+                continue;
+            }
             let highest = highest.entry((it.connection, append.term)).or_insert(append.commit);
             if append.commit < *highest {
                 let text = format!("at least {highest} committed expected, found {}", append.commit);
@@ -359,6 +362,14 @@ impl Check<'_> {
 fn raise(has: &mut BTreeMap<u64, u64>, id: u64, index: u64) {
     let known = has.entry(id).or_default();
     *known = index.max(*known);
+}
+
+fn last_term(append: &AppendEntries) -> Term {
+    append.entries.last().map_or(append.prev_term, |entry| entry.term)
+}
+
+fn is_partial(append: &AppendEntries) -> bool {
+    append.prev_index.0 < LABELS_FROM && last_term(append) != append.term
 }
 
 fn end(append: &AppendEntries) -> u64 {

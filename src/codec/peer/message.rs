@@ -58,8 +58,20 @@ pub struct AppendResult {
     pub rejected: u64,
     /// The last index that the answering node has durably; a hint in a refusal.
     pub last_index: Index,
-    /// Flags that no release uses; `None` in the short form of libraries before 1.17.
+    /// 0 from the C library, which ignores it; `None` in the short form of libraries before 1.17.
     pub features: Option<u64>,
+}
+
+impl AppendResult {
+    /// The features of this library: a success names the end of the append that it answers, not that of the whole
+    /// log. The lower half stays 0, for flags that C may define.
+    pub const EXACT: u64 = u64::from_le_bytes(*b"\0\0\0\0XACT");
+
+    /// Whether the answer has the features [`Self::EXACT`].
+    #[must_use]
+    pub fn is_exact(&self) -> bool {
+        self.features == Some(Self::EXACT)
+    }
 }
 
 /// A request for a vote.

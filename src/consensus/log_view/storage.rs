@@ -11,8 +11,8 @@ impl Storage for LogView {
         Ok(self.initial.clone())
     }
 
-    /// Returns all requested entries, whatever `max_size` says. Only an append may end anywhere in the
-    /// leader's own term; its missing payloads are requested from disk.
+    /// Returns all requested entries, whatever `max_size` says. Only an append may end anywhere from the
+    /// floor on; its missing payloads are requested from disk.
     fn entries(
         &self,
         low: u64,

@@ -11,7 +11,7 @@ use crate::base::{Entry, Index, NodeId, Time};
 
 #[derive(Debug, Default)]
 pub(super) struct Supply {
-    /// The first entry of the leader's term: an append must not end before it.
+    /// An append must not end before this entry: the first of the leader's term while a C node lacks it, else 0.
     pub(super) append_floor: u64,
     /// Entries that appends need and that are not in memory.
     pub(super) wanted: RefCell<Vec<Wanted>>,
@@ -48,18 +48,23 @@ pub(in crate::consensus) struct SnapshotPause {
 }
 
 impl LogView {
-    /// Starts a new leadership, whose appends do not end before `append_floor`, or ends one.
-    pub(in crate::consensus) fn begin_supply(&mut self, append_floor: Index) {
-        self.supply = Supply { append_floor: append_floor.0, ..Supply::default() };
+    /// Starts a new leadership, or ends one.
+    pub(in crate::consensus) fn begin_supply(&mut self) {
+        self.supply = Supply::default();
     }
 
     /// The same with a seeded bug: pauses of the last leadership never end.
     #[cfg(test)]
-    pub(in crate::consensus) fn begin_supply_wrongly(&mut self, append_floor: Index) {
+    pub(in crate::consensus) fn begin_supply_wrongly(&mut self) {
         let mut outlived = std::mem::take(&mut self.supply.outlived);
         outlived.extend(self.supply.pauses.keys());
-        self.begin_supply(append_floor);
+        self.begin_supply();
         self.supply.outlived = outlived;
+    }
+
+    /// From now on no append ends before this entry.
+    pub(in crate::consensus) fn set_append_floor(&mut self, floor: Index) {
+        self.supply.append_floor = floor.0;
     }
 
     /// Entries up to `last` cannot be read: for good, or until this time. Peers that need them get a snapshot.

@@ -112,6 +112,11 @@ impl ArbitraryPeers {
             self.done.contradictions += u64::from(self.known.contradicts(from, it, &self.server));
             self.known.note_said(from, it);
         }
+        if let Message::AppendResult(it) = &message
+            && it.is_exact()
+        {
+            self.known.exact.insert((from, it.term.0));
+        }
         self.server.receive(from, message);
     }
 

@@ -258,6 +258,13 @@ impl Node {
     }
 }
 
+/// The answer of a node of this library.
+pub(super) fn exact(term: u64, rejected: u64, last_index: u64) -> Message {
+    let (last_index, features) = (Index(last_index), Some(AppendResult::EXACT));
+    Message::AppendResult(AppendResult { term: Term(term), rejected, last_index, features })
+}
+
+/// The answer of a C node.
 pub(super) fn result(term: u64, rejected: u64, last_index: u64) -> Message {
     let last_index = Index(last_index);
     Message::AppendResult(AppendResult { term: Term(term), rejected, last_index, features: Some(0) })

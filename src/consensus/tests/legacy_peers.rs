@@ -122,5 +122,5 @@ fn a_refusal_of_index_0_says_nothing_that_could_pass_for_a_success() {
     node.persist_all();
     node.sent.clear();
     node.receive(3, append(2, (0, 0), 0, &[]));
-    assert_eq!(node.take_sent(), [(crate::base::NodeId(3), result(3, 0, 0))]);
+    assert_eq!(node.take_sent(), [(crate::base::NodeId(3), exact(3, 0, 0))]);
 }

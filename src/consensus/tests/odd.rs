@@ -71,7 +71,7 @@ fn a_snapshot_of_another_history_is_not_acknowledged() {
     assert_eq!(offered, Offer::Skip);
     node.poll();
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(6, 0, 2))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(6, 0, 2))]);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn while_a_snapshot_is_installed_nothing_is_committed_that_contradicts_it() {
             assert_eq!((node.take_sent(), node.consensus.commit_index()), (Vec::new(), Index(3)));
         }
         node.receive(3, append(3, (3, 2), 3, &[]));
-        assert_eq!(node.take_sent(), [(NodeId(3), result(3, 0, 3))], "what is before it may match");
+        assert_eq!(node.take_sent(), [(NodeId(3), exact(3, 0, 3))], "what is before it may match");
         if fits {
             node.stored.entries.clear();
             node.applied.clear();

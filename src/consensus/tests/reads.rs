@@ -283,7 +283,7 @@ fn a_follower_answers_labels_at_once_and_stays_loyal() {
     node.sent.clear();
     let label = LABELS_FROM + 7;
     node.receive(2, append(2, (label, 2), 3, &[]));
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, label, 2))], "entry 3 is not durable yet");
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, label, 2))], "entry 3 is not durable yet");
     assert_eq!(node.consensus.commit_index(), Index(1));
     node.persist_all();
     node.sent.clear();
@@ -291,12 +291,12 @@ fn a_follower_answers_labels_at_once_and_stays_loyal() {
         node.wait(HEARTBEAT);
         node.receive(2, append(2, (label, 2), 3, &[]));
     }
-    assert!(node.take_sent().iter().all(|sent| *sent == (NodeId(2), result(2, label, 3))));
+    assert!(node.take_sent().iter().all(|sent| *sent == (NodeId(2), exact(2, label, 3))));
     // A higher term is taken over first, and answered when it is durable.
     node.receive(3, append(4, (label, 4), 3, &[]));
     assert_eq!(node.take_sent(), []);
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(3), result(4, label, 3))]);
+    assert_eq!(node.take_sent(), [(NodeId(3), exact(4, label, 3))]);
     node.receive(2, append(2, (label, 2), 3, &[]));
-    assert_eq!(node.take_sent(), [(NodeId(2), result(4, label, 3))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, label, 3))]);
 }

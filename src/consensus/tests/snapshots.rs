@@ -285,7 +285,7 @@ fn a_node_that_installs_a_snapshot_names_no_log_in_any_refusal() {
     assert!(node.consensus.handle_snapshot_received());
     for before in [LABELS_FROM, 31] {
         node.receive(2, append(2, (before, 2), 30, &[]));
-        assert_eq!(node.take_sent(), [(NodeId(2), result(2, before, 0))]);
+        assert_eq!(node.take_sent(), [(NodeId(2), exact(2, before, 0))]);
     }
 }
 
@@ -474,11 +474,11 @@ fn a_snapshot_takes_the_place_of_the_log_though_its_receiver_is_not_in_it() {
     node.receive(2, append(4, (0, 0), 0, &[entry(1, 1, EntryKind::Command, bytes(1))]));
     assert_eq!((node.take_sent(), node.queue.len()), (vec![], 0));
     node.receive(2, append(4, (LABELS_FROM, 4), 0, &[]));
-    assert_eq!(node.take_sent(), [(NodeId(2), result(4, LABELS_FROM, 0))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, LABELS_FROM, 0))]);
 
     node.consensus.handle_snapshot_installed(Ok(()));
     node.poll();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(4, 0, 30))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, 0, 30))]);
     assert_eq!((node.consensus.applied_index(), node.consensus.last_index()), (Index(30), Index(30)));
     assert_eq!(node.consensus.configuration(), &one);
     assert_eq!(node.consensus.committed_configuration().index, Index(1));
@@ -486,7 +486,7 @@ fn a_snapshot_takes_the_place_of_the_log_though_its_receiver_is_not_in_it() {
     node.stored.snapshot = Some(meta(30, 3, &one));
     node.receive(2, append(4, (30, 3), 31, &[entry(31, 4, EntryKind::Command, bytes(31))]));
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(4, 0, 31))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, 0, 31))]);
     assert_eq!(node.applied_numbers(), [31]);
     let node = node.crash(config(1));
     assert_eq!(node.consensus.last_index(), Index(31));
@@ -505,7 +505,7 @@ fn a_snapshot_replaces_a_log_that_went_another_way() {
     node.consensus.handle_snapshot_installed(Ok(()));
     node.poll();
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(4, 0, 30))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, 0, 30))]);
     assert_eq!((node.consensus.last_index(), node.consensus.commit_index()), (Index(30), Index(30)));
     assert_eq!(node.consensus.configuration(), &three);
     // It may vote, and be elected, as before.
@@ -523,9 +523,9 @@ fn a_snapshot_of_no_use_is_skipped_and_answered_as_it_deserves() {
     node.persist_all();
     node.sent.clear();
     assert_eq!(node.offer(3, head(1, 30, 1, &three)), Offer::Skip);
-    assert_eq!(node.take_sent(), [(NodeId(3), result(2, 30, 10))], "an old term");
+    assert_eq!(node.take_sent(), [(NodeId(3), exact(2, 30, 10))], "an old term");
     assert_eq!(node.offer(2, head(2, 10, 2, &three)), Offer::Skip);
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 0, 10))], "all there");
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, 0, 10))], "all there");
     assert_eq!(node.offer(3, head(2, 30, 2, &three)), Offer::Skip);
     assert_eq!(node.take_sent(), [], "no leader");
     assert_eq!(node.offer(2, head(2, 30, 2, &three)), Offer::Take);
@@ -540,12 +540,12 @@ fn a_snapshot_of_no_use_is_skipped_and_answered_as_it_deserves() {
     node.sent.clear();
     assert!(!node.consensus.handle_snapshot_received());
     node.poll();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 0, 30))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, 0, 30))]);
     assert_eq!(node.offer(2, head(2, 40, 2, &three)), Offer::Take);
     assert!(node.consensus.handle_snapshot_received());
     node.consensus.handle_snapshot_installed(Err("no room".to_owned()));
     node.poll();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 40, 0))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, 40, 0))]);
     assert_eq!(node.consensus.last_index(), Index(30));
 }
 
@@ -570,7 +570,7 @@ fn a_snapshot_installed_in_another_term_is_not_acknowledged_and_nobody_campaigns
 #[test]
 fn a_snapshot_that_came_while_another_one_was_put_in_place_is_answered_after_that() {
     let three = voters(&[1, 2, 3]);
-    for (index, answer) in [(40, result(3, 40, 30)), (30, result(3, 0, 30))] {
+    for (index, answer) in [(40, exact(3, 40, 30)), (30, exact(3, 0, 30))] {
         let mut node = Node::start(config(1), Stored::fresh(&three));
         assert_eq!(node.offer(2, head(2, 30, 2, &three)), Offer::Take);
         node.persist_all();
@@ -602,7 +602,7 @@ fn a_leader_is_told_when_its_snapshot_meets_a_full_disk() {
         }
         node.wait(HEARTBEAT);
         node.persist_all();
-        assert_eq!(node.sent_to(2), [result(2, 30, 1)]);
+        assert_eq!(node.sent_to(2), [exact(2, 30, 1)]);
     }
 }
 
@@ -618,7 +618,7 @@ fn a_snapshot_is_installed_though_heartbeats_were_missed_during_its_check() {
     node.receive(3, vote(3, true, Some(true)));
     node.consensus.handle_snapshot_installed(Ok(()));
     node.poll();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 0, 30))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, 0, 30))]);
 }
 
 #[test]
@@ -630,7 +630,7 @@ fn an_intake_ends_with_its_leaders_term() {
     // Another leader's snapshot is no second one, and its heartbeats are answered as always.
     node.receive(2, append(3, (30, 2), 0, &[]));
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(3, 30, 1))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(3, 30, 1))]);
     assert_eq!(node.offer(2, head(3, 30, 2, &three)), Offer::Take);
 }
 
@@ -667,7 +667,7 @@ fn a_tail_that_was_cut_off_for_a_snapshot_without_room_is_gone_here_too() {
     node.consensus.handle_snapshot_installed(Err("no room".to_owned()));
     node.poll();
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(4, 30, 0))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, 30, 0))]);
     assert_eq!(node.consensus.last_index(), Index(29));
     node.receive(2, append(4, (29, 2), 0, &[entry(30, 4, EntryKind::Command, bytes(30))]));
     node.persist_all();

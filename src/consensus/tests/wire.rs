@@ -11,7 +11,7 @@ fn follower() -> Node {
     let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
     node.receive(2, append(2, (1, 1), 0, &[entry(2, 2, EntryKind::Barrier, bytes(0))]));
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 0, 2))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, 0, 2))]);
     node
 }
 
@@ -157,7 +157,7 @@ fn requests_of_old_terms_are_refused_with_the_own_term() {
     let mut node = follower();
     for term in [0, 1] {
         node.receive(3, append(term, (5, 1), 9, &[]));
-        assert_eq!(node.take_sent(), [(NodeId(3), result(2, 5, 2))]);
+        assert_eq!(node.take_sent(), [(NodeId(3), exact(2, 5, 2))]);
         node.receive(3, Message::RequestVote(asks(3, term, (9, 9), false)));
         assert_eq!(node.take_sent(), [(NodeId(3), vote(2, false, Some(false)))]);
         node.receive(3, Message::RequestVote(asks(3, term, (9, 9), true)));
@@ -220,7 +220,7 @@ fn a_search_for_the_common_part_never_runs_into_what_is_compacted() {
     node.receive(3, append(3, (60, 1), 30, &[]));
     assert_eq!(node.consensus.unavailable(), None);
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(3), result(3, 60, 39))]);
+    assert_eq!(node.take_sent(), [(NodeId(3), exact(3, 60, 39))]);
     assert_eq!(node.consensus.leader(), Some(NodeId(3)));
 }
 
@@ -233,7 +233,7 @@ fn a_previous_entry_of_a_low_term_is_taken_where_it_is_the_same() {
     let mut node = Node::start(config(1), stored);
     node.receive(2, append(6, (2, 1), 0, &[entry(3, 6, EntryKind::Barrier, bytes(0))]));
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(6, 0, 3))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(6, 0, 3))]);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn answers_go_to_the_address_that_the_asking_server_gave() {
     let answer = crate::consensus::Effect::Send {
         to: NodeId(2),
         address: "elsewhere".to_owned(),
-        message: result(2, 0, 2),
+        message: exact(2, 0, 2),
     };
     assert_eq!(effect, Some(answer));
 }
@@ -376,7 +376,7 @@ fn a_demoted_leader_makes_way_for_the_only_voter_in_the_same_term() {
     node.receive(2, append(2, (3, 2), 3, &[entry(4, 2, EntryKind::Command, bytes(4))]));
     assert_eq!((node.consensus.is_leader(), node.consensus.leader()), (false, Some(NodeId(2))));
     node.persist_all();
-    assert_eq!(node.take_sent(), [(NodeId(2), result(2, 0, 4))]);
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(2, 0, 4))]);
     assert_eq!(node.stored.last(), 4);
     // The same term and index for another entry.
     node.receive(2, append(2, (3, 2), 3, &[entry(4, 2, EntryKind::Command, bytes(5))]));
@@ -695,7 +695,7 @@ fn a_leader_with_another_history_is_not_followed_and_nothing_is_acknowledged_to_
         // An uncommitted entry may be replaced: entry 6.
         node.receive(3, append(9, (5, 2), 5, &[entry(6, 9, EntryKind::Command, bytes(66))]));
         node.persist_all();
-        assert_eq!(node.take_sent(), [(NodeId(3), result(9, 0, 6))]);
+        assert_eq!(node.take_sent(), [(NodeId(3), exact(9, 0, 6))]);
         assert_eq!(node.consensus.unavailable(), None);
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct Known {
     said: BTreeSet<(u64, u64, u64, u64)>,
     /// The node that has just contradicted a committed entry, and its term.
     confused: Option<(u64, u64)>,
+    /// Nodes that have said in a term that their acknowledgements are exact.
+    pub(super) exact: BTreeSet<(u64, u64)>,
     votes: BTreeMap<u64, u64>,
     term_said: u64,
     commits_said: BTreeMap<(u64, u64), u64>,
@@ -151,15 +153,18 @@ impl Known {
             Message::AppendEntries(it) => {
                 let label = it.prev_index.0 >= LABELS_FROM;
                 let end = it.entries.last().map_or(it.prev_term, |entry| entry.term);
-                must!(label || end == it.term, "an append of {} ends in {end}", it.term);
+                let partial = !label && end != it.term;
+                let bounded = partial && it.commit.0 <= it.prev_index.0 + it.entries.len() as u64;
+                let allowed = bounded && self.exact.contains(&(to, it.term.0));
+                must!(!partial || allowed, "an append of {} ends in {end}", it.term);
                 for entry in it.entries.iter().filter(|entry| self.led.contains(&entry.term.0)) {
                     let key = (entry.term.0, entry.index.0);
                     let known = self.named.entry(key).or_insert_with(|| entry.clone());
                     must!(known == entry, "two entries {} of term {}", entry.index, entry.term);
                 }
                 let commit = self.commits_said.entry((it.term.0, to)).or_default();
-                must!(it.commit.0 >= *commit, "the commit index told to {to} falls");
-                *commit = it.commit.0;
+                must!(partial || it.commit.0 >= *commit, "the commit index told to {to} falls");
+                *commit = it.commit.0.max(*commit);
                 it.term
             }
             Message::AppendResult(it) => {

@@ -169,7 +169,7 @@ impl Near {
             term: Term(self.term(prng)),
             rejected,
             last_index: Index(self.index(prng)),
-            features: Self::pick(prng, &[Some(0), Some(0), None, Some(u64::MAX)]),
+            features: Self::pick(prng, &[Some(0), Some(AppendResult::EXACT), None, Some(u64::MAX)]),
         }
     }
 
@@ -245,7 +245,11 @@ fn entry(term: u64, index: u64, from: u64) -> Entry {
 
 /// The answer of a peer that has the entries before this message, or of one that has not.
 pub(super) fn answer(prng: &mut Prng, message: &Message) -> Option<Message> {
-    let features = if prng.below(4) == 0 { None } else { Some(0) };
+    let features = match prng.below(4) {
+        0 => None,
+        1 => Some(0),
+        _ => Some(AppendResult::EXACT),
+    };
     let refuses = prng.below(8) == 0;
     let result = |term, rejected: u64, last| {
         Some(Message::AppendResult(AppendResult { term, rejected, last_index: Index(last), features }))

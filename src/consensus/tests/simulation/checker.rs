@@ -1,7 +1,7 @@
 //! State checker: what must hold at every step, for every kind of node. The numbers W4 to W11 are those of
 //! `docs/evidence/promises.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::disk::{Disk, Machine, content};
 use crate::base::{Entry, EntryKind, Index, Term};
@@ -29,6 +29,8 @@ pub(in crate::consensus::tests) struct Referee {
     votes: BTreeMap<(u64, u64), u64>,
     terms: BTreeMap<u64, u64>,
     commits: BTreeMap<(u64, u64, u64), u64>,
+    /// Nodes that have said in a term that their acknowledgements are exact.
+    exact: BTreeSet<(u64, u64)>,
 }
 
 impl Referee {
@@ -145,14 +147,26 @@ impl Referee {
                 self.leads(id, it.term.0)?;
                 let label = it.prev_index.0 >= LABELS_FROM;
                 let end = it.entries.last().map_or(it.prev_term, |entry| entry.term);
-                must!(!ours || label || end == it.term, "an append of {} ends in {end} (W6)", it.term);
                 self.names(&it.entries, Some(it.prev_term.0))?;
-                let commit = self.commits.entry((id, it.term.0, to)).or_default();
-                must!(it.commit.0 >= *commit, "the commit index falls from {commit} to {} (W11)", it.commit);
-                *commit = it.commit.0;
+                if ours && !label && end != it.term {
+                    let bounded = it.commit.0 <= it.prev_index.0 + it.entries.len() as u64;
+                    let exact = self.exact.contains(&(to, it.term.0));
+                    must!(bounded && exact, "an append of {} ends in {end} (W6)", it.term);
+                } else {
+                    let commit = self.commits.entry((id, it.term.0, to)).or_default();
+                    must!(
+                        it.commit.0 >= *commit,
+                        "the commit index falls from {commit} to {} (W11)",
+                        it.commit
+                    );
+                    *commit = it.commit.0;
+                }
                 it.term
             }
             Message::AppendResult(it) => {
+                if it.is_exact() {
+                    self.exact.insert((id, it.term.0));
+                }
                 let covered = disk.stored.snapshot.as_ref().map_or(0, |meta| meta.index.0);
                 let stored = disk.stored.last().max(covered);
                 must!(

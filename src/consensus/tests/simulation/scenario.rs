@@ -19,6 +19,8 @@ pub(super) struct Scenario {
     /// Nodes that are no members at the beginning.
     pub(super) extra: u64,
     pub(super) kinds: Vec<Kind>,
+    /// Each start of a node draws its kind anew: upgrades and rollbacks.
+    pub(super) swaps: bool,
     pub(super) threshold: u64,
     pub(super) trailing: u64,
     /// The longest time that nodes stay down.
@@ -58,6 +60,7 @@ impl Scenario {
             voters: if prng.below(3) == 0 { 5 } else { 3 },
             extra: prng.below(3),
             kinds,
+            swaps: seed % 8 == 5,
             threshold: 10 + prng.below(60),
             trailing: prng.below(40),
             away: (1 + prng.below(20)) * 1000 * MS,

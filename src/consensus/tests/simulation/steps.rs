@@ -81,9 +81,11 @@ impl Simulation {
 
     fn start(&mut self, id: u64) {
         let (seed, seeded_bugs, now) = (self.prng.next_u64(), self.seeded_bugs, self.clock(id, self.now));
+        let swapped = self.scenario.swaps.then(|| self.scenario.kind(&mut self.prng));
         let place = self.place(id);
         let Server::Down(disk) = &mut place.server else { return };
         let disk = std::mem::take(disk);
+        place.kind = swapped.unwrap_or(place.kind);
         place.life += 1;
         (place.disk_busy, place.tick_at, place.stalled) = (false, u64::MAX, 0);
         place.server = match place.kind {

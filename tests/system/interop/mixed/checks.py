@@ -11,6 +11,7 @@ import sys
 LABEL = 1 << 62
 OLD = {"bookworm"}                       # 24 bytes of append_entries_result, barrier without a leader's own
 LONG_SNAPSHOT = {"bookworm", "trixie"}   # 8 bytes behind the last field
+EXACT = int.from_bytes(b"\0\0\0\0XACT", "little")   # the features of our append_entries_result
 ANSWER_SECONDS = 5.0
 
 
@@ -24,7 +25,7 @@ class Checker:
         self.down, self.down_at, self.paused = set(), {}, set()
         self.blocked = False
         self.electorates, self.delivered, self.first_commit = [], collections.defaultdict(list), {}
-        self.changes, self.doubts = {}, []
+        self.changes, self.doubts, self.exact = {}, [], set()
 
     def fail(self, rule, record, text):
         if len(self.wrong) < 50:
@@ -95,19 +96,20 @@ class Checker:
                 self.fail("W3", r, f"entry {prev + number} has {size} bytes")
             self.entry(r, prev + number, entry_term, kind, data)
         last_term = r["entries"][-1][0] if r["entries"] else r["prev_log_term"]
-        if self.ours(node) and last_term != term:
-            self.fail("W6", r, f"append of term {term} ends at {prev + r['n_entries']} of term {last_term}")
+        end, partial = prev + r["n_entries"], self.ours(node) and last_term != term
+        if partial and ((r["to"], term) not in self.exact or r["leader_commit"] > end):
+            self.fail("W6", r, f"append of term {term} ends at {end} of term {last_term}, leader_commit {r['leader_commit']}")
         # Its own log: what it sends it has, whether it arrives or not.
-        end = prev + r["n_entries"]
         self.reached[node] = max(self.reached[node], end)
         if r["went"] is not None:
             self.reached[r["to"]] = max(self.reached[r["to"]], end)
         key = (node, term, r["to"])
-        if self.current(r):
+        if self.current(r) and not partial:
             if r["leader_commit"] < self.commits.get(key, 0):
                 self.fail("W11", r, f"leader_commit {r['leader_commit']} after {self.commits[key]} in term {term}")
             self.commits[key] = max(self.commits.get(key, 0), r["leader_commit"])
-        self.committed(r)
+        if not partial:
+            self.committed(r)
         if r["went"] is not None:
             self.delivered[key].append((r["went"], end))
 
@@ -149,6 +151,8 @@ class Checker:
                 self.electorates.append(voters)
 
     def append_entries_result(self, r):
+        if r.get("features") == EXACT:
+            self.exact.add((r["source"], r["term"]))
         if r["rejected"] == 0 and r["last_log_index"] > self.reached[r["source"]]:
             self.fail("W7", r, f"acknowledges {r['last_log_index']}, was sent {self.reached[r['source']]}")
 

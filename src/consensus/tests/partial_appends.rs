@@ -1,0 +1,123 @@
+//! A follower that lags at an election: who gets old entries in pieces, and what that must not break.
+
+use super::harness::{
+    ELECTION, HEARTBEAT, Node, Stored, append, bytes, config, elected, entry, exact, result, servers, voters,
+};
+use crate::base::{Entry, EntryKind, NodeId, Role};
+use crate::codec::peer::Message;
+use crate::consensus::inbound::LABELS_FROM;
+
+/// The entry with which the leader begins term 2.
+const FIRST: u64 = 21;
+
+fn old(index: u64) -> Entry {
+    entry(index, 1, EntryKind::Command, bytes(index))
+}
+
+/// Node 1 leads three. Its appends end after four entries, where they may.
+fn leader() -> Node {
+    let mut stored = Stored::fresh(&voters(&[1, 2, 3]));
+    stored.entries.extend((2..FIRST).map(old));
+    let mut node = elected(stored);
+    node.consensus.raw.as_mut().unwrap().mut_store().bound(1 << 20, 32);
+    node.sent.clear();
+    node
+}
+
+/// Node 2 has all, and it is committed. Node 3 has one entry, and says so as a node of this library.
+fn leader_of_one_that_lags() -> Node {
+    let mut node = leader();
+    node.receive(2, result(2, 0, FIRST));
+    node.sent.clear();
+    node.receive(3, exact(2, FIRST - 1, 1));
+    node
+}
+
+/// The index before each append to node 3, its end, and its commit index.
+fn appends(node: &mut Node) -> Vec<(u64, u64, u64)> {
+    let told = |message| match message {
+        Message::AppendEntries(it) => {
+            (it.prev_index.0, it.prev_index.0 + it.entries.len() as u64, it.commit.0)
+        }
+        other => panic!("an append expected, found {other:?}"),
+    };
+    node.sent_to(3).into_iter().map(told).collect()
+}
+
+#[test]
+fn a_node_of_this_library_gets_pieces_that_commit_nothing_behind_them() {
+    let mut node = leader_of_one_that_lags();
+    assert_eq!(appends(&mut node), [(1, 5, 5)]);
+    node.receive(3, exact(2, 0, 5));
+    assert_eq!(appends(&mut node), [(5, 9, 9), (9, 13, 13), (13, 17, 17), (17, FIRST, FIRST)]);
+}
+
+#[test]
+fn a_c_node_gets_all_at_once_also_beside_one_that_takes_pieces() {
+    let mut node = leader();
+    node.receive(2, exact(2, FIRST - 1, 1));
+    node.sent.clear();
+    node.receive(3, result(2, FIRST - 1, 1));
+    assert_eq!(appends(&mut node), [(1, FIRST, 1)]);
+}
+
+/// A heartbeat behind the last entry would be refused, and all that is on its way would be sent again.
+#[test]
+fn a_heartbeat_between_pieces_is_accepted() {
+    let mut node = leader_of_one_that_lags();
+    node.receive(3, exact(2, 0, 5));
+    node.sent.clear();
+    node.receive(2, result(2, 0, FIRST));
+    node.consensus.raw.as_mut().unwrap().mut_store().bound(1 << 20, 1 << 10);
+    node.wait(HEARTBEAT);
+    assert_eq!(appends(&mut node), [(5, 5, 0)]);
+}
+
+#[test]
+fn a_node_that_was_restarted_on_the_c_library_is_not_believed_before_a_handshake() {
+    let mut node = leader_of_one_that_lags();
+    node.wait(HEARTBEAT);
+    node.sent.clear();
+    // It had the piece already, and behind it entries that were never committed.
+    node.receive(3, result(2, 0, FIRST + 3));
+    assert_eq!(node.progress(3).matched, 0);
+    let sent = appends(&mut node);
+    let [(before, ..), (1, FIRST, FIRST), (after, ..)] = sent[..] else { panic!("{sent:?}") };
+    assert!(before >= LABELS_FROM && after >= LABELS_FROM);
+    node.receive(3, result(2, before, 1));
+    node.receive(3, result(2, after, 1));
+    node.receive(3, result(2, 0, FIRST));
+    assert_eq!(node.progress(3).matched, FIRST);
+}
+
+#[test]
+fn a_piece_that_was_made_before_the_peer_answered_as_a_c_node_stays_here() {
+    let mut node = leader();
+    // The last answer is a late one of its earlier process.
+    for answer in [exact(2, FIRST - 1, 1), result(2, 7, 1), exact(2, 7, 1)] {
+        node.consensus.handle_peer(NodeId(3), "node-3", answer, node.now);
+    }
+    node.poll();
+    assert_eq!(appends(&mut node), []);
+}
+
+/// Of a sole voter each commit index counts as the newest.
+#[test]
+fn a_stand_by_that_gets_pieces_is_not_up_to_date() {
+    let members = servers(&[(1, Role::Voter), (2, Role::StandBy)]);
+    let mut node = Node::start(config(2), Stored::fresh(&members));
+    let hears = |node: &mut Node, message| {
+        node.receive(1, message);
+        node.persist_all();
+        node.wait(ELECTION / 2);
+        node.consensus.up_to_date_at().is_some()
+    };
+    for index in 2..5 {
+        assert!(!hears(&mut node, append(2, (index - 1, 1), index, &[old(index)])));
+        assert!(!hears(&mut node, append(2, (index, 1), 0, &[])));
+    }
+    assert_eq!(node.applied_numbers(), [2, 3, 4]);
+    // The heartbeats of a leader before raft 0.17 do count.
+    hears(&mut node, append(2, (4, 1), 4, &[]));
+    assert!(hears(&mut node, append(2, (4, 1), 4, &[])));
+}
