@@ -1,9 +1,10 @@
 //! Reads the files of the directory, for `format` to decode.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufReader};
 
 use super::{KeepPage, LoadError, LoadedPage, LoadedSnapshot};
-use crate::base::{Index, SLOT_BYTES, limits, page_pool};
+use crate::base::{SLOT_BYTES, limits, page_pool};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::metadata::{self, Metadata};
@@ -49,21 +50,14 @@ pub(super) fn log<D: Disk>(
     files: &[(String, u64)],
 ) -> Result<Log, LoadError> {
     let mut log = Log::default();
-    let mut kept = Kept { bytes: 0, files: 0, bytes_max: limits::LOG_CACHE_BYTES_MAX };
-    let mut next = Index(0);
-    for (_, first, last) in &listing.closed {
-        if *first < next {
-            // The entries of two segments are compared.
-            kept.bytes_max = usize::MAX;
-        }
-        next = next.max(last.next());
-    }
+    let mut kept = Kept { bytes: 0, files: 0, compared: overlapping(listing) };
     // Before page tables up to a gigabyte of log stays for peers that lag. It is checked when they need it.
     let has_tables = table_snapshots(disk).is_ok_and(|tables| !tables.is_empty());
     let oldest = listing.snapshots.iter().map(|files| files.name.index).min();
-    let only_for_peers = oldest.filter(|_| has_tables && kept.bytes_max < usize::MAX);
-    for (name, first, last) in &listing.closed {
-        let size = files.iter().find(|(file, _)| file == name).filter(|_| Some(*last) <= only_for_peers);
+    let only_for_peers = oldest.filter(|_| has_tables);
+    for (number, (name, first, last)) in listing.closed.iter().enumerate() {
+        let skims = Some(*last) <= only_for_peers && !kept.compared.contains(&number);
+        let size = files.iter().find(|(file, _)| file == name).filter(|_| skims);
         let file = match size.and_then(|(_, size)| entries::skim(disk, name, *size)) {
             Some(file) => file,
             None => segment_file(disk, name)?,
@@ -78,12 +72,27 @@ pub(super) fn log<D: Disk>(
     Ok(log)
 }
 
+/// The numbers of the closed segments that share entries with another one.
+fn overlapping(listing: &Listing) -> BTreeSet<usize> {
+    let mut found = BTreeSet::new();
+    // Of the segments before: where the one ends that reaches furthest, and its number.
+    let mut furthest = None;
+    for (number, (_, first, last)) in listing.closed.iter().enumerate() {
+        if let Some((_, other)) = furthest.filter(|(end, _)| first <= end) {
+            found.extend([other, number]);
+        }
+        furthest = furthest.max(Some((*last, number)));
+    }
+    found
+}
+
 /// The payloads in memory.
 struct Kept {
     bytes: usize,
     /// How many segments, from the first on, have no payloads in memory any more.
     files: usize,
-    bytes_max: usize,
+    /// Segments whose payloads stay all the same, since recovery compares them.
+    compared: BTreeSet<usize>,
 }
 
 impl Kept {
@@ -93,12 +102,14 @@ impl Kept {
         self.bytes = self.bytes.saturating_add(newest.map_or(0, SegmentFile::payload_bytes));
         let files = log.closed.iter_mut().map(|segment| &mut segment.file).chain(&mut log.open);
         for file in files.skip(self.files) {
-            if self.bytes <= self.bytes_max {
+            if self.bytes <= limits::LOG_CACHE_BYTES_MAX {
                 return;
             }
             self.bytes = self.bytes.saturating_sub(file.payload_bytes());
+            if !self.compared.contains(&self.files) {
+                file.forget_commands();
+            }
             self.files += 1;
-            file.forget_commands();
         }
     }
 }

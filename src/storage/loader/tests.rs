@@ -221,3 +221,24 @@ fn of_a_long_log_the_end_is_in_memory_and_the_lengths_of_all() {
     assert_eq!(here, [true, false, false, false, true, true], "configurations stay");
     assert!(loaded.entries[1..].iter().all(|entry| entry.payload.len() == 6 << 20));
 }
+
+/// A truncation that was interrupted leaves a segment beside its own beginning.
+#[test]
+fn of_segments_that_overlap_only_those_stay_in_memory() {
+    let mut disk = SimulatedDisk::new(1);
+    put_metadata(&disk, 1);
+    put_segment(&disk, 1, &[1], &[2]);
+    for (first, last) in [(2, 2), (3, 3), (4, 5), (4, 4), (6, 6), (7, 7), (8, 8)] {
+        let mut bytes = SEGMENT_HEADER.to_vec();
+        for index in first..=last {
+            let payload = Payload::from_bytes(&vec![7; 6 << 20]);
+            let entry = Entry { index: Index(index), term: Term(1), kind: EntryKind::Command, payload };
+            encode_batch(&[entry], Before::Durable, &mut bytes);
+        }
+        disk.put(&closed_name(Index(first), Index(last)), &bytes);
+    }
+    let loaded = start(&mut disk, 2).unwrap();
+    let here = loaded.entries.iter().filter(|entry| entry.payload.is_here()).map(|entry| entry.index.0);
+    assert_eq!(here.collect::<Vec<_>>(), [1, 4, 5, 7, 8]);
+    assert_eq!(disk.content(&closed_name(Index(4), Index(4))), None);
+}
