@@ -14,7 +14,7 @@
 
 use super::adapter::Consensus;
 use super::outbound::OutboundMessage;
-use super::partial_appends::Acknowledges;
+use super::peer_progress::LeaderState;
 use crate::base::{Index, NodeId, Time};
 use crate::codec::peer::{AppendResult, Message};
 
@@ -57,9 +57,8 @@ impl Consensus {
     }
 
     fn needs_handshake(&self, id: NodeId) -> bool {
-        let peer = self.leadership.as_ref().and_then(|leadership| leadership.known_peer(id));
-        self.short_peers.contains(&id)
-            || peer.is_some_and(|peer| peer.got_partial && peer.acknowledges == Acknowledges::Log)
+        let changed = |it: &LeaderState| it.got_partial.contains(&id) && !it.takes_partial(id);
+        self.short_peers.contains(&id) || self.leadership.as_ref().is_some_and(changed)
     }
 
     /// An append for `to`, with a handshake around it if it needs one.
@@ -104,13 +103,11 @@ impl Consensus {
         }
     }
 
-    /// A peer has refused an append.
-    pub(super) fn reset_handshake(&mut self, from: NodeId) {
-        if let Some(leadership) = &mut self.leadership {
-            let handshake = &mut leadership.peer(from).handshake;
-            if *handshake != Handshake::Passed {
-                *handshake = Handshake::None;
-            }
+    /// A peer has refused an append, or one to it is lost.
+    pub(super) fn reset_handshake(&mut self, id: NodeId) {
+        let peer = self.leadership.as_mut().and_then(|leadership| leadership.peers.get_mut(&id));
+        if let Some(peer) = peer.filter(|peer| peer.handshake != Handshake::Passed) {
+            peer.handshake = Handshake::None;
         }
     }
 }

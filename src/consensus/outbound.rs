@@ -43,7 +43,7 @@ impl Consensus {
             match self.translate_one(message) {
                 Translated::Message(Message::AppendEntries(append)) => {
                     if let Some(leadership) = self.leadership.as_mut().filter(|_| is_partial(&append)) {
-                        leadership.peer(to).got_partial = true;
+                        leadership.got_partial.insert(to);
                     }
                     self.with_handshake(to, Message::AppendEntries(append), &mut outgoing);
                 }
@@ -152,8 +152,9 @@ impl Consensus {
         let matched = Index(progress.matched);
         let last = Index(raw.store().last());
         let installs = progress.state == ProgressState::Snapshot && progress.pending_snapshot == last.0;
-        let partial =
-            progress.state == ProgressState::Replicate && leadership.takes_partial(NodeId(message.to));
+        let partial = progress.state != ProgressState::Snapshot
+            && matched > Index(0)
+            && leadership.takes_partial(NodeId(message.to));
         let term_at = |index| {
             raw.store()
                 .term_at(index)
@@ -284,6 +285,7 @@ impl Consensus {
 
     /// A message to this peer was lost, as far as is known: raft-rs probes what the peer has.
     pub fn handle_send_failed(&mut self, to: NodeId) {
+        self.reset_handshake(to);
         self.call("unreachable", |raw| raw.report_unreachable(to.0));
     }
 }

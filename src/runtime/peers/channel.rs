@@ -38,6 +38,9 @@ mod tests;
 /// Buffers per write.
 const PARTS_PER_WRITE: usize = 256;
 
+/// An append of any size is taken behind so few bytes. A handshake puts a label in front of it.
+const HEARTBEATS_BYTES: usize = 4096;
+
 /// An encoded message. The payloads of entries are shared, never copied.
 #[derive(Debug)]
 pub struct EncodedMessage {
@@ -202,7 +205,7 @@ impl Channel {
         }
         let urgent = message.fleeting;
         let full = self.waiting.saturating_add(message.bytes) > PEER_QUEUE_BYTES_MAX;
-        if full && message.append && !self.queue.is_empty() {
+        if full && message.append && self.waiting > HEARTBEATS_BYTES {
             return self.lose(&message);
         }
         self.waiting = self.waiting.saturating_add(message.bytes);

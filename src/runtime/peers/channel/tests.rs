@@ -317,6 +317,14 @@ fn entries_that_find_no_room_count_as_lost_and_one_message_may_be_of_any_size() 
 }
 
 #[test]
+fn a_message_of_any_size_is_taken_behind_a_label() {
+    let mut channel = channel();
+    channel.send(HOME, append(b"label", &[]));
+    channel.send(HOME, append(b"large", &[&vec![7; 32 << 20]]));
+    assert_eq!(drain(&mut channel), [dial(1)]);
+}
+
+#[test]
 fn of_too_many_messages_the_oldest_go_but_never_one_that_was_begun() {
     let mut channel = open();
     channel.handle_written(2);
