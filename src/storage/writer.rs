@@ -284,10 +284,20 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 }
 
-/// Splits batches as they are written: none has more entries than can be read back.
+/// Splits batches as they are written: none has more entries than can be read back. Nor many bytes, since all of a
+/// batch is checked whenever one of its entries is read.
 fn in_parts(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
     let entries_max = usize::try_from(BATCH_ENTRIES_MAX).unwrap_or(usize::MAX);
-    batches.iter().flat_map(move |batch| batch.chunks(entries_max))
+    batches.iter().flat_map(move |batch| batch.chunks(entries_max)).flat_map(|mut rest| {
+        std::iter::from_fn(move || {
+            let mut bytes = 0;
+            let beyond = rest.iter().position(|entry| {
+                bytes += entry.payload.len();
+                bytes > PIECE_BYTES_MAX
+            });
+            rest.split_off(..beyond.map_or(rest.len(), |count| count.max(1))).filter(|part| !part.is_empty())
+        })
+    })
 }
 
 /// Writes the batches behind the last good one: at once as a rule, but a large transaction in chunks, since

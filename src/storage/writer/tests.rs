@@ -127,3 +127,10 @@ pub(super) fn snapshot(disk: &SimulatedDisk, index: u64, term: u64) -> FinishedS
 pub(super) fn names(disk: &SimulatedDisk) -> Vec<String> {
     disk.clone().list().unwrap().into_iter().map(|(name, _)| name).collect()
 }
+
+#[test]
+fn a_batch_of_many_bytes_is_written_as_several() {
+    let sized = |mib: usize| Entry { payload: Payload::on_disk(mib << 20), ..entry(2, 1, 8) };
+    let batches = [[3, 5, 1, 20, 2, 2].map(sized).to_vec(), vec![sized(1)]];
+    assert_eq!(super::in_parts(&batches).map(<[Entry]>::len).collect::<Vec<_>>(), [2, 1, 1, 2, 1]);
+}
