@@ -350,11 +350,14 @@ impl Consensus {
         self.end_pauses(|_, rest| rest.unreadable);
     }
 
-    /// Lets the cache drop durable and applied payloads beyond its bound.
+    /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
+    /// also drops what it has not applied: its leader may commit nothing until it has got them all.
     pub(super) fn pin_payloads(&mut self) {
         let applied = self.applied.0;
         self.call("pin", |raw| {
-            let done = applied.min(raw.raft.raft_log.persisted);
+            let log = &raw.raft.raft_log;
+            let lags = raw.raft.leader_id != 0 && log.last_term() < raw.raft.term;
+            let done = if lags { log.persisted } else { applied.min(log.persisted) };
             raw.mut_store().pin_after(Index(done));
         });
     }

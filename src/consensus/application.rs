@@ -1,7 +1,7 @@
 //! Committed entries on their way to the databases.
 //!
-//! After a start most of them may be on disk only. They are read and applied in chunks, one after the other.
-//! So a start takes no more memory than the entries after it.
+//! After a start, or on a follower that lagged at an election, most of them may be on disk only. They are read and
+//! applied in chunks, one after the other. So a start takes no more memory than the entries after it.
 
 use super::Effect;
 use super::adapter::Consensus;

@@ -354,6 +354,7 @@ impl Consensus {
             }
             None => self.note_active(from),
         }
+        self.update_append_floor();
         self.release_heartbeat(from, result.term);
     }
 
@@ -380,7 +381,6 @@ impl Consensus {
                 progress.next_idx = last.0 + 1;
             }
         });
-        self.update_append_floor();
     }
 
     /// The peer is active.

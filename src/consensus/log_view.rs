@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - the cache holds the payloads of an unbroken tail of the log. Its front is dropped beyond the bound, but
-//!   never an entry that is not yet persisted or not yet applied ([`LogView::pin_after`]). After a start the
-//!   rest may be on disk only, applied or not;
+//!   never an entry that is not yet persisted, or about to be applied ([`LogView::pin_after`]). The rest is on
+//!   disk only, applied or not;
 //! - the term of the entry before the first one is known. Where a directory does not have it, the first entry
 //!   serves as that entry and is kept for its term alone.
 //!
@@ -170,6 +170,7 @@ impl LogView {
     pub(super) fn start_over(&mut self) {
         let before = self.snapshot.as_ref().map_or((0, 0), |(meta, _)| (meta.index.0, meta.term.0));
         self.before = before;
+        self.pinned_after = self.pinned_after.min(before.0);
         self.shapes.clear();
         self.runs.clear();
         std::mem::take(&mut self.payloads).into_iter().for_each(|payload| self.discard(payload));
@@ -286,7 +287,7 @@ impl LogView {
     pub(super) fn has_room_after(&self, committed: u64, more: u64, max: u64) -> bool {
         let staged: u64 = self.staged.values().map(|(_, payload)| payload.len() as u64).sum();
         let more = more.saturating_add(staged);
-        // Except after a start, uncommitted entries are in memory. So the cache's size mostly answers this.
+        // As a rule uncommitted entries are in memory. So the cache's size mostly answers this.
         (committed + 1 >= self.first_cached() && (self.cached_bytes as u64).saturating_add(more) <= max)
             || self.bytes_between(committed + 1, self.last() + 1, max).saturating_add(more) <= max
     }
@@ -381,6 +382,7 @@ impl LogView {
     /// Drops all entries from `from` on, and everything staged.
     pub(super) fn truncate(&mut self, from: Index) {
         assert!(from.0 > self.before.0, "truncation: index above {} expected, found {from}", self.before.0);
+        self.pinned_after = self.pinned_after.min(from.0 - 1);
         while self.last() >= from.0 {
             self.kept_bytes -= self.shapes.pop_back().map_or(0, Shape::len);
             if let Some(payload) = self.payloads.pop_back() {
@@ -404,7 +406,7 @@ impl LogView {
         }
     }
 
-    /// Payloads above `index` must stay in memory: they are not yet persisted, or not yet applied.
+    /// Payloads above `index` must stay in memory: they are not yet persisted, or about to be applied.
     pub(super) fn pin_after(&mut self, index: Index) {
         self.pinned_after = index.0;
         self.evict();

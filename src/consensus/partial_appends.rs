@@ -44,7 +44,10 @@ impl Consensus {
             true => Acknowledges::Append,
             false => Acknowledges::Log,
         };
-        self.update_append_floor();
+        // A C node that accepts an append has the first entry of the term, or a snapshot.
+        if result.rejected > 0 {
+            self.update_append_floor();
+        }
     }
 
     /// raft-rs does not tell the log for which peer it asks. So while one needs a whole append, all get those.

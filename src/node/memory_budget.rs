@@ -22,6 +22,9 @@ use crate::pages::{PageEvent, PageStore};
 const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
+/// Bytes of earlier terms that a follower takes from a new leader although its page file has no room.
+const ADMITTED_BYTES_MAX: usize = 2 * SPECULATIVE_BYTES_MAX;
+
 /// What waits because of the page file.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
@@ -31,6 +34,8 @@ pub(super) struct Backpressure {
     handover: (Time, Duration),
     /// A page could not be read.
     has_damage: bool,
+    /// Bytes of partial appends that have come since the page file has no room.
+    admitted_bytes: usize,
 }
 
 impl Core {
@@ -45,6 +50,9 @@ impl Core {
         match event {
             PageEvent::Spilled => {
                 self.databases.handle_spilled();
+                if self.databases.page_store().is_some_and(|store| !store.is_full()) {
+                    self.backpressure.admitted_bytes = 0;
+                }
                 let reads = self.backpressure.reads.drain(..);
                 self.effects.extend(reads.map(|(first, last)| Effect::ReadEntries { first, last }));
             }
@@ -92,20 +100,23 @@ impl Core {
     }
 
     /// Whether the message has entries for whose pages there is no room. Its sender repeats them after a heartbeat.
-    pub(super) fn has_no_room_for(&self, message: &Message) -> bool {
+    pub(super) fn has_no_room_for(&mut self, message: &Message) -> bool {
         let (Message::AppendEntries(append), Some(store)) = (message, self.databases.page_store()) else {
             return false;
         };
-        // A new leader serves no reads until these are committed. They come once in a term.
-        let begins_term = || {
-            append.entries.first().is_some_and(|first| first.term < append.term)
-                && append.entries.last().is_some_and(|last| last.index > append.commit)
-                && append.entries.iter().map(|entry| entry.payload.len()).sum::<usize>()
-                    <= 2 * SPECULATIVE_BYTES_MAX
+        let [first, last] = [append.entries.first(), append.entries.last()];
+        let (Some(first), Some(last), true) = (first, last, store.is_full()) else { return false };
+        let bytes: usize = append.entries.iter().map(|entry| entry.payload.len()).sum();
+        // A new leader serves no reads until the entry that begins its term is committed.
+        let taken = if last.term < append.term {
+            // A partial append does not tell whether this node is needed for that.
+            let admitted = &mut self.backpressure.admitted_bytes;
+            *admitted = admitted.saturating_add(bytes);
+            *admitted <= ADMITTED_BYTES_MAX
+        } else {
+            first.term < append.term && last.index > append.commit && bytes <= ADMITTED_BYTES_MAX
         };
-        store.is_full()
-            && append.entries.iter().any(|entry| entry.kind == EntryKind::Command)
-            && !begins_term()
+        !taken && append.entries.iter().any(|entry| entry.kind == EntryKind::Command)
     }
 
     /// Whether a page table may name a damaged page that was replaced since. True once for each error.

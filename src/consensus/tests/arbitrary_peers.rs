@@ -276,7 +276,10 @@ impl ArbitraryPeers {
 
     fn read_entries(&mut self) {
         for (first, last) in std::mem::take(&mut self.server.wanted) {
+            // A node that cannot read what it has to apply gives up.
+            let applies = first == self.server.consensus.applied_index().next();
             let found = match self.prng.below(10) {
+                _ if applies => self.server.entries(first, last),
                 error @ 0..=1 => Err(Unread { text: "unreadable".to_owned(), passes: error == 0 }),
                 2 => continue,
                 _ => self.server.entries(first, last),
@@ -406,6 +409,10 @@ impl ArbitraryPeers {
             Entry { index: commit.next(), term: Term(term), kind: EntryKind::Command, payload: bytes(1) };
         self.tell(6, append(term, before, commit.next().0, &[entry]));
         self.finish_disk()?;
+        while !self.server.wanted.is_empty() {
+            self.read_entries();
+            self.settle()?;
+        }
         let applied = self.server.consensus.applied_index();
         must!(applied == commit.next(), "{} to be applied at the end, found {applied}", commit.next());
         Ok(())

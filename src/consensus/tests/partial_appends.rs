@@ -3,8 +3,9 @@
 use super::harness::{
     ELECTION, HEARTBEAT, Node, Stored, append, bytes, config, elected, entry, exact, result, servers, voters,
 };
-use crate::base::{Entry, EntryKind, NodeId, Role};
+use crate::base::{Entry, EntryKind, Index, NodeId, Role, Term};
 use crate::codec::peer::Message;
+use crate::consensus::Effect;
 use crate::consensus::inbound::LABELS_FROM;
 
 /// The entry with which the leader begins term 2.
@@ -120,4 +121,60 @@ fn a_stand_by_that_gets_pieces_is_not_up_to_date() {
     // The heartbeats of a leader before raft 0.17 do count.
     hears(&mut node, append(2, (4, 1), 4, &[]));
     assert!(hears(&mut node, append(2, (4, 1), 4, &[])));
+}
+
+#[test]
+fn a_c_node_that_is_up_to_date_does_not_end_the_pieces() {
+    let mut node = leader();
+    // The answer has made raft-rs ask for entries, and they are read while the other node answers.
+    node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+    node.receive(3, exact(2, FIRST - 1, 1));
+    assert_eq!(node.take_news().pop(), Some(Effect::ReadEntries { first: Index(2), last: Index(5) }));
+    node.receive(2, result(2, 0, FIRST));
+    let piece = (2..=5).map(old).collect::<Vec<_>>();
+    // Once for the application, once for the peer.
+    for _ in 0..2 {
+        node.consensus.handle_entries_read(Index(2), Ok(piece.clone()));
+        node.poll();
+    }
+    assert_eq!(appends(&mut node), [(1, 5, 5)]);
+}
+
+#[test]
+fn a_handshake_whose_append_is_lost_proves_nothing() {
+    let mut node = leader_of_one_that_lags();
+    node.wait(HEARTBEAT);
+    node.sent.clear();
+    node.receive(3, result(2, 0, FIRST + 3));
+    let sent = appends(&mut node);
+    node.consensus.handle_send_failed(NodeId(3));
+    node.receive(3, result(2, sent[0].0, FIRST + 3));
+    node.receive(3, result(2, sent[2].0, FIRST + 3));
+    node.receive(3, result(2, 0, FIRST + 3));
+    assert_eq!(node.progress(3).matched, 0);
+}
+
+/// The leader has restarted, and needs this node for its first commit.
+#[test]
+fn pieces_that_are_not_committed_leave_the_memory_when_they_are_durable() {
+    let mut node = Node::start(config(2), Stored::fresh(&voters(&[1, 2, 3])));
+    node.consensus.raw.as_mut().unwrap().mut_store().bound(16, 16);
+    for index in 2..FIRST {
+        node.receive(1, append(2, (index - 1, 1), 1, &[old(index)]));
+        node.persist_all();
+    }
+    assert_eq!(node.consensus.cached_bytes(), 16);
+    // What replaces them stays until it is durable.
+    let others: Vec<Entry> = (5..15).map(|index| Entry { term: Term(2), ..old(index) }).collect();
+    node.receive(3, append(3, (4, 1), 1, &others));
+    assert_eq!(node.consensus.cached_bytes(), 80);
+    node.persist_all();
+    node.receive(3, append(3, (14, 2), 15, &[Entry { term: Term(3), ..old(15) }]));
+    node.persist_all();
+    while let Some(Effect::ReadEntries { first, last }) = node.take_news().pop() {
+        let found = node.stored.entries.iter().filter(|it| (first..=last).contains(&it.index));
+        node.consensus.handle_entries_read(first, Ok(found.cloned().collect()));
+        node.poll();
+    }
+    assert_eq!(node.applied_numbers(), (2..=15).collect::<Vec<_>>());
 }

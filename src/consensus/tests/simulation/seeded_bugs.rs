@@ -106,7 +106,7 @@ fn scenario(mistake: SeededBug, seed: u64) -> Scenario {
 
 #[test]
 fn each_mistake_that_is_planted_is_found() {
-    let seeds = number("DQLITE_TEST_CLUSTERS_BUG_SEEDS", 40);
+    let seeds = number("DQLITE_TEST_CLUSTERS_BUG_SEEDS", 200);
     let mut missed = Vec::new();
     for mistake in FOUND_BY_CHANCE {
         // Leadership has to move away and to return.
