@@ -34,12 +34,18 @@ struct NodeThreads {
 }
 
 impl PageThreads for NodeThreads {
-    fn wait(&self, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+    fn now_ns(&self) -> u64 {
+        clock::boot_ns()
+    }
+
+    fn wait(&self, asked_ns: u64, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        let asking = self.now_ns().saturating_sub(asked_ns);
         (self.release_loop)();
         sqlite::threads::while_waiting(|| {
-            let began = clock::boot_ns();
+            // Letting others go on is no time of the disk.
+            let began = self.now_ns().saturating_sub(asking);
             let done = read();
-            self.counters.waits.record(Duration::from_nanos(clock::boot_ns().saturating_sub(began)));
+            self.counters.waits.record(Duration::from_nanos(self.now_ns().saturating_sub(began)));
             done
         })
     }

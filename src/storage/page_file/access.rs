@@ -13,11 +13,17 @@ use crate::pages::{PageError, PageIo};
 
 /// What a page file needs of the threads around it.
 pub trait PageThreads: Send + Sync {
-    /// Runs `read`, which waits for the disk, and lets other threads do meanwhile what this one holds up.
+    /// A clock in nanoseconds.
+    fn now_ns(&self) -> u64 {
+        0
+    }
+
+    /// Runs `read`, which waits for the disk, and lets other threads do meanwhile what this one holds up. The disk
+    /// was asked for the page at `asked_ns`.
     ///
     /// # Errors
     /// That of `read`.
-    fn wait(&self, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+    fn wait(&self, _asked_ns: u64, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         read()
     }
 
@@ -51,12 +57,14 @@ impl Access {
 
 impl PageIo for Access {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        // An attempt that fails starts the read all the same.
+        let asked_ns = self.threads.now_ns();
         if self.file.try_read(offset, out) {
             self.counters.from_system.add(1);
             return Ok(());
         }
         self.counters.from_disk.add(1);
-        self.threads.wait(&mut || self.file.read(offset, out))
+        self.threads.wait(asked_ns, &mut || self.file.read(offset, out))
     }
 
     fn prefetch(&self, bytes: Range<u64>) {
