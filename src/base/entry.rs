@@ -141,7 +141,7 @@ pub struct Entry {
 pub struct Unread {
     /// The reason in words.
     pub text: String,
-    /// It was for want of memory, descriptors or threads, so that the same may succeed later.
+    /// It was for want of memory, descriptors or threads, or the log kept changing, so that the same may succeed later.
     pub passes: bool,
 }
 

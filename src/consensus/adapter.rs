@@ -351,13 +351,17 @@ impl Consensus {
     }
 
     /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
-    /// also drops what it has not applied: its leader may commit nothing until it has got them all.
+    /// also drops what it cannot apply yet: its leader may commit nothing until it has got them all.
     pub(super) fn pin_payloads(&mut self) {
-        let applied = self.applied.0;
+        let (applied, replays) = (self.applied.0, self.application.reads());
         self.call("pin", |raw| {
             let log = &raw.raft.raft_log;
             let lags = raw.raft.leader_id != 0 && log.last_term() < raw.raft.term;
-            let done = if lags { log.persisted } else { applied.min(log.persisted) };
+            let done = if lags && (log.committed <= applied || replays) {
+                log.persisted
+            } else {
+                applied.min(log.persisted)
+            };
             raw.mut_store().pin_after(Index(done));
         });
     }

@@ -23,6 +23,11 @@ pub(super) struct Application {
 }
 
 impl Application {
+    /// Whether the next entries to apply come from the disk.
+    pub(super) fn reads(&self) -> bool {
+        self.reading.is_some() || self.waits()
+    }
+
     /// Whether there is something to do when time has passed.
     pub(super) fn waits(&self) -> bool {
         self.again_at.is_some()
@@ -39,7 +44,7 @@ impl Consensus {
     /// Hands out the entries that are in memory, or requests the next chunk from disk.
     fn hand_out(&mut self) {
         let (first, last) = (self.handed_out.next(), self.application.committed);
-        if self.application.reading.is_some() || self.application.waits() || first > last {
+        if self.application.reads() || first > last {
             return;
         }
         let on_disk = self.raw.as_ref().and_then(|raw| raw.store().piece_on_disk(first, last));

@@ -354,7 +354,7 @@ impl Consensus {
             }
             None => self.note_active(from),
         }
-        self.update_append_floor();
+        self.update_append_floor(None);
         self.release_heartbeat(from, result.term);
     }
 

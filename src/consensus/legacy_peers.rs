@@ -56,7 +56,8 @@ impl Consensus {
             && self.leadership.as_mut().is_none_or(|it| it.peer(from).handshake != Handshake::Passed)
     }
 
-    fn needs_handshake(&self, id: NodeId) -> bool {
+    /// Whether acknowledgements of this peer need a handshake, passed or not.
+    pub(super) fn needs_handshake(&self, id: NodeId) -> bool {
         let changed = |it: &LeaderState| it.got_partial.contains(&id) && !it.takes_partial(id);
         self.short_peers.contains(&id) || self.leadership.as_ref().is_some_and(changed)
     }

@@ -139,9 +139,11 @@ impl Consensus {
     /// Builds a heartbeat: an append without entries, after the last one that the peer is known to have. Where
     /// that is no longer in the log, or of an older term and the peer gets no partial appends, it is the last of
     /// all. For a peer that gets no more entries for now it is the last one that was sent: if that was lost, nothing
-    /// else would be refused.
+    /// else would be refused. For one that has to pass a handshake it is the first of the term, where a long append
+    /// ends: that may take more time than a handshake has.
     fn translate_heartbeat(&mut self, message: &RaftMessage) -> Translated {
         let short = self.has_bug(SeededBug::ShortAppends);
+        let unproven = self.needs_handshake(NodeId(message.to));
         let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else {
             return Translated::Nothing;
         };
@@ -164,10 +166,12 @@ impl Consensus {
         let sent_to = leadership.known_peer(NodeId(message.to)).and_then(|peer| peer.sent_to);
         let sent =
             sent_to.filter(|_| is_busy(progress, raw.store())).min(Some(Index(progress.next_idx).prev()));
-        let Some((prev_index, prev_term)) = term_at(sent.unwrap_or(matched)).or_else(|| term_at(last)) else {
+        let first = leadership.first;
+        let probed = unproven && progress.state == ProgressState::Probe && progress.next_idx < first.0;
+        let places = [Some(sent.unwrap_or(matched)), probed.then_some(first), Some(last)];
+        let Some((prev_index, prev_term)) = places.into_iter().flatten().find_map(term_at) else {
             return Translated::Nothing;
         };
-        let first = leadership.first;
         let peer = leadership.peer(NodeId(message.to));
         peer.heartbeat_due = true;
         if installs {

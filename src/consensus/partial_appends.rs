@@ -44,19 +44,24 @@ impl Consensus {
             true => Acknowledges::Append,
             false => Acknowledges::Log,
         };
-        // A C node that accepts an append has the first entry of the term, or a snapshot.
         if result.rejected > 0 {
-            self.update_append_floor();
+            self.update_append_floor(Some(from));
         }
     }
 
     /// raft-rs does not tell the log for which peer it asks. So while one needs a whole append, all get those.
-    pub(super) fn update_append_floor(&mut self) {
+    /// `refusing`: raft-rs is about to learn that this one lags.
+    pub(super) fn update_append_floor(&mut self, refusing: Option<NodeId>) {
         let anywhere = self.has_bug(SeededBug::ShortAppends);
         let (Some(raw), Some(leadership)) = (&mut self.raw, &self.leadership) else { return };
-        let is_c = |id| leadership.known_peer(id).is_some_and(|peer| peer.acknowledges == Acknowledges::Log);
-        let whole =
-            raw.raft.prs().iter().any(|(id, it)| it.matched < leadership.first.0 && is_c(NodeId(*id)));
+        let first = leadership.first.0;
+        let whole = raw.raft.prs().iter().any(|(&id, it)| {
+            // Nothing counts yet of an old node that is up to date.
+            let lags = it.matched > 0 || it.next_idx < first || refusing == Some(NodeId(id));
+            let is_c =
+                || leadership.known_peer(NodeId(id)).is_some_and(|it| it.acknowledges == Acknowledges::Log);
+            it.matched < first && lags && is_c()
+        });
         raw.mut_store().set_append_floor(if whole && !anywhere { leadership.first } else { Index(0) });
     }
 }

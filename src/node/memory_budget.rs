@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::core::Core;
 use super::effect::Effect;
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, UNWRITTEN_BYTES_MAX};
-use crate::base::{EntryKind, Index, NodeId, Time};
+use crate::base::{EntryKind, Index, NodeId, Term, Time};
 use crate::codec::peer::Message;
 use crate::pages::{PageEvent, PageStore};
 
@@ -34,8 +34,8 @@ pub(super) struct Backpressure {
     handover: (Time, Duration),
     /// A page could not be read.
     has_damage: bool,
-    /// Bytes of partial appends that have come since the page file has no room.
-    admitted_bytes: usize,
+    /// Bytes of partial appends that have come in this term while the page file had no room.
+    admitted: (Term, usize),
 }
 
 impl Core {
@@ -50,9 +50,6 @@ impl Core {
         match event {
             PageEvent::Spilled => {
                 self.databases.handle_spilled();
-                if self.databases.page_store().is_some_and(|store| !store.is_full()) {
-                    self.backpressure.admitted_bytes = 0;
-                }
                 let reads = self.backpressure.reads.drain(..);
                 self.effects.extend(reads.map(|(first, last)| Effect::ReadEntries { first, last }));
             }
@@ -110,9 +107,10 @@ impl Core {
         // A new leader serves no reads until the entry that begins its term is committed.
         let taken = if last.term < append.term {
             // A partial append does not tell whether this node is needed for that.
-            let admitted = &mut self.backpressure.admitted_bytes;
-            *admitted = admitted.saturating_add(bytes);
-            *admitted <= ADMITTED_BYTES_MAX
+            let (term, before) = self.backpressure.admitted;
+            let admitted = bytes.saturating_add(if term == append.term { before } else { 0 });
+            self.backpressure.admitted = self.backpressure.admitted.max((append.term, admitted));
+            admitted <= ADMITTED_BYTES_MAX
         } else {
             first.term < append.term && last.index > append.commit && bytes <= ADMITTED_BYTES_MAX
         };

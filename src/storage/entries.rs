@@ -47,7 +47,7 @@ pub fn read_entries<D: Disk>(disk: &mut D, first: Index, last: Index) -> Result<
     // The log changes faster than it can be read, so the result proves nothing.
     let found = outcome.map_or_else(|unread| unread.text, |_| "read".to_owned());
     let text = format!("entries {first} to {last}: the segments changed {TRIES} times meanwhile: {found}");
-    Err(text.into())
+    Err(Unread { text, passes: true })
 }
 
 /// Gives `take` the entries from `first` to `last`, as [`read_entries`] reads them, a segment at a time.

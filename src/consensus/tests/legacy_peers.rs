@@ -1,12 +1,12 @@
 //! Nodes before raft 0.17.1, which acknowledge earlier leaders' writes to the new leader.
 
 use super::harness::*;
-use crate::base::{Index, Term};
+use crate::base::{EntryKind, Index, Term};
 use crate::codec::peer::{AppendResult, Message};
 use crate::consensus::inbound::LABELS_FROM;
 
 /// An answer in the short form.
-fn short(term: u64, rejected: u64, last_index: u64) -> Message {
+pub(super) fn short(term: u64, rejected: u64, last_index: u64) -> Message {
     let last_index = Index(last_index);
     Message::AppendResult(AppendResult { term: Term(term), rejected, last_index, features: None })
 }
@@ -123,4 +123,24 @@ fn a_refusal_of_index_0_says_nothing_that_could_pass_for_a_success() {
     node.sent.clear();
     node.receive(3, append(2, (0, 0), 0, &[]));
     assert_eq!(node.take_sent(), [(crate::base::NodeId(3), exact(3, 0, 0))]);
+}
+
+/// The append ends with the first entry of the term, and takes longer than its handshake may.
+#[test]
+fn a_heartbeat_behind_a_long_append_can_be_accepted() {
+    let mut stored = Stored::fresh(&voters(&[1, 2, 3]));
+    stored.entries.extend((2..10).map(|index| entry(index, 1, EntryKind::Command, bytes(index))));
+    let mut node = elected(stored);
+    node.consensus.raw.as_mut().unwrap().mut_store().bound(1 << 20, 16);
+    node.propose(11);
+    node.sent.clear();
+    node.receive(2, short(2, 9, 1));
+    assert_eq!(row(&mut node)[1], (1, 10));
+    node.wait(4 * HEARTBEAT);
+    let sent = row(&mut node);
+    let labels: Vec<u64> = sent.iter().map(|it| it.0).filter(|it| *it >= LABELS_FROM).collect();
+    assert!(sent.iter().all(|it| *it == (10, 10) || it.0 >= LABELS_FROM), "{sent:?}");
+    labels.into_iter().for_each(|label| node.receive(2, short(2, label, 10)));
+    node.receive(2, short(2, 0, 10));
+    assert_eq!(node.progress(2).matched, 10);
 }

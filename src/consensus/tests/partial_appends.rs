@@ -3,6 +3,7 @@
 use super::harness::{
     ELECTION, HEARTBEAT, Node, Stored, append, bytes, config, elected, entry, exact, result, servers, voters,
 };
+use super::legacy_peers::short;
 use crate::base::{Entry, EntryKind, Index, NodeId, Role, Term};
 use crate::codec::peer::Message;
 use crate::consensus::Effect;
@@ -125,19 +126,21 @@ fn a_stand_by_that_gets_pieces_is_not_up_to_date() {
 
 #[test]
 fn a_c_node_that_is_up_to_date_does_not_end_the_pieces() {
-    let mut node = leader();
-    // The answer has made raft-rs ask for entries, and they are read while the other node answers.
-    node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
-    node.receive(3, exact(2, FIRST - 1, 1));
-    assert_eq!(node.take_news().pop(), Some(Effect::ReadEntries { first: Index(2), last: Index(5) }));
-    node.receive(2, result(2, 0, FIRST));
-    let piece = (2..=5).map(old).collect::<Vec<_>>();
-    // Once for the application, once for the peer.
-    for _ in 0..2 {
-        node.consensus.handle_entries_read(Index(2), Ok(piece.clone()));
-        node.poll();
+    for answer in [result(2, 0, FIRST), short(2, 0, FIRST)] {
+        let mut node = leader();
+        // The answer has made raft-rs ask for entries, and they are read while the other node answers.
+        node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+        node.receive(3, exact(2, FIRST - 1, 1));
+        assert_eq!(node.take_news().pop(), Some(Effect::ReadEntries { first: Index(2), last: Index(5) }));
+        node.receive(2, answer);
+        let piece = (2..=5).map(old).collect::<Vec<_>>();
+        // Once for the application, once for the peer.
+        for _ in 0..2 {
+            node.consensus.handle_entries_read(Index(2), Ok(piece.clone()));
+            node.poll();
+        }
+        assert!(matches!(appends(&mut node)[..], [(1, 5, _)]));
     }
-    assert_eq!(appends(&mut node), [(1, 5, 5)]);
 }
 
 #[test]
@@ -177,4 +180,13 @@ fn pieces_that_are_not_committed_leave_the_memory_when_they_are_durable() {
         node.poll();
     }
     assert_eq!(node.applied_numbers(), (2..=15).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_large_piece_that_is_committed_is_applied_from_memory() {
+    let mut node = Node::start(config(2), Stored::fresh(&voters(&[1, 2, 3])));
+    node.consensus.raw.as_mut().unwrap().mut_store().bound(16, 16);
+    node.receive(1, append(2, (1, 1), 9, &(2..=9).map(old).collect::<Vec<_>>()));
+    node.persist_all();
+    assert_eq!(node.applied_numbers(), (2..=9).collect::<Vec<_>>());
 }

@@ -61,12 +61,14 @@ fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
         !world.core.has_no_room_for(&Message::AppendEntries(append))
     };
     assert_eq!([takes(2, 2), takes(3, 2), takes(3, 4)], [false, true, false]);
-    // Partial appends of 4 MiB.
-    let entries = vec![Entry { payload: Payload::on_disk(4 << 20), ..frames(3, 2, 1) }];
-    let append =
-        AppendEntries { term: Term(3), prev_index: Index(2), prev_term: Term(2), commit: Index(3), entries };
-    let piece = Message::AppendEntries(append);
-    assert_eq!((0..100).filter(|_| !world.core.has_no_room_for(&piece)).count(), 32);
+    // Of partial appends it takes 128 MiB in each term.
+    for term in [Term(3), Term(4)] {
+        let entries = vec![Entry { payload: Payload::on_disk(4 << 20), ..frames(3, 2, 1) }];
+        let append =
+            AppendEntries { term, prev_index: Index(2), prev_term: Term(2), commit: Index(3), entries };
+        let piece = Message::AppendEntries(append);
+        assert_eq!((0..100).filter(|_| !world.core.has_no_room_for(&piece)).count(), 32);
+    }
 }
 
 #[test]

@@ -38,7 +38,8 @@ mod tests;
 /// Buffers per write.
 const PARTS_PER_WRITE: usize = 256;
 
-/// An append of any size is taken behind so few bytes. A handshake puts a label in front of it.
+/// A message of so few bytes always finds room, and so does any append behind as few: a handshake has a label on
+/// each side of its append.
 const HEARTBEATS_BYTES: usize = 4096;
 
 /// An encoded message. The payloads of entries are shared, never copied.
@@ -205,7 +206,7 @@ impl Channel {
         }
         let urgent = message.fleeting;
         let full = self.waiting.saturating_add(message.bytes) > PEER_QUEUE_BYTES_MAX;
-        if full && message.append && self.waiting > HEARTBEATS_BYTES {
+        if full && message.append && self.waiting.min(message.bytes) > HEARTBEATS_BYTES {
             return self.lose(&message);
         }
         self.waiting = self.waiting.saturating_add(message.bytes);

@@ -306,21 +306,22 @@ fn entries_that_find_no_room_count_as_lost_and_one_message_may_be_of_any_size() 
     channel.send(HOME, append(b"large", &[&large]));
     assert_eq!(drain(&mut channel), [dial(1)]);
     for _ in 0..5 {
-        channel.send(HOME, append(b"more", &[b"data"]));
+        channel.send(HOME, append(b"more", &[&large[..8192]]));
         send(&mut channel, b"answer");
     }
     assert_eq!(drain(&mut channel), [Action::Lost], "answers always find room");
     assert!(channel.handle_connected(1));
     assert_eq!(written(&mut channel, 1 << 20).len(), 5 + large.len() + 5 * 6);
-    channel.send(HOME, append(b"more", &[b"data"]));
+    channel.send(HOME, append(b"more", &[&large[..8192]]));
     assert_eq!(drain(&mut channel), []);
 }
 
 #[test]
-fn a_message_of_any_size_is_taken_behind_a_label() {
+fn a_message_of_any_size_is_taken_between_two_labels() {
     let mut channel = channel();
     channel.send(HOME, append(b"label", &[]));
     channel.send(HOME, append(b"large", &[&vec![7; 32 << 20]]));
+    channel.send(HOME, append(b"label", &[]));
     assert_eq!(drain(&mut channel), [dial(1)]);
 }
 
