@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use dqlite_wire::{Cluster, Connection, Server};
+use dqlite_wire::{Cluster, Connection, Role, Server};
 use serde_json::json;
 
 use crate::connect;
@@ -107,7 +107,10 @@ impl Status {
             member.catches_up = catching_up.contains(&member.server.id);
         }
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
-        let problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
+        let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
+        if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
+            problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
+        }
         let state = match (&address, problems.is_empty()) {
             (None, _) => State::Down,
             (Some(_), false) => State::Degraded,

@@ -208,7 +208,9 @@ fn leadership_moves_and_a_removed_node_is_gone() {
     let removed = format!("removed {}; 2 voters are left\n", three.address);
     assert_eq!(stdout(&on(&one, "remove", &[&three.address])), removed);
     three.wait();
-    assert_eq!(status(&two).1["members"].as_array().unwrap().len(), 2);
+    let (code, found) = status(&two);
+    assert_eq!((code, found["members"].as_array().unwrap().len()), (Some(1), 2));
+    assert!(found["problems"][0].as_str().unwrap().starts_with("two voters"), "{found}");
     stdout(&on(&one, "remove", &[&two.address]));
     assert!(refused(&on(&one, "remove", &[&one.address])).contains("is the only voter"));
 }
