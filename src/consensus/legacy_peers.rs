@@ -13,6 +13,7 @@
 //! The same holds for a node that was sent partial appends, and then answers as a C node (`partial_appends`).
 
 use super::adapter::Consensus;
+use super::inbound::LABELS_FROM;
 use super::outbound::OutboundMessage;
 use super::peer_progress::LeaderState;
 use crate::base::{Index, NodeId, Time};
@@ -71,7 +72,9 @@ impl Consensus {
     ) {
         let now = self.now;
         let lost = self.config.heartbeat * LOST_AFTER;
-        let needed = self.needs_handshake(to);
+        // A label proves nothing: it is never accepted.
+        let is_label = matches!(&append, Message::AppendEntries(it) if it.prev_index.0 >= LABELS_FROM);
+        let needed = self.needs_handshake(to) && !is_label;
         let labels = self.leadership.as_mut().filter(|_| needed).and_then(|leadership| {
             match leadership.peer(to).handshake {
                 Handshake::Sent { since, .. } if now.since(since) < lost => return None,

@@ -144,3 +144,14 @@ fn a_heartbeat_behind_a_long_append_can_be_accepted() {
     node.receive(2, short(2, 0, 10));
     assert_eq!(node.progress(2).matched, 10);
 }
+
+/// The heartbeat of a node that installs a snapshot of the whole log is a label.
+#[test]
+fn a_label_gets_no_handshake() {
+    let mut node = leader_of_old();
+    node.wait(HEARTBEAT);
+    node.consensus.reset_handshake(crate::base::NodeId(2));
+    let (label, mut outgoing) = (node.consensus.label_of(1).unwrap(), Vec::new());
+    node.consensus.with_handshake(crate::base::NodeId(2), label, &mut outgoing);
+    assert_eq!(outgoing.len(), 1);
+}
