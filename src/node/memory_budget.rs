@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::core::Core;
 use super::effect::Effect;
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, UNWRITTEN_BYTES_MAX};
-use crate::base::{EntryKind, Index, NodeId, Term, Time};
+use crate::base::{EntryKind, Index, NodeId, Time};
 use crate::codec::peer::Message;
 use crate::pages::{PageEvent, PageStore};
 
@@ -34,8 +34,8 @@ pub(super) struct Backpressure {
     handover: (Time, Duration),
     /// A page could not be read.
     has_damage: bool,
-    /// Bytes of partial appends that have come in this term while the page file had no room.
-    admitted: (Term, usize),
+    /// Bytes of partial appends that were taken without room, since this node last reached a leader's term.
+    admitted_bytes: usize,
 }
 
 impl Core {
@@ -101,20 +101,28 @@ impl Core {
         let (Message::AppendEntries(append), Some(store)) = (message, self.databases.page_store()) else {
             return false;
         };
-        let [first, last] = [append.entries.first(), append.entries.last()];
-        let (Some(first), Some(last), true) = (first, last, store.is_full()) else { return false };
-        let bytes: usize = append.entries.iter().map(|entry| entry.payload.len()).sum();
-        // A new leader serves no reads until the entry that begins its term is committed.
-        let taken = if last.term < append.term {
-            // A partial append does not tell whether this node is needed for that.
-            let (term, before) = self.backpressure.admitted;
-            let admitted = bytes.saturating_add(if term == append.term { before } else { 0 });
-            self.backpressure.admitted = self.backpressure.admitted.max((append.term, admitted));
-            admitted <= ADMITTED_BYTES_MAX
-        } else {
-            first.term < append.term && last.index > append.commit && bytes <= ADMITTED_BYTES_MAX
-        };
-        !taken && append.entries.iter().any(|entry| entry.kind == EntryKind::Command)
+        let admitted = &mut self.backpressure.admitted_bytes;
+        if !store.is_full() {
+            *admitted = 0;
+            return false;
+        }
+        let (Some(first), Some(last)) = (append.entries.first(), append.entries.last()) else { return false };
+        let has = |index, term| self.consensus.term_at(index) == Some(term);
+        if append.term < self.consensus.term() || !has(append.prev_index, append.prev_term) {
+            // Consensus stores nothing of it.
+            return false;
+        }
+        let new = append.entries.iter().filter(|it| it.kind == EntryKind::Command && !has(it.index, it.term));
+        let bytes: usize = new.map(|entry| entry.payload.len()).sum();
+        // A new leader serves no reads until the entry that begins its term is committed. A partial append does not
+        // tell whether this node is needed for that.
+        let is_partial = last.term < append.term;
+        let begins_term = is_partial || (first.term < append.term && last.index > append.commit);
+        let taken = bytes == 0 || (begins_term && admitted.saturating_add(bytes) <= ADMITTED_BYTES_MAX);
+        if taken {
+            *admitted = if is_partial { *admitted + bytes } else { 0 };
+        }
+        !taken
     }
 
     /// Whether a page table may name a damaged page that was replaced since. True once for each error.

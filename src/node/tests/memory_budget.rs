@@ -55,19 +55,21 @@ fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
     let (store, _database) = world.exceed_budget(&file);
     file.writes_left.store(1, Ordering::Relaxed);
     store.spill().unwrap_err();
-    let mut takes = |term, commit| {
-        let (entries, term, commit) = (vec![frames(3, 2, 1), frames(4, term, 1)], Term(term), Index(commit));
-        let append = AppendEntries { term, prev_index: Index(2), prev_term: Term(2), commit, entries };
+    let prev_index = world.core.consensus.last_index();
+    let prev_term = world.core.consensus.term_at(prev_index).unwrap();
+    let mut takes = |term, prev_term, commit, entries: &[Entry]| {
+        let (term, commit, entries) = (Term(term), Index(prev_index.0 + commit), entries.to_vec());
+        let append = AppendEntries { term, prev_index, prev_term, commit, entries };
         !world.core.has_no_room_for(&Message::AppendEntries(append))
     };
-    assert_eq!([takes(2, 2), takes(3, 2), takes(3, 4)], [false, true, false]);
-    // Of partial appends it takes 128 MiB in each term.
-    for term in [Term(3), Term(4)] {
-        let entries = vec![Entry { payload: Payload::on_disk(4 << 20), ..frames(3, 2, 1) }];
-        let append =
-            AppendEntries { term, prev_index: Index(2), prev_term: Term(2), commit: Index(3), entries };
-        let piece = Message::AppendEntries(append);
-        assert_eq!((0..100).filter(|_| !world.core.has_no_room_for(&piece)).count(), 32);
+    let reaching = |term| [frames(prev_index.0 + 1, 2, 1), frames(prev_index.0 + 2, term, 1)];
+    assert!(!takes(2, prev_term, 0, &reaching(2)) && !takes(3, prev_term, 2, &reaching(3)));
+    let piece = [Entry { payload: Payload::on_disk(5 << 20), ..frames(prev_index.0 + 1, 2, 1) }];
+    for term in [3, 5] {
+        assert!((0..100).all(|_| takes(term, Term(9), 1, &piece)), "it is refused, and costs nothing");
+        assert_eq!((0..100).filter(|_| takes(term, prev_term, 1, &piece)).count(), 128 / 5);
+        assert!(!takes(term + 1, prev_term, 1, &piece), "an election alone gives no more");
+        assert!(takes(term + 1, prev_term, 0, &reaching(term + 1)));
     }
 }
 
