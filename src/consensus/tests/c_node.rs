@@ -290,6 +290,14 @@ impl CNode {
 
     /// The disk fails all queued work.
     pub(super) fn disk_failed(&mut self) {
+        // A leader commits what others have stored. What C does if it then loses its own copy is not modelled.
+        let is_committed = |job: &Job| match job {
+            Job::Write(work, _) => work.entries.first().is_some_and(|it| it.index.0 <= self.commit),
+            _ => false,
+        };
+        if self.disk.jobs.iter().any(is_committed) {
+            return;
+        }
         let jobs = std::mem::take(&mut self.disk.jobs);
         for job in jobs {
             match job {
