@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dqlite::base::{Index, Term};
 use dqlite::codec::client::{FrameReader, Request};
-use dqlite::codec::peer::{Incoming, Message, PeerReader};
+use dqlite::codec::peer::{AppendResult, Incoming, Message, PeerReader};
 use dqlite::runtime::net::connector::Connector;
 
 use crate::support::capture::{Vector, vectors};
@@ -66,11 +66,11 @@ fn permitted(what: &str, recorded: &Message, own_term: Term) -> Vec<Message> {
     all
 }
 
-/// The long form of an answer, which releases before 1.17 do not write.
+/// The long form of an answer, which releases before 1.17 do not write, with our features in place of C's 0.
 fn long(message: Message) -> Message {
     match message {
         Message::AppendResult(mut result) => {
-            result.features = Some(result.features.unwrap_or(0));
+            result.features = Some(result.features.unwrap_or(0) | AppendResult::EXACT);
             Message::AppendResult(result)
         }
         other => other,
