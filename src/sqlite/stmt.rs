@@ -218,6 +218,14 @@ impl Conn {
             .is_some_and(|statement| statement.heard.indexes)
     }
 
+    /// Whether the statement may be a VACUUM. That alone writes without telling the authorizer, besides those
+    /// that find nothing to do, like `DROP TABLE IF EXISTS`.
+    #[must_use]
+    pub fn may_vacuum(&self, id: StmtId) -> bool {
+        let statement = self.statements.slots.get(id.0).and_then(Option::as_ref);
+        statement.is_some_and(|statement| !statement.heard.acts) && !self.readonly(id)
+    }
+
     /// Whether SQLite has recompiled the statement since the last call, because the schema had changed.
     pub fn was_recompiled(&mut self, id: StmtId) -> bool {
         let _guard = threads::enter();

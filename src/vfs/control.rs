@@ -265,28 +265,36 @@ pub fn with_binding<R>(control: Arc<Control>, open: impl FnOnce(&CStr, &CStr) ->
     open(&name, VFS_NAME)
 }
 
+/// What SQLite builds in a temporary file before it writes the first page of it to the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Staged {
+    /// The sorted entries of an index.
+    Index,
+    /// The whole database, for a VACUUM.
+    Database,
+}
+
 thread_local! {
-    static INDEXING: RefCell<Option<Arc<Control>>> = const { RefCell::new(None) };
+    static STAGING: RefCell<Option<(Arc<Control>, Staged)>> = const { RefCell::new(None) };
 }
 
-/// The connection for which this thread creates an index.
-pub(super) fn indexing() -> Option<Arc<Control>> {
-    INDEXING.with_borrow(Clone::clone)
+/// The connection for which this thread stages that.
+pub(super) fn staging(staged: Staged) -> Option<Arc<Control>> {
+    STAGING.with_borrow(|now| now.as_ref().filter(|now| now.1 == staged).map(|now| Arc::clone(&now.0)))
 }
 
-/// Runs `step`, in which the connection of `control` creates an index. SQLite sorts all entries in a
-/// temporary file before it writes the first one. If that file becomes larger than a transaction may be, the
-/// step fails early.
-pub fn while_indexing<R>(control: &Arc<Control>, step: impl FnOnce() -> R) -> R {
+/// Runs `step`, in which the connection of `control` stages something. If the temporary file becomes larger than
+/// a transaction may be, the step fails early.
+pub fn while_staging<R>(control: &Arc<Control>, staged: Staged, step: impl FnOnce() -> R) -> R {
     /// Also when `step` panics.
     struct Done;
     impl Drop for Done {
         fn drop(&mut self) {
-            INDEXING.set(None);
+            STAGING.set(None);
         }
     }
     let _done = Done;
-    INDEXING.set(Some(Arc::clone(control)));
+    STAGING.set(Some((Arc::clone(control), staged)));
     step()
 }
 

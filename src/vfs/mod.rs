@@ -20,5 +20,5 @@ mod write_set;
 mod tests;
 
 pub use client_file::{ClientFile, CommitError};
-pub use control::{Control, set_yield_hook, while_indexing, with_binding};
+pub use control::{Control, Staged, set_yield_hook, while_staging, with_binding};
 pub use register::{VFS_NAME, register};

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use libsqlite3_sys as ffi;
 
-use super::control::{indexing, take_binding};
+use super::control::{Staged, staging, take_binding};
 use super::main_file::MainFile;
 use super::raw::{File, RawFile};
 use super::temp::{BUDGET, TempFile};
@@ -91,8 +91,12 @@ unsafe extern "C" fn open(
         if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
             take_binding().map(|control| File::Main(MainFile::new(control)))
         } else if flags & TEMPORARY != 0 {
-            let index_of = indexing().filter(|_| flags & ffi::SQLITE_OPEN_TEMP_JOURNAL != 0);
-            Some(File::Temp(TempFile::new(&BUDGET).of_index(index_of)))
+            let staged_for = match flags & TEMPORARY {
+                ffi::SQLITE_OPEN_TEMP_JOURNAL => staging(Staged::Index),
+                ffi::SQLITE_OPEN_TEMP_DB => staging(Staged::Database),
+                _ => None,
+            };
+            Some(File::Temp(TempFile::new(&BUDGET).staged_for(staged_for)))
         } else {
             None
         }

@@ -23,8 +23,8 @@ const CHUNK: usize = 8 << 10;
 /// Disk space is reserved in steps of so many bytes.
 const DISK_STEP: u64 = 1 << 20;
 
-/// The size of an index is checked each time that so many more bytes of it are sorted.
-const INDEX_STEP: u64 = 1 << 20;
+/// The size of what is staged for a transaction is checked each time that it has so many more bytes.
+const STAGED_STEP: u64 = 1 << 20;
 
 /// Budget of all temporary files together.
 pub(super) struct Budget {
@@ -133,18 +133,18 @@ pub(super) struct TempFile {
     len: u64,
     /// The content once it did not fit in memory.
     disk: Option<OnDisk>,
-    /// The connection whose index is sorted in this file.
-    index_of: Option<Arc<Control>>,
+    /// The connection whose transaction will hold the content of this file.
+    staged_for: Option<Arc<Control>>,
 }
 
 impl TempFile {
     pub(super) fn new(budget: &'static Budget) -> Self {
-        Self { budget, chunks: Vec::new(), len: 0, disk: None, index_of: None }
+        Self { budget, chunks: Vec::new(), len: 0, disk: None, staged_for: None }
     }
 
-    /// The same file, for the sorted entries of an index of this connection.
-    pub(super) fn of_index(mut self, index_of: Option<Arc<Control>>) -> Self {
-        self.index_of = index_of;
+    /// The same file, for what this connection stages for its transaction.
+    pub(super) fn staged_for(mut self, control: Option<Arc<Control>>) -> Self {
+        self.staged_for = control;
         self
     }
 
@@ -174,8 +174,8 @@ impl TempFile {
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Code> {
         let end = offset.checked_add(bytes.len() as u64).ok_or(ffi::SQLITE_FULL)?;
         // An index of a temporary table is no part of the transaction.
-        if let Some(control) = self.index_of.as_ref().filter(|control| control.holds_lock())
-            && end / INDEX_STEP > self.len / INDEX_STEP
+        if let Some(control) = self.staged_for.as_ref().filter(|control| control.holds_lock())
+            && end / STAGED_STEP > self.len / STAGED_STEP
         {
             control.check_commit(end)?;
         }

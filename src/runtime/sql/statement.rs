@@ -182,9 +182,12 @@ impl SqlConn {
     pub(super) fn step(&mut self, id: StmtId) -> Result<Step, SqlError> {
         let before = self.published;
         let in_transaction = self.conn.boundary(id).map(|_| self.conn.in_transaction());
-        let outcome = match self.conn.indexes(id) {
-            true => vfs::while_indexing(&self.control, || self.conn.step(id)),
-            false => self.conn.step(id),
+        let outcome = if self.conn.indexes(id) {
+            vfs::while_staging(&self.control, vfs::Staged::Index, || self.conn.step(id))
+        } else if self.conn.may_vacuum(id) {
+            vfs::while_staging(&self.control, vfs::Staged::Database, || self.conn.step(id))
+        } else {
+            self.conn.step(id)
         };
         if outcome.is_ok() && self.conn.goes_back(id) {
             self.control.forget_deletion();

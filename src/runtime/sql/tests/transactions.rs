@@ -471,6 +471,30 @@ fn an_index_that_is_too_large_is_refused_while_its_entries_are_sorted() {
 }
 
 #[test]
+fn a_vacuum_that_is_too_large_is_refused_before_the_database_is_copied() {
+    let (database, mut conn) = with_table();
+    let rows = "WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 3000) SELECT zeroblob(3000) FROM s";
+    exec(&mut conn, &format!("INSERT INTO t(b) {rows}"));
+    database.limit_transactions(4 << 20);
+    // The copy is checked at each whole MiB. Pages of the database would be refused just beyond the limit.
+    let early = "transaction too large: at most 4194304 bytes of changed pages expected, found 5242880;";
+    for sql in ["VACUUM", "/* weekly */ vacuum main"] {
+        let (code, text) = refused(&mut conn, sql);
+        assert!(code == 13 && text.starts_with(early), "{code} {text}");
+        assert_eq!(database.lock_holder(), None);
+    }
+    // What counts is the size afterwards, and temporary tables do not count.
+    exec(&mut conn, "DELETE FROM t WHERE a > 2500; DELETE FROM t WHERE a > 1700");
+    exec(&mut conn, "DELETE FROM t WHERE a > 900; DELETE FROM t WHERE a > 500; VACUUM");
+    exec(
+        &mut conn,
+        &format!("BEGIN IMMEDIATE; DROP TABLE IF EXISTS none; CREATE TEMP TABLE u AS {rows}; COMMIT"),
+    );
+    database.commit_to(database.head_seq());
+    assert_eq!(count(&mut conn), 500);
+}
+
+#[test]
 fn a_large_statement_ends_as_soon_as_it_is_known_that_it_cannot_be_committed() {
     let (database, mut conn) = with_table();
     exec(&mut conn, "INSERT INTO t VALUES(1, 1)");
