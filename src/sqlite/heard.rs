@@ -11,8 +11,8 @@ pub(super) struct Heard {
     pub(super) boundary: Option<Boundary>,
     /// It creates an index of existing rows.
     pub(super) indexes: bool,
-    /// SQLite has reported any action at all.
-    pub(super) acts: bool,
+    /// It is a VACUUM. SQLite does not report that: the text tells.
+    pub(super) vacuums: bool,
     /// It goes back to a savepoint.
     pub(super) goes_back: bool,
 }
@@ -32,7 +32,6 @@ thread_local! {
 /// Records an action that SQLite reports to the authorizer. ROLLBACK TO is no boundary: the transaction goes
 /// on.
 pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
-    HEARD.with_borrow_mut(|heard| heard.acts = true);
     let savepoint = match action {
         ffi::SQLITE_TRANSACTION => None,
         ffi::SQLITE_SAVEPOINT if first != Some(b"ROLLBACK") => {

@@ -141,7 +141,8 @@ impl Conn {
         let followed = text.get(tail).is_some_and(|next| *next != 0);
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
-        let (text, heard) = (text.map(Box::from), heard::take());
+        let heard = Heard { vacuums: first_word(sql).eq_ignore_ascii_case(b"VACUUM"), ..heard::take() };
+        let text = text.map(Box::from);
         Ok(Prepared { id: Some(self.statements.insert(Statement { raw, text, followed, heard })), tail })
     }
 
@@ -218,12 +219,10 @@ impl Conn {
             .is_some_and(|statement| statement.heard.indexes)
     }
 
-    /// Whether the statement may be a VACUUM. That alone writes without telling the authorizer, besides those
-    /// that find nothing to do, like `DROP TABLE IF EXISTS`.
+    /// Whether the statement is a VACUUM.
     #[must_use]
-    pub fn may_vacuum(&self, id: StmtId) -> bool {
-        let statement = self.statements.slots.get(id.0).and_then(Option::as_ref);
-        statement.is_some_and(|statement| !statement.heard.acts) && !self.readonly(id)
+    pub fn vacuums(&self, id: StmtId) -> bool {
+        self.statements.slots.get(id.0).and_then(Option::as_ref).is_some_and(|found| found.heard.vacuums)
     }
 
     /// Whether SQLite has recompiled the statement since the last call, because the schema had changed.

@@ -184,7 +184,7 @@ impl SqlConn {
         let in_transaction = self.conn.boundary(id).map(|_| self.conn.in_transaction());
         let outcome = if self.conn.indexes(id) {
             vfs::while_staging(&self.control, vfs::Staged::Index, || self.conn.step(id))
-        } else if self.conn.may_vacuum(id) {
+        } else if self.conn.vacuums(id) {
             vfs::while_staging(&self.control, vfs::Staged::Database, || self.conn.step(id))
         } else {
             self.conn.step(id)
