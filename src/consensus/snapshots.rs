@@ -290,7 +290,8 @@ impl Consensus {
     }
 
     /// Whether a snapshot is being installed.
-    pub(super) fn is_installing(&self) -> bool {
+    #[must_use]
+    pub fn is_installing(&self) -> bool {
         self.installing().is_some()
     }
 

@@ -108,7 +108,9 @@ impl Core {
         }
         let (Some(first), Some(last)) = (append.entries.first(), append.entries.last()) else { return false };
         let has = |index, term| self.consensus.term_at(index) == Some(term);
-        if append.term < self.consensus.term() || !has(append.prev_index, append.prev_term) {
+        let fits =
+            append.prev_index >= self.consensus.commit_index() && has(append.prev_index, append.prev_term);
+        if !fits || append.term < self.consensus.term() || self.consensus.is_installing() {
             // Consensus stores nothing of it.
             return false;
         }
@@ -118,9 +120,10 @@ impl Core {
         // tell whether this node is needed for that.
         let is_partial = last.term < append.term;
         let begins_term = is_partial || (first.term < append.term && last.index > append.commit);
-        let taken = bytes == 0 || (begins_term && admitted.saturating_add(bytes) <= ADMITTED_BYTES_MAX);
+        let all = bytes.saturating_add(if is_partial { *admitted } else { 0 });
+        let taken = bytes == 0 || (begins_term && all <= ADMITTED_BYTES_MAX);
         if taken {
-            *admitted = if is_partial { *admitted + bytes } else { 0 };
+            *admitted = if is_partial { all } else { 0 };
         }
         !taken
     }

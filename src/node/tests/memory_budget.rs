@@ -69,7 +69,8 @@ fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
         assert!((0..100).all(|_| takes(term, Term(9), 1, &piece)), "it is refused, and costs nothing");
         assert_eq!((0..100).filter(|_| takes(term, prev_term, 1, &piece)).count(), 128 / 5);
         assert!(!takes(term + 1, prev_term, 1, &piece), "an election alone gives no more");
-        assert!(takes(term + 1, prev_term, 0, &reaching(term + 1)));
+        let [_, first_of_term] = reaching(term + 1);
+        assert!(takes(term + 1, prev_term, 0, &[piece[0].clone(), first_of_term]));
     }
 }
 
