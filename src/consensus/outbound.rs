@@ -10,7 +10,7 @@ use raft::{Progress, ProgressState, RawNode};
 use super::Effect;
 use super::adapter::Consensus;
 use super::log_view::{LogView, Wanted};
-use super::partial_appends::{commit_for, is_partial};
+use super::partial_appends::commit_for;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Entry, Index, NodeId, Term, Unread, limits};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, TimeoutNow, VoteResult};
@@ -42,7 +42,7 @@ impl Consensus {
             let to = NodeId(message.to);
             match self.translate_one(message) {
                 Translated::Message(Message::AppendEntries(append)) => {
-                    if let Some(leadership) = self.leadership.as_mut().filter(|_| is_partial(&append)) {
+                    if let Some(leadership) = self.leadership.as_mut().filter(|_| append.is_partial()) {
                         leadership.got_partial.insert(to);
                     }
                     self.with_handshake(to, Message::AppendEntries(append), &mut outgoing);
@@ -179,14 +179,10 @@ impl Consensus {
             return self.label().map_or(Translated::Nothing, Translated::Message);
         }
         let commit = Index(raw.raft.raft_log.committed);
-        peer.note_sent(prev_index, if prev_index < first { Index(0) } else { commit });
-        Translated::Message(Message::AppendEntries(AppendEntries {
-            term: leadership.term,
-            prev_index,
-            prev_term,
-            commit,
-            entries: Vec::new(),
-        }))
+        let append =
+            AppendEntries { term: Term(message.term), prev_index, prev_term, commit, entries: Vec::new() };
+        peer.note_sent(prev_index, commit_for(&append, commit));
+        Translated::Message(Message::AppendEntries(append))
     }
 
     /// The receiver compares the end of this log with its own.

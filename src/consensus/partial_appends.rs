@@ -69,7 +69,7 @@ impl Consensus {
 /// The commit index for this append of a leader that has committed up to `committed`.
 pub(super) fn commit_for(append: &AppendEntries, committed: Index) -> Index {
     match append.entries.last() {
-        _ if !is_partial(append) => committed,
+        _ if !append.is_partial() => committed,
         Some(last) => committed.min(last.index),
         None => Index(0),
     }
@@ -78,10 +78,5 @@ pub(super) fn commit_for(append: &AppendEntries, committed: Index) -> Index {
 /// Whether the leader may have committed more than this append says. Leaders before raft 0.17 begin their term
 /// without an entry: their heartbeats are partial, too, but have the commit index.
 pub(super) fn withholds_commit(append: &AppendEntries) -> bool {
-    is_partial(append) && (!append.entries.is_empty() || append.commit == Index(0))
-}
-
-/// Whether an append ends in another term than that of its sender.
-pub(super) fn is_partial(append: &AppendEntries) -> bool {
-    append.entries.last().map_or(append.prev_term, |entry| entry.term) != append.term
+    append.is_partial() && (!append.entries.is_empty() || append.commit == Index(0))
 }

@@ -118,7 +118,7 @@ impl Core {
         let bytes: usize = new.map(|entry| entry.payload.len()).sum();
         // A new leader serves no reads until the entry that begins its term is committed. A partial append does not
         // tell whether this node is needed for that.
-        let is_partial = last.term < append.term;
+        let is_partial = append.is_partial();
         let begins_term = is_partial || (first.term < append.term && last.index > append.commit);
         let all = bytes.saturating_add(if is_partial { *admitted } else { 0 });
         let taken = bytes == 0 || (begins_term && all <= ADMITTED_BYTES_MAX);

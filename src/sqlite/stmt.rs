@@ -200,29 +200,29 @@ impl Conn {
     /// How the statement begins or ends a transaction, if it does, as SQLite parsed it.
     #[must_use]
     pub fn boundary(&self, id: StmtId) -> Option<&Boundary> {
-        self.statements.slots.get(id.0)?.as_ref()?.heard.boundary.as_ref()
+        self.heard(id)?.boundary.as_ref()
+    }
+
+    fn heard(&self, id: StmtId) -> Option<&Heard> {
+        Some(&self.statements.slots.get(id.0)?.as_ref()?.heard)
     }
 
     /// Whether the statement undoes the changes after a savepoint, and leaves the transaction open.
     #[must_use]
     pub fn goes_back(&self, id: StmtId) -> bool {
-        self.statements.slots.get(id.0).and_then(Option::as_ref).is_some_and(|found| found.heard.goes_back)
+        self.heard(id).is_some_and(|heard| heard.goes_back)
     }
 
     /// Whether the statement creates an index of existing rows.
     #[must_use]
     pub fn indexes(&self, id: StmtId) -> bool {
-        self.statements
-            .slots
-            .get(id.0)
-            .and_then(Option::as_ref)
-            .is_some_and(|statement| statement.heard.indexes)
+        self.heard(id).is_some_and(|heard| heard.indexes)
     }
 
     /// Whether the statement is a VACUUM.
     #[must_use]
     pub fn vacuums(&self, id: StmtId) -> bool {
-        self.statements.slots.get(id.0).and_then(Option::as_ref).is_some_and(|found| found.heard.vacuums)
+        self.heard(id).is_some_and(|heard| heard.vacuums)
     }
 
     /// Whether SQLite has recompiled the statement since the last call, because the schema had changed.

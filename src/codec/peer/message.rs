@@ -49,6 +49,14 @@ pub struct AppendEntries {
     pub entries: Vec<Entry>,
 }
 
+impl AppendEntries {
+    /// Whether the append ends in another term than that of its sender.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.entries.last().map_or(self.prev_term, |entry| entry.term) != self.term
+    }
+}
+
 /// The answer to entries or to a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendResult {

@@ -41,7 +41,7 @@ fn read(node: &mut Node) -> (u64, u64) {
     (first.0, last.0)
 }
 
-fn return_entries(node: &mut Node, first: Index, last: Index) {
+pub(super) fn return_entries(node: &mut Node, first: Index, last: Index) {
     let wanted = |entry: &&Entry| (first..=last).contains(&entry.index);
     let found = node.stored.entries.iter().filter(wanted).cloned().collect();
     node.consensus.handle_entries_read(first, Ok(found));

@@ -1,5 +1,6 @@
 //! A follower that lags at an election: who gets old entries in pieces, and what that must not break.
 
+use super::application::return_entries;
 use super::harness::{
     ELECTION, HEARTBEAT, Node, Stored, append, bytes, config, elected, entry, exact, result, servers, voters,
 };
@@ -32,6 +33,15 @@ fn leader_of_one_that_lags() -> Node {
     node.receive(2, result(2, 0, FIRST));
     node.sent.clear();
     node.receive(3, exact(2, FIRST - 1, 1));
+    node
+}
+
+/// Node 3 answers as a C node now. It had the piece already, and behind it entries that were never committed.
+fn leader_of_one_restarted_on_c() -> Node {
+    let mut node = leader_of_one_that_lags();
+    node.wait(HEARTBEAT);
+    node.sent.clear();
+    node.receive(3, result(2, 0, FIRST + 3));
     node
 }
 
@@ -77,11 +87,7 @@ fn a_heartbeat_between_pieces_is_accepted() {
 
 #[test]
 fn a_node_that_was_restarted_on_the_c_library_is_not_believed_before_a_handshake() {
-    let mut node = leader_of_one_that_lags();
-    node.wait(HEARTBEAT);
-    node.sent.clear();
-    // It had the piece already, and behind it entries that were never committed.
-    node.receive(3, result(2, 0, FIRST + 3));
+    let mut node = leader_of_one_restarted_on_c();
     assert_eq!(node.progress(3).matched, 0);
     let sent = appends(&mut node);
     let [(before, ..), (1, FIRST, FIRST), (after, ..)] = sent[..] else { panic!("{sent:?}") };
@@ -133,11 +139,9 @@ fn a_c_node_that_is_up_to_date_does_not_end_the_pieces() {
         node.receive(3, exact(2, FIRST - 1, 1));
         assert_eq!(node.take_news().pop(), Some(Effect::ReadEntries { first: Index(2), last: Index(5) }));
         node.receive(2, answer);
-        let piece = (2..=5).map(old).collect::<Vec<_>>();
         // Once for the application, once for the peer.
         for _ in 0..2 {
-            node.consensus.handle_entries_read(Index(2), Ok(piece.clone()));
-            node.poll();
+            return_entries(&mut node, Index(2), Index(5));
         }
         assert!(matches!(appends(&mut node)[..], [(1, 5, _)]));
     }
@@ -145,10 +149,7 @@ fn a_c_node_that_is_up_to_date_does_not_end_the_pieces() {
 
 #[test]
 fn a_handshake_whose_append_is_lost_proves_nothing() {
-    let mut node = leader_of_one_that_lags();
-    node.wait(HEARTBEAT);
-    node.sent.clear();
-    node.receive(3, result(2, 0, FIRST + 3));
+    let mut node = leader_of_one_restarted_on_c();
     let sent = appends(&mut node);
     node.consensus.handle_send_failed(NodeId(3));
     node.receive(3, result(2, sent[0].0, FIRST + 3));
@@ -175,9 +176,7 @@ fn pieces_that_are_not_committed_leave_the_memory_when_they_are_durable() {
     node.receive(3, append(3, (14, 2), 15, &[Entry { term: Term(3), ..old(15) }]));
     node.persist_all();
     while let Some(Effect::ReadEntries { first, last }) = node.take_news().pop() {
-        let found = node.stored.entries.iter().filter(|it| (first..=last).contains(&it.index));
-        node.consensus.handle_entries_read(first, Ok(found.cloned().collect()));
-        node.poll();
+        return_entries(&mut node, first, last);
     }
     assert_eq!(node.applied_numbers(), (2..=15).collect::<Vec<_>>());
 }
