@@ -1,7 +1,7 @@
 //! [`Consensus`]: start, calls into raft-rs, proposals and messages, application and compaction.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use slog::Logger;
 
 use super::application::Application;
 use super::disk_full::DiskFull;
+use super::known_peers::KnownPeers;
 use super::log_view::{LogView, handle};
 use super::membership::{Ownership, Promotion, RaftMembers, is_only_voter, is_voter};
 use super::membership_change::Transfer;
@@ -65,8 +66,7 @@ pub struct Consensus {
     pub(super) read_tickets: ReadIndexId,
     /// More reads are about to come, so no round of labels begins.
     pub(super) gathers: bool,
-    /// Peers that answered in the short form of old libraries last time.
-    pub(super) short_peers: BTreeSet<NodeId>,
+    pub(super) peers: KnownPeers,
     /// A leader's snapshot that is being received or installed.
     pub(super) intake: Option<PendingInstall>,
     /// The addresses that connected nodes gave for their answers.
@@ -142,7 +142,7 @@ impl Consensus {
             leadership: None,
             read_tickets: ReadIndexId::default(),
             gathers: false,
-            short_peers: BTreeSet::new(),
+            peers: KnownPeers::default(),
             intake: None,
             callers: BTreeMap::new(),
             logged_conflict: None,
@@ -198,6 +198,7 @@ impl Consensus {
             Ok(value) => {
                 self.pin.set(raw);
                 if LeaderState::follow(&mut self.leadership, raw, &mut self.prng) {
+                    self.peers.handle_new_term();
                     self.begin_supply();
                 }
                 Some(value)

@@ -306,11 +306,10 @@ impl Consensus {
         if raw.raft.prs().get(from.0).is_none() {
             return;
         }
-        self.note_acknowledges(from, &result);
-        let unverified = self.is_unverified(from, &result) && !self.has_bug(SeededBug::NoHandshake);
+        let unverified = !self.peers.handle_answer(from, &result) && !self.has_bug(SeededBug::NoHandshake);
         let uncapped = self.has_bug(SeededBug::UncappedMatch);
         if result.rejected > 0 {
-            self.reset_handshake(from);
+            self.update_append_floor(Some(from));
         }
         let Some(raw) = &self.raw else { return };
         let (Some(progress), Some(leadership)) = (raw.raft.prs().get(from.0), &mut self.leadership) else {

@@ -298,6 +298,7 @@ impl Consensus {
         if let Some(leadership) = &mut self.leadership {
             leadership.peers.remove(&id);
         }
+        self.peers.handle_added(id);
         self.end_pauses(|peer, _| peer == id);
     }
 }

@@ -16,7 +16,7 @@
 //! - `votes`: `handle_vote_request`, `handle_vote_result`
 //! - `outbound`: `handle_send_failed`, `handle_entries_read`
 //! - `legacy_peers`: `handle_peer_connected`
-//! - `partial_appends`: which peers get old entries in pieces
+//! - `partial_appends`: where appends to lagging peers may end
 //! - `commit_broadcast`: when followers get the commit index
 //! - `application`: `handle_committed`
 //! - `read_index`: `request_read`, `handle_label_answer`
@@ -65,6 +65,7 @@ mod commit_broadcast;
 mod disk_full;
 mod disk_stall;
 mod inbound;
+mod known_peers;
 mod legacy_peers;
 mod log_view;
 mod logger;

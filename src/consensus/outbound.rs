@@ -42,8 +42,8 @@ impl Consensus {
             let to = NodeId(message.to);
             match self.translate_one(message) {
                 Translated::Message(Message::AppendEntries(append)) => {
-                    if let Some(leadership) = self.leadership.as_mut().filter(|_| append.is_partial()) {
-                        leadership.got_partial.insert(to);
+                    if append.is_partial() {
+                        self.peers.handle_partial_sent(to);
                     }
                     self.with_handshake(to, Message::AppendEntries(append), &mut outgoing);
                 }
@@ -120,7 +120,7 @@ impl Consensus {
         }
         let (to, prev_index) = (NodeId(message.to), Index(message.index));
         let end = entries.last().map_or(prev_index, |entry| entry.index);
-        if end < leadership.first && !leadership.takes_partial(to) && !short {
+        if end < leadership.first && !self.peers.takes_partial(to) && !short {
             // It has answered as a C node since raft-rs made the message.
             return Translated::Lost;
         }
@@ -143,7 +143,7 @@ impl Consensus {
     /// ends: that may take more time than a handshake has.
     fn translate_heartbeat(&mut self, message: &RaftMessage) -> Translated {
         let short = self.has_bug(SeededBug::ShortAppends);
-        let unproven = self.needs_handshake(NodeId(message.to));
+        let unproven = self.peers.needs_handshake(NodeId(message.to));
         let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else {
             return Translated::Nothing;
         };
@@ -156,7 +156,7 @@ impl Consensus {
         let installs = progress.state == ProgressState::Snapshot && progress.pending_snapshot == last.0;
         let partial = progress.state != ProgressState::Snapshot
             && matched > Index(0)
-            && leadership.takes_partial(NodeId(message.to));
+            && self.peers.takes_partial(NodeId(message.to));
         let term_at = |index| {
             raw.store()
                 .term_at(index)
@@ -285,7 +285,7 @@ impl Consensus {
 
     /// A message to this peer was lost, as far as is known: raft-rs probes what the peer has.
     pub fn handle_send_failed(&mut self, to: NodeId) {
-        self.reset_handshake(to);
+        self.peers.handle_append_failed(to);
         self.call("unreachable", |raw| raw.report_unreachable(to.0));
     }
 }

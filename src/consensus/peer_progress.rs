@@ -1,13 +1,11 @@
 //! Progress of peers: what a leader knows of them beyond raft-rs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use raft::{GetEntriesContext, RawNode, StateRole};
 
 use super::disk_stall::Lag;
-use super::legacy_peers::Handshake;
 use super::log_view::LogView;
-use super::partial_appends::Acknowledges;
 use super::read_index::ReadIndexRounds;
 use crate::base::{Index, NodeId, Prng, Term, Time};
 
@@ -19,8 +17,6 @@ pub(super) struct LeaderState {
     /// after it accepted one is part of this leader's log, however far its answer says it reaches.
     pub(super) first: Index,
     pub(super) peers: BTreeMap<NodeId, PeerProgress>,
-    /// Nodes that were sent a partial append, also if they have been spares since.
-    pub(super) got_partial: BTreeSet<NodeId>,
     pub(super) rounds: ReadIndexRounds,
     /// The commit index at the last tick.
     pub(super) committed_at_tick: Index,
@@ -40,8 +36,6 @@ pub(super) struct PeerProgress {
     pub(super) heartbeat_due: bool,
     /// The highest number of a label that it has answered.
     pub(super) answered: u64,
-    pub(super) handshake: Handshake,
-    pub(super) acknowledges: Acknowledges,
     /// All data of a snapshot were written to it: the time until which it may take to acknowledge the
     /// snapshot.
     pub(super) installs_until: Option<Time>,
@@ -88,7 +82,6 @@ impl LeaderState {
                 term: Term(raft.term),
                 first,
                 peers: BTreeMap::new(),
-                got_partial: BTreeSet::new(),
                 rounds,
                 committed_at_tick: Index(0),
                 lag: Lag::default(),

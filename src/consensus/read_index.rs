@@ -234,7 +234,7 @@ impl Consensus {
         let peer = leadership.peer(from);
         peer.answered = peer.answered.max(seq);
         self.note_active(from);
-        self.advance_handshake(from, seq, last_index);
+        self.peers.handle_label_answer(from, seq, last_index);
         self.check_round();
     }
 

@@ -150,7 +150,7 @@ fn a_heartbeat_behind_a_long_append_can_be_accepted() {
 fn a_label_gets_no_handshake() {
     let mut node = leader_of_old();
     node.wait(HEARTBEAT);
-    node.consensus.reset_handshake(crate::base::NodeId(2));
+    node.consensus.peers.handle_append_failed(crate::base::NodeId(2));
     let (label, mut outgoing) = (node.consensus.label_of(1).unwrap(), Vec::new());
     node.consensus.with_handshake(crate::base::NodeId(2), label, &mut outgoing);
     assert_eq!(outgoing.len(), 1);

@@ -314,7 +314,7 @@ fn whoever_is_no_member_leaves_nothing_behind() {
         node.receive(id, Message::AppendResult(short));
     }
     assert!(node.consensus.leadership.as_mut().unwrap().peers.len() <= 2);
-    assert_eq!(node.consensus.short_peers.len(), 0);
+    assert_eq!(node.consensus.peers.len(), 0);
 }
 
 #[test]
