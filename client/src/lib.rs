@@ -21,4 +21,5 @@ mod preload;
 mod sqlite;
 mod target;
 mod trouble;
+mod uptime;
 mod vfs;

@@ -14,6 +14,7 @@ use dqlite_wire::{Access, Cluster, Connection, Error, PageSet, code as server_co
 use crate::cache::Cache;
 use crate::target::Target;
 use crate::trouble::{Trouble, code};
+use crate::uptime::Uptime;
 
 /// How long to look for a leader: several elections.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -53,8 +54,8 @@ fn idle() -> MutexGuard<'static, Vec<Link>> {
 static COMMITS: AtomicU64 = AtomicU64::new(0);
 
 /// The time, and `COMMITS`: from before a request, since the answer may have been on its way for long.
-fn now() -> (Instant, u64) {
-    (Instant::now(), COMMITS.load(Ordering::Acquire))
+fn now() -> (Uptime, u64) {
+    (Uptime::now(), COMMITS.load(Ordering::Acquire))
 }
 
 /// The version in hand.
@@ -101,7 +102,7 @@ pub struct Link {
     /// The last log entry that the leader had applied, for questions about later ones.
     applied: u64,
     /// When the version was known to be the newest one that is committed, and `COMMITS` at that time.
-    validated: Option<(Instant, u64)>,
+    validated: Option<(Uptime, u64)>,
     cache: Cache,
     /// The page behind the last ones that were asked for, and how many those were.
     ahead: (u32, u32),
@@ -376,7 +377,7 @@ impl Link {
 
     /// A commit succeeded that began at `asked`, when `COMMITS` was `before`. If another connection of this process has
     /// committed meanwhile, its version may be newer.
-    fn note_commit(&mut self, (asked, before): (Instant, u64)) {
+    fn note_commit(&mut self, (asked, before): (Uptime, u64)) {
         self.counts.commits += 1;
         let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == before;
         self.validated = is_newest.then_some((asked, before + 1));

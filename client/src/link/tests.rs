@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::Access;
 
-use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, OFFERS_MAX, Target, Version, code};
+use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, OFFERS_MAX, Target, Uptime, Version, code};
 
 fn target(server: &str) -> Target {
     Target::parse(&format!("dqlite://{server}/db"), Path::new("/")).unwrap()
@@ -271,10 +271,10 @@ fn a_commit_is_called_in_doubt_where_nobody_can_tell_its_outcome() {
 
 #[test]
 fn the_age_of_a_version_counts_from_the_question() {
-    let heard = Arc::new(Mutex::new(Instant::now()));
+    let heard = Arc::new(Mutex::new(Uptime::now()));
     let last = Arc::clone(&heard);
     let (target, _) = leader(move |_| {
-        *last.lock().unwrap() = Instant::now();
+        *last.lock().unwrap() = Uptime::now();
         Plan { last: None, ..PLAN }
     });
     let mut link = Link::open(&target).unwrap();
