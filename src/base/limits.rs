@@ -43,6 +43,22 @@ pub const WRITER_PLACE_KEPT: Duration = Duration::from_millis(250);
 /// How long an explicit transaction may idle with the write lock while others wait; then it is rolled back.
 pub const IDLE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long the first read of a transaction that is expected to write waits for the write lock; then it reads without.
+/// The lock's holder may be the same program, waiting for this read.
+pub const RESERVATION_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long such a transaction keeps others waiting without asking to write; then they go first.
+pub const RESERVATION_MAX: Duration = Duration::from_secs(1);
+
+/// The same between two of its statements.
+pub const RESERVATION_IDLE_MAX: Duration = Duration::from_millis(250);
+
+/// Kinds of transactions per database of which the node remembers whether they write; with more it forgets some.
+pub const FORECAST_KINDS_MAX: usize = 1024;
+
+/// Refused transactions per database whose retry is expected; with more the oldest is forgotten.
+pub const FORECAST_RETRIES_MAX: usize = 256;
+
 /// Proposals of one database in flight above which its finished transactions wait and merge into one.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 3;
 
@@ -217,6 +233,10 @@ pub const PEER_SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// Staleness limit of follower reads, in election timeouts; beyond, reads are refused. Most elections take
 /// less, so that reads go on meanwhile; a node without connection stops soon.
 pub const READ_AGE_MAX_ELECTION_TIMEOUTS: u32 = 2;
+
+/// The longest promise to a leader that holds a lease; longer ones are neither asked for nor made. A node votes in no
+/// election for so long after its start. Later releases must not lower it: they may follow this one on a directory.
+pub const PROMISE_MAX: Duration = Duration::from_millis(900);
 
 /// How long a reader may use an old version, whatever memory that keeps; see [`READER_BYTES_MAX`].
 pub const READER_AGE_MAX: Duration = Duration::from_secs(60);

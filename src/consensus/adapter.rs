@@ -11,11 +11,13 @@ use slog::Logger;
 
 use super::application::Application;
 use super::disk_full::DiskFull;
+use super::failover::Failover;
 use super::known_peers::KnownPeers;
 use super::log_view::{LogView, handle};
 use super::membership::{Ownership, Promotion, RaftMembers, is_only_voter, is_voter};
 use super::membership_change::Transfer;
 use super::peer_progress::LeaderState;
+use super::promise::Promise;
 use super::read_index::ReadIndexId;
 use super::ready::Persistence;
 use super::seeded_bugs::SeededBug;
@@ -67,6 +69,8 @@ pub struct Consensus {
     /// More reads are about to come, so no round of labels begins.
     pub(super) gathers: bool,
     pub(super) peers: KnownPeers,
+    pub(super) promise: Promise,
+    pub(super) failover: Failover,
     /// A leader's snapshot that is being received or installed.
     pub(super) intake: Option<PendingInstall>,
     /// The addresses that connected nodes gave for their answers.
@@ -82,7 +86,7 @@ pub struct Consensus {
     /// Term and index of the last entry that this node had and lost. It had acknowledged entries up to here.
     pub(super) lacks: Option<(Term, Index)>,
     /// The bug that a test has seeded.
-    #[cfg(test)]
+    #[cfg(feature = "seeded-bugs")]
     pub(super) seeded_bugs: Option<super::seeded_bugs::SeededBug>,
 }
 
@@ -143,6 +147,8 @@ impl Consensus {
             read_tickets: ReadIndexId::default(),
             gathers: false,
             peers: KnownPeers::default(),
+            promise: Promise::default(),
+            failover: Failover::default(),
             intake: None,
             callers: BTreeMap::new(),
             logged_conflict: None,
@@ -150,20 +156,30 @@ impl Consensus {
             staleness: super::staleness::Staleness::default(),
             bootstrap_entry,
             lacks: restored.lacks,
-            #[cfg(test)]
+            #[cfg(feature = "seeded-bugs")]
             seeded_bugs: super::seeded_bugs::PLANTED.get(),
         };
         consensus.launch(log, hard_state)?;
-        // Only the configuration in force counts: offline recovery may just have made this node the only
-        // voter.
-        if is_only_voter(consensus.configuration(), consensus.config.id) {
-            consensus.call("campaign", RawNode::campaign);
-        } else if raised {
-            consensus.persist_metadata(term, NodeId(0));
-        }
+        consensus.begin(raised.then_some(term));
         match consensus.unavailable {
             Some(text) => Err(text),
             None => Ok(consensus),
+        }
+    }
+
+    /// The first steps after a start. `raised`: the term, if it is higher than the stored one.
+    fn begin(&mut self, raised: Option<Term>) {
+        // Only the configuration in force counts: offline recovery may just have made this node the only
+        // voter.
+        if is_only_voter(self.configuration(), self.config.id) {
+            self.call("campaign", RawNode::campaign);
+            return;
+        }
+        if !self.has_bug(SeededBug::NoWaitAfterStart) {
+            self.promise = Promise::after_start(self.now);
+        }
+        if let Some(term) = raised {
+            self.persist_metadata(term, NodeId(0));
         }
     }
 
@@ -197,7 +213,7 @@ impl Consensus {
         match catch_unwind(AssertUnwindSafe(|| call(raw))) {
             Ok(value) => {
                 self.pin.set(raw);
-                if LeaderState::follow(&mut self.leadership, raw, &mut self.prng) {
+                if LeaderState::follow(&mut self.leadership, raw, self.config.heartbeat, &mut self.prng) {
                     self.peers.handle_new_term();
                     self.begin_supply();
                 }

@@ -2,10 +2,11 @@
 //!
 //! The sender is known from its connection. Where raft-rs would answer differently from the C library, or not
 //! at all, this module answers. Such answers go through raft-rs's own queue. So they leave in order, and
-//! never before their term is durable. Elections are in `votes`.
+//! never before their term is durable. Elections are in `votes`, answers to a leader in
+//! `append_results`.
 
+use raft::StateRole;
 use raft::eraftpb::{Message as RaftMessage, MessageType};
-use raft::{ProgressState, StateRole};
 
 use super::adapter::Consensus;
 use super::log_view::handle;
@@ -50,6 +51,7 @@ impl Consensus {
             Message::AppendResult(result) => {
                 self.watch_installation(from, &result);
                 self.handle_append_result(from, result);
+                self.advance_transfer();
             }
             Message::RequestVote(request) => self.handle_vote_request(from, request),
             Message::VoteResult(result) => self.handle_vote_result(from, result),
@@ -97,13 +99,12 @@ impl Consensus {
     }
 
     /// Answers a label: at once if this node's term is durable, else as soon as it is.
-    fn answer_label(&mut self, to: NodeId, label: u64) {
+    fn answer_label(&mut self, to: NodeId, label: u64, features: u64) {
         let Some(raw) = &self.raw else { return };
         let term = Term(raw.raft.term);
         let last_index = if self.is_installing() { Index(0) } else { Index(raw.raft.raft_log.persisted) };
         if self.persistence.durable_term() == Some(term) {
-            let result =
-                AppendResult { term, rejected: label, last_index, features: Some(AppendResult::EXACT) };
+            let result = AppendResult { term, rejected: label, last_index, features: Some(features) };
             self.send(vec![OutboundMessage { to, message: Message::AppendResult(result) }]);
         } else {
             let mut message = raft_message(MessageType::MsgAppendResponse, self.config.id, to, term);
@@ -114,7 +115,10 @@ impl Consensus {
 
     fn handle_append(&mut self, from: NodeId, append: AppendEntries) {
         if append.term < self.term() || append.term == Term(0) {
-            self.refuse_append(from, append.prev_index.0);
+            let echo =
+                append.tag.filter(|_| self.has_bug(SeededBug::EchoOfOldTerm)).map(|tag| tag.echo(true));
+            let features = echo.unwrap_or(AppendResult::EXACT);
+            self.answering_with(features, |this| this.refuse_append(from, append.prev_index.0));
             return;
         }
         if let Err(text) = check_append(&append) {
@@ -136,14 +140,34 @@ impl Consensus {
         if !withholds_commit(&append) {
             self.note_commit_of(from, append.term, append.commit);
         }
+        self.failover.handle_leader_heard();
+        let features = self.handle_tag(from, &append);
+        self.answering_with(features, |this| this.take_append(from, append, features));
+    }
+
+    /// Gives these features to the answer that `handle` puts into raft-rs's queue, and to no other.
+    fn answering_with(&mut self, features: u64, handle: impl FnOnce(&mut Self)) {
+        let all = self.has_bug(SeededBug::EchoInOtherAnswers);
+        let queued = self.raw.as_ref().filter(|_| !all).map_or(0, |raw| raw.raft.msgs.len());
+        handle(self);
+        let Some(raw) = self.raw.as_mut().filter(|_| features != AppendResult::EXACT) else { return };
+        for answer in raw.raft.msgs.iter_mut().skip(queued) {
+            if answer.get_msg_type() == MessageType::MsgAppendResponse {
+                answer.context = features.to_le_bytes().to_vec();
+            }
+        }
+    }
+
+    /// Handles a valid append of the accepted leader.
+    fn take_append(&mut self, from: NodeId, append: AppendEntries, features: u64) {
         if append.prev_index.0 >= LABELS_FROM {
             self.follow(from, append.term);
-            self.answer_label(from, append.prev_index.0);
+            self.answer_label(from, append.prev_index.0, features);
             return;
         }
         if append.entries.is_empty() && self.is_ambiguous((from, append.term), append.prev_index) {
             self.follow(from, append.term);
-            self.answer_label(from, LABELS_FROM);
+            self.answer_label(from, LABELS_FROM, features);
             return;
         }
         if self.is_installing() && !append.entries.is_empty() {
@@ -283,123 +307,6 @@ impl Consensus {
         });
     }
 
-    fn handle_append_result(&mut self, from: NodeId, result: AppendResult) {
-        let Some(raw) = &self.raw else { return };
-        let me = self.config.id;
-        if raw.raft.state != StateRole::Leader || result.term < self.term() {
-            return;
-        }
-        if result.term > self.term() {
-            self.step(raft_message(MessageType::MsgAppendResponse, from, me, result.term));
-            return;
-        }
-        if result.rejected >= LABELS_FROM {
-            self.handle_label_answer(from, result.rejected, result.last_index);
-            if self.has_bug(SeededBug::SteppedLabel) {
-                let mut message = raft_message(MessageType::MsgAppendResponse, from, me, result.term);
-                (message.index, message.reject) = (result.rejected, true);
-                message.reject_hint = result.last_index.0;
-                self.step(message);
-            }
-            return;
-        }
-        if raw.raft.prs().get(from.0).is_none() {
-            return;
-        }
-        let unverified = !self.peers.handle_answer(from, &result) && !self.has_bug(SeededBug::NoHandshake);
-        let uncapped = self.has_bug(SeededBug::UncappedMatch);
-        if result.rejected > 0 {
-            self.update_append_floor(Some(from));
-        }
-        let Some(raw) = &self.raw else { return };
-        let (Some(progress), Some(leadership)) = (raw.raft.prs().get(from.0), &mut self.leadership) else {
-            return;
-        };
-        // Nothing that was sent in this term can have been answered yet.
-        let peer = leadership.peer(from);
-        let Some(sent_to) = peer.sent_to else { return };
-        peer.heard = Some(self.now);
-        let mut message = raft_message(MessageType::MsgAppendResponse, from, me, result.term);
-        let (matched, last) = (progress.matched, Index(raw.raft.raft_log.last_index()));
-        let installs = progress.state == ProgressState::Snapshot;
-        let stepped = if result.rejected == 0 && unverified {
-            if installs && result.last_index.0 >= progress.pending_snapshot {
-                self.assume_installed(from);
-            }
-            None
-        } else if result.rejected > 0 && installs {
-            if result.rejected == progress.pending_snapshot {
-                self.report_snapshot_failed(from, false, "it answered that it could not install it");
-            }
-            None
-        } else if result.rejected > 0 && result.rejected <= matched {
-            // raft-rs would go back behind what is known to be stored.
-            self.handle_denial(from, Index(matched), result.last_index);
-            None
-        } else if result.rejected > 0 {
-            let hint = result.last_index.0.clamp(matched, last.0.max(matched));
-            (message.index, message.reject, message.reject_hint) = (result.rejected, true, hint);
-            Some(message)
-        } else {
-            message.index =
-                if uncapped { result.last_index } else { result.last_index.min(last).min(sent_to) }.0;
-            Some(message)
-        };
-        match stepped {
-            Some(message) if message.reject => self.step(message),
-            Some(message) => {
-                self.step(message);
-                self.note_success(from, Index(matched), installs);
-            }
-            None => self.note_active(from),
-        }
-        self.update_append_floor(None);
-        self.release_heartbeat(from, result.term);
-    }
-
-    /// A peer does not have entries that it had acknowledged. Late answers look the same, but do not repeat.
-    /// If they do, its directory was emptied or replaced by an old one. It is sent all that it lacks; what it
-    /// had helped to commit stays committed.
-    fn handle_denial(&mut self, from: NodeId, confirmed: Index, last: Index) {
-        let Some(leadership) = &mut self.leadership else { return };
-        let peer = leadership.peer(from);
-        peer.denials += 1;
-        if peer.denials < DENIALS_MIN || last >= confirmed {
-            return;
-        }
-        peer.denials = 0;
-        log::error!(
-            "member with conflicting history: node {from} had confirmed the entries up to {confirmed} and has a log that ends with \
-             {last}: its directory was emptied, or is an old copy. It gets them again, but it does not know how it has voted: a \
-             node without its directory has to be removed and added under a new id"
-        );
-        self.call("denial", |raw| {
-            if let Some(progress) = raw.raft.mut_prs().get_mut(from.0) {
-                progress.matched = 0;
-                progress.become_probe();
-                progress.next_idx = last.0 + 1;
-            }
-        });
-    }
-
-    /// The peer is active.
-    pub(super) fn note_active(&mut self, id: NodeId) {
-        self.call("active", |raw| {
-            if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
-                progress.recent_active = true;
-            }
-        });
-    }
-
-    /// Passes one answer per heartbeat to raft-rs. raft-rs sends again after each answer, and each message is
-    /// answered.
-    fn release_heartbeat(&mut self, from: NodeId, term: Term) {
-        let due = self.leadership.as_mut().map(|leadership| &mut leadership.peer(from).heartbeat_due);
-        if due.is_some_and(std::mem::take) {
-            self.step(raft_message(MessageType::MsgHeartbeatResponse, from, self.config.id, term));
-        }
-    }
-
     /// The leader hands over to this node. That is accepted only if this log is as long as the leader's.
     fn handle_timeout_now(&mut self, from: NodeId, request: TimeoutNow) {
         let Some(raw) = &self.raw else { return };
@@ -409,14 +316,12 @@ impl Consensus {
             && raft.leader_id == from.0
             && request.term >= Term(raft.term)
             && (request.last_index, request.last_term) == last;
-        if wanted && self.is_settled() {
+        let promised = self.is_promised() && !self.has_bug(SeededBug::TakeOverWhilePromised);
+        if wanted && self.is_settled() && !promised {
             self.step(raft_message(MessageType::MsgTimeoutNow, from, self.config.id, request.term));
         }
     }
 }
-
-/// After so many answers a log counts as shorter than it was.
-const DENIALS_MIN: u32 = 3;
 
 fn same_content(one: &Entry, other: &Entry) -> bool {
     let decode = |entry: &Entry| Configuration::decode(&entry.payload.contiguous());

@@ -1,21 +1,23 @@
-//! What a leader has learnt about each peer's library, and so whether the peer's acknowledgements count.
+//! What a leader has learnt about each peer's library, and so whether its acknowledgements count, and what it
+//! has promised.
 //!
 //! Peers never say what they run. Their answers show it:
 //!
 //! | Answer | Library | Its acknowledgements |
 //! |---|---|---|
+//! | with an echo | this one, with leases | as in the next row; it may also promise |
 //! | with [`AppendResult::EXACT`] | this one | name the end of the append, so it may get partial appends |
 //! | other long form | C | name the end of its log; after a partial append they need a handshake |
 //! | short form | C before raft 0.17.1 | need a handshake |
 //!
-//! The reasons are in `partial_appends` and `legacy_peers`. Callers pass members only, since any peer that
+//! The reasons are in `lease`, `partial_appends` and `legacy_peers`. Callers pass members only, since any peer that
 //! connects can claim any id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::{Index, NodeId, Time};
-use crate::codec::peer::AppendResult;
+use crate::codec::peer::{AppendResult, LeaseRequest};
 
 /// The peers that have answered this node as their leader.
 #[derive(Debug, Default)]
@@ -30,6 +32,16 @@ struct Peer {
     got_partial: bool,
     acknowledges: Acknowledges,
     handshake: Handshake,
+    echoes: Option<Echoes>,
+}
+
+/// What a peer's echoes of this term have said.
+#[derive(Clone, Copy, Debug, Default)]
+struct Echoes {
+    /// When the newest tag was sent for which it has promised.
+    promised: Option<Time>,
+    /// It has confirmed a release since the last one began.
+    released: bool,
 }
 
 /// What a peer's acknowledgements name, by its answers in this term.
@@ -139,6 +151,36 @@ impl KnownPeers {
         } else if seq == *second {
             *handshake = if *first_answered && has_log { Handshake::Passed } else { Handshake::None };
         }
+    }
+
+    /// The peer has echoed a tag that was sent at `sent`, and has done this.
+    pub(super) fn handle_echo(&mut self, id: NodeId, done: LeaseRequest, sent: Time) {
+        let echoes = self.0.entry(id).or_default().echoes.get_or_insert_default();
+        match done {
+            LeaseRequest::Keep => {}
+            LeaseRequest::Promise => echoes.promised = echoes.promised.max(Some(sent)),
+            LeaseRequest::Release => echoes.released = true,
+        }
+    }
+
+    /// The leader begins to release its followers.
+    pub(super) fn handle_release_sent(&mut self) {
+        self.0.values_mut().filter_map(|peer| peer.echoes.as_mut()).for_each(|it| it.released = false);
+    }
+
+    /// Whether the peer understands tags.
+    pub(super) fn echoes(&self, id: NodeId) -> bool {
+        self.0.get(&id).is_some_and(|peer| peer.echoes.is_some())
+    }
+
+    /// When the newest tag was sent for which the peer has promised.
+    pub(super) fn promised_at(&self, id: NodeId) -> Option<Time> {
+        self.0.get(&id)?.echoes?.promised
+    }
+
+    /// Whether a promise may keep the peer from voting in a transfer.
+    pub(super) fn awaits_release(&self, id: NodeId) -> bool {
+        self.0.get(&id).and_then(|peer| peer.echoes).is_some_and(|echoes| !echoes.released)
     }
 
     /// Whether the peer may be sent partial appends.

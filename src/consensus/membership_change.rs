@@ -49,6 +49,8 @@ pub enum Started {
 pub(super) struct Transfer {
     target: NodeId,
     until: Time,
+    /// Until this time at most, the order to take over waits for the voters to confirm their release.
+    releases_until: Option<Time>,
 }
 
 impl Consensus {
@@ -137,7 +139,7 @@ impl Consensus {
     }
 
     /// The index up to which a peer's log is known to be stored.
-    fn stored_by(&self, id: NodeId) -> Index {
+    pub(super) fn stored_by(&self, id: NodeId) -> Index {
         let progress = self.raw.as_ref().and_then(|raw| raw.raft.prs().get(id.0));
         Index(progress.map_or(0, |progress| progress.matched))
     }
@@ -202,9 +204,25 @@ impl Consensus {
         }
         let target = transfer_target(self.configuration(), self.config.id, wanted, |id| self.stored_by(id))?;
         self.may_propose()?;
-        self.transfer = Some(Transfer { target, until: self.now.after(self.config.election_timeout) });
-        self.call("transfer", |raw| raw.transfer_leader(target.0));
+        let until = self.now.after(self.config.election_timeout);
+        let releases_until = Some(self.now.after(self.config.heartbeat));
+        self.transfer = Some(Transfer { target, until, releases_until });
+        self.release_lease(self.now);
+        self.advance_transfer();
         Ok(target)
+    }
+
+    /// Orders the target of a transfer to take over, once it and a majority are free to vote. An order that comes
+    /// too early is safe, but may fail.
+    pub(super) fn advance_transfer(&mut self) {
+        let Some(Transfer { target, releases_until: Some(until), .. }) = self.transfer else { return };
+        let is_free = |id| !self.peers.awaits_release(id);
+        if self.now >= until || (is_free(target) && self.is_majority(is_free)) {
+            self.transfer = self.transfer.map(|transfer| Transfer { releases_until: None, ..transfer });
+            if self.leadership.is_some() {
+                self.call("transfer", |raw| raw.transfer_leader(target.0));
+            }
+        }
     }
 
     /// Checks whether a transfer has ended: another node leads, or the time is over.
@@ -214,6 +232,7 @@ impl Consensus {
         if followed || self.now >= transfer.until || self.raw.is_none() {
             self.transfer = None;
             self.call("end of transfer", |raw| raw.raft.abort_leader_transfer());
+            self.resume_lease();
             let given_up = !self.is_leader();
             self.effects.push_back(Effect::TransferEnded { target: transfer.target, given_up });
         }

@@ -12,7 +12,8 @@
 //! - `adapter`: `new`, `propose`, `handle_applied`, `compact`, and every call into raft-rs
 //! - `ready`: `poll_effect`, `handle_persisted`
 //! - `timer`: `note_time`, `handle_time`, `poll_timeout`
-//! - `inbound`: `handle_peer`, and in it `handle_append`, `handle_append_result`, `handle_timeout_now`
+//! - `inbound`: `handle_peer`, and in it `handle_append`, `handle_timeout_now`
+//! - `append_results`: `handle_append_result`
 //! - `votes`: `handle_vote_request`, `handle_vote_result`
 //! - `outbound`: `handle_send_failed`, `handle_entries_read`
 //! - `legacy_peers`: `handle_peer_connected`
@@ -20,6 +21,8 @@
 //! - `commit_broadcast`: when followers get the commit index
 //! - `application`: `handle_committed`
 //! - `read_index`: `request_read`, `handle_label_answer`
+//! - `lease`: `has_lease`, `release_lease`; `promise`: the follower's side
+//! - `failover`: `handle_peer_closed`, `handle_probed`
 //! - `staleness`: the age of a follower's data
 //! - `membership_change`: `request_change`, `transfer`, `handle_leadership_lost`
 //! - `snapshots`: `handle_snapshot_*`, `handle_tail_lost`
@@ -60,12 +63,15 @@
 //! [`Effect::Send`]. The data of snapshots: they go from file to file without this module.
 
 mod adapter;
+mod append_results;
 mod application;
 mod commit_broadcast;
 mod disk_full;
 mod disk_stall;
+mod failover;
 mod inbound;
 mod known_peers;
+mod lease;
 mod legacy_peers;
 mod log_view;
 mod logger;
@@ -74,6 +80,7 @@ mod membership_change;
 mod outbound;
 mod partial_appends;
 mod peer_progress;
+mod promise;
 mod read_index;
 mod ready;
 mod seeded_bugs;
@@ -89,8 +96,10 @@ mod votes;
 use std::time::Duration;
 
 pub use adapter::Consensus;
+pub use failover::Probed;
 pub use membership_change::{Change, Started};
 pub use read_index::ReadIndexId;
+pub use seeded_bugs::SeededBug;
 pub use snapshots::{Offer, snapshot_pause};
 
 use crate::base::{Entry, Index, NodeId, Term};
@@ -107,8 +116,19 @@ pub struct Config {
     pub heartbeat: Duration,
     /// Elections start between once and twice this time without a leader.
     pub election_timeout: Duration,
+    pub reads: Reads,
     /// Determines all randomness of this node.
     pub seed: u64,
+}
+
+/// How a leader confirms that it still leads before it answers a read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reads {
+    /// By its lease, which relies on clocks. Without one, as with `Quorum`.
+    #[default]
+    Lease,
+    /// By a round trip to a majority. The node neither asks for promises nor makes any.
+    Quorum,
 }
 
 /// The content of the data directory.
@@ -193,6 +213,8 @@ pub enum Effect {
     /// All reads up to this one may be answered now. This node led after they had arrived, and all that was
     /// committed then is applied.
     ReadsReady { up_to: ReadIndexId },
+    /// Ask this node on a new connection whether it leads; answered by [`Consensus::handle_probed`].
+    ProbeLeader { probe: u64, id: NodeId, address: String },
     /// This node leads `term`. After another such effect, or after [`Effect::OutOfSpace`], it means that
     /// proposals are accepted again.
     BecameLeader { term: Term },

@@ -73,7 +73,7 @@ impl Consensus {
                     true => Index(message.reject_hint),
                     false => index,
                 },
-                features: Some(AppendResult::EXACT),
+                features: Some(features_in(&message.context)),
             }),
             kind @ (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote) => {
                 Message::RequestVote(RequestVote {
@@ -133,6 +133,7 @@ impl Consensus {
             prev_term: Term(message.log_term),
             commit,
             entries,
+            tag: None,
         }))
     }
 
@@ -179,8 +180,14 @@ impl Consensus {
             return self.label().map_or(Translated::Nothing, Translated::Message);
         }
         let commit = Index(raw.raft.raft_log.committed);
-        let append =
-            AppendEntries { term: Term(message.term), prev_index, prev_term, commit, entries: Vec::new() };
+        let append = AppendEntries {
+            term: Term(message.term),
+            prev_index,
+            prev_term,
+            commit,
+            entries: Vec::new(),
+            tag: None,
+        };
         peer.note_sent(prev_index, commit_for(&append, commit));
         Translated::Message(Message::AppendEntries(append))
     }
@@ -288,6 +295,11 @@ impl Consensus {
         self.peers.handle_append_failed(to);
         self.call("unreachable", |raw| raw.report_unreachable(to.0));
     }
+}
+
+/// The features that travel with an answer through raft-rs's queue.
+fn features_in(context: &[u8]) -> u64 {
+    context.try_into().map_or(AppendResult::EXACT, u64::from_le_bytes)
 }
 
 /// Whether so many bytes are on their way to a peer that no more are read from disk for it. One that is being probed is

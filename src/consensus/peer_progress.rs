@@ -1,10 +1,12 @@
 //! Progress of peers: what a leader knows of them beyond raft-rs.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft::{GetEntriesContext, RawNode, StateRole};
 
 use super::disk_stall::Lag;
+use super::lease::Lease;
 use super::log_view::LogView;
 use super::read_index::ReadIndexRounds;
 use crate::base::{Index, NodeId, Prng, Term, Time};
@@ -18,6 +20,7 @@ pub(super) struct LeaderState {
     pub(super) first: Index,
     pub(super) peers: BTreeMap<NodeId, PeerProgress>,
     pub(super) rounds: ReadIndexRounds,
+    pub(super) lease: Lease,
     /// The commit index at the last tick.
     pub(super) committed_at_tick: Index,
     pub(super) lag: Lag,
@@ -71,7 +74,12 @@ impl Tail {
 impl LeaderState {
     /// Follows raft-rs's role. Runs after every single call: on the first one after an election the log ends
     /// with the entry that begins the term. Returns whether a leadership has begun or ended.
-    pub(super) fn follow(known: &mut Option<Self>, raw: &RawNode<LogView>, prng: &mut Prng) -> bool {
+    pub(super) fn follow(
+        known: &mut Option<Self>,
+        raw: &RawNode<LogView>,
+        heartbeat: Duration,
+        prng: &mut Prng,
+    ) -> bool {
         let raft = &raw.raft;
         if raft.state != StateRole::Leader {
             known.take().is_some()
@@ -83,6 +91,7 @@ impl LeaderState {
                 first,
                 peers: BTreeMap::new(),
                 rounds,
+                lease: Lease::new(heartbeat),
                 committed_at_tick: Index(0),
                 lag: Lag::default(),
                 reading: BTreeMap::new(),

@@ -92,8 +92,8 @@ impl ReadIndexRounds {
 }
 
 impl Consensus {
-    /// A read has arrived. `None`: it may be answered now, since no other node votes. Otherwise
-    /// [`Effect::ReadsReady`] follows, unless this leadership ends.
+    /// A read had arrived by `now`. `None`: it may be answered, since no other node votes, or by the lease.
+    /// Otherwise [`Effect::ReadsReady`] follows, unless this leadership ends.
     ///
     /// # Errors
     /// When this node does not lead, or has not applied an entry of its own term yet.
@@ -103,6 +103,10 @@ impl Consensus {
             return Err(ConsensusError::NotLeader);
         }
         if self.is_only_voter() {
+            return Ok(None);
+        }
+        self.renew_lease();
+        if self.has_lease(now) {
             return Ok(None);
         }
         let joins = self.has_bug(SeededBug::JoinedRound);
@@ -220,6 +224,7 @@ impl Consensus {
             prev_term: leadership.term,
             commit: self.commit_index(),
             entries: Vec::new(),
+            tag: None,
         }))
     }
 

@@ -20,6 +20,7 @@ use super::outbound::OutboundMessage;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Entry, EntryKind, Index, NodeId, Term};
 use crate::codec::membership::Configuration;
+use crate::codec::peer;
 
 /// A Ready whose work for the disk, or that of one before it, is not done.
 #[derive(Debug, Default)]
@@ -145,7 +146,10 @@ impl Consensus {
     /// Returns the next effect.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         loop {
-            if let Some(effect) = self.effects.pop_front() {
+            if let Some(mut effect) = self.effects.pop_front() {
+                if let Effect::Send { to, message: peer::Message::AppendEntries(append), .. } = &mut effect {
+                    self.add_tag(*to, append);
+                }
                 return Some(effect);
             }
             if !self.touched {

@@ -1,11 +1,11 @@
-//! Seeded bugs: tests switch one on to check that they would find it. The library has none: there the check
-//! is a constant.
+//! Seeded bugs: tests switch one on to check that they would find it. Only tests are built with the feature
+//! `seeded-bugs`. In the library the check is a constant.
 
 use super::adapter::Consensus;
 
 /// A seeded bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SeededBug {
+pub enum SeededBug {
     /// Answers to labels of an earlier leadership count.
     OldLabels,
     /// A read joins the round that is under way.
@@ -31,9 +31,53 @@ pub(super) enum SeededBug {
     LastingPause,
     /// A follower that receives a leader's message counts as up to date, whatever it has applied.
     FreshByHearing,
+    /// A promised node grants a vote that has the disrupt flag.
+    DisruptWhilePromised,
+    /// A promised node obeys an order to take over.
+    TakeOverWhilePromised,
+    /// A node votes right after its start.
+    NoWaitAfterStart,
+    /// The lease counts from the arrival of an echo.
+    LeaseFromReceipt,
+    /// Ticks that are made up for after a pause shorten a promise.
+    PromiseByTicks,
+    /// The leader measures its lease in ticks, which stand still during a pause.
+    LeaseByTicks,
+    /// A tag of another leader or term counts.
+    UncheckedTag,
+    /// A follower promises for the time that its own settings give.
+    OwnPromiseLength,
+    /// A release counts although the log has grown since.
+    LateRelease,
+    /// The leader goes on using promises that it has released.
+    LeaseDuringTransfer,
+    /// After a failed transfer the lease resumes without a new entry.
+    NoBarrierAfterTransfer,
+    /// Answers without an echo count as promises.
+    AnswersAsPromises,
+    /// The refusal of an append of an earlier term has an echo.
+    EchoOfOldTerm,
+    /// The lease holds during a change of members.
+    LeaseDuringChange,
+    /// The lease is checked before a statement runs, and not after it.
+    EarlyLeaseCheck,
+    /// An echo goes into the answers to other appends, too.
+    EchoInOtherAnswers,
+    /// The end of a transaction does not wait for what its provisional replies have shown.
+    ProvisionalEnd,
+    /// A confirmation counts for later transactions of the connection, too.
+    LastingConfirmation,
 }
 
-#[cfg(test)]
+impl SeededBug {
+    /// Gives this bug, or none, to the nodes that start on this thread from now on.
+    #[cfg(feature = "seeded-bugs")]
+    pub fn seed(bug: Option<Self>) {
+        PLANTED.set(bug);
+    }
+}
+
+#[cfg(feature = "seeded-bugs")]
 std::thread_local! {
     /// The bug for nodes that start on this thread.
     pub(super) static PLANTED: std::cell::Cell<Option<SeededBug>> = const { std::cell::Cell::new(None) };
@@ -41,15 +85,15 @@ std::thread_local! {
 
 impl Consensus {
     /// Whether this bug is switched on.
-    #[cfg(test)]
-    pub(super) fn has_bug(&self, mistake: SeededBug) -> bool {
+    #[cfg(feature = "seeded-bugs")]
+    pub(crate) fn has_bug(&self, mistake: SeededBug) -> bool {
         self.seeded_bugs == Some(mistake)
     }
 
     /// Whether this bug is switched on: never.
-    #[cfg(not(test))]
+    #[cfg(not(feature = "seeded-bugs"))]
     #[expect(clippy::unused_self, reason = "the tests have a field for it")]
-    pub(super) const fn has_bug(&self, _mistake: SeededBug) -> bool {
+    pub(crate) const fn has_bug(&self, _mistake: SeededBug) -> bool {
         false
     }
 }

@@ -4,6 +4,7 @@ use raft::{RawNode, StateRole};
 
 use super::adapter::Consensus;
 use super::log_view::LogView;
+use super::seeded_bugs::SeededBug;
 use crate::base::{Prng, Time};
 
 /// The election timeout in ticks, drawn from our own generator. raft-rs draws one from the system's at each
@@ -48,6 +49,7 @@ impl Consensus {
     /// Time has passed. Early or repeated calls are harmless.
     pub fn handle_time(&mut self, now: Time) {
         self.note_time(now);
+        self.check_failover();
         if !self.needs_ticks() {
             self.next_tick = now.after(self.tick);
             return;
@@ -61,12 +63,16 @@ impl Consensus {
             }
             ticks += 1;
             self.next_tick = self.next_tick.after(self.tick);
+            if self.has_bug(SeededBug::PromiseByTicks) && self.next_tick <= now {
+                self.count_tick_against_promise();
+            }
             self.tick();
             self.check_stalls();
         }
         if ticks > 0 {
             self.check_promotion();
             self.check_lag();
+            self.advance_transfer();
             self.check_transfer();
             self.check_disk_full();
             self.check_application();
@@ -81,7 +87,7 @@ impl Consensus {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         let tick = self.needs_ticks().then_some(self.next_tick);
-        tick.map(|tick| self.few_until().map_or(tick, |until| until.min(tick)))
+        Time::earliest([tick, tick.and(self.few_until()), self.failover.poll_timeout()])
     }
 
     /// Whether time matters: it does not for a leader without peers, nor for a node without leader that
@@ -118,7 +124,7 @@ impl Consensus {
     fn tick(&mut self) {
         let Some(raw) = &self.raw else { return };
         let elects = raw.raft.state != StateRole::Leader && raw.raft.election_elapsed + 1 >= self.pin.ticks;
-        if elects && !self.is_settled() {
+        if elects && (!self.is_settled() || self.is_promised()) {
             // The silent leader's lease ends all the same, also with the shortest timeout: others need this vote.
             if let Some(raw) = &mut self.raw {
                 raw.raft.election_elapsed = self.pin.ticks;

@@ -20,6 +20,7 @@ use super::adapter::Consensus;
 use super::inbound::raft_message;
 use super::membership::is_voter;
 use super::outbound::TRANSFER_CONTEXT;
+use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term};
 use crate::codec::peer::{RequestVote, VoteResult};
 
@@ -37,8 +38,14 @@ impl Consensus {
         let has_leader = raft.state == StateRole::Leader || in_lease;
         let stale = request.term < term || request.term == Term(0);
         let lacking = self.lacks().is_some_and(|lost| (request.last_term, request.last_index) < lost);
-        let refused =
-            foreign || lacking || stale || self.is_installing() || (has_leader && !request.disrupt_leader);
+        let disrupts = request.disrupt_leader && self.has_bug(SeededBug::DisruptWhilePromised);
+        let promised = self.is_promised() && !disrupts;
+        let refused = foreign
+            || lacking
+            || stale
+            || promised
+            || self.is_installing()
+            || (has_leader && !request.disrupt_leader);
         if request.pre_vote {
             let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
             // Without a leader nobody else tells a stale candidate the term, and it may be the only one to win.
@@ -46,6 +53,9 @@ impl Consensus {
             let mut answer = raft_message(MessageType::MsgRequestPreVoteResponse, me, from, told);
             answer.reject = !granted;
             self.answer(answer);
+            if granted {
+                self.failover.handle_vote_granted(self.now);
+            }
         } else if refused {
             let mut answer = raft_message(MessageType::MsgRequestVoteResponse, me, from, term);
             answer.reject = true;
@@ -57,6 +67,7 @@ impl Consensus {
             if request.disrupt_leader {
                 message.context = TRANSFER_CONTEXT.to_vec();
             }
+            self.failover.handle_vote_granted(self.now);
             self.step(message);
         }
     }
@@ -97,6 +108,9 @@ impl Consensus {
             }
         } else if result.term < term {
             return;
+        }
+        if result.granted {
+            self.failover.handle_vote_granted(self.now);
         }
         self.step(message);
     }

@@ -10,6 +10,7 @@ mod marks;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::forecast::Forecasts;
 use super::scheduler::{ConnectionId, QueueEffect, Timeouts, WriteQueue};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
 use crate::base::{Index, PageNo, Prng, Time};
@@ -29,6 +30,7 @@ pub struct DatabaseState {
     /// The page store, which the connections share.
     pub database: Arc<Database>,
     pub queue: WriteQueue,
+    pub forecasts: Forecasts,
     held: VecDeque<(u64, ConnectionId)>,
 }
 
@@ -120,7 +122,10 @@ impl Databases {
         self.next += 1;
         self.by_name.insert(database.name().to_vec(), db);
         let queue = WriteQueue::new(self.timeouts);
-        self.list.insert(db, DatabaseState { database, queue, held: VecDeque::new() });
+        self.list.insert(
+            db,
+            DatabaseState { database, queue, forecasts: Forecasts::default(), held: VecDeque::new() },
+        );
         db
     }
 
@@ -364,6 +369,7 @@ impl Databases {
         if let Some(state) = self.get_mut(db) {
             state.held.retain(|&(_, held)| held != conn);
             state.queue.handle_gone(conn);
+            state.forecasts.handle_gone(conn);
         }
     }
 

@@ -7,6 +7,8 @@ use crate::session::{Reply, Sql};
 #[derive(Clone, Debug)]
 pub enum SqlRequest {
     Client(Sql),
+    /// The first read of a transaction that is not expected to write: it sees the committed version, not the newest.
+    OnCommitted(Sql),
     /// Reset the query whose rows are no longer needed. No reply.
     Abandon,
     /// Roll back the open transaction, if there is one. No reply.
@@ -91,6 +93,20 @@ pub enum Progress {
     },
 }
 
+/// How far a connection's transaction in SQLite has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// None is open.
+    #[default]
+    None,
+    /// It has read nothing.
+    Begun,
+    /// It has pinned a version.
+    Reading,
+    /// It has the write lock.
+    Writing,
+}
+
 /// Result of a finished request, and the state of its connection.
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -106,6 +122,9 @@ pub struct Outcome {
     pub only_read: bool,
     /// Whether the connection has the write lock.
     pub holds_lock: bool,
+    /// Whether the request has ended a transaction with the write lock. It may have begun another.
+    pub released_lock: bool,
+    pub stage: Stage,
     /// Whether the client has lost its transaction, and must still begin or end one.
     pub lost_transaction: bool,
     /// Whether the prepared statement probably writes.

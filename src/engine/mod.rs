@@ -3,6 +3,7 @@
 
 pub mod apply;
 pub mod databases;
+pub mod forecast;
 pub mod jobs;
 pub mod proposer;
 pub mod scheduler;

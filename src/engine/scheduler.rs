@@ -5,11 +5,17 @@
 //! Invariants: at most one holder; waiters are served first come, first served; a waiter is refused only
 //! while an explicit transaction has the write lock. The queue runs nothing and does not know SQLite. The
 //! lock itself is in the page store; this queue only decides which connection may try next.
+//!
+//! A transaction that is only expected to write waits in the same queue, for a *reservation*. It is never refused, and
+//! no other waiter is refused because of it.
 
-use std::collections::{BTreeMap, VecDeque};
+mod reservation;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::base::{Time, limits};
+use reservation::Reservation;
 
 /// Identifies a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,6 +35,11 @@ pub struct Timeouts {
 pub enum QueueEffect {
     /// The connection may run its write. No other tries until it is done.
     Grant(ConnectionId),
+    /// The write lock is reserved for the connection: [`WriteQueue::run_reservation`] or
+    /// [`WriteQueue::end_reservation`] follows.
+    Reserved(ConnectionId),
+    /// The connection has waited long enough for a reservation, and reads without one.
+    NotReserved(ConnectionId),
     /// The connection's busy timeout has passed: its request fails with code 5, `database is locked`.
     Busy(ConnectionId),
     /// The connection idled with the write lock while others waited: its transaction is rolled back.
@@ -38,7 +49,12 @@ pub enum QueueEffect {
 impl QueueEffect {
     /// Whether this answers a waiting connection. Such an effect is void once the connection does not wait.
     fn is_answer_to(self, waiter: ConnectionId) -> bool {
-        matches!(self, Self::Grant(conn) | Self::Busy(conn) if conn == waiter)
+        match self {
+            Self::Grant(conn) | Self::Reserved(conn) | Self::NotReserved(conn) | Self::Busy(conn) => {
+                conn == waiter
+            }
+            Self::RollBack(_) => false,
+        }
     }
 }
 
@@ -50,6 +66,8 @@ enum Holder {
     /// An explicit transaction has the write lock. The time is when it became idle; `None` while a statement
     /// runs.
     Transaction(ConnectionId, Option<Time>),
+    /// The write lock is free, but only for this connection's transaction.
+    Reserved(ConnectionId, Reservation),
 }
 
 /// The queue of writers of one database.
@@ -65,6 +83,8 @@ pub struct WriteQueue {
     granted: BTreeMap<ConnectionId, Time>,
     /// Connections that wait for a shorter time than the others, and until when.
     hurried: BTreeMap<ConnectionId, Time>,
+    /// Waiters that want a reservation. All of them are hurried.
+    reserving: BTreeSet<ConnectionId>,
     /// Places of those that were refused and may try again, and until when they are kept.
     kept: BTreeMap<ConnectionId, (Time, Time)>,
     effects: VecDeque<QueueEffect>,
@@ -81,6 +101,7 @@ impl WriteQueue {
             waiting: VecDeque::new(),
             granted: BTreeMap::new(),
             hurried: BTreeMap::new(),
+            reserving: BTreeSet::new(),
             kept: BTreeMap::new(),
             effects: VecDeque::new(),
         }
@@ -93,8 +114,12 @@ impl WriteQueue {
                 self.holder = Holder::Transaction(conn, None);
                 self.effects.push_back(QueueEffect::Grant(conn));
             }
+            Holder::Reserved(owner, _) if owner == conn => {
+                self.holder = Holder::Running(conn);
+                self.effects.push_back(QueueEffect::Grant(conn));
+            }
             Holder::Transaction(..) if self.timeouts.wait.is_zero() => self.refuse(conn),
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) => {
+            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {
                 self.waiting.push_back((conn, now.after(self.timeouts.wait)));
                 self.grant_next();
             }
@@ -117,12 +142,57 @@ impl WriteQueue {
         self.grant_next();
     }
 
+    /// Whether `conn` may ask for a reservation. There are none where the program wants no writer to wait.
+    #[must_use]
+    pub fn may_reserve(&self, conn: ConnectionId) -> bool {
+        !self.timeouts.wait.is_zero() && self.holder() != Some(conn)
+    }
+
+    /// The transaction of `conn` is about to read, and is expected to write later.
+    pub fn handle_reservation_request(&mut self, conn: ConnectionId, now: Time) {
+        self.reserving.insert(conn);
+        self.hurried.insert(conn, now.after(self.timeouts.wait.min(limits::RESERVATION_WAIT_MAX)));
+        self.waiting.push_back((conn, now.after(self.timeouts.wait)));
+        self.grant_next();
+    }
+
+    #[must_use]
+    pub fn is_reserved_by(&self, conn: ConnectionId) -> bool {
+        matches!(self.holder, Holder::Reserved(owner, _) if owner == conn)
+    }
+
+    /// The time of the reservation of `conn`, if it has one, counts from now on.
+    pub fn run_reservation(&mut self, conn: ConnectionId, now: Time) {
+        self.reservation_of(conn).into_iter().for_each(|reservation| reservation.run(now));
+    }
+
+    /// The reply of `conn` waits for the cluster: the time of its reservation does not count meanwhile.
+    pub fn stop_reservation(&mut self, conn: ConnectionId, now: Time) {
+        self.reservation_of(conn).into_iter().for_each(|reservation| reservation.stop(now));
+    }
+
+    /// The reservation of `conn`, if it has one, ends unused. Writers get back the time that they waited for it.
+    pub fn end_reservation(&mut self, conn: ConnectionId, now: Time) {
+        let Some(spent) = self.reservation_of(conn).map(|reservation| reservation.spent(now)) else { return };
+        let latest = now.after(self.timeouts.wait);
+        self.waiting.iter_mut().for_each(|(_, deadline)| *deadline = deadline.after(spent).min(latest));
+        self.holder = Holder::Nobody;
+        self.grant_next();
+    }
+
+    fn reservation_of(&mut self, conn: ConnectionId) -> Option<&mut Reservation> {
+        match &mut self.holder {
+            Holder::Reserved(owner, reservation) if *owner == conn => Some(reservation),
+            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => None,
+        }
+    }
+
     /// `conn` starts a statement that needs no grant; if it has the write lock, it is not idle any more.
     pub fn handle_activity(&mut self, conn: ConnectionId) {
-        if let Holder::Transaction(owner, idle_since) = &mut self.holder
-            && *owner == conn
-        {
-            *idle_since = None;
+        match &mut self.holder {
+            Holder::Transaction(owner, idle_since) if *owner == conn => *idle_since = None,
+            Holder::Reserved(owner, reservation) if *owner == conn => reservation.set_idle(None),
+            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
     }
 
@@ -135,10 +205,11 @@ impl WriteQueue {
                 self.holder = if holds_lock { Holder::Transaction(conn, Some(now)) } else { Holder::Nobody };
             }
             // The statement did not look like a write, and took the free write lock without a grant.
-            Holder::Nobody | Holder::Running(_) if holds_lock => {
+            Holder::Nobody | Holder::Running(_) | Holder::Reserved(..) if holds_lock => {
                 self.holder = Holder::Transaction(conn, Some(now));
             }
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) => {}
+            Holder::Reserved(owner, ref mut reservation) if owner == conn => reservation.set_idle(Some(now)),
+            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
         if holds_lock && self.timeouts.wait.is_zero() {
             // With a timeout of zero, waiters are refused as soon as a transaction has the write lock.
@@ -186,10 +257,12 @@ impl WriteQueue {
         self.forget_request(conn);
         self.effects.retain(|effect| *effect != QueueEffect::RollBack(conn));
         match self.holder {
-            Holder::Running(owner) | Holder::Transaction(owner, _) if owner == conn => {
+            Holder::Running(owner) | Holder::Transaction(owner, _) | Holder::Reserved(owner, _)
+                if owner == conn =>
+            {
                 self.holder = Holder::Nobody;
             }
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) => {}
+            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
         self.grant_next();
     }
@@ -198,11 +271,13 @@ impl WriteQueue {
     pub fn handle_withdrawn(&mut self, conn: ConnectionId, now: Time) {
         self.forget_request(conn);
         match self.holder {
-            Holder::Running(owner) if owner == conn => self.holder = Holder::Nobody,
+            Holder::Running(owner) | Holder::Reserved(owner, _) if owner == conn => {
+                self.holder = Holder::Nobody
+            }
             Holder::Transaction(owner, None) if owner == conn => {
                 self.holder = Holder::Transaction(conn, Some(now));
             }
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) => {}
+            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
         self.grant_next();
     }
@@ -217,6 +292,11 @@ impl WriteQueue {
     /// transaction that idled too long. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Time) {
         self.refuse_hurried(now);
+        if let Some(owner) =
+            self.holder().filter(|_| self.reservation_timeout().is_some_and(|end| end <= now))
+        {
+            self.end_reservation(owner, now);
+        }
         let Holder::Transaction(owner, idle_since) = self.holder else { return };
         while let Some(&(conn, deadline)) = self.waiting.front()
             && deadline <= now
@@ -238,7 +318,12 @@ impl WriteQueue {
     pub fn poll_timeout(&self) -> Option<Time> {
         let hurried = self.hurried.iter().filter(|(conn, _)| !self.granted.contains_key(conn));
         let hurried = hurried.map(|(_, deadline)| *deadline).min();
-        self.transaction_timeout().into_iter().chain(hurried).min()
+        Time::earliest([self.transaction_timeout(), self.reservation_timeout(), hurried])
+    }
+
+    fn reservation_timeout(&self) -> Option<Time> {
+        let Holder::Reserved(_, reservation) = self.holder else { return None };
+        reservation.end().filter(|_| !self.waiting.is_empty())
     }
 
     fn transaction_timeout(&self) -> Option<Time> {
@@ -264,7 +349,9 @@ impl WriteQueue {
     pub fn holder(&self) -> Option<ConnectionId> {
         match self.holder {
             Holder::Nobody => None,
-            Holder::Running(owner) | Holder::Transaction(owner, _) => Some(owner),
+            Holder::Running(owner) | Holder::Transaction(owner, _) | Holder::Reserved(owner, _) => {
+                Some(owner)
+            }
         }
     }
 
@@ -286,6 +373,7 @@ impl WriteQueue {
         self.effects.retain(|effect| !effect.is_answer_to(conn));
         self.granted.remove(&conn);
         self.hurried.remove(&conn);
+        self.reserving.remove(&conn);
         self.kept.remove(&conn);
     }
 
@@ -306,7 +394,12 @@ impl WriteQueue {
     /// Ends the request of `conn`, which is not in `waiting` any more.
     fn refuse(&mut self, conn: ConnectionId) {
         self.hurried.remove(&conn);
-        self.effects.push_back(QueueEffect::Busy(conn));
+        let reserves = self.reserving.remove(&conn);
+        self.effects.push_back(if reserves {
+            QueueEffect::NotReserved(conn)
+        } else {
+            QueueEffect::Busy(conn)
+        });
     }
 
     fn insert(&mut self, conn: ConnectionId, deadline: Time) {
@@ -319,6 +412,11 @@ impl WriteQueue {
             && !self.paused
             && let Some((conn, deadline)) = self.waiting.pop_front()
         {
+            if self.reserving.remove(&conn) {
+                self.hurried.remove(&conn);
+                self.holder = Holder::Reserved(conn, Reservation::default());
+                return self.effects.push_back(QueueEffect::Reserved(conn));
+            }
             self.granted.insert(conn, deadline);
             self.holder = Holder::Running(conn);
             self.effects.push_back(QueueEffect::Grant(conn));

@@ -9,7 +9,7 @@
 //! - `clients/mod.rs`: `handle_connected`, `_bytes`, `_written`, `_gone`, `_sql_opened`, `_sql_closed`
 //! - `clients/statements.rs`: `handle_sql_ran`
 //! - `cluster/membership.rs`: `handle_node_request`
-//! - `cluster/peers.rs`: `handle_peer_bytes`, `handle_unreachable`
+//! - `cluster/peers.rs`: `handle_peer_bytes`, `handle_unreachable`, `handle_probed`, `handle_stop`
 //! - `cluster/roles.rs`: `handle_described`, `handle_handover`
 //! - `snapshots/create.rs`: `handle_snapshot`, `handle_room`, `handle_snapshot_unsent`
 //! - `snapshots/install.rs`: `handle_intake_*`, `handle_snapshot_*`, `handle_restored`, `handle_entries_read`
@@ -385,6 +385,9 @@ impl Core {
                     let wanted = (meta.term, meta.index);
                     self.counters.snapshots.sent += 1;
                     self.effects.push_back(Effect::SendSnapshot { to, address, term, wanted });
+                }
+                consensus::Effect::ProbeLeader { probe, id, address } => {
+                    self.probe_leader(probe, id, address)
                 }
                 consensus::Effect::SnapshotWanted { covering } => self.make_snapshot_covering(covering, now),
                 consensus::Effect::ReadEntries { first, last } => self.read_entries(first, last),

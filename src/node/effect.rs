@@ -1,6 +1,7 @@
 //! Effects: what the core requests from the event loop.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::base::{Entry, Index, NodeId, PageNo, Payload, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
@@ -75,6 +76,8 @@ pub enum Effect {
     },
     /// Another server has connected: it can be reached again.
     PeerConnected { id: NodeId },
+    /// Ask this node on a new connection whether it leads, for at most `patience`. Result: `handle_probed`.
+    ProbeLeader { probe: u64, id: NodeId, address: String, patience: Duration },
     /// Send a message to a peer. If it is known to be lost: `handle_send_failed`.
     SendPeer { to: NodeId, address: String, message: Message },
     /// Read entries from the segments that are no longer in memory. Result: `handle_entries_read`.

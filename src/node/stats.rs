@@ -27,6 +27,10 @@ pub(super) struct Counters {
     entry_bytes: u64,
     failures: BTreeMap<u64, u64>,
     pub(super) rolled_back: u64,
+    pub(super) reads_at_once: u64,
+    pub(super) reads_by_quorum: u64,
+    pub(super) reservations: u64,
+    pub(super) reservations_unused: u64,
     pub(super) snapshots: Snapshots,
     pub(super) writers_waited: Latency,
     /// Messages received from members.
@@ -132,6 +136,14 @@ pub struct NodeStats {
     pub failures: BTreeMap<u64, u64>,
     /// Idle transactions that were rolled back for waiting writers.
     pub rolled_back: u64,
+    /// Reads that the lease confirmed, or that needed no confirmation since no other node votes.
+    pub reads_at_once: u64,
+    /// Reads that waited for a read index.
+    pub reads_by_quorum: u64,
+    /// Transactions for which the write lock was reserved before their first read.
+    pub reservations: u64,
+    /// Those of them that ended without writing.
+    pub reservations_unused: u64,
     /// Readers that were stopped because they kept too much memory.
     pub readers_stopped: u64,
     /// Elections that this node won.
@@ -182,6 +194,10 @@ impl Core {
             statements: counters.statements,
             failures: counters.failures.clone(),
             rolled_back: counters.rolled_back,
+            reads_at_once: counters.reads_at_once,
+            reads_by_quorum: counters.reads_by_quorum,
+            reservations: counters.reservations,
+            reservations_unused: counters.reservations_unused,
             readers_stopped: self.readers_stopped(),
             elections_won: counters.elections_won,
             leaders: counters.leaders,

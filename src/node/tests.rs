@@ -74,6 +74,7 @@ fn config(snapshots: SnapshotPolicy, wait: Duration) -> CoreConfig {
             address: "127.0.0.1:9001".to_owned(),
             heartbeat: Duration::from_millis(500),
             election_timeout: Duration::from_millis(3000),
+            reads: consensus::Reads::Lease,
             seed: 1,
         },
         failure_domain: 7,
@@ -194,7 +195,7 @@ impl World {
                 | Effect::DropSnapshot
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),
-                Effect::Flush { .. } => {}
+                Effect::Flush { .. } | Effect::ProbeLeader { .. } => {}
             }
         }
     }

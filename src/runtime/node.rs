@@ -457,6 +457,7 @@ fn core_config(options: &NodeOptions) -> CoreConfig {
             address: options.address.clone(),
             heartbeat: options.heartbeat,
             election_timeout: options.election_timeout,
+            reads: options.settings.reads,
             seed: Prng::new(u64::from_le_bytes(seed)).next_u64(),
         },
         failure_domain: options.failure_domain,

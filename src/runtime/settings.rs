@@ -11,6 +11,7 @@
 //! | `LIBDQLITE_MEMORY_MIB` | MiB that the pages of all databases may take in memory, 16 at least; others are kept in a file; 0: all in memory | 256 in disk mode, and with page tables; else 0 |
 //! | `LIBDQLITE_TEST_CACHE_PAGES` | for tests, in place of the one before: pages of the cache; all snapshots have page tables | none |
 //! | `LIBDQLITE_PAGES` | `off`, `read`, `write`: what programs may do that run SQLite themselves | `off` |
+//! | `LIBDQLITE_READS` | `lease`, `quorum`: how a leader confirms reads | `lease` |
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
 
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use super::net::address::parse_bind;
 use crate::base::{SLOT_BYTES, limits};
+use crate::consensus::Reads;
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::pages::MemoryBudget;
@@ -83,6 +85,8 @@ pub struct Settings {
     pub memory: MemorySetting,
     /// What clients may do with pages.
     pub pages: PagesAccess,
+    /// How a leader confirms reads.
+    pub reads: Reads,
     /// Address of the metrics endpoint.
     pub metrics: Option<String>,
     /// Time between two refreshes of a managed server's list of servers.
@@ -99,6 +103,7 @@ impl Default for Settings {
             sql_workers: 2,
             memory: MemorySetting::Unset,
             pages: PagesAccess::Off,
+            reads: Reads::default(),
             metrics: None,
             server_refresh: Duration::from_secs(30),
         }
@@ -141,6 +146,13 @@ impl Settings {
         if let Some(value) = lookup("LIBDQLITE_PAGES") {
             settings.pages = PagesAccess::parse(&value)
                 .ok_or_else(|| format!("LIBDQLITE_PAGES: off, read or write expected, found '{value}'"))?;
+        }
+        if let Some(value) = lookup("LIBDQLITE_READS") {
+            settings.reads = match value.as_str() {
+                "lease" => Reads::Lease,
+                "quorum" => Reads::Quorum,
+                _ => return Err(format!("LIBDQLITE_READS: lease or quorum expected, found '{value}'")),
+            };
         }
         if let Some(value) = lookup("LIBDQLITE_METRICS").filter(|value| !value.is_empty()) {
             parse_bind(value.as_bytes()).map_err(|error| format!("LIBDQLITE_METRICS: {error}"))?;

@@ -25,6 +25,7 @@ pub struct Control {
     committed_view: AtomicBool,
     silent_repin: AtomicBool,
     holds_lock: AtomicBool,
+    released_lock: AtomicBool,
     pinned: Pinned,
     read: AtomicU64,
     published: AtomicU64,
@@ -49,6 +50,7 @@ impl Control {
             committed_view: AtomicBool::new(true),
             silent_repin: AtomicBool::new(true),
             holds_lock: AtomicBool::new(false),
+            released_lock: AtomicBool::new(false),
             pinned,
             read: AtomicU64::new(NONE),
             published: AtomicU64::new(NONE),
@@ -159,6 +161,12 @@ impl Control {
         self.holds_lock.load(Ordering::Acquire)
     }
 
+    /// Whether the connection has released the write lock since the last call.
+    #[must_use]
+    pub fn has_released_lock(&self) -> bool {
+        self.released_lock.swap(false, Ordering::AcqRel)
+    }
+
     /// The open transaction went back to a savepoint, which SQLite does not report to its files. Whether the
     /// deletion was requested before it is unknown: it has to be requested again.
     pub fn forget_deletion(&self) {
@@ -213,6 +221,7 @@ impl Control {
 
     pub(super) fn note_lock(&self, held: bool) {
         self.holds_lock.store(held, Ordering::Release);
+        self.released_lock.fetch_or(!held, Ordering::AcqRel);
         // The transaction's base may have been confirmed as the newest, and another leader's clients may have
         // written since.
         self.only_read.fetch_or(held, Ordering::AcqRel);

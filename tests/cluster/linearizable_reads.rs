@@ -1,11 +1,17 @@
 //! Linearizable reads: a leader that cannot reach the others may have been replaced. It confirms no request
 //! that depends on a read.
 
+use std::time::Duration;
+
+use dqlite::consensus::Reads;
+
 use crate::liveness::ELECTION;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, declared};
 use crate::support::links::Links;
 use crate::{NOT_LEADER, refused};
+
+const HEARTBEAT: Duration = Duration::from_millis(60);
 
 /// Requests that begin a read, and those that end it. None of them changes a page.
 const ENDS: &[(&str, &str)] = &[
@@ -13,6 +19,7 @@ const ENDS: &[(&str, &str)] = &[
     ("BEGIN IMMEDIATE", "END"),
     ("BEGIN IMMEDIATE", "ROLLBACK"),
     ("BEGIN IMMEDIATE", "COMMIT; BEGIN"),
+    ("BEGIN IMMEDIATE", "ROLLBACK; BEGIN IMMEDIATE"),
     ("SAVEPOINT s; UPDATE lease SET holder = 'A' WHERE holder = 'A'", "RELEASE s"),
     ("", "UPDATE lease SET holder = 'A' WHERE holder = 'A'"),
     ("", "UPDATE lease SET holder = 'A' WHERE holder = 'B'"),
@@ -23,10 +30,15 @@ const ENDS: &[(&str, &str)] = &[
 
 #[test]
 fn a_leader_that_is_cut_off_confirms_no_transaction_that_only_read() {
+    [Reads::Lease, Reads::Quorum].into_iter().for_each(refuses_when_cut_off);
+}
+
+fn refuses_when_cut_off(reads: Reads) {
     let links = Links::default();
     let cluster = Cluster::with(3, |options| {
         options.connector = links.around(&options.address, options.connector.clone());
-        options.election_timeout = ELECTION;
+        (options.heartbeat, options.election_timeout) = (HEARTBEAT, ELECTION);
+        options.settings.reads = reads;
     });
     // Each in a database of its own, as they would wait for each other.
     let client = |(number, (begin, end)): (usize, &(&str, &'static str))| {
@@ -43,6 +55,10 @@ fn a_leader_that_is_cut_off_confirms_no_transaction_that_only_read() {
     };
     let mut clients: Vec<(Client, &str)> = ENDS.iter().enumerate().map(client).collect();
     links.cut(&declared(1));
+    if reads == Reads::Lease {
+        // Until its lease ends it may confirm them: no other node can be elected.
+        std::thread::sleep(2 * HEARTBEAT);
+    }
     for (client, end) in &mut clients {
         client.begin_exec(end);
     }

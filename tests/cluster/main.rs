@@ -13,6 +13,7 @@ mod damage;
 mod failover;
 mod follower_reads;
 mod leadership;
+mod leases;
 mod linearizable_reads;
 mod links;
 mod liveness;

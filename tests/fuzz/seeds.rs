@@ -195,6 +195,7 @@ fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
         prev_term: Term(1),
         commit: Index(1),
         entries: entries(),
+        tag: None,
     };
     let heartbeat = AppendEntries { entries: Vec::new(), ..appended.clone() };
     let vote = |disrupt_leader, pre_vote| {

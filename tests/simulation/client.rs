@@ -49,6 +49,12 @@ pub struct Client {
     transaction: Option<Vec<i64>>,
     /// The rows that were known when the transaction's first read was sent.
     pinned: Option<usize>,
+    /// The transaction began with the write lock: what it reads is provisional until it ends.
+    immediate: bool,
+    /// What the transaction has read.
+    snapshot: Option<BTreeSet<i64>>,
+    /// It never writes, so it is not stuck on a leader without a majority.
+    only_reads: bool,
 }
 
 impl Client {
@@ -64,7 +70,14 @@ impl Client {
             is_open: false,
             transaction: None,
             pinned: None,
+            immediate: false,
+            snapshot: None,
+            only_reads: false,
         }
+    }
+
+    pub fn only_reading(self, only_reads: bool) -> Self {
+        Self { only_reads, ..self }
     }
 
     pub fn is_waiting(&self) -> bool {
@@ -120,7 +133,15 @@ impl Client {
         if !self.is_open {
             return self.open(node, "test");
         }
-        match (self.transaction.is_some(), prng.below(20)) {
+        let choice = match (self.only_reads, self.transaction.is_some()) {
+            (true, false) => [7, 19, 19][usize::try_from(prng.below(3)).unwrap()],
+            (true, true) => 8 + prng.below(8),
+            // Most transactions read before they write.
+            (false, true) if self.pinned.is_none() && prng.below(2) == 0 => 8,
+            (false, true) if self.snapshot.is_some() && prng.below(4) == 0 => 18,
+            (false, _) => prng.below(20),
+        };
+        match (self.transaction.is_some(), choice) {
             (false, 0..6) => {
                 let ids = history.issue(1 + usize::try_from(prng.below(3)).unwrap());
                 history.bind(&ids);
@@ -132,9 +153,9 @@ impl Client {
                 self.exec(node, &sql, Asked::Script(ids));
             }
             (false, 7..11) => {
-                let sql = ["BEGIN", "BEGIN IMMEDIATE"][usize::try_from(prng.below(2)).unwrap()];
-                self.pinned = None;
-                self.exec(node, sql, Asked::Begin);
+                self.immediate = !self.only_reads && prng.below(2) == 0;
+                (self.pinned, self.snapshot) = (None, None);
+                self.exec(node, if self.immediate { "BEGIN IMMEDIATE" } else { "BEGIN" }, Asked::Begin);
             }
             (false, 11) => {
                 self.exec(node, "UPDATE log SET pad = randomblob(500) WHERE id % 7 = 1", Asked::Other)
@@ -143,6 +164,7 @@ impl Client {
             (false, 13) => self.exec(node, "PRAGMA application_id = 5", Asked::Other),
             (false, 14) => self.exec(node, "INSERT INTO log VALUES(1, 0) RETURNING id", Asked::Other),
             (true, 0..8) => {
+                self.pinned.get_or_insert(history.mark());
                 let ids = history.issue(1 + usize::try_from(prng.below(2)).unwrap());
                 let sql = insert(&ids, prng);
                 self.exec(node, &sql, Asked::Part(ids));
@@ -229,13 +251,36 @@ impl Client {
     fn hear_success(&mut self, asked: Asked, history: &mut History) -> Result<(), String> {
         match asked {
             Asked::Open => self.is_open = true,
-            Asked::Write(ids) | Asked::Script(ids) | Asked::Commit(ids) => history.acknowledge(&ids)?,
+            Asked::Write(ids) | Asked::Script(ids) => history.acknowledge(&ids)?,
+            Asked::Commit(ids) => self.end_transaction(&ids, history)?,
+            Asked::Rollback => self.end_transaction(&[], history)?,
             Asked::Begin => self.transaction = Some(Vec::new()),
             Asked::Part(ids) => self.transaction.as_mut().unwrap().extend(ids),
-            Asked::Read(mark) => history.seen(&self.found, mark)?,
-            Asked::Rollback | Asked::Dump | Asked::Other => {}
+            Asked::Read(mark) => {
+                if self.transaction.is_none() || !self.immediate {
+                    history.seen(&self.found, mark)?;
+                }
+                let first = self
+                    .transaction
+                    .as_ref()
+                    .map(|_| self.snapshot.get_or_insert_with(|| self.found.clone()));
+                if first.is_some_and(|first| *first != self.found) {
+                    return Err("two reads of one transaction differ".to_owned());
+                }
+            }
+            Asked::Dump | Asked::Other => {}
         }
         Ok(())
+    }
+
+    /// The transaction has ended without a failure, and has written these rows.
+    fn end_transaction(&mut self, ids: &[i64], history: &mut History) -> Result<(), String> {
+        if let Some((mut state, mark)) = self.snapshot.take().zip(self.pinned) {
+            history.seen(&state, mark)?;
+            state.extend(ids);
+            history.committed(state)?;
+        }
+        history.acknowledge(ids)
     }
 
     fn hear_failure(&mut self, asked: Asked, code: u64, history: &mut History) -> Result<(), String> {

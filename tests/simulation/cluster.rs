@@ -1,5 +1,6 @@
-//! Simulation of a cluster: whole nodes that die, are cut off and come back, with clients that send SQL and clients
-//! that change pages themselves.
+//! Simulation of a cluster: whole nodes that die, pause, hand over, are cut off and come back, with clients that send
+//! SQL and clients that change pages themselves. Clocks run up to 4 % fast or slow. In half of the clusters a node may
+//! come back as another kind.
 //!
 //! Checked beyond the simulation of one node: clients go on with the next leader, also with pages that they have from
 //! the last one, if log entries prove that these are the same. In the end all nodes have the same database.
@@ -7,37 +8,74 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dqlite::base::{NodeId, Prng};
+use dqlite::base::{NodeId, Prng, Time};
+use dqlite::consensus::{Reads, SeededBug};
 use dqlite::disk::SimulatedDisk;
-use dqlite::disk::simulated::Survival;
 use dqlite::engine::ConnectionId;
 
 use super::client::Client;
 use super::history::History;
 use super::node::{Node, found};
 use super::page_client::{Commits, Mistake, PageClient};
-use network::Link;
+pub use faults::Attack;
+use network::{Break, Link};
 
+mod faults;
 mod network;
 
 /// Events of one cluster.
-const STEPS: usize = 4000;
+const STEPS: usize = 3000;
+
+/// Events between two attacks on a lease.
+const ATTACK_EVERY: usize = 1000;
+
+/// Clients that send SQL. Every second one only reads.
+const CLIENTS: usize = 6;
+
+/// The pause that the manual asks for between a kill and a downgrade.
+const DOWNGRADE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a healthy cluster may take to answer all clients, in steps of `ROUND`.
 const PATIENCE: usize = 900;
 const ROUND: Duration = Duration::from_millis(100);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Lease,
+    Quorum,
+    /// A release without leases: it sees no tags, probes no leader, and votes right after its start.
+    Released,
+}
+
 struct Place {
     id: NodeId,
     disk: SimulatedDisk,
     node: Option<Node>,
-    /// Nothing reaches or leaves the node.
-    cut_off: bool,
+    kind: Kind,
+    /// Nanoseconds of its clock in a microsecond.
+    rate: u64,
+    /// Its process stands still; its clock does not.
+    paused: bool,
+    killed_at: Duration,
+}
+
+impl Place {
+    fn clock(&self, now: Duration) -> Time {
+        Time(u64::try_from(now.as_micros()).unwrap() * self.rate)
+    }
+
+    fn awake(&mut self) -> Option<&mut Node> {
+        self.node.as_mut().filter(|_| !self.paused)
+    }
 }
 
 pub struct Cluster {
     prng: Prng,
+    now: Duration,
     places: Vec<Place>,
+    kinds: &'static [Kind],
+    bug: Option<SeededBug>,
+    breaks: BTreeMap<(usize, usize), Break>,
     links: BTreeMap<(usize, usize), Link>,
     connections: u64,
     history: History,
@@ -52,15 +90,25 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(seed: u64, mistake: Option<Mistake>) -> Self {
         let mut prng = Prng::new(seed);
-        let ids = || (1..=3).map(NodeId);
+        let ids = || (1..=if seed % 7 == 6 { 5 } else { 3 }).map(NodeId);
+        let kinds: &[Kind] = match seed % 4 {
+            0 => &[Kind::Lease, Kind::Quorum],
+            1 => &[Kind::Lease, Kind::Lease, Kind::Quorum, Kind::Released],
+            _ => &[Kind::Lease],
+        };
         let places = ids().map(|id| {
             let disk = SimulatedDisk::new(prng.next_u64());
             found(&disk, ids());
-            Place { id, disk, node: None, cut_off: false }
+            let rate = [960, 1000, 1040][usize::try_from(prng.below(3)).unwrap()];
+            Place { id, disk, node: None, kind: Kind::Lease, rate, paused: false, killed_at: Duration::ZERO }
         });
         Self {
             places: places.collect(),
             prng,
+            now: Duration::ZERO,
+            kinds,
+            bug: None,
+            breaks: BTreeMap::new(),
             links: BTreeMap::new(),
             connections: 0,
             history: History::default(),
@@ -69,6 +117,11 @@ impl Cluster {
             page_clients: Vec::new(),
             leaders_lost: 0,
         }
+    }
+
+    /// Gives its nodes a bug.
+    pub fn with_bug(self, bug: SeededBug) -> Self {
+        Self { bug: Some(bug), ..self }
     }
 
     fn below(&mut self, bound: u64) -> usize {
@@ -81,10 +134,19 @@ impl Cluster {
     }
 
     fn start(&mut self, place: usize) -> Result<(), String> {
-        let Place { id, disk, node, .. } = &mut self.places[place];
-        if node.is_none() {
-            *node = Some(Node::start_as(*id, disk, &mut self.prng).map_err(|text| format!("{id}: {text}"))?);
+        let drawn = self.kinds[self.below(self.kinds.len() as u64)];
+        let now = self.places[place].clock(self.now);
+        let Place { id, disk, node: node @ None, kind, killed_at, .. } = &mut self.places[place] else {
+            return Ok(());
+        };
+        if drawn != Kind::Released || self.now >= *killed_at + DOWNGRADE_PAUSE {
+            *kind = drawn;
         }
+        let reads = if *kind == Kind::Lease { Reads::Lease } else { Reads::Quorum };
+        SeededBug::seed(if *kind == Kind::Released { Some(SeededBug::NoWaitAfterStart) } else { self.bug });
+        let started = Node::start_as(*id, now, disk, &mut self.prng, |config| config.consensus.reads = reads);
+        SeededBug::seed(None);
+        *node = Some(started.map_err(|text| format!("{id}: {text}"))?);
         Ok(())
     }
 
@@ -96,28 +158,26 @@ impl Cluster {
         self.places[place].node.as_ref().is_some_and(|node| node.core.is_leading())
     }
 
-    /// The power of a node fails.
-    fn kill(&mut self, place: usize) -> Result<(), String> {
-        if self.places[place].node.is_none() || self.running().len() == 1 {
-            return Ok(());
-        }
-        self.leaders_lost += usize::from(self.leads(place));
-        self.places[place].node = None;
-        let survival = [Survival::Nothing, Survival::Everything, Survival::Torn][self.below(3)];
-        self.places[place].disk.crash(survival);
-        self.hang_up(place);
-        self.move_clients(|at| at == place)
+    /// Nodes that take themselves for leaders.
+    fn leaders(&self) -> Vec<usize> {
+        (0..self.places.len()).filter(|place| self.leads(*place)).collect()
     }
 
     fn pass(&mut self, time: Duration) {
-        self.places.iter_mut().filter_map(|place| place.node.as_mut()).for_each(|node| node.pass(time));
+        self.now += time;
+        for place in &mut self.places {
+            let now = place.clock(self.now);
+            if let Some(node) = place.awake() {
+                node.pass(now.since(node.now));
+            }
+        }
     }
 
     /// The threads of a node do some of their work.
     fn work(&mut self, place: usize, all: bool) {
         let (job, count, steps) = (self.below(8), 1 + self.below(4), self.prng.below(8));
         let snapshots = all || self.below(8) == 0;
-        let Some(node) = &mut self.places[place].node else { return };
+        let Some(node) = self.places[place].awake() else { return };
         node.run_job(if all { 0 } else { job });
         node.run_disk(if all { usize::MAX } else { count });
         node.deliver();
@@ -127,11 +187,11 @@ impl Cluster {
         }
     }
 
-    /// A node that runs: mostly the leader.
+    /// A node that runs: mostly a leader.
     fn choose(&mut self) -> usize {
-        let (running, wants_leader) = (self.running(), self.below(8) > 0);
-        let any = running[self.below(running.len() as u64)];
-        running.into_iter().find(|place| wants_leader && self.leads(*place)).unwrap_or(any)
+        let leaders = Some(self.leaders()).filter(|leaders| !leaders.is_empty() && self.below(8) > 0);
+        let among = leaders.unwrap_or_else(|| self.running());
+        among[self.below(among.len() as u64)]
     }
 
     /// Clients whose node is of this kind go to another one.
@@ -158,7 +218,8 @@ impl Cluster {
 
     fn move_client(&mut self, which: usize) -> Result<(), String> {
         let (place, number) = (self.choose(), self.next_connection());
-        let next = Client::connect(self.places[place].node.as_mut().unwrap(), number);
+        let next =
+            Client::connect(self.places[place].node.as_mut().unwrap(), number).only_reading(which % 2 == 1);
         let (old, gone) = std::mem::replace(&mut self.clients[which], (place, next));
         self.hang_up_client(old, gone.conn);
         gone.leave(&mut self.history)
@@ -172,47 +233,56 @@ impl Cluster {
         self.page_clients.insert(which, (place, next));
     }
 
-    fn step(&mut self) -> Result<(), String> {
-        let place = self.below(self.places.len() as u64);
-        self.work(place, false);
-        let count = self.below(4);
-        self.carry(place, count);
-        let time = Duration::from_millis(self.prng.below(20));
-        self.pass(time);
-        let (which, of_pages) = (self.below(self.clients.len() as u64), self.below(2));
+    /// The client reads its answer, and sends its next request.
+    fn serve_client(&mut self, which: usize) -> Result<(), String> {
         let (at, client) = &mut self.clients[which];
-        if let Some(node) = &mut self.places[*at].node {
+        if let Some(node) = self.places[*at].awake() {
             client.take(node, &mut self.history, usize::MAX)?;
             client.act(node, &mut self.history, &mut self.prng);
         }
+        Ok(())
+    }
+
+    /// A node works and sends a little, less than `pace` milliseconds pass, and clients act. Returns the node.
+    fn step(&mut self, pace: u64) -> Result<usize, String> {
+        let place = self.below(self.places.len() as u64);
+        self.work(place, false);
+        let count = self.below(6);
+        self.carry(place, count);
+        let time = Duration::from_micros(self.prng.below(pace * 1000));
+        self.pass(time);
+        let (which, of_pages) = (self.below(self.clients.len() as u64), self.below(2));
+        self.serve_client(which)?;
         let (at, client) = &mut self.page_clients[of_pages];
-        if let Some(node) = &mut self.places[*at].node {
+        if let Some(node) = self.places[*at].awake() {
             client.take(node, &mut self.commits, usize::MAX)?;
             client.act(node, &mut self.commits, &mut self.prng);
         }
         match self.below(600) {
-            0..2 => self.kill(place)?,
-            2 => {
-                self.leaders_lost += usize::from(self.leads(place));
-                self.places[place].cut_off = true;
-                self.hang_up(place);
-            }
-            3..12 => self.start(place)?,
-            12..18 => self.places[place].cut_off = false,
-            18..40 => self.move_clients(|_| false)?,
-            40 => self.move_client(which)?,
-            41 => self.move_page_client(of_pages),
+            0..22 => self.move_clients(|_| false)?,
+            22 => self.move_client(which)?,
+            23 => self.move_page_client(of_pages),
             _ => {}
+        }
+        Ok(place)
+    }
+
+    /// Steps without new faults. Where two nodes lead, the writing clients soon try the other one.
+    fn serve_for(&mut self, time: Duration, pace: u64) -> Result<(), String> {
+        let end = self.now + time;
+        while self.now < end {
+            self.step(pace)?;
+            if self.leaders().len() > 1 && self.below(30) == 0 {
+                let writer = 2 * self.below(CLIENTS as u64 / 2);
+                self.move_client(writer)?;
+            }
         }
         Ok(())
     }
 
     /// All nodes run, and all work and requests finish.
     fn settle(&mut self) -> Result<(), String> {
-        for place in 0..self.places.len() {
-            self.places[place].cut_off = false;
-            self.start(place)?;
-        }
+        self.repair()?;
         for _ in 0..PATIENCE {
             let mut busy = true;
             while busy {
@@ -329,21 +399,42 @@ impl Cluster {
         Err(format!("nodes have different databases, of {lens:?} bytes"))
     }
 
-    /// The whole life of a cluster.
+    /// The whole life of a cluster, with faults of all kinds.
     pub fn run(&mut self) -> Result<(), String> {
+        self.begin()?;
+        for step in 0..STEPS {
+            if step % ATTACK_EVERY == 0 {
+                let attack = Attack::ALL[self.below(Attack::ALL.len() as u64)];
+                self.attack_lease(attack)?;
+            }
+            let place = self.step(20)?;
+            self.fault(place)?;
+        }
+        self.end()
+    }
+
+    /// A life with attacks of one kind alone.
+    pub fn run_under(&mut self, attack: Attack) -> Result<(), String> {
+        self.begin()?;
+        (0..4).try_for_each(|_| self.attack_lease(attack))?;
+        self.end()
+    }
+
+    fn begin(&mut self) -> Result<(), String> {
         (0..self.places.len()).try_for_each(|place| self.start(place))?;
-        for _ in 0..3 {
+        for which in 0..CLIENTS {
             let number = self.next_connection();
-            self.clients.push((0, Client::connect(self.places[0].node.as_mut().unwrap(), number)));
+            let client = Client::connect(self.places[0].node.as_mut().unwrap(), number);
+            self.clients.push((0, client.only_reading(which % 2 == 1)));
         }
         for _ in 0..2 {
             let number = self.next_connection();
             self.page_clients.push((0, PageClient::connect(self.places[0].node.as_mut().unwrap(), number)));
         }
-        self.ask_leader(|client, node, _, _| client.create_table(node))?;
-        for _ in 0..STEPS {
-            self.step()?;
-        }
+        self.ask_leader(|client, node, _, _| client.create_table(node))
+    }
+
+    fn end(&mut self) -> Result<(), String> {
         self.ask_leader(|client, node, history, prng| client.read(node, history.mark(), prng))?;
         let found = self.clients[0].1.found.clone();
         self.history.restarted(&found)?;

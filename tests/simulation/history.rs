@@ -21,6 +21,8 @@ pub struct History {
     groups: Vec<Vec<i64>>,
     /// Rows that exist, in the order in which clients learned of them.
     there: Vec<i64>,
+    /// States of the table that are known to have been committed, by their size. Rows are only ever added.
+    states: BTreeMap<usize, BTreeSet<i64>>,
 }
 
 impl History {
@@ -82,8 +84,27 @@ impl History {
             return Err(format!("row {lost} is missing from a read that came after its answer"));
         }
         self.check(found)?;
+        self.committed(found.clone())?;
         let all: Vec<i64> = found.iter().copied().collect();
         self.acknowledge(&all)
+    }
+
+    /// A read returned this state, or a transaction made it of the state that it had read. In a serial history each
+    /// state contains all earlier ones.
+    pub fn committed(&mut self, state: BTreeSet<i64>) -> Result<(), String> {
+        let before = self.states.range(..=state.len()).next_back().map(|(_, before)| (before, &state));
+        let after = self.states.range(state.len()..).next().map(|(_, after)| (&state, after));
+        for (earlier, later) in before.into_iter().chain(after) {
+            if let Some(id) = earlier.difference(later).next() {
+                return Err(format!(
+                    "not serialisable: {id} is among {} rows, not among {}",
+                    earlier.len(),
+                    later.len()
+                ));
+            }
+        }
+        self.states.insert(state.len(), state);
+        Ok(())
     }
 
     fn check(&self, found: &BTreeSet<i64>) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //! `DQLITE_TEST_NODE_SEED` runs one seed, `DQLITE_TEST_NODE_SEEDS` that many from `DQLITE_TEST_NODE_FROM` on.
 //!
 //! Checked: every acknowledged write is there, in every later read and after every restart; a refused write
-//! never is; a transaction is there whole or not at all; every request has one answer; the pages after a
+//! never is; a transaction is there whole or not at all; the history is serialisable; every request has one answer; the pages after a
 //! restart are those from before. Clients that change pages themselves count their commits: none is lost, made twice,
 //! or there after it was called lost, and no page in a client's cache is out of date.
 
@@ -12,8 +12,9 @@
 use std::time::Duration;
 
 use client::Client;
-use cluster::Cluster;
+use cluster::{Attack, Cluster};
 use dqlite::base::Prng;
+use dqlite::consensus::SeededBug;
 use dqlite::disk::simulated::{Fault, Survival};
 use dqlite::disk::{Disk, SimulatedDisk};
 use history::History;
@@ -25,6 +26,7 @@ mod cluster;
 mod history;
 mod node;
 mod page_client;
+mod transactions;
 
 /// Seeds of a usual run.
 const SEEDS: u64 = 300;
@@ -338,5 +340,22 @@ fn clients_of_a_cluster_are_told_the_truth_while_leaders_die() {
 fn mistakes_of_clients_that_change_pages_are_found() {
     for mistake in [Mistake::KeepsPages, Mistake::AssumesLoss] {
         assert!((0..200).any(|seed| Cluster::new(seed, Some(mistake)).run().is_err()), "{mistake:?}");
+    }
+}
+
+#[test]
+fn seeded_bugs_of_leases_and_transactions_give_clients_wrong_answers() {
+    for (bug, attack) in [
+        (SeededBug::NoWaitAfterStart, Attack::Restart),
+        (SeededBug::LeaseDuringTransfer, Attack::Transfer),
+        (SeededBug::LeaseByTicks, Attack::Pause),
+        (SeededBug::EarlyLeaseCheck, Attack::Pause),
+        (SeededBug::ProvisionalEnd, Attack::Refusal),
+        (SeededBug::LastingConfirmation, Attack::Pause),
+    ] {
+        let fails = |seed| Some((seed, Cluster::new(seed, None).with_bug(bug).run_under(attack).err()?));
+        let (seed, text) = (0..300).find_map(fails).unwrap_or_else(|| panic!("{bug:?} is not found"));
+        println!("{bug:?}, seed {seed}: {text}");
+        assert_eq!(Cluster::new(seed, None).run_under(attack), Ok(()), "seed {seed} without {bug:?}");
     }
 }

@@ -11,7 +11,7 @@ use dqlite::base::{Entry, EntryKind, Index, NodeId, Payload, Prng, Role, Term, T
 use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION};
 use dqlite::codec::membership::{Configuration, Server};
 use dqlite::codec::peer::{InstallSnapshot, Message};
-use dqlite::consensus;
+use dqlite::consensus::{self, Reads};
 use dqlite::disk::{Disk, SimulatedDisk};
 use dqlite::engine::jobs::SqlRequest;
 use dqlite::engine::{ConnectionId, Timeouts};
@@ -81,6 +81,8 @@ pub struct Node {
     page_file: Option<Arc<PageFile>>,
     /// Messages to other nodes.
     pub mail: VecDeque<(NodeId, Message)>,
+    /// Probes of leaders, with their numbers.
+    pub probes: VecDeque<(u64, NodeId)>,
     /// Snapshots that other nodes need.
     pub transfers: VecDeque<TransferJob>,
     /// A leader's snapshot, as far as it has arrived.
@@ -93,11 +95,18 @@ pub struct Node {
 impl Node {
     /// Starts the only node of a cluster on the content of the disk.
     pub fn start(disk: &SimulatedDisk, prng: &mut Prng) -> Result<Self, String> {
-        Self::start_as(ID, disk, prng)
+        let reads = if prng.below(4) == 0 { Reads::Quorum } else { Reads::Lease };
+        Self::start_as(ID, Time(0), disk, prng, |config| config.consensus.reads = reads)
     }
 
-    /// Starts on the content of the disk.
-    pub fn start_as(id: NodeId, disk: &SimulatedDisk, prng: &mut Prng) -> Result<Self, String> {
+    /// Starts on the content of the disk, with random settings but those that `change` sets.
+    pub fn start_as(
+        id: NodeId,
+        now: Time,
+        disk: &SimulatedDisk,
+        prng: &mut Prng,
+        change: impl FnOnce(&mut CoreConfig),
+    ) -> Result<Self, String> {
         let (mut directory, address) = (disk.clone(), address(id));
         loader::prepare(&mut directory).map_err(|error| error.to_string())?;
         let bootstrapped =
@@ -108,14 +117,16 @@ impl Node {
         let new_id = prng.next_u64();
         let LoadedNode { restored, writer: state, snapshot_time, page_file } =
             load(&mut directory, &options, |budget| PageFileOptions { new_id, ..offline(budget) })?;
-        let mut core = Core::new(config(id, address, prng), restored, Time(0))?;
+        let mut config = config(id, address, prng);
+        change(&mut config);
+        let mut core = Core::new(config, restored, now)?;
         page_file.iter().for_each(|file| core.set_page_store(Arc::clone(file.store())));
         core.set_pages_access(PagesAccess::Write);
         let writer =
             WriterConfig { segment_bytes: 24 << 10, prewrite: prng.below(2) == 0, ..Default::default() };
         let mut node = Self {
             core,
-            now: Time(0),
+            now,
             disk: disk.clone(),
             worker: LogWriter::new(DirectoryWriter::new(directory, state, writer)),
             preparation: None,
@@ -129,6 +140,7 @@ impl Node {
             compress,
             page_file,
             mail: VecDeque::new(),
+            probes: VecDeque::new(),
             transfers: VecDeque::new(),
             intake: None,
             placing: Vec::new(),
@@ -160,6 +172,7 @@ impl Node {
                 }
                 Effect::Snapshot(job) => self.snapshots.push_back(job),
                 Effect::SendPeer { to, message, .. } => self.mail.push_back((to, message)),
+                Effect::ProbeLeader { probe, id, .. } => self.probes.push_back((probe, id)),
                 Effect::SendSnapshot { to, term, wanted, .. } => {
                     self.transfers.push_back(TransferJob {
                         to,
@@ -217,6 +230,11 @@ impl Node {
         self.core.handle_written(conn, output.len(), self.now);
         self.collect();
         true
+    }
+
+    /// Whether an order to take over is about to leave.
+    pub fn hands_over(&self) -> bool {
+        self.mail.iter().any(|(_, message)| matches!(message, Message::TimeoutNow(_)))
     }
 
     pub fn has_jobs(&self) -> bool {
@@ -412,6 +430,7 @@ fn config(id: NodeId, address: String, prng: &mut Prng) -> CoreConfig {
             address,
             heartbeat: Duration::from_millis(500),
             election_timeout: Duration::from_millis(3000),
+            reads: Reads::Lease,
             seed: prng.next_u64(),
         },
         failure_domain: 0,

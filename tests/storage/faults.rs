@@ -137,6 +137,7 @@ fn start(disk: &SimulatedDisk) -> Result<Consensus, String> {
         address: String::new(),
         heartbeat: Duration::from_millis(500),
         election_timeout: Duration::from_secs(3),
+        reads: consensus::Reads::Lease,
         seed: 1,
     };
     Consensus::new(config, restored(loaded, false)?.consensus, Time(0))

@@ -26,6 +26,10 @@ struct State {
     speed: Option<u64>,
     /// The receivers of snapshots, connection by connection.
     snapshots: Vec<String>,
+    /// All connections, with the addresses of both ends.
+    open: Vec<(BTreeSet<String>, UnixStream, TcpStream)>,
+    /// The two addresses between which connections are closed at once.
+    refused: BTreeSet<String>,
 }
 
 impl Links {
@@ -41,6 +45,12 @@ impl Links {
     }
 
     fn join(&self, (from, to): (&str, &str), here: &UnixStream, there: &TcpStream) -> io::Result<()> {
+        let (mut state, ends) = (self.0.lock().unwrap(), BTreeSet::from([from, to].map(str::to_owned)));
+        if state.refused == ends {
+            return Ok(());
+        }
+        state.open.push((ends, here.try_clone()?, there.try_clone()?));
+        drop(state);
         there.set_nonblocking(false)?;
         let ends = (here.try_clone()?, there.try_clone()?);
         self.pass((from, to), here.try_clone()?, there.try_clone()?, ends, true);
@@ -101,6 +111,16 @@ impl Links {
     /// Drops all messages to and from the node at `address`. The connections stay open.
     pub fn cut(&self, address: &str) {
         self.0.lock().unwrap().cut.insert(address.to_owned());
+    }
+
+    /// Closes all connections once, or those between two nodes for good, as a proxy whose target is gone.
+    pub fn close(&self, between: Option<(&str, &str)>) {
+        let mut state = self.0.lock().unwrap();
+        state.refused =
+            between.into_iter().flat_map(|(one, other)| [one, other]).map(str::to_owned).collect();
+        for (_, here, there) in state.open.iter().filter(|(ends, ..)| state.refused.is_subset(ends)) {
+            let _ended = (here.shutdown(Shutdown::Both), there.shutdown(Shutdown::Both));
+        }
     }
 
     /// All nodes reach each other again. Connections that lost messages end when they are used.

@@ -90,6 +90,10 @@ impl TestNode {
         self.node.as_ref().unwrap().loop_latency()
     }
 
+    pub fn stats(&self) -> dqlite::node::stats::NodeStats {
+        self.node.as_ref().unwrap().report().unwrap().stats
+    }
+
     /// The numbers of snapshots sent to others, and received.
     pub fn snapshots_sent_and_received(&self) -> (u64, u64) {
         let counts = self.node.as_ref().unwrap().report().unwrap().stats.snapshots;

@@ -175,6 +175,12 @@ impl OwnedParams {
         }
     }
 
+    /// Types and values as they were sent.
+    #[must_use]
+    pub fn encoded(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Skips the first `count` remaining parameters, in a time that does not depend on those before them.
     pub fn pass(&mut self, count: usize) {
         let Params { types, bodies } = self.view();

@@ -8,13 +8,14 @@ use std::fmt;
 use super::frame::{
     ANSWERS_PRE_VOTE, APPEND_BYTES, DISRUPT_LEADER, ENTRY_BYTES, FRAME_BYTES, Kind, PRE_VOTE, SNAPSHOT_BYTES,
 };
+use super::lease_tag::LeaseTag;
 use super::message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
 use crate::base::{Index, NodeId, Writer, limits};
 use crate::codec::client::{PROTOCOL_VERSION, Request};
 
-/// The word that C counts into the header of entries and never writes. Ours has no meaning.
+/// The word that C counts into the header of entries and never writes. Ours is the lease tag, or 0.
 const TRAILING_BYTES: u64 = 8;
 
 /// The reason why a message must not be sent: the other node could not read it, or would read something else.
@@ -140,7 +141,7 @@ pub fn encode_head(message: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
     if payload > limits::PEER_PAYLOAD_BYTES_MAX {
         return Err(EncodeError::PayloadBytes { found: payload });
     }
-    out.u64(0);
+    out.u64(message.tag.map_or(0, LeaseTag::word));
     Ok(out.into_bytes())
 }
 

@@ -1,5 +1,6 @@
 //! The six messages. The sender is known from the connection alone.
 
+use super::lease_tag::LeaseTag;
 use crate::base::{Entry, Index, NodeId, Term};
 use crate::codec::membership::SnapshotMeta;
 
@@ -47,6 +48,8 @@ pub struct AppendEntries {
     pub commit: Index,
     /// The entries from `prev_index + 1` on.
     pub entries: Vec<Entry>,
+    /// The header's last word, if it has the form of a tag. From a C leader it may have that by chance.
+    pub tag: Option<LeaseTag>,
 }
 
 impl AppendEntries {
@@ -75,10 +78,16 @@ impl AppendResult {
     /// log. The lower half stays 0, for flags that C may define.
     pub const EXACT: u64 = u64::from_le_bytes(*b"\0\0\0\0XACT");
 
-    /// Whether the answer has the features [`Self::EXACT`].
+    /// Whether the answer has the features [`Self::EXACT`], or an echo, which implies them.
     #[must_use]
     pub fn is_exact(&self) -> bool {
-        self.features == Some(Self::EXACT)
+        self.features == Some(Self::EXACT) || self.echo().is_some()
+    }
+
+    /// The echo of the answered append's tag.
+    #[must_use]
+    pub fn echo(&self) -> Option<LeaseTag> {
+        self.features.and_then(LeaseTag::from_features)
     }
 }
 

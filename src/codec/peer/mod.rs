@@ -7,11 +7,13 @@
 
 mod encode;
 mod frame;
+mod lease_tag;
 mod message;
 mod reader;
 
 pub use encode::{EncodeError, encode, encode_connect, encode_head};
 pub use frame::PeerError;
+pub use lease_tag::{LeaseRequest, LeaseTag};
 pub use message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };

@@ -3,6 +3,7 @@
 use super::frame::{
     ANSWERS_PRE_VOTE, DISRUPT_LEADER, ENTRY_BYTES, FRAME_BYTES, Kind, PRE_VOTE, PeerError, check_frame,
 };
+use super::lease_tag::LeaseTag;
 use super::message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
@@ -186,12 +187,13 @@ fn decode_header(kind: Kind, header: &[u8]) -> Result<(Option<Message>, State), 
 }
 
 fn append_entries(reader: &mut Reader<'_>) -> Result<(AppendEntries, Vec<Announced>), PeerError> {
-    let message = AppendEntries {
+    let mut message = AppendEntries {
         term: Term(reader.u64("term")?),
         prev_index: Index(reader.u64("index before the entries")?),
         prev_term: Term(reader.u64("term before the entries")?),
         commit: Index(reader.u64("commit index")?),
         entries: Vec::new(),
+        tag: None,
     };
     let max = limits::PEER_ENTRIES_MAX as u64;
     let count = reader.count("number of entries", max, entry_bytes())?;
@@ -210,6 +212,7 @@ fn append_entries(reader: &mut Reader<'_>) -> Result<(AppendEntries, Vec<Announc
     if payload > max {
         return Err(DecodeError::Range { field: "bytes of a message's entries", max, found: payload }.into());
     }
+    message.tag = reader.u64("lease tag").ok().and_then(LeaseTag::from_word);
     Ok((message, announced))
 }
 

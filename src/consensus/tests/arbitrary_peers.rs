@@ -18,11 +18,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use super::harness::{Stored, append, bytes};
+use super::leases::with_leases;
 use super::simulation::checker::{Verdict, must};
 use super::simulation::disk::{Disk, Job, Packet};
 use super::simulation::ours::Ours;
 use crate::base::{Entry, EntryKind, Index, NodeId, Prng, Role, Term, Time, Unread};
 use crate::codec::peer::Message;
+use crate::consensus::Config;
 use crate::consensus::adapter::panic_text;
 use crate::consensus::inbound::{LABELS_FROM, TERMS_FROM};
 use crate::consensus::seeded_bugs::SeededBug;
@@ -72,7 +74,12 @@ impl ArbitraryPeers {
             _ => Stored::fresh(&servers),
         };
         let now = Time(1_000_000_000);
-        let server = Ours::start(1, prng.next_u64(), Disk::new(stored), seeded_bugs, now);
+        let server = Ours::start(
+            Config { seed: prng.next_u64(), ..with_leases(1) },
+            Disk::new(stored),
+            seeded_bugs,
+            now,
+        );
         let wild = [3, 20, 50, 90][usize::try_from(prng.below(4)).unwrap()];
         let mut storm = Self {
             prng,
@@ -281,7 +288,8 @@ impl ArbitraryPeers {
             let found = match self.prng.below(10) {
                 _ if applies => self.server.entries(first, last),
                 error @ 0..=1 => Err(Unread { text: "unreadable".to_owned(), passes: error == 0 }),
-                2 => continue,
+                // A snapshot may have overtaken what is read to be applied; that read is answered all the same.
+                2 if !self.server.consensus.application.reads() => continue,
                 _ => self.server.entries(first, last),
             };
             self.server.consensus.handle_entries_read(first, found);
@@ -317,7 +325,8 @@ impl ArbitraryPeers {
     fn restart(&mut self) {
         let disk = std::mem::take(&mut self.server.disk).crash(&mut self.prng);
         let seeded_bugs = self.server.consensus.seeded_bugs;
-        self.server = Ours::start(1, self.prng.next_u64(), disk, seeded_bugs, self.now);
+        self.server =
+            Ours::start(Config { seed: self.prng.next_u64(), ..with_leases(1) }, disk, seeded_bugs, self.now);
         self.known.handle_start(&self.server);
         // Its proposals of a term that it never stored have not left it.
         let stored = self.server.disk.stored.term.0;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, VoteResult};
-use crate::consensus::{Config, Consensus, Effect, Restored};
+use crate::consensus::promise::Promise;
+use crate::consensus::{Config, Consensus, Effect, Reads, Restored};
 
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(500);
 pub(super) const ELECTION: Duration = Duration::from_millis(3000);
@@ -18,6 +19,7 @@ pub(super) fn config(id: u64) -> Config {
         address: format!("node-{id}"),
         heartbeat: HEARTBEAT,
         election_timeout: ELECTION,
+        reads: Reads::Quorum,
         seed: 7 * id,
     }
 }
@@ -51,6 +53,7 @@ pub(super) fn append(term: u64, prev: (u64, u64), commit: u64, entries: &[Entry]
         prev_term: Term(prev.1),
         commit: Index(commit),
         entries: entries.to_vec(),
+        tag: None,
     })
 }
 
@@ -146,7 +149,9 @@ impl Node {
 
     pub(super) fn start_with(config: Config, stored: Stored, restored: Restored) -> Self {
         let now = Time(1_000_000_000);
-        let consensus = Consensus::new(config, restored, now).unwrap();
+        let mut consensus = Consensus::new(config, restored, now).unwrap();
+        // The wait after a start has tests of its own.
+        consensus.promise = Promise::default();
         let mut node = Self {
             consensus,
             stored,

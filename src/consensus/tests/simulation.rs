@@ -8,6 +8,7 @@
 pub(super) mod checker;
 pub(super) mod disk;
 mod followers;
+mod leases;
 mod net;
 pub(super) mod ours;
 mod scenario;
@@ -48,6 +49,7 @@ enum Event {
     Disk { id: u64, life: u64 },
     Tick { id: u64, life: u64 },
     Entries { id: u64, life: u64, first: Index, last: Index },
+    Probed { id: u64, life: u64, probe: u64, gone: bool },
     Start { id: u64 },
     Break { way: (u64, u64) },
     Client,
@@ -67,6 +69,8 @@ struct SimulatedNode {
     life: u64,
     /// Parts per thousand by which its clock runs fast.
     fast: i64,
+    /// No C node starts on its directory before this time: it would break a promise.
+    downgrade_from: u64,
     /// The time until which the process is paused.
     stalled: u64,
     disk_busy: bool,
@@ -82,6 +86,7 @@ struct SimulatedNode {
 struct Done {
     steps: u64,
     reads: u64,
+    lease_reads: u64,
     /// The largest difference between the real and the reported age of a follower's data.
     follower_late: u64,
     writes: u64,
@@ -145,6 +150,7 @@ impl Simulation {
                 server: Server::Down(disk),
                 life: 0,
                 fast: prng.below(81) as i64 - 40,
+                downgrade_from: 0,
                 stalled: 0,
                 disk_busy: false,
                 slow_disk: false,

@@ -263,3 +263,84 @@ fn who_is_refused_again_and_again_does_not_keep_an_idle_transaction_alive() {
     queue.handle_timeout(Time(1001));
     assert_eq!(drain(&mut queue), [QueueEffect::RollBack(A)]);
 }
+
+const MS: Duration = Duration::from_millis(1);
+
+fn at(ms: u32) -> Time {
+    Time(0).after(MS * ms)
+}
+
+/// A has a reservation since time 0, and B waits to write for at most `wait_ms`.
+fn reserved(wait_ms: u32) -> WriteQueue {
+    let mut queue = WriteQueue::new(Timeouts { wait: MS * wait_ms, idle: None });
+    queue.handle_reservation_request(A, at(0));
+    queue.handle_request(B, at(0));
+    assert_eq!(drain(&mut queue), [QueueEffect::Reserved(A)]);
+    queue.run_reservation(A, at(0));
+    queue
+}
+
+#[test]
+fn a_transaction_with_a_reservation_writes_before_those_that_came_later() {
+    let mut queue = reserved(10_000);
+    queue.handle_done(A, false, at(1));
+    queue.handle_request(A, at(2));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
+    queue.handle_done(A, true, at(3));
+    queue.handle_done(A, false, at(4));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+}
+
+#[test]
+fn writers_wait_only_briefly_for_a_reservation_whether_it_idles_or_works() {
+    let mut queue = reserved(10_000);
+    assert_eq!(queue.poll_timeout(), Some(at(0).after(limits::RESERVATION_MAX)));
+    queue.handle_done(A, false, at(5));
+    let end = at(5).after(limits::RESERVATION_IDLE_MAX);
+    assert_eq!(queue.poll_timeout(), Some(end));
+    queue.handle_timeout(end);
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+}
+
+#[test]
+fn a_reservation_lasts_while_nobody_waits_or_its_reply_waits_for_the_cluster() {
+    let mut queue = reserved(10_000);
+    queue.handle_done(A, false, at(5));
+    queue.stop_reservation(A, at(5));
+    assert_eq!(queue.poll_timeout(), None);
+    queue.run_reservation(A, at(3000));
+    assert_eq!(queue.poll_timeout(), Some(at(3000).after(limits::RESERVATION_IDLE_MAX)));
+    queue.handle_withdrawn(B, at(3001));
+    queue.handle_timeout(at(9000));
+    assert!(queue.is_reserved_by(A));
+}
+
+#[test]
+fn an_unused_reservation_costs_no_writer_its_busy_timeout() {
+    let mut queue = reserved(100);
+    queue.handle_request(C, at(0));
+    queue.handle_timeout(at(200));
+    assert_eq!(drain(&mut queue), []);
+    queue.end_reservation(A, at(200));
+    queue.handle_done(B, true, at(200));
+    assert_eq!((drain(&mut queue), queue.poll_timeout()), (vec![QueueEffect::Grant(B)], Some(at(300))));
+}
+
+#[test]
+fn a_reader_that_gets_no_reservation_in_time_reads_without_one() {
+    for (wait, end) in [(10_000, at(0).after(limits::RESERVATION_WAIT_MAX)), (100, at(100))] {
+        let mut queue = WriteQueue::new(Timeouts { wait: MS * wait, idle: None });
+        queue.handle_done(A, true, at(0));
+        queue.handle_reservation_request(B, at(0));
+        assert_eq!(queue.poll_timeout(), Some(end));
+        queue.handle_timeout(end);
+        assert_eq!(drain(&mut queue), [QueueEffect::NotReserved(B)]);
+        queue.handle_done(A, false, end);
+        assert_eq!((drain(&mut queue), queue.holder()), (vec![], None));
+    }
+}
+
+#[test]
+fn without_a_busy_timeout_nothing_is_reserved() {
+    assert!(!queue(0).may_reserve(A) && queue(1).may_reserve(A));
+}

@@ -13,6 +13,7 @@ pub mod pages;
 pub mod reader_limits;
 pub mod report;
 pub(in crate::node) mod statements;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +23,14 @@ use super::effect::Effect;
 use crate::base::{Event, Time};
 use crate::codec::client::{Failure, failure};
 use crate::engine::databases::DatabaseState;
+use crate::engine::forecast::Fingerprint;
 use crate::engine::jobs::SqlRequest;
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::pages::WriterId;
 use crate::session::{Reply, Session, SessionEvent, Sql};
 use dump::Dump;
-use linearizable_reads::ReadIndexWait;
+use linearizable_reads::Confirmation;
+use transactions::Transaction;
 
 #[derive(Default)]
 pub(super) struct Client {
@@ -41,8 +44,9 @@ pub(super) struct Client {
     pub(super) preparing: Option<(u32, StatementInfo)>,
     /// The client must begin or end a transaction before its statements run again.
     pub(super) lost_transaction: bool,
-    /// What the current reply needs to be linearizable.
-    pub(super) read_wait: ReadIndexWait,
+    transaction: Transaction,
+    /// What replies need to be linearizable.
+    confirmation: Confirmation,
     /// The rest of a dump that the client requested.
     pub(super) dump: Option<Box<Dump>>,
     /// The client reads an old version that takes too much memory, and is being stopped.
@@ -63,6 +67,8 @@ pub(super) struct StatementInfo {
     pub(super) writes: bool,
     /// The statement begins or ends a transaction.
     pub(super) bounds: bool,
+    /// Known for prepared statements only.
+    text: Fingerprint,
 }
 
 /// The client's SQLite connection, and the state of its current request.
@@ -170,7 +176,7 @@ impl Core {
     /// The client's connection is closed: its open transaction is rolled back.
     pub fn handle_gone(&mut self, conn: ConnectionId, now: Time) {
         self.recorder.note(now, Event::Gone, [conn.0, 0]);
-        self.inbound.remove(&conn);
+        self.forget_inbound(conn, now);
         self.cancel_intake_on(conn);
         if let Some(client) = self.clients.get_mut(&conn) {
             client.session.handle_eof();
@@ -211,7 +217,7 @@ impl Core {
         let state = std::mem::replace(&mut client.sql, SqlState::Closing);
         client.queued = None;
         client.lost_transaction = false;
-        client.read_wait = ReadIndexWait::None;
+        (client.transaction, client.confirmation) = Default::default();
         client.stopping = false;
         client.prepared.clear();
         let Some(db) = client.database else { return };
@@ -304,7 +310,7 @@ impl Core {
     fn end_request(&mut self, conn: ConnectionId, reply: Reply) {
         let Some(client) = self.clients.get_mut(&conn) else { return };
         client.queued = None;
-        client.read_wait = ReadIndexWait::None;
+        client.confirmation.handle_replied();
         client.changed_from = None;
         // The session counts a statement as prepared with this reply, too.
         if let (Some((stmt, prepared)), Reply::Prepared { .. }) = (client.preparing.take(), &reply) {

@@ -46,7 +46,8 @@ fn writes(request: &PagesRequest) -> bool {
 
 /// Properties of the request for the queue of writers. A commit has the write lock, or fails.
 pub(in crate::node) fn properties(request: &PagesRequest) -> StatementInfo {
-    StatementInfo { writes: matches!(request, PagesRequest::Begin { .. }) && writes(request), bounds: true }
+    let writes = matches!(request, PagesRequest::Begin { .. }) && writes(request);
+    StatementInfo { writes, bounds: true, ..StatementInfo::default() }
 }
 
 /// How long the client waits for the write lock, if it says so.

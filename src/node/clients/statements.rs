@@ -3,8 +3,9 @@
 use super::{Client, Queued, SqlState, StatementInfo, lost_request, pages};
 use crate::base::{Time, limits};
 use crate::codec::client::{Failure, failure};
+use crate::engine::forecast::Fingerprint;
 use crate::engine::jobs::{
-    LostTransaction, Outcome, Progress, SqlRequest, text_bounds_transaction, text_looks_like_write,
+    LostTransaction, Outcome, Progress, SqlRequest, Stage, text_bounds_transaction, text_looks_like_write,
 };
 use crate::engine::{ConnectionId, DatabaseId, Hold, QueueEffect};
 use crate::node::core::Core;
@@ -71,8 +72,9 @@ impl Core {
                 if stopping {
                     self.stop_rows(conn);
                 } else {
-                    self.decide_read_wait(conn, !holds_lock, now);
-                    self.hold_or_send(conn, db, read_seq, now);
+                    self.decide_rows_wait(conn, holds_lock, now);
+                    let seq = self.version_to_await(conn, db, (read_seq, None), holds_lock);
+                    self.hold_or_send(conn, db, seq, now);
                 }
             }
             Progress::Done(outcome) => self.finish(conn, db, outcome, now),
@@ -110,10 +112,11 @@ impl Core {
             state.queue.handle_done(conn, outcome.holds_lock, now);
             state.pause_or_resume();
         }
+        self.follow_transaction(conn, db, &outcome, now);
         if self.end_stopped_reader(conn, &outcome) {
             return;
         }
-        self.decide_read_wait(conn, outcome.only_read, now);
+        self.decide_read_wait(conn, &outcome, now);
         let Some(client) = self.clients.get_mut(&conn) else { return };
         client.changed_from = outcome.changed_from;
         let prepared = client.preparing.take().zip(outcome.prepared_writes);
@@ -122,10 +125,8 @@ impl Core {
         match outcome.reply {
             Some(reply) => {
                 client.sql = SqlState::HoldsReply(reply);
-                let lost = |seq: &u64| {
-                    self.databases.get(db).is_some_and(|state| state.database.was_discarded(*seq))
-                };
-                let seq = outcome.published.filter(lost).or(outcome.published.max(outcome.read_seq));
+                let writes_on = outcome.stage == Stage::Writing && !outcome.released_lock;
+                let seq = self.version_to_await(conn, db, (outcome.read_seq, outcome.published), writes_on);
                 self.hold_or_send(conn, db, seq, now);
             }
             None => self.serve(conn, now),
@@ -141,7 +142,7 @@ impl Core {
     ) {
         match seq.map_or(Hold::Committed, |seq| self.databases.hold(db, seq, conn)) {
             Hold::Committed => self.send_held(conn, now),
-            Hold::Held => {}
+            Hold::Held => self.note_reply_waits(conn, true, now),
             // The transaction was finished while the disk became full.
             Hold::Discarded => self.fail_held(conn),
         }
@@ -149,7 +150,9 @@ impl Core {
 
     /// Sends the reply that waited for its version.
     pub(in crate::node) fn send_held(&mut self, conn: ConnectionId, now: Time) {
-        if self.awaits_read_index(conn) {
+        let waits = self.awaits_read_index(conn);
+        self.note_reply_waits(conn, waits, now);
+        if waits {
             return;
         }
         let Some(client) = self.clients.get_mut(&conn) else { return };
@@ -235,12 +238,13 @@ impl Core {
         let Some(db) = client.database.filter(|_| matches!(client.sql, SqlState::Idle)) else {
             return self.fail(conn, &failure::NO_DATABASE, now);
         };
-        let StatementInfo { writes, bounds } = match &sql {
+        let StatementInfo { writes, bounds, .. } = match &sql {
             Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => {
                 client.prepared.get(stmt).copied().unwrap_or_default()
             }
             Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
-                StatementInfo { writes: text_looks_like_write(sql), bounds: text_bounds_transaction(sql) }
+                let (writes, bounds) = (text_looks_like_write(sql), text_bounds_transaction(sql));
+                StatementInfo { writes, bounds, ..StatementInfo::default() }
             }
             Sql::Prepare { .. } => StatementInfo::default(),
             Sql::Finalize { stmt } => {
@@ -253,8 +257,8 @@ impl Core {
             return self.fail(conn, &failure::NOT_LEADER, now);
         }
         if let Sql::Prepare { stmt, sql, .. } = &sql {
-            let bounds = text_bounds_transaction(sql);
-            client.preparing = Some((*stmt, StatementInfo { bounds, ..StatementInfo::default() }));
+            let (bounds, text) = (text_bounds_transaction(sql), Fingerprint::of_text(sql));
+            client.preparing = Some((*stmt, StatementInfo { writes: false, bounds, text }));
         }
         if let Some(number) = client.session.early_interrupt() {
             self.early_interrupts.push_back((now.after(limits::EARLY_INTERRUPT_GRACE), conn, number));
@@ -268,18 +272,15 @@ impl Core {
             Sql::Query { .. } | Sql::QuerySql { .. } => self.begin_read_wait(conn, db, writes, false, now),
         }
         let Some(client) = self.clients.get_mut(&conn) else { return };
+        // A statement that will probably be refused does not wait for the write lock.
+        if !writes || client.lost_transaction {
+            return self.run_read(conn, db, sql, bounds, now);
+        }
         let Some(state) = self.databases.get_mut(db) else { return };
         let request = SqlRequest::Client(sql);
-        // A statement that will probably be refused does not wait for the write lock.
-        if writes && !client.lost_transaction {
-            let wait = pages::wait(&request);
-            client.sql = SqlState::AwaitsLock { request: Some(request), since: now };
-            state.queue.handle_request_within(conn, wait, now);
-        } else {
-            state.queue.handle_activity(conn);
-            client.sql = SqlState::Running;
-            self.effects.push_back(Effect::RunSql { conn, request });
-        }
+        let wait = pages::wait(&request);
+        client.sql = SqlState::AwaitsLock { request: Some(request), since: now };
+        state.queue.handle_request_within(conn, wait, now);
     }
 
     /// A thread has used the database. If one panicked while it changed the pages, these may be damaged, and so
@@ -295,7 +296,10 @@ impl Core {
     pub(in crate::node) fn run_queues(&mut self, now: Time) {
         while let Some((db, effect)) = self.databases.poll_effect() {
             match effect {
-                QueueEffect::Grant(conn) => self.start_granted(conn, db, now),
+                QueueEffect::Grant(conn) | QueueEffect::NotReserved(conn) => {
+                    self.start_granted(conn, db, now)
+                }
+                QueueEffect::Reserved(conn) => self.start_reserved(conn, db, now),
                 QueueEffect::Busy(conn) => self.fail_waiting(conn, failure::LOCKED, now),
                 QueueEffect::RollBack(conn) => self.roll_back_idle(conn, db, now),
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::base::limits::{ADDRESS_BYTES_MAX, PEER_INBOUND_PER_ID_MAX, STRANGER_INBOUND_MAX};
 use crate::base::{Event, NodeId, Time};
 use crate::codec::peer::{Incoming, Message, PeerReader};
+use crate::consensus::Probed;
 use crate::engine::ConnectionId;
 use crate::node::core::Core;
 use crate::node::effect::Effect;
@@ -152,6 +153,36 @@ impl Core {
     /// A peer could not be reached; the reason is kept for the log.
     pub fn handle_unreachable(&mut self, id: NodeId, text: &str, now: Time) {
         self.leader_monitor.handle_unreachable(id, text, now);
+    }
+
+    /// A connection has ended. If it was the leader's, the leader may be dead.
+    pub(in crate::node) fn forget_inbound(&mut self, conn: ConnectionId, now: Time) {
+        if let Some(inbound) = self.inbound.remove(&conn) {
+            self.consensus.handle_peer_closed(inbound.id, now);
+        }
+    }
+
+    pub(in crate::node) fn probe_leader(&mut self, probe: u64, id: NodeId, address: String) {
+        let patience = self.config.consensus.election_timeout;
+        self.effects.push_back(Effect::ProbeLeader { probe, id, address, patience });
+    }
+
+    /// The probe of the leader with this number has ended.
+    pub fn handle_probed(&mut self, probe: u64, found: Probed, now: Time) {
+        self.consensus.handle_probed(probe, found, now);
+        self.run_until_idle(now);
+    }
+
+    /// The node is about to close its connections and stop. A leader frees its followers from their promises.
+    pub fn handle_stop(&mut self, now: Time) {
+        self.consensus.release_lease(now);
+        self.run_until_idle(now);
+    }
+
+    /// The time before which a stop must not end: this node has promised its leader not to vote until then.
+    #[must_use]
+    pub fn promised_until(&self) -> Time {
+        self.consensus.promised_until()
     }
 
     fn handle_incoming(

@@ -38,6 +38,7 @@ impl World {
             prev_term: Term(0),
             commit: Index(0),
             entries: Vec::new(),
+            tag: None,
         };
         let message = Message::AppendEntries(heartbeat);
         self.core.consensus.handle_peer(NodeId(2), "127.0.0.1:9002", message, self.now);

@@ -26,6 +26,7 @@ fn a_leader_with_a_full_or_damaged_page_file_hands_over_and_tries_again_less_and
         file.writes_left.store(1, Ordering::Relaxed);
         store.spill().unwrap_err();
         let hands_over = |_: &u32| {
+            world.sync();
             world.stores_all();
             world.sent.clear();
             world.core.handle_page_event(event.clone(), world.now);
@@ -59,7 +60,7 @@ fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
     let prev_term = world.core.consensus.term_at(prev_index).unwrap();
     let mut takes = |term, prev_term, commit, entries: &[Entry]| {
         let (term, commit, entries) = (Term(term), Index(prev_index.0 + commit), entries.to_vec());
-        let append = AppendEntries { term, prev_index, prev_term, commit, entries };
+        let append = AppendEntries { term, prev_index, prev_term, commit, entries, tag: None };
         !world.core.has_no_room_for(&Message::AppendEntries(append))
     };
     let reaching = |term| [frames(prev_index.0 + 1, 2, 1), frames(prev_index.0 + 2, term, 1)];

@@ -148,6 +148,7 @@ fn what_was_sent_in_an_earlier_term_on_a_replaced_connection_gets_no_answer_that
             prev_term: Term(0),
             commit: Index(0),
             entries: Vec::new(),
+            tag: None,
         };
         let mut bytes = Vec::new();
         encode(&Message::AppendEntries(append), &mut bytes).unwrap();

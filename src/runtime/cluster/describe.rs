@@ -18,6 +18,7 @@ use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::{self, Calls};
 
 mod leader;
+mod probe;
 
 pub use leader::Known;
 

@@ -161,7 +161,9 @@ impl EventLoop {
             self.sockets.unread.remove(&conn);
             match connection.read(buffer) {
                 ReadOutcome::Bytes(count) => {
-                    self.core.handle_bytes(conn, buffer.get(..count).unwrap_or_default(), now);
+                    // A promise counts from this time. The process may have been paused since `now`.
+                    let arrived = self.clock.now();
+                    self.core.handle_bytes(conn, buffer.get(..count).unwrap_or_default(), arrived);
                     if count < buffer.len() && !ends {
                         return;
                     }

@@ -6,7 +6,7 @@
 //! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
 //! - `persist`: `handle_disk`, the results of the log writer
-//! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`
+//! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`, `probe_leader`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
 //!   entries
 //! - `evicted_pages`: `handle_page_event`, `read_pages` for dumps
@@ -40,6 +40,7 @@ use super::sql::cost::StatementCosts;
 use super::sql::pool::{SqlDone, SqlPool, SqlWork};
 use crate::base::{Entry, Event, Index, NodeId, PageNo, Time, Unread};
 use crate::codec::peer;
+use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
 use crate::engine::{ConnectionId, DatabaseId};
@@ -99,6 +100,11 @@ pub enum Message {
         attempt: u64,
         /// What came of it.
         result: Result<OwnedFd, String>,
+    },
+    /// From a thread that asked the leader whether it leads.
+    Probed {
+        probe: u64,
+        found: Probed,
     },
     /// Metadata of servers, for role management.
     Described {
@@ -217,7 +223,7 @@ pub struct EventLoop {
 /// Phases of the node, from the start to the end of the event loop.
 pub enum Phase {
     Serving,
-    /// Statements may finish until this time.
+    /// Statements may finish until this time, and the promise to the leader runs out.
     Draining(Time),
     /// The log writer closes its files.
     Closing,
@@ -227,7 +233,8 @@ pub enum Phase {
 impl EventLoop {
     /// The next time at which the event loop has work.
     fn next_timeout(&self) -> Option<Time> {
-        let draining = if let Phase::Draining(until) = self.phase { Some(until) } else { None };
+        let promised = Some(self.core.promised_until()).filter(|end| *end > self.turn_began);
+        let draining = if let Phase::Draining(until) = self.phase { promised.or(Some(until)) } else { None };
         let (accept, space) = (self.sockets.accept_again, self.sockets.space_requests.poll_timeout());
         let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout(self.turn_began));
         Time::earliest([core, pool, draining, accept, space, self.peers.poll_timeout()])
@@ -329,6 +336,7 @@ impl EventLoop {
                 self.core.handle_snapshot(Err(text), now);
             }
             Message::Dialed { to, attempt, result } => self.handle_dialed((to, attempt), result, now),
+            Message::Probed { probe, found } => self.core.handle_probed(probe, found, now),
             Message::Described { round, answers } => self.core.handle_described(round, &answers, now),
             Message::Handover(sender) => self.begin_handover(sender, now),
             Message::HandoverFailed => self.core.handle_handover_failed(now),
@@ -340,16 +348,17 @@ impl EventLoop {
                 // The requester's timeout may have passed.
                 let _ = reply.try_send(self.report());
             }
-            Message::Stop => {
-                self.transfers.end();
-                self.core.end_snapshots();
-                self.begin_stop(now);
-                self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
-            }
+            Message::Stop => self.begin_stop(now),
         }
     }
 
     fn begin_stop(&mut self, now: Time) {
+        self.transfers.end();
+        self.core.end_snapshots();
+        self.core.handle_stop(now);
+        self.execute_all(now);
+        self.serve_peers(now);
+        self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
         self.peers.close(&self.registry);
         if let Some(mut acceptor) = self.acceptor.take()
             && let Err(error) = self.registry.deregister(acceptor.source())
@@ -364,6 +373,7 @@ impl EventLoop {
 
     fn step_phase(&mut self, now: Time) {
         if let Phase::Draining(until) = self.phase
+            && now >= self.core.promised_until()
             && (self.sockets.sql.is_empty() && self.snapshots_running == 0 || now >= until)
         {
             if self.snapshots_running > 0 {
@@ -433,6 +443,9 @@ impl EventLoop {
                     self.single_writer.handle_question();
                 }
                 self.send_peer(to, &address, &message, now);
+            }
+            Effect::ProbeLeader { probe, id, address, patience } => {
+                self.probe_leader(probe, (id, address), patience, now);
             }
             Effect::Snapshot(job) => self.start_snapshot(job, now),
             Effect::ReadPages { conn, db, version, pages } => {

@@ -1,10 +1,12 @@
 //! Connections to peers: passes consensus messages on, and handles the results of dialing.
 
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use super::{EventLoop, Message};
 use crate::base::{NodeId, Time};
 use crate::codec::peer;
+use crate::consensus::Probed;
 use crate::runtime::peers::Wanted;
 use crate::runtime::peers::channel::EncodedMessage;
 
@@ -35,6 +37,22 @@ impl EventLoop {
         self.peers.handle_dialed((to, attempt), result, place, &self.registry, now);
         if refused && !self.core.is_member(to) {
             self.peers.give_up(to);
+        }
+    }
+
+    /// Asks the leader on another thread whether it leads.
+    pub(super) fn probe_leader(
+        &mut self,
+        probe: u64,
+        leader: (NodeId, String),
+        patience: Duration,
+        now: Time,
+    ) {
+        let handle = self.handle.clone();
+        let report = move |found| handle.deliver(Message::Probed { probe, found });
+        if let Err(error) = self.describe.probe_leader(leader, patience, report) {
+            log::debug!("the leader cannot be probed: {error}");
+            self.core.handle_probed(probe, Probed::MayLead, now);
         }
     }
 

@@ -47,6 +47,22 @@ pub const METRICS: &[Metric] = &[
         "Transactions rolled back since they idled while others waited.",
     ),
     metric(
+        "dqlite_local_reads_total",
+        Counter,
+        "Reads confirmed without a round trip: by the lease, or by a sole voter.",
+    ),
+    metric("dqlite_quorum_reads_total", Counter, "Reads that waited for a round trip to a majority."),
+    metric(
+        "dqlite_lock_reservations_total",
+        Counter,
+        "Transactions for which the write lock was reserved before their first read.",
+    ),
+    metric(
+        "dqlite_lock_reservations_unused_total",
+        Counter,
+        "Transactions with a reservation that ended without writing.",
+    ),
+    metric(
         "dqlite_readers_interrupted_total",
         Counter,
         "Readers stopped since they kept too much in memory.",

@@ -75,7 +75,14 @@ fn append(index: u64, kind: EntryKind, payload: &[u8]) -> peer::Message {
     let (term, index, prev_index) = (Term(2), Index(index), Index(index - 1));
     let prev_term = if prev_index == Index(0) { Term(0) } else { term };
     let entries = vec![Entry { index, term, kind, payload: Payload::from_bytes(payload) }];
-    peer::Message::AppendEntries(AppendEntries { term, prev_index, prev_term, commit: index, entries })
+    peer::Message::AppendEntries(AppendEntries {
+        term,
+        prev_index,
+        prev_term,
+        commit: index,
+        entries,
+        tag: None,
+    })
 }
 
 fn meta(index: u64) -> SnapshotMeta {

@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::Time;
 
-/// A monotonic clock with its origin at its own start.
+/// A monotonic clock with its origin at its own start. It runs on while the machine is suspended: leases and the
+/// staleness of follower reads rely on that.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(u64);
 
@@ -40,7 +41,7 @@ pub fn wall_ns() -> u64 {
 /// Nanoseconds since the machine started.
 #[must_use]
 pub fn boot_ns() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(now.tv_nsec).unwrap_or(0)
 }
 

@@ -101,24 +101,27 @@ fn looks_long(sql: &[u8]) -> bool {
 impl StatementCosts {
     /// Expected cost of a request that the client is about to run.
     pub fn kind(&mut self, conn: ConnectionId, request: &SqlRequest) -> StatementKind {
-        let text = match request {
-            SqlRequest::Client(Sql::Prepare { stmt, sql, .. }) => {
+        let sql = match request {
+            SqlRequest::Client(sql) | SqlRequest::OnCommitted(sql) => Some(sql),
+            SqlRequest::Abandon | SqlRequest::Rollback { .. } => None,
+        };
+        let text = sql.and_then(|sql| match sql {
+            Sql::Prepare { stmt, sql, .. } => {
                 self.kept.entry(conn).or_default().insert(*stmt, Text::new(sql));
                 None
             }
-            SqlRequest::Client(Sql::Exec { stmt, .. } | Sql::Query { stmt, .. }) => {
+            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => {
                 self.kept.get(&conn).and_then(|kept| kept.get(stmt)).copied()
             }
-            SqlRequest::Client(Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. }) => Some(Text::new(sql)),
-            SqlRequest::Client(Sql::Finalize { stmt }) => {
+            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => Some(Text::new(sql)),
+            Sql::Finalize { stmt } => {
                 if let Some(kept) = self.kept.get_mut(&conn) {
                     kept.remove(stmt);
                 }
                 None
             }
-            SqlRequest::Client(Sql::Pages(request)) => Some(Text::of_pages(request)),
-            SqlRequest::Abandon | SqlRequest::Rollback { .. } => None,
-        };
+            Sql::Pages(request) => Some(Text::of_pages(request)),
+        });
         match text {
             Some(text) => self.running.insert(conn, text),
             None => self.running.remove(&conn),

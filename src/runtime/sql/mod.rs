@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, Schema, failure};
-use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest};
+use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
 use crate::pages::{Database, View, WriterId};
 use crate::session::{Reply, Sql};
 use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, threads};
@@ -52,6 +52,8 @@ pub struct SqlConn {
     lost: Option<LostTransaction>,
     /// Whether rows show NULL as such, whatever a column's declared type is.
     nulls: bool,
+    /// The version that a transaction pins if the current request is its first read.
+    first_view: View,
     /// The newest version that the current request created or read.
     published: Option<u64>,
     read: Option<u64>,
@@ -123,6 +125,7 @@ impl SqlConn {
             began: false,
             lost: None,
             nulls: false,
+            first_view: View::Head,
             published: None,
             read: None,
             changed_from: None,
@@ -165,12 +168,16 @@ impl SqlConn {
         self.drop_job();
         (self.published, self.read, self.changed_from) = (None, None, None);
         self.began &= matches!(request, SqlRequest::Rollback { failed: true, .. });
+        self.first_view =
+            if matches!(request, SqlRequest::OnCommitted(_)) { View::Committed } else { View::Head };
         let turn = match request {
             // SQLite clears an interrupt that comes before the first step.
-            SqlRequest::Client(sql) if self.conn.is_interrupted() && !matches!(sql, Sql::Finalize { .. }) => {
+            SqlRequest::Client(sql) | SqlRequest::OnCommitted(sql)
+                if self.conn.is_interrupted() && !matches!(sql, Sql::Finalize { .. }) =>
+            {
                 Turn::Reply(Reply::Failure(failure::INTERRUPTED))
             }
-            SqlRequest::Client(sql) => match self.refusal(&sql) {
+            SqlRequest::Client(sql) | SqlRequest::OnCommitted(sql) => match self.refusal(&sql) {
                 Some(failure) => Turn::Reply(Reply::Failure(failure)),
                 None => self.begin(sql),
             },
@@ -256,13 +263,17 @@ impl SqlConn {
         if let Some(Reply::Failure(failure)) = &mut reply {
             self.note_lost_transaction(failure);
         }
+        let (released_lock, stage) = (self.control.has_released_lock(), self.stage());
         Progress::Done(Outcome {
             reply,
             published: self.published,
             changed_from: self.changed_from,
             read_seq: self.read,
-            only_read: self.control.has_only_read(),
+            // The next transaction's end cannot speak for one whose end is reported now.
+            only_read: self.control.has_only_read() || (released_lock && stage == Stage::Writing),
             holds_lock: self.holds_lock(),
+            released_lock,
+            stage,
             lost_transaction: self.lost.is_some(),
             prepared_writes,
         })

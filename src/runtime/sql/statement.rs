@@ -207,12 +207,12 @@ impl SqlConn {
 
     /// Runs the first step of a statement, on the right version. When it fails the statement is reset.
     ///
-    /// A reader outside of a transaction sees what is committed. A writer, and every statement in a
-    /// transaction, sees the newest version: so fewer transactions are stale when they write.
+    /// A reader outside of a transaction sees what is committed. A writer sees the newest version. So does
+    /// a transaction that may write later: then fewer are stale when they do.
     pub(super) fn first_step(&mut self, id: StmtId) -> Result<Step, Halt> {
         self.check_leads(id).map_err(Halt::Failed)?;
-        let in_transaction = self.conn.in_transaction();
-        let newest = in_transaction || self.writes(id) || self.published.is_some();
+        let may_write = self.conn.in_transaction() && self.first_view == View::Head;
+        let newest = may_write || self.writes(id) || self.published.is_some();
         self.control.set_view(if newest { View::Head } else { View::Committed });
         self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
         let mut compiled_anew = false;

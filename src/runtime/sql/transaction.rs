@@ -10,11 +10,21 @@
 
 use super::SqlConn;
 use crate::codec::client::Failure;
-use crate::engine::jobs::LostTransaction;
+use crate::engine::jobs::{LostTransaction, Stage};
 use crate::session::Sql;
 use crate::sqlite::{Boundary, StmtId, codes};
 
 impl SqlConn {
+    /// How far the transaction has come, between two statements.
+    pub(super) fn stage(&self) -> Stage {
+        match () {
+            () if !self.conn.in_transaction() => Stage::None,
+            () if self.control.holds_lock() => Stage::Writing,
+            () if self.control.pinned_seq().is_some() => Stage::Reading,
+            () => Stage::Begun,
+        }
+    }
+
     /// A statement has begun or ended a transaction, or failed and ended it.
     pub(super) fn note_boundary(&mut self, id: StmtId) {
         let boundary = self.conn.boundary(id);

@@ -5,11 +5,12 @@ use std::io::Read;
 
 use dqlite::base::NodeId;
 use dqlite::codec::peer::{InstallSnapshot, Message, encode, encode_connect};
+use dqlite::consensus::Probed;
 use dqlite::engine::ConnectionId;
 use dqlite::runtime::snapshot::send::TransferJob;
 use dqlite::storage::snapshots::SnapshotSource;
 
-use super::Cluster;
+use super::{Cluster, Kind};
 use crate::node::address;
 
 /// Messages from one node to another.
@@ -20,6 +21,15 @@ pub(super) struct Link {
     queue: VecDeque<Message>,
 }
 
+/// How a link fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Break {
+    /// Messages arrive when it is repaired.
+    Silent,
+    /// Its connection closes, and new ones are refused.
+    Refuses,
+}
+
 fn at(id: NodeId) -> usize {
     usize::try_from(id.0 - 1).unwrap()
 }
@@ -27,16 +37,23 @@ fn at(id: NodeId) -> usize {
 impl Cluster {
     /// Messages of a node travel, at most `count` to each of the others.
     pub(super) fn carry(&mut self, from: usize, count: usize) {
-        let Some(node) = &mut self.places[from].node else { return };
+        let Some(node) = self.places[from].awake() else { return };
         for (to, message) in node.mail.drain(..) {
             self.links.entry((from, at(to))).or_default().queue.push_back(message);
         }
-        let transfer = node.transfers.pop_front();
+        let (transfer, probe) = (node.transfers.pop_front(), node.probes.pop_front());
         for to in (0..self.places.len()).filter(|to| *to != from) {
+            if self.is_silent(from, to) {
+                continue;
+            }
             for _ in 0..count {
-                let Some(message) = self.links.entry((from, to)).or_default().queue.pop_front() else {
+                let Some(mut message) = self.links.entry((from, to)).or_default().queue.pop_front() else {
                     break;
                 };
+                if let (Message::AppendEntries(append), Kind::Released) = (&mut message, self.places[to].kind)
+                {
+                    append.tag = None;
+                }
                 let mut bytes = Vec::new();
                 encode(&message, &mut bytes).unwrap();
                 self.deliver(from, to, &bytes);
@@ -45,6 +62,17 @@ impl Cluster {
         if let Some(job) = transfer {
             self.send_snapshot(from, &job);
         }
+        if let Some((probe, leader)) = probe {
+            self.probe(from, at(leader), probe);
+        }
+    }
+
+    fn probe(&mut self, from: usize, to: usize, probe: u64) {
+        let unknown = self.places[from].kind == Kind::Released || self.is_silent(from, to);
+        let gone = !unknown && (self.is_cut(from, to) || !self.leads(to));
+        let node = self.places[from].node.as_mut().unwrap();
+        node.core.handle_probed(probe, if gone { Probed::Gone } else { Probed::MayLead }, node.now);
+        node.collect();
     }
 
     /// A snapshot travels to a node that lags, or half of it does.
@@ -80,8 +108,29 @@ impl Cluster {
         node.collect();
     }
 
+    fn is_silent(&self, from: usize, to: usize) -> bool {
+        self.places[to].paused || self.breaks.get(&(from, to)) == Some(&Break::Silent)
+    }
+
     fn is_cut(&self, from: usize, to: usize) -> bool {
-        [from, to].iter().any(|place| self.places[*place].cut_off || self.places[*place].node.is_none())
+        self.places[to].paused || self.places[to].node.is_none() || self.breaks.contains_key(&(from, to))
+    }
+
+    pub(super) fn break_link(&mut self, from: usize, to: usize, kind: Break) {
+        self.breaks.insert((from, to), kind);
+        if kind == Break::Refuses {
+            self.hang_up(|one, other| (one, other) == (from, to));
+        }
+    }
+
+    pub(super) fn break_links(&mut self, one: usize, other: usize, kind: Break) {
+        self.break_link(one, other, kind);
+        self.break_link(other, one, kind);
+    }
+
+    /// Repairs all links of this node.
+    pub(super) fn reconnect(&mut self, place: usize) {
+        self.breaks.retain(|(from, to), _| place != *from && place != *to);
     }
 
     fn connect(&mut self, from: usize, to: usize) -> Option<ConnectionId> {
@@ -120,11 +169,10 @@ impl Cluster {
         }
     }
 
-    /// All connections between this node and others end.
-    pub(super) fn hang_up(&mut self, place: usize) {
-        let (gone, kept): (BTreeMap<_, _>, _) = std::mem::take(&mut self.links)
-            .into_iter()
-            .partition(|((from, to), _)| place == *from || place == *to);
+    /// The connections of these links end. A paused node notices it with the time of its pause.
+    pub(super) fn hang_up(&mut self, ends: impl Fn(usize, usize) -> bool) {
+        let (gone, kept): (BTreeMap<_, _>, _) =
+            std::mem::take(&mut self.links).into_iter().partition(|((from, to), _)| ends(*from, *to));
         self.links = kept;
         for ((_, to), link) in gone {
             if let (Some(conn), Some(node)) = (link.conn, &mut self.places[to].node) {

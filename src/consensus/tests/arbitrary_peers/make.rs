@@ -3,7 +3,8 @@
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Prng, Role, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{
-    AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
+    AppendEntries, AppendResult, InstallSnapshot, LeaseRequest, LeaseTag, Message, RequestVote, TimeoutNow,
+    VoteResult,
 };
 use crate::consensus::Consensus;
 use crate::consensus::inbound::LABELS_FROM;
@@ -156,6 +157,8 @@ impl Near {
             prev_term: Term(prev_term),
             commit: Index(commit),
             entries,
+            tag: Self::pick(prng, &[None, Some(LeaseRequest::Promise), Some(LeaseRequest::Release)])
+                .map(|request| LeaseTag::new((NodeId(from), Term(term)), request, LeaseTag::UNIT * 200, 0)),
         }
     }
 

@@ -173,6 +173,7 @@ impl CNode {
             prev_term: Term(self.term_at(prev).unwrap()),
             commit: Index(self.commit),
             entries,
+            tag: None,
         };
         let known = self.leading().peers.get_mut(&to).unwrap();
         known.last_send = now;

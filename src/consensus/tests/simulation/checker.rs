@@ -132,6 +132,11 @@ impl Referee {
         Ok(known.is_none())
     }
 
+    /// The highest term that has had a leader.
+    pub(in crate::consensus::tests) fn last_led_term(&self) -> u64 {
+        self.leaders.last_key_value().map_or(0, |(term, _)| *term)
+    }
+
     /// A message leaves node `id` (W4 to W9, W11).
     pub(in crate::consensus::tests) fn says(
         &mut self,

@@ -8,8 +8,8 @@ use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::{InstallSnapshot, Message};
 use crate::consensus::membership::Placed;
 use crate::consensus::seeded_bugs::SeededBug;
-use crate::consensus::tests::harness::{Work, config};
-use crate::consensus::{Change, Consensus, Effect, Offer, ReadIndexId, Started};
+use crate::consensus::tests::harness::Work;
+use crate::consensus::{Change, Config, Consensus, Effect, Offer, ReadIndexId, Started};
 
 /// A leader's snapshot that is being received.
 struct Intake {
@@ -38,6 +38,8 @@ pub(in crate::consensus::tests) struct Ours {
     covering: Index,
     /// Entries to be read for peers that lag.
     pub(in crate::consensus::tests) wanted: Vec<(Index, Index)>,
+    /// Probes of leaders that have not begun.
+    pub(in crate::consensus::tests) probes: Vec<(u64, NodeId)>,
     /// Reads that may be answered.
     pub(in crate::consensus::tests) ready: Vec<ReadIndexId>,
     pub(in crate::consensus::tests) lost_leadership: bool,
@@ -49,16 +51,14 @@ pub(in crate::consensus::tests) struct Ours {
 
 impl Ours {
     pub(in crate::consensus::tests) fn start(
-        id: u64,
-        seed: u64,
+        config: Config,
         disk: Disk,
-        seeded_bugs: Option<SeededBug>,
+        seeded_bug: Option<SeededBug>,
         now: Time,
     ) -> Self {
-        let mut config = config(id);
-        config.seed = seed;
+        SeededBug::seed(seeded_bug);
         let mut consensus = Consensus::new(config, disk.stored.restored(), now).unwrap();
-        consensus.seeded_bugs = seeded_bugs;
+        SeededBug::seed(None);
         if let Some(raw) = consensus.raw.as_mut() {
             raw.mut_store().bound(64, 32);
         }
@@ -77,6 +77,7 @@ impl Ours {
             installed: false,
             covering: Index(0),
             wanted: Vec::new(),
+            probes: Vec::new(),
             ready: Vec::new(),
             lost_leadership: false,
             writes: BTreeMap::new(),
@@ -102,6 +103,7 @@ impl Ours {
                 Effect::SnapshotWanted { covering } => self.covering = covering,
                 Effect::ReadEntries { first, last } => self.wanted.push((first, last)),
                 Effect::ReadsReady { up_to } => self.ready.push(up_to),
+                Effect::ProbeLeader { probe, id, .. } => self.probes.push((probe, id)),
                 Effect::BecameLeader { .. } => {}
                 Effect::BecameFollower { .. } | Effect::Unavailable { .. } => {
                     self.lost_leadership = true;

@@ -5,9 +5,9 @@ use super::net::MS;
 use super::{Event, Kind, Server, Simulation};
 use crate::base::{NodeId, Prng, Role};
 use crate::codec::membership::Configuration;
-use crate::consensus::Change;
 use crate::consensus::membership::{self, is_voter};
-use crate::consensus::tests::harness::bytes;
+use crate::consensus::tests::harness::{bytes, config};
+use crate::consensus::{Change, Config, Reads};
 
 /// The longest time of slow disks, unless a run sets another.
 pub(super) const SLOW_DISK: u64 = 1500;
@@ -21,6 +21,8 @@ pub(super) struct Scenario {
     pub(super) kinds: Vec<Kind>,
     /// Each start of a node draws its kind anew: upgrades and rollbacks.
     pub(super) swaps: bool,
+    /// Each start of one of our nodes draws its heartbeat interval and its way to confirm reads anew.
+    pub(super) settings_differ: bool,
     pub(super) threshold: u64,
     pub(super) trailing: u64,
     /// The longest time that nodes stay down.
@@ -61,6 +63,7 @@ impl Scenario {
             extra: prng.below(3),
             kinds,
             swaps: seed % 8 == 5,
+            settings_differ: seed % 5 == 3,
             threshold: 10 + prng.below(60),
             trailing: prng.below(40),
             away: (1 + prng.below(20)) * 1000 * MS,
@@ -74,6 +77,16 @@ impl Scenario {
             restless: seed.is_multiple_of(3),
             quiet: false,
             over: false,
+        }
+    }
+
+    /// The settings of one of our nodes at a start.
+    pub(super) fn config(&self, id: u64, seed: u64) -> Config {
+        let usual = Config { seed, reads: Reads::Lease, ..config(id) };
+        match seed % 4 {
+            0 if self.settings_differ => Config { reads: Reads::Quorum, ..usual },
+            1 if self.settings_differ => Config { heartbeat: usual.heartbeat / 4, ..usual },
+            _ => usual,
         }
     }
 

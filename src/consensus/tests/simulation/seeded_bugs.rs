@@ -8,9 +8,9 @@ use super::scenario::{SLOW_DISK, Scenario};
 use super::{Done, Kind, Simulation};
 use crate::consensus::adapter::panic_text;
 use crate::consensus::seeded_bugs::{PLANTED, SeededBug};
-use crate::consensus::tests::{legacy_peers, reads, wire};
+use crate::consensus::tests::{leases, legacy_peers, reads, wire};
 
-const FOUND_BY_CHANCE: [SeededBug; 9] = [
+const FOUND_BY_CHANCE: [SeededBug; 13] = [
     SeededBug::JoinedRound,
     SeededBug::SteppedLabel,
     SeededBug::ShortAppends,
@@ -20,6 +20,10 @@ const FOUND_BY_CHANCE: [SeededBug; 9] = [
     SeededBug::ForgottenTail,
     SeededBug::LastingPause,
     SeededBug::FreshByHearing,
+    SeededBug::LeaseFromReceipt,
+    SeededBug::LeaseByTicks,
+    SeededBug::LeaseDuringTransfer,
+    SeededBug::AnswersAsPromises,
 ];
 
 fn number(name: &str, default: u64) -> u64 {
@@ -100,7 +104,26 @@ fn scenario(mistake: SeededBug, seed: u64) -> Scenario {
             ..scenario
         },
         SeededBug::FreshByHearing => Scenario { kinds: vec![Kind::Ours], client_every, ..scenario },
-        SeededBug::OldLabels | SeededBug::NoHandshake | SeededBug::UncappedMatch => scenario,
+        SeededBug::AnswersAsPromises => {
+            Scenario { kinds: vec![Kind::Ours, Kind::New], ..against_leases(scenario) }
+        }
+        SeededBug::LeaseDuringTransfer => Scenario { transfers: 5, ..against_leases(scenario) },
+        _ => against_leases(scenario),
+    }
+}
+
+/// Connections break often, and nodes come back at once.
+fn against_leases(scenario: Scenario) -> Scenario {
+    Scenario {
+        kinds: vec![Kind::Ours],
+        voters: 3,
+        extra: 0,
+        away: 200 * MS,
+        client_every: 100 * MS,
+        fault_every: 400 * MS,
+        faults: [8, 2, 1, 4, 0, 0],
+        changes: 0,
+        ..scenario
     }
 }
 
@@ -123,7 +146,27 @@ fn each_mistake_that_is_planted_is_found() {
 /// Bugs that need more coincidences than random runs have are found by tests of their own.
 #[test]
 fn directed_tests_find_what_random_runs_hardly_do() {
-    let tests: [(SeededBug, fn()); 3] = [
+    let tests: [(SeededBug, fn()); 14] = [
+        (SeededBug::DisruptWhilePromised, leases::a_promised_node_grants_no_vote_until_its_promise_ends),
+        (SeededBug::TakeOverWhilePromised, leases::a_promised_node_takes_over_only_after_its_release),
+        (
+            SeededBug::NoWaitAfterStart,
+            leases::a_start_counts_as_the_longest_promise_whatever_the_settings_and_the_log,
+        ),
+        (SeededBug::PromiseByTicks, leases::ticks_after_a_pause_do_not_shorten_a_promise),
+        (SeededBug::UncheckedTag, leases::the_tag_of_another_leader_or_term_gets_no_promise_and_no_echo),
+        (
+            SeededBug::OwnPromiseLength,
+            leases::a_follower_with_shorter_timeouts_promises_as_long_as_its_leader_asks,
+        ),
+        (SeededBug::LateRelease, leases::a_late_release_ends_no_newer_promise_also_after_a_restart),
+        (
+            SeededBug::NoBarrierAfterTransfer,
+            leases::after_a_failed_transfer_only_voters_with_a_new_entry_are_asked_again,
+        ),
+        (SeededBug::EchoOfOldTerm, leases::an_echo_is_in_the_answer_to_its_own_append_alone),
+        (SeededBug::EchoInOtherAnswers, leases::an_echo_is_in_the_answer_to_its_own_append_alone),
+        (SeededBug::LeaseDuringChange, leases::there_is_no_lease_while_voters_change),
         (SeededBug::OldLabels, reads::answers_of_an_earlier_leadership_and_numbers_never_sent_prove_nothing),
         (SeededBug::NoHandshake, legacy_peers::ends_of_an_earlier_leaders_writes_are_never_counted),
         (SeededBug::UncappedMatch, wire::a_peer_that_says_it_stores_more_counts_only_for_what_it_was_sent),
@@ -152,6 +195,7 @@ fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_i
         };
         all.steps += done.steps;
         all.reads += done.reads;
+        all.lease_reads += done.lease_reads;
         all.follower_late = all.follower_late.max(done.follower_late);
         all.writes += done.writes;
         all.installs += done.installs;
@@ -162,11 +206,12 @@ fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_i
     if from > 0 {
         let told = writeln!(
             std::io::stdout(),
-            "{} steps, {} leaderships, {} writes, {} reads, {} changes, {} installs, {} fetched, followers {} ms late",
+            "{} steps, {} leaderships, {} writes, {} reads, {} more by lease, {} changes, {} installs, {} fetched, followers {} ms late",
             all.steps,
             all.leaderships,
             all.writes,
             all.reads,
+            all.lease_reads,
             all.changes,
             all.installs,
             all.fetched,
@@ -176,6 +221,6 @@ fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_i
     }
     assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
     // A single node may lead once and read nothing.
-    let enough = all.leaderships > seeds && all.reads > seeds && all.writes > 10 * seeds;
+    let enough = all.leaderships > seeds && all.reads.min(all.lease_reads) > seeds && all.writes > 10 * seeds;
     assert!(enough || seeds < 10, "the runs do nothing");
 }

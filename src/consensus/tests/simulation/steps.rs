@@ -5,8 +5,8 @@ use std::io::Write;
 use super::checker::{Verdict, must};
 use super::disk::{Job, Packet};
 use super::net::{Broken, MS};
-use super::{CNode, Event, Kind, Ours, Read, Server, Simulation};
-use crate::base::{Index, NodeId, Time};
+use super::{CNode, Event, Kind, Ours, Server, Simulation};
+use crate::base::{Index, NodeId};
 use crate::codec::membership::Configuration;
 use crate::codec::peer::Message;
 
@@ -14,7 +14,10 @@ impl Simulation {
     pub(super) fn happen(&mut self, event: Event) -> Verdict {
         let id = match event {
             Event::Arrival { way, .. } => way.1,
-            Event::Disk { id, life } | Event::Tick { id, life } | Event::Entries { id, life, .. } => {
+            Event::Disk { id, life }
+            | Event::Tick { id, life }
+            | Event::Entries { id, life, .. }
+            | Event::Probed { id, life, .. } => {
                 if self.place(id).life != life {
                     return Ok(());
                 }
@@ -74,6 +77,7 @@ impl Simulation {
                     self.done.fetched += 1;
                 }
             }
+            Event::Probed { probe, gone, .. } => self.end_probe(id, probe, gone),
             Event::Start { .. } | Event::Break { .. } | Event::Client | Event::Fault => {}
         }
         self.settle(id)
@@ -82,21 +86,23 @@ impl Simulation {
     fn start(&mut self, id: u64) {
         let (seed, seeded_bugs, now) = (self.prng.next_u64(), self.seeded_bugs, self.clock(id, self.now));
         let swapped = self.scenario.swaps.then(|| self.scenario.kind(&mut self.prng));
+        let (config, moment) = (self.scenario.config(id, seed), self.now);
         let place = self.place(id);
+        let swapped = swapped.filter(|_| moment >= place.downgrade_from);
         let Server::Down(disk) = &mut place.server else { return };
         let disk = std::mem::take(disk);
         place.kind = swapped.unwrap_or(place.kind);
         place.life += 1;
         (place.disk_busy, place.tick_at, place.stalled) = (false, u64::MAX, 0);
         place.server = match place.kind {
-            Kind::Ours => Server::Ours(Box::new(Ours::start(id, seed, disk, seeded_bugs, now))),
+            Kind::Ours => Server::Ours(Box::new(Ours::start(config, disk, seeded_bugs, now))),
             kind => Server::CNode(Box::new(CNode::start(id, kind == Kind::Old, disk, seed, now))),
         };
     }
 
     /// The power of a node fails, or its process is killed.
     pub(super) fn kill(&mut self, id: u64) {
-        let mut prng = self.prng.clone();
+        let (mut prng, now) = (self.prng.clone(), self.now);
         let place = self.place(id);
         let disk = match &mut place.server {
             Server::Ours(it) => std::mem::take(&mut it.disk),
@@ -106,6 +112,7 @@ impl Simulation {
         place.server = Server::Down(disk.crash(&mut prng));
         place.life += 1;
         place.reads.clear();
+        place.downgrade_from = now + 1000 * MS;
         self.prng = prng;
         for other in (1..=self.count()).filter(|other| *other != id) {
             self.reconnect((id, other));
@@ -188,7 +195,10 @@ impl Simulation {
                     Packet::Message(message) => it.receive(from, message),
                     Packet::Snapshot(head, image) => it.receive_head(from, conn, head, image),
                     Packet::Data => it.receive_data(from, conn),
-                    Packet::End => it.break_off(from, conn),
+                    Packet::End => {
+                        it.break_off(from, conn);
+                        it.consensus.handle_peer_closed(NodeId(from), it.now);
+                    }
                 }
             }
             Server::CNode(it) => match packet {
@@ -241,6 +251,7 @@ impl Simulation {
             let due = self.now + self.prng.below(50 * MS);
             self.at(due, Event::Entries { id, life, first, last });
         }
+        self.begin_probes(id);
         self.schedule(id);
         Ok(())
     }
@@ -261,6 +272,7 @@ impl Simulation {
             Packet::Data | Packet::End => return Ok(()),
         };
         self.checker.says(id, ours, to, &message, disk)?;
+        self.check_vote(id, &message)?;
         if let (Some(sent), Message::AppendEntries(it)) = (&mut self.sent, &message)
             && let (Some(first), Some(last)) = (it.entries.first(), it.entries.last())
         {
@@ -338,6 +350,7 @@ impl Simulation {
         }
         place.term = term;
         self.check_follower(id)?;
+        self.check_leases()?;
         self.check_reads(id)
     }
 
@@ -463,17 +476,5 @@ impl Simulation {
             must!(followers > voters.len() / 2, "a read of term {}, which a majority had left", read.term);
         }
         Ok(())
-    }
-
-    pub(super) fn read(&mut self, id: u64) -> Verdict {
-        let (acknowledged, at, now) = (self.acknowledged, self.now, self.clock(id, self.now));
-        let place = self.place(id);
-        let Server::Ours(it) = &mut place.server else { return Ok(()) };
-        it.now = now;
-        if let Ok(Some(ticket)) = it.consensus.request_read(Time(now.0)) {
-            let term = it.consensus.term().0;
-            place.reads.insert(ticket, Read { acknowledged, term, at });
-        }
-        self.settle(id)
     }
 }

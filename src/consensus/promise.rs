@@ -1,0 +1,96 @@
+//! The follower's side of a leader lease: its promise to help elect no other leader for a while.
+//!
+//! While promised, a node grants no vote or pre-vote, whatever the request's flags, starts no election, and ignores
+//! an order to take over. The promise runs on the clock, not on ticks, which come in bursts after a pause.
+//!
+//! Promises are not stored. Instead none is longer than [`limits::PROMISE_MAX`], and every start counts as a promise
+//! of that length, whatever the node's settings and log are now.
+//!
+//! A promise ends early in two ways:
+//! - The leader releases it, in an append that reaches the end of this node's log. A leader that wants promises
+//!   again first appends an entry, and asks only nodes that have stored it (`lease`). So an old release that
+//!   arrives late ends no newer promise, even after a restart.
+//! - The leader sends no tags, so it uses no lease. The leases of earlier leaders ended before it was elected.
+
+use super::adapter::Consensus;
+use super::seeded_bugs::SeededBug;
+use super::{Reads, lease};
+use crate::base::{Index, NodeId, Time, limits};
+use crate::codec::peer::{AppendEntries, AppendResult, LeaseRequest};
+
+/// The time until which this node helps elect no leader.
+#[derive(Debug, Default)]
+pub(super) struct Promise {
+    /// The end of what an earlier process may have promised.
+    inherited: Time,
+    made: Time,
+}
+
+impl Promise {
+    pub(super) fn after_start(now: Time) -> Self {
+        Self { inherited: now.after(limits::PROMISE_MAX), made: Time::default() }
+    }
+
+    pub(super) fn end(&self) -> Time {
+        self.inherited.max(self.made)
+    }
+
+    fn extend(&mut self, until: Time) {
+        self.made = self.made.max(until);
+    }
+}
+
+impl Consensus {
+    /// Whether this node must not vote or ask for votes now.
+    pub(super) fn is_promised(&self) -> bool {
+        self.now < self.promise.end()
+    }
+
+    /// The end of the promises that this process has made. A node that stops waits for it: the next process on its
+    /// directory may be a library that votes at once.
+    #[must_use]
+    pub fn promised_until(&self) -> Time {
+        self.promise.made
+    }
+
+    /// Does what the tag in an append of the accepted leader asks, before the append changes the log. Returns the
+    /// features of the answer.
+    pub(super) fn handle_tag(&mut self, from: NodeId, append: &AppendEntries) -> u64 {
+        let tag =
+            append.tag.filter(|tag| tag.is_of(from, append.term) || self.has_bug(SeededBug::UncheckedTag));
+        let fits = || self.term_at(append.prev_index) == Some(append.prev_term) && self.lacks().is_none();
+        let Some(tag) = tag else {
+            if self.is_promised() && fits() {
+                self.promise = Promise::default();
+            }
+            return AppendResult::EXACT;
+        };
+        let granted = match tag.request() {
+            LeaseRequest::Keep => false,
+            LeaseRequest::Promise => {
+                let granted = self.config.reads == Reads::Lease && tag.length() <= limits::PROMISE_MAX;
+                let own = self.has_bug(SeededBug::OwnPromiseLength);
+                let length = if own { lease::length(self.config.heartbeat) } else { tag.length() };
+                if granted {
+                    self.promise.extend(self.now.after(length));
+                }
+                granted
+            }
+            LeaseRequest::Release => {
+                let end = Index(append.prev_index.0.saturating_add(append.entries.len() as u64));
+                let granted = fits() && (end >= self.last_index() || self.has_bug(SeededBug::LateRelease));
+                if granted {
+                    self.promise = Promise::default();
+                }
+                granted
+            }
+        };
+        tag.echo(granted)
+    }
+
+    /// Seeded bug: a tick that is made up for after a pause shortens the promise.
+    pub(super) fn count_tick_against_promise(&mut self) {
+        let tick = u64::try_from(self.tick.as_nanos()).unwrap_or(0);
+        self.promise.made = Time(self.promise.made.0.saturating_sub(tick));
+    }
+}

@@ -1,0 +1,159 @@
+//! Explicit transactions: which version one reads first, and which of its replies may leave before that version is
+//! committed.
+//!
+//! | Transaction | Reads | Its replies wait for the version |
+//! |---|---|---|
+//! | has the write lock | the newest version | only the one that ends it; the others are *provisional* |
+//! | expected to write | the newest, with the write lock reserved | yes |
+//! | expected only to read | the committed one | no need |
+//! | other | the newest, so that it is less often stale when it writes | yes |
+//!
+//! So writers follow each other without a round of replication between them. With [`Reads::Quorum`] no reply is
+//! provisional. Expectations come from `engine::forecast`.
+
+use super::{Client, SqlState};
+use crate::base::Time;
+use crate::codec::client::failure;
+use crate::consensus::{Reads, SeededBug};
+use crate::engine::forecast::{Fingerprint, Forecast};
+use crate::engine::jobs::{Outcome, SqlRequest, Stage};
+use crate::engine::{ConnectionId, DatabaseId};
+use crate::node::core::Core;
+use crate::node::effect::Effect;
+use crate::session::{Reply, Sql};
+
+/// A client's transaction, as of its last request.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Transaction {
+    stage: Stage,
+    /// The newest version that provisional replies have shown.
+    provisional: Option<u64>,
+}
+
+impl Client {
+    /// The statement's fingerprint, if it may be the first read of an open transaction.
+    fn first_read(&self, sql: &Sql) -> Option<Fingerprint> {
+        if self.transaction.stage != Stage::Begun {
+            return None;
+        }
+        match sql {
+            Sql::Exec { stmt, params } | Sql::Query { stmt, params } => {
+                self.prepared.get(stmt).map(|info| info.text.with_params(params))
+            }
+            Sql::ExecSql { sql, params } | Sql::QuerySql { sql, params } => {
+                Some(Fingerprint::of_text(sql).with_params(params))
+            }
+            Sql::Prepare { .. } | Sql::Finalize { .. } | Sql::Pages(_) => None,
+        }
+    }
+}
+
+impl Core {
+    /// Runs a statement that does not look like a write. The first read of a transaction may wait for the write lock
+    /// before. `bounds`: the statement begins or ends a transaction.
+    pub(super) fn run_read(&mut self, conn: ConnectionId, db: DatabaseId, sql: Sql, bounds: bool, now: Time) {
+        let leads = self.is_leading();
+        let (Some(client), Some(state)) = (self.clients.get_mut(&conn), self.databases.get_mut(db)) else {
+            return;
+        };
+        let forecast = match client.first_read(&sql).filter(|_| leads && !bounds) {
+            Some(first) => {
+                state.forecasts.handle_first_read(conn, first);
+                state.forecasts.forecast(conn)
+            }
+            None => Forecast::Unknown,
+        };
+        if forecast == Forecast::Writes && state.queue.may_reserve(conn) {
+            client.sql = SqlState::AwaitsLock { request: Some(SqlRequest::Client(sql)), since: now };
+            return state.queue.handle_reservation_request(conn, now);
+        }
+        let request = match forecast {
+            Forecast::OnlyReads => SqlRequest::OnCommitted(sql),
+            Forecast::Unknown | Forecast::Writes => SqlRequest::Client(sql),
+        };
+        state.queue.handle_activity(conn);
+        client.sql = SqlState::Running;
+        self.effects.push_back(Effect::RunSql { conn, request });
+    }
+
+    /// The write lock is reserved for the client, unless another transaction has shown meanwhile that the forecast
+    /// was wrong.
+    pub(super) fn start_reserved(&mut self, conn: ConnectionId, db: DatabaseId, now: Time) {
+        let Some(state) = self.databases.get_mut(db) else { return };
+        let waits = self.clients.get(&conn).is_some_and(|it| matches!(it.sql, SqlState::AwaitsLock { .. }));
+        if waits && state.forecasts.forecast(conn) == Forecast::Writes {
+            state.queue.run_reservation(conn, now);
+            self.counters.reservations += 1;
+        } else {
+            state.queue.end_reservation(conn, now);
+        }
+        state.sync_grant();
+        self.start_granted(conn, db, now);
+    }
+
+    /// The client's reply begins or ceases to wait for the cluster.
+    pub(super) fn note_reply_waits(&mut self, conn: ConnectionId, waits: bool, now: Time) {
+        let Some(db) = self.clients.get(&conn).and_then(|client| client.database) else { return };
+        if self.databases.get(db).is_some_and(|state| state.queue.is_reserved_by(conn))
+            && let Some(state) = self.databases.get_mut(db)
+        {
+            match waits {
+                true => state.queue.stop_reservation(conn, now),
+                false => state.queue.run_reservation(conn, now),
+            }
+        }
+    }
+
+    /// A request has ended: forecasts learn what became of the transaction.
+    pub(super) fn follow_transaction(
+        &mut self,
+        conn: ConnectionId,
+        db: DatabaseId,
+        outcome: &Outcome,
+        now: Time,
+    ) {
+        let Some(client) = self.clients.get_mut(&conn) else { return };
+        let before = std::mem::replace(&mut client.transaction.stage, outcome.stage);
+        if !matches!(before, Stage::Begun | Stage::Reading) {
+            return;
+        }
+        let Some(state) = self.databases.get_mut(db) else { return };
+        let stale =
+            matches!(&outcome.reply, Some(Reply::Failure(it)) if it.code == failure::STALE_SNAPSHOT.code);
+        if stale {
+            state.forecasts.handle_refused(conn);
+        } else if outcome.holds_lock || outcome.released_lock {
+            state.forecasts.handle_write(conn);
+        }
+        if stale || outcome.stage == Stage::None || (before, outcome.stage) == (Stage::Reading, Stage::Begun)
+        {
+            state.forecasts.handle_end(conn);
+            self.counters.reservations_unused += u64::from(state.queue.is_reserved_by(conn));
+            state.queue.end_reservation(conn, now);
+        }
+    }
+
+    /// The version that a reply must wait for, of those that it has `read` and made. `writes_on`: the connection had
+    /// or took the write lock, and has kept it. A version that is lost goes first: the reply fails then.
+    pub(super) fn version_to_await(
+        &mut self,
+        conn: ConnectionId,
+        db: DatabaseId,
+        (read, published): (Option<u64>, Option<u64>),
+        writes_on: bool,
+    ) -> Option<u64> {
+        let forgets = self.consensus.has_bug(SeededBug::ProvisionalEnd);
+        let provisional = &mut self.clients.get_mut(&conn)?.transaction.provisional;
+        let earlier = provisional.take().filter(|_| !forgets);
+        let is_lost =
+            |seq: &u64| self.databases.get(db).is_some_and(|state| state.database.was_discarded(*seq));
+        if let Some(lost) = published.filter(is_lost).or(earlier.filter(is_lost)) {
+            return Some(lost);
+        }
+        if writes_on && self.config.consensus.reads == Reads::Lease {
+            *provisional = earlier.max(read);
+            return published;
+        }
+        published.max(read).max(earlier)
+    }
+}

@@ -1,0 +1,228 @@
+//! Transactions side by side on one node whose disk and clock the test controls: which replies wait, and who gets the
+//! write lock first.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dqlite::base::{NodeId, Prng, Time, limits};
+use dqlite::codec::client::{Cell, Context, FrameReader, Params, Request, Response, Schema};
+use dqlite::consensus::Reads;
+use dqlite::disk::SimulatedDisk;
+use dqlite::engine::ConnectionId;
+use dqlite::node::CoreConfig;
+
+use super::node::Node;
+
+const READ: &str = "SELECT n FROM t";
+const WRITE: &str = "UPDATE t SET n = n + 1";
+/// The "answer" of a request that has none yet.
+const WAITS: &str = "waits";
+
+struct Clients {
+    node: Node,
+    frames: BTreeMap<u64, FrameReader>,
+}
+
+impl Clients {
+    /// Clients 1 to 4 have opened a database in which `n` is 0.
+    fn new(reads: Reads) -> Self {
+        let change = |config: &mut CoreConfig| {
+            (config.consensus.reads, config.timeouts.wait) = (reads, limits::BUSY_TIMEOUT)
+        };
+        let node =
+            Node::start_as(NodeId(1), Time(0), &SimulatedDisk::new(1), &mut Prng::new(1), change).unwrap();
+        let mut clients = Self { node, frames: BTreeMap::new() };
+        clients.sync();
+        for who in 1..=4 {
+            clients.node.connect(who);
+            assert_eq!(clients.send(who, &Request::Open { filename: b"test", flags: 0, vfs: b"" }), "ok");
+        }
+        clients.commit(1, "CREATE TABLE t(n); INSERT INTO t VALUES(0)");
+        clients
+    }
+
+    fn send(&mut self, who: u64, request: &Request<'_>) -> String {
+        self.node.receive(ConnectionId(who), &request.encode().unwrap());
+        self.answer(who)
+    }
+
+    fn run(&mut self, who: u64, sql: &str) -> String {
+        let (schema, db, params) = (Schema::V0, 0, Params::default());
+        match sql.starts_with("SELECT") {
+            true => self.send(who, &Request::QuerySql { schema, db, sql: sql.as_bytes(), params }),
+            false => self.send(who, &Request::ExecSql { schema, db, sql: sql.as_bytes(), params }),
+        }
+    }
+
+    /// Runs statements, and compares their answers.
+    #[track_caller]
+    fn expect(&mut self, who: u64, steps: &[(&str, &str)]) {
+        for (sql, expected) in steps {
+            assert_eq!(self.run(who, sql), *expected, "{sql}");
+        }
+    }
+
+    #[track_caller]
+    fn commit(&mut self, who: u64, sql: &str) {
+        assert_eq!(self.run(who, sql), WAITS);
+        self.sync();
+        assert_eq!(self.answer(who), "ok");
+    }
+
+    fn answer(&mut self, who: u64) -> String {
+        while self.node.has_jobs() {
+            self.node.run_job(0);
+        }
+        let frames = self.frames.entry(who).or_insert_with(|| FrameReader::new(1 << 20));
+        self.node.answer(ConnectionId(who), frames, usize::MAX);
+        match frames.next_frame().unwrap().map(|frame| Response::decode(frame, Context::default()).unwrap()) {
+            None => WAITS.to_owned(),
+            Some(Response::Failure { code, .. }) => format!("error {code}"),
+            Some(Response::Rows(rows)) => match rows.rows[0][0] {
+                Cell::Integer(value) => value.to_string(),
+                other => panic!("{other:?}"),
+            },
+            Some(_) => "ok".to_owned(),
+        }
+    }
+
+    fn sync(&mut self) {
+        while self.node.has_disk_work() {
+            self.node.run_disk(usize::MAX);
+            self.node.deliver();
+            self.node.run_snapshot();
+        }
+    }
+
+    /// A transaction of client 1 is overtaken by a write of client 4, after which `n` is 1.
+    fn with_refusal(reads: Reads) -> Self {
+        let mut clients = Self::new(reads);
+        clients.expect(1, &[("BEGIN", "ok"), (READ, "0")]);
+        clients.commit(4, WRITE);
+        clients.expect(1, &[(WRITE, "error 517"), ("ROLLBACK", "ok")]);
+        clients
+    }
+}
+
+#[test]
+fn a_transaction_that_asked_to_write_reads_at_once_and_its_end_waits() {
+    let beginnings: [&[(&str, &str)]; 2] =
+        [&[("BEGIN IMMEDIATE", "ok")], &[("BEGIN", "ok"), ("DELETE FROM t WHERE n < 0", "ok")]];
+    for beginning in beginnings {
+        for end in ["COMMIT", "ROLLBACK", "ROLLBACK; BEGIN IMMEDIATE"] {
+            let mut clients = Clients::new(Reads::Lease);
+            clients.expect(1, &[(WRITE, WAITS)]);
+            clients.expect(2, beginning);
+            clients.expect(2, &[(READ, "1"), (end, WAITS)]);
+            clients.sync();
+            assert_eq!([1, 2].map(|who| clients.answer(who)), ["ok", "ok"], "{end}");
+        }
+    }
+}
+
+#[test]
+fn a_commit_is_not_acknowledged_early_because_a_transaction_follows_it() {
+    let mut clients = Clients::new(Reads::Lease);
+    clients.commit(1, "UPDATE t SET n = 5; BEGIN IMMEDIATE");
+}
+
+#[test]
+fn the_end_of_a_transaction_fails_if_what_it_read_is_lost() {
+    for (end, sent_before) in [("COMMIT", true), ("ROLLBACK", true), ("COMMIT", false), ("ROLLBACK", false)] {
+        let mut clients = Clients::new(Reads::Lease);
+        clients.node.disk.set_capacity(Some(clients.node.disk.used_bytes()));
+        clients.expect(1, &[("UPDATE t SET n = 1; CREATE TABLE large AS SELECT randomblob(100000)", WAITS)]);
+        clients.expect(2, &[("BEGIN IMMEDIATE", "ok"), ("SELECT count(*) FROM large", "1")]);
+        if sent_before {
+            clients.expect(2, &[(end, WAITS)]);
+        }
+        clients.sync();
+        let answer = if sent_before { clients.answer(2) } else { clients.run(2, end) };
+        assert_eq!([clients.answer(1), answer], ["error 13", "error 13"], "{end}");
+        clients.expect(2, &[("BEGIN", "ok"), ("SELECT count(*) FROM large", "error 1")]);
+    }
+}
+
+#[test]
+fn other_transactions_and_all_in_quorum_mode_see_committed_data_only() {
+    let mut clients = Clients::new(Reads::Lease);
+    clients.expect(1, &[(WRITE, WAITS)]);
+    clients.expect(2, &[(READ, "0"), ("BEGIN", "ok"), (READ, WAITS)]);
+    let mut clients = Clients::new(Reads::Quorum);
+    clients.expect(1, &[(WRITE, WAITS)]);
+    clients.expect(2, &[("BEGIN IMMEDIATE", WAITS)]);
+}
+
+#[test]
+fn transactions_that_have_always_only_read_do_not_wait_for_writers() {
+    let mut clients = Clients::new(Reads::Lease);
+    for who in 1..=4 {
+        clients.expect(who, &[("BEGIN", "ok"), (READ, "0"), ("COMMIT", "ok")]);
+    }
+    clients.expect(1, &[(WRITE, WAITS)]);
+    clients.expect(2, &[("BEGIN", "ok"), (READ, "0"), ("COMMIT", "ok")]);
+    clients.sync();
+    clients.expect(2, &[("BEGIN", "ok"), (READ, "1")]);
+}
+
+#[test]
+fn the_retry_of_a_refused_transaction_is_not_overtaken_on_any_connection() {
+    for (reads, who) in [(Reads::Lease, 1), (Reads::Lease, 2), (Reads::Quorum, 2)] {
+        let mut clients = Clients::with_refusal(reads);
+        clients.expect(who, &[("BEGIN", "ok"), (READ, "1")]);
+        clients.expect(4, &[(WRITE, WAITS)]);
+        clients.sync();
+        assert_eq!(clients.answer(4), WAITS);
+        clients.expect(who, &[("UPDATE t SET n = 10", "ok")]);
+        clients.commit(who, "COMMIT");
+        assert_eq!(clients.answer(4), "ok");
+        clients.expect(3, &[(READ, "11")]);
+    }
+}
+
+#[test]
+fn a_retry_sees_committed_data_only_and_keeps_its_place_however_long_that_takes() {
+    let mut clients = Clients::with_refusal(Reads::Lease);
+    clients.expect(3, &[(WRITE, WAITS)]);
+    clients.expect(1, &[("BEGIN", "ok"), (READ, WAITS)]);
+    clients.expect(4, &[(WRITE, WAITS)]);
+    clients.node.pass(Duration::from_secs(3));
+    clients.sync();
+    assert_eq!(clients.answer(1), "2");
+    clients.expect(1, &[(WRITE, "ok")]);
+}
+
+#[test]
+fn a_program_that_holds_the_lock_on_one_connection_still_reads_on_another() {
+    let mut clients = Clients::with_refusal(Reads::Lease);
+    clients.expect(2, &[("BEGIN IMMEDIATE", "ok"), (WRITE, "ok")]);
+    clients.expect(1, &[("BEGIN", "ok"), (READ, WAITS)]);
+    clients.node.pass(limits::RESERVATION_WAIT_MAX);
+    assert_eq!(clients.answer(1), "1");
+    clients.expect(1, &[("COMMIT", "ok"), ("BEGIN", "ok"), (READ, "1")]);
+}
+
+#[test]
+fn a_wrong_guess_holds_up_a_writer_only_briefly_and_fails_nobody() {
+    for ends in [true, false] {
+        let mut clients = Clients::with_refusal(Reads::Lease);
+        clients.expect(1, &[("BEGIN", "ok"), (READ, "1")]);
+        clients.expect(2, &[("BEGIN IMMEDIATE", WAITS)]);
+        match ends {
+            true => clients.expect(1, &[("COMMIT", "ok")]),
+            false => clients.node.pass(limits::RESERVATION_IDLE_MAX),
+        }
+        assert_eq!(clients.answer(2), "ok");
+        clients.expect(1, &[(READ, "1")]);
+    }
+}
+
+#[test]
+fn a_client_that_leaves_gives_up_its_reservation() {
+    let mut clients = Clients::with_refusal(Reads::Lease);
+    clients.expect(1, &[("BEGIN", "ok"), (READ, "1")]);
+    clients.expect(2, &[("BEGIN IMMEDIATE", WAITS)]);
+    clients.node.core.handle_gone(ConnectionId(1), clients.node.now);
+    clients.node.collect();
+    assert_eq!(clients.answer(2), "ok");
+}
