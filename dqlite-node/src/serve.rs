@@ -89,6 +89,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if let Some(access) = plan.settings.pages {
         library::set_variable("LIBDQLITE_PAGES", access.name());
     }
+    if let Some(reads) = plan.settings.reads {
+        library::set_variable("LIBDQLITE_READS", reads.name());
+    }
     plan.settings.memory.map(library::set_memory).transpose()?;
     let listener = TcpListener::bind(with_port(&plan.bind))
         .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))?;

@@ -59,6 +59,29 @@ pub struct Settings {
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<u32>,
+    /// How a leader confirms reads; lease without it. A lease needs no round trip, but relies on clocks that keep running.
+    /// Choose quorum on all nodes where a virtual machine may be frozen together with its clocks
+    #[arg(long, value_name = "MODE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reads: Option<Reads>,
+}
+
+/// How a leader confirms reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reads {
+    Lease,
+    Quorum,
+}
+
+impl Reads {
+    /// The library's word for it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Lease => "lease",
+            Self::Quorum => "quorum",
+        }
+    }
 }
 
 /// What clients may do with the pages of databases.
@@ -113,6 +136,7 @@ impl Settings {
             metrics: self.metrics.or(other.metrics),
             pages: self.pages.or(other.pages),
             memory: self.memory.or(other.memory),
+            reads: self.reads.or(other.reads),
         }
     }
 
