@@ -5,13 +5,17 @@ usage: checks.py CAPTURE.jsonl...      prints what is wrong, exit 1 then
 """
 import collections
 import json
+import os
 import struct
 import sys
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "..", "..", "tools"))
+import peer_tap  # noqa: E402
 
 LABEL = 1 << 62
 OLD = {"bookworm"}                       # 24 bytes of append_entries_result, barrier without a leader's own
 LONG_SNAPSHOT = {"bookworm", "trixie"}   # 8 bytes behind the last field
-EXACT = int.from_bytes(b"\0\0\0\0XACT", "little")   # the features of our append_entries_result
+EXACT = int.from_bytes(b"\0\0\0\0XACT", "little")   # the features of our append_entries_result, unless it has an echo, which implies them
 ANSWER_SECONDS = 5.0
 
 
@@ -151,7 +155,8 @@ class Checker:
                 self.electorates.append(voters)
 
     def append_entries_result(self, r):
-        if r.get("features") == EXACT:
+        features = r.get("features", 0)
+        if features == EXACT or peer_tap.decode_echo(features):
             self.exact.add((r["source"], r["term"]))
         if r["rejected"] == 0 and r["last_log_index"] > self.reached[r["source"]]:
             self.fail("W7", r, f"acknowledges {r['last_log_index']}, was sent {self.reached[r['source']]}")

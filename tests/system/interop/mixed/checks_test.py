@@ -11,7 +11,10 @@ import sys
 import tempfile
 
 import checks
+import peer_tap
 
+ECHO = 7 << 32 | 0xbeef << 16 | 1 << 12
+PROMISED, RELEASED = 1 << 8, 1 << 9
 VOTERS = [(1, "n1", "voter"), (2, "n2", "voter"), (3, "n3", "voter")]
 
 
@@ -92,6 +95,27 @@ def alone():
     return capture
 
 
+def partial(features, commit=1):
+    """Server 2 answers with these features, and gets an append that ends in an older term."""
+    capture = sound()
+    capture.find("append_entries_result").update(features=features)
+    capture.append(1, 2, 2, 1, 1, commit, [])
+    return capture
+
+
+def misread_words():
+    """Tags and echoes that the decoder of messages does not give as they were sent."""
+    fields = dict(promise_ms=0, promised=False, released=False, check=0xbeef, stamp=7)
+    for word, tag, echo in [(0, None, None), (1, None, None), (checks.EXACT, None, None), (ECHO ^ 3 << 12, None, None),
+                            (ECHO | RELEASED, dict(fields, released=True), dict(fields, released=True)),
+                            (ECHO | PROMISED, dict(fields, promised=True), dict(fields, promised=True)),
+                            (ECHO | PROMISED | 250, dict(fields, promised=True, promise_ms=1000), None)]:
+        append, _, _ = peer_tap.decode_header(1, struct.pack("<6Q", 2, 3, 2, 3, 0, word))
+        result, _, _ = peer_tap.decode_header(2, struct.pack("<4Q", 2, 0, 3, word))
+        if (append.get("tag"), result.get("echo")) != (tag, echo):
+            yield f"the word {word:#x}: tag {tag} and echo {echo} expected, found {append.get('tag')} and {result.get('echo')}"
+
+
 def planted():
     """Rule and capture, one for each."""
     def of(change):
@@ -123,6 +147,9 @@ def planted():
     yield "W5", of(lambda c: c.find("append_entries", 1)["entries"][2].__setitem__(3, "bb"))
     yield "W6", of(lambda c: c.append(1, 2, 2, 1, 1, 0, []))
     yield "W6", of(lambda c: (c.find("append_entries_result").update(features=checks.EXACT), c.append(1, 2, 2, 1, 1, 3, [])))
+    yield "W6", partial(ECHO, commit=3)
+    yield "W6", partial(ECHO | 1)
+    yield "W6", partial(ECHO ^ 3 << 12)
     yield "W7", of(lambda c: c.result(2, 1, 2, 4))
     yield "W8", of(lambda c: (c.ask(3, 2, 2), c.vote(2, 3, 2)))
     yield "W9", of(lambda c: (again(c), c.result(3, 1, 2, 3), c.result(3, 1, 3, 3), c.result(3, 1, 2, 3)))
@@ -145,6 +172,10 @@ def main():
     for capture in (sound, alone):
         if wrong := found(capture()):
             bad.append(f"the sound capture {capture.__name__}: {wrong}")
+    for features in (checks.EXACT, ECHO, ECHO | PROMISED, ECHO | RELEASED):
+        if wrong := found(partial(features)):
+            bad.append(f"a partial append after the features {features:#x}: {wrong}")
+    bad += misread_words()
     rules = set()
     for number, (rule, capture) in enumerate(planted(), 1):
         rules.add(rule)
