@@ -50,14 +50,29 @@ def build_host(lut):
     return lut.compile(os.path.join(library.TOOLS, "host.c"), os.path.join(BUILD, f"host-{os.getpid()}"), BUILD)
 
 
-def build_load():
-    """The load program of benches/."""
-    subprocess.run(["cargo", "build", "--locked", "--quiet", "--profile", "load", "--example", "load"], cwd=library.ROOT, check=True)
-    return os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(library.ROOT, "target")), "load", "examples", "load")
+def build_load(name="load"):
+    """The load program of benches/, or its relay."""
+    subprocess.run(["cargo", "build", "--locked", "--quiet", "--profile", "load", "--example", name], cwd=library.ROOT, check=True)
+    return os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(library.ROOT, "target")), "load", "examples", name)
 
 
 class StartFailed(Exception):
     pass
+
+
+class Relay:
+    """benches/relay in its own process, which ends with this one at the latest. `routes`: pairs of where it listens and connects."""
+
+    def __init__(self, program, rtt_ms, routes):
+        self.process = subprocess.Popen([program, str(rtt_ms), *(f"{listen}={target}" for listen, target in routes)],
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        if self.process.stdout.readline() != "READY\n":
+            raise StartFailed(f"the relay ended with {self.process.wait()}, see above")
+
+    def close(self):
+        self.process.communicate(timeout=20)
+        if self.process.returncode:
+            raise StartFailed(f"the relay ended with {self.process.returncode}, see above")
 
 
 class Host:
