@@ -33,11 +33,13 @@ fn percentile(sorted: &[u32], percent: f64) -> f64 {
     f64::from(micros) / 1000.0
 }
 
-fn latencies(mut all: Vec<u32>, seconds: f64) -> serde_json::Value {
+fn latencies(mut all: Vec<u32>, refused: u64, seconds: f64) -> serde_json::Value {
     all.sort_unstable();
     serde_json::json!({
         "count": all.len(),
         "per_second": (all.len() as f64 / seconds * 10.0).round() / 10.0,
+        // Of all attempts.
+        "refused_percent": (refused as f64 / (refused + all.len() as u64).max(1) as f64 * 10_000.0).round() / 100.0,
         "p50_ms": percentile(&all, 50.0),
         "p90_ms": percentile(&all, 90.0),
         "p99_ms": percentile(&all, 99.0),
@@ -50,6 +52,8 @@ pub fn report(options: &Options, seen: Vec<Seen>, seconds: f64, written: Option<
     let total: usize = each.iter().sum();
     let mean = total as f64 / each.len().max(1) as f64;
     let least = each.iter().min().copied().unwrap_or_default() as f64;
+    let refused_commits = seen.iter().map(|one| one.refused_commits).sum();
+    let refused_reads = seen.iter().map(|one| one.refused_reads).sum();
     let mut refusals: BTreeMap<String, u64> = BTreeMap::new();
     let (mut commits, mut reads, mut ever) = (Vec::new(), Vec::new(), 0);
     for one in seen {
@@ -65,8 +69,8 @@ pub fn report(options: &Options, seen: Vec<Seen>, seconds: f64, written: Option<
         "statements": options.statements,
         "value_bytes": options.value_bytes,
         "seconds": (seconds * 100.0).round() / 100.0,
-        "commits": latencies(commits, seconds),
-        "reads": latencies(reads, seconds),
+        "commits": latencies(commits, refused_commits, seconds),
+        "reads": latencies(reads, refused_reads, seconds),
         "refusals": refusals,
         // Of the commits per connection: 1 is perfectly fair, 0 means that a connection made none.
         "fairness": if mean > 0.0 { (least / mean * 1000.0).round() / 1000.0 } else { 0.0 },

@@ -4,14 +4,17 @@
 //! load address=HOST:PORT [connections=16] [seconds=5] [warmup=1] [commits=N] [reads=PERCENT]
 //!      [statements=K] [value=BYTES] [keys=N] [fill=1] [writers=N] [writer_rate=N] [select=STEPS]
 //!      [scan=1] [pid=PID] [label=TEXT] [list=ROWS] [until=FILE] [queries=K]
+//!      [begin=plain|immediate] [read_queries=K]
 //! ```
 //!
 //! One thread drives all connections, so that the load takes as little as possible of the processor that the
 //! node runs on, whichever library that is. Each connection waits for its answer before it sends its next
 //! request; its statements are prepared. A write replaces a random row, alone (`statements=0`) or `K` of them
 //! in one explicit transaction; a read asks for a random row. With `queries` such a transaction asks for `K`
-//! random rows first, and counts as a commit even if it writes nothing. A refused operation is tried again at once,
-//! and its latency runs from the first attempt.
+//! random rows first, and counts as a commit even if it writes nothing. It starts with `BEGIN IMMEDIATE` if it
+//! writes, unless `begin=plain`. With `read_queries` a read is a transaction of `K` queries after a plain
+//! `BEGIN`. A refused operation is tried again at once, and its latency runs from the first attempt. An
+//! operation counts if it ends in the measured time.
 //!
 //! `commits` ends the run after so many commits instead of `seconds`, and `until` when there is such a file.
 //! `fill` writes all rows before. `writers` adds connections that write only, while the others read; with
@@ -60,6 +63,10 @@ pub struct Options {
     statements: u64,
     /// Queries at the beginning of an explicit transaction.
     queries: u64,
+    /// Whether an explicit transaction asks for the write lock when it begins.
+    immediate: bool,
+    /// Queries of a read, in a transaction; 0 for a single one in autocommit.
+    read_queries: u64,
     value_bytes: usize,
     keys: u64,
     fill: bool,
@@ -82,6 +89,13 @@ impl Options {
                 argument.split_once('=').ok_or(format!("NAME=VALUE expected, found {argument}"))?;
             given.insert(name.to_owned(), value.to_owned());
         }
+        let statements = take(&mut given, "statements", 0)?;
+        let immediate = match given.remove("begin").as_deref() {
+            None => statements > 0,
+            Some("immediate") => true,
+            Some("plain") => false,
+            Some(other) => return Err(format!("begin: plain or immediate expected, found {other}")),
+        };
         let options = Self {
             address: given.remove("address").ok_or("address=HOST:PORT is missing")?,
             connections: take(&mut given, "connections", 16)?,
@@ -90,8 +104,10 @@ impl Options {
             commits: take(&mut given, "commits", 0).map(|count| Some(count).filter(|count| *count > 0))?,
             until: given.remove("until").map(PathBuf::from),
             reads_percent: take(&mut given, "reads", 0)?,
-            statements: take(&mut given, "statements", 0)?,
+            statements,
             queries: take(&mut given, "queries", 0)?,
+            immediate,
+            read_queries: take(&mut given, "read_queries", 0)?,
             value_bytes: take(&mut given, "value", 100)?,
             keys: take(&mut given, "keys", 10_000)?,
             fill: take(&mut given, "fill", 0_u8)? > 0,
@@ -188,7 +204,7 @@ impl<'a> Run<'a> {
             let mut now = Instant::now();
             let measuring = self.measured.is_some();
             for worker in self.workers.iter_mut().filter(|worker| worker.due.is_some_and(|due| due <= now)) {
-                worker.begin_due(now, measuring)?;
+                worker.begin_due(now)?;
             }
             for event in &events {
                 let Token(number) = event.token();

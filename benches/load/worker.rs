@@ -44,6 +44,9 @@ pub struct Seen {
     /// Commits of the whole run, warm-up included.
     pub commits_ever: u64,
     pub refusals: BTreeMap<u64, u64>,
+    /// Attempts to commit and to read that were refused, at whichever statement.
+    pub refused_commits: u64,
+    pub refused_reads: u64,
     /// Whether its commits are counted for fairness.
     pub writes: bool,
 }
@@ -70,9 +73,9 @@ pub struct Worker<'a> {
     random: Prng,
     value: Vec<u8>,
     step: Step,
-    /// When the present operation began, and whether it is measured.
+    /// When the present operation began, and whether it counts as a read.
     began: Instant,
-    measured: bool,
+    reading: bool,
     /// When the next operation begins, if it has to wait.
     pub due: Option<Instant>,
     pub seen: Seen,
@@ -98,7 +101,7 @@ impl<'a> Worker<'a> {
             value: vec![b'x'; options.value_bytes],
             step: Step::Select,
             began: Instant::now(),
-            measured: false,
+            reading: false,
             due: None,
             seen: Seen { writes, ..Seen::default() },
         })
@@ -106,12 +109,12 @@ impl<'a> Worker<'a> {
 
     /// Sends the first request.
     pub fn begin(&mut self, now: Instant) -> io::Result<()> {
-        if matches!(self.task, Task::Select { .. }) { Ok(()) } else { self.next(now, false) }
+        if matches!(self.task, Task::Select { .. }) { Ok(()) } else { self.next(now) }
     }
 
     /// The measured time begins.
     pub fn begin_measured(&mut self, now: Instant) -> io::Result<()> {
-        if matches!(self.task, Task::Select { .. }) { self.next(now, true) } else { Ok(()) }
+        if matches!(self.task, Task::Select { .. }) { self.next(now) } else { Ok(()) }
     }
 
     /// Bytes arrived: if they complete an answer, takes the next step.
@@ -119,9 +122,9 @@ impl<'a> Worker<'a> {
         while let Some(reply) = self.client.reply()? {
             let next = self.follow(&reply);
             if let Reply::Refused(code, _) = reply
-                && self.measured
+                && measuring
             {
-                *self.seen.refusals.entry(code).or_default() += 1;
+                self.note_refused(code);
             }
             match next {
                 Some(step) => self.send(step)?,
@@ -131,7 +134,7 @@ impl<'a> Worker<'a> {
                         Task::Write { pause } if self.began + pause > now => {
                             self.due = Some(self.began + pause)
                         }
-                        _ => self.next(now, measuring)?,
+                        _ => self.next(now)?,
                     }
                 }
             }
@@ -142,12 +145,17 @@ impl<'a> Worker<'a> {
     /// The next step of the operation; `None` when it is done. A refused one is repeated at once.
     fn follow(&self, reply: &Reply) -> Option<Step> {
         let refused = matches!(reply, Reply::Refused(..));
+        let (queries, rows) = if self.reading {
+            (self.options.read_queries, 0)
+        } else {
+            (self.options.queries, self.options.statements)
+        };
         match self.step {
             Step::Rollback => Some(Step::Begin),
             Step::Query(_) | Step::Row(_) | Step::Commit if refused => Some(Step::Rollback),
             step if refused => Some(step),
-            Step::Begin => Some(Self::within(self.options.queries, self.options.statements)),
-            Step::Query(left) => Some(Self::within(left - 1, self.options.statements)),
+            Step::Begin => Some(Self::within(queries, rows)),
+            Step::Query(left) => Some(Self::within(left - 1, rows)),
             Step::Row(left) => Some(Self::within(0, left - 1)),
             Step::Read | Step::Write | Step::Commit | Step::Select => None,
         }
@@ -162,31 +170,45 @@ impl<'a> Worker<'a> {
         }
     }
 
+    fn note_refused(&mut self, code: u64) {
+        *self.seen.refusals.entry(code).or_default() += 1;
+        match self.step {
+            Step::Rollback | Step::Select => {}
+            _ if self.reading => self.seen.refused_reads += 1,
+            _ => self.seen.refused_commits += 1,
+        }
+    }
+
+    /// An operation counts where it ends. Leaving out those that began in the warm-up would cost a library
+    /// more of its rate the longer its clients wait.
     fn note_done(&mut self, now: Instant, measuring: bool) {
-        let is_commit = matches!(self.step, Step::Write | Step::Commit);
+        let is_commit = !self.reading && matches!(self.step, Step::Write | Step::Commit);
         self.seen.commits_ever += u64::from(is_commit);
-        if !self.measured || !measuring {
+        if !measuring {
             return;
         }
         let micros = u32::try_from(now.duration_since(self.began).as_micros()).unwrap_or(u32::MAX);
-        match self.step {
-            Step::Read => self.seen.reads.push(micros),
-            Step::Write | Step::Commit => self.seen.commits.push(micros),
-            _ => {}
+        if self.reading {
+            self.seen.reads.push(micros);
+        } else if is_commit {
+            self.seen.commits.push(micros);
         }
     }
 
     /// The time of the next operation has come.
-    pub fn begin_due(&mut self, now: Instant, measuring: bool) -> io::Result<()> {
+    pub fn begin_due(&mut self, now: Instant) -> io::Result<()> {
         self.due = None;
-        self.next(now, measuring)
+        self.next(now)
     }
 
-    fn next(&mut self, now: Instant, measuring: bool) -> io::Result<()> {
-        (self.began, self.measured) = (now, measuring);
+    fn next(&mut self, now: Instant) -> io::Result<()> {
+        self.began = now;
+        self.reading =
+            matches!(self.task, Task::Mix { reads_percent } if self.random.below(100) < reads_percent);
         let step = match self.task {
             Task::Select { .. } => Step::Select,
-            Task::Mix { reads_percent } if self.random.below(100) < reads_percent => Step::Read,
+            _ if self.reading && self.options.read_queries > 0 => Step::Begin,
+            _ if self.reading => Step::Read,
             _ if self.options.statements + self.options.queries > 0 => Step::Begin,
             Task::Mix { .. } | Task::Write { .. } => Step::Write,
         };
@@ -233,7 +255,7 @@ impl<'a> Worker<'a> {
                 let (sql, params, db) = (sql.as_bytes(), Params::default(), 0);
                 return self.client.send(&Request::QuerySql { schema, db, sql, params });
             }
-            Step::Begin if self.options.statements == 0 => "BEGIN",
+            Step::Begin if self.reading || !self.options.immediate => "BEGIN",
             Step::Begin => "BEGIN IMMEDIATE",
             Step::Commit => "COMMIT",
             Step::Rollback => "ROLLBACK",
