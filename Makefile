@@ -392,7 +392,7 @@ soak-sessions: shared
 BENCH ?= --runs 1 --seconds 1
 DEBIAN_BENCH ?= --runs 1 --seconds 2
 PROGRAMS_BENCH ?= --runs 1 --seconds 0.2
-CLUSTER_BENCH ?= --runs 1 --seconds 1 --tries 2 --lag 20 --size 64 --commits 20000
+CLUSTER_BENCH ?= --rtt 10 --runs 1 --seconds 1 --tries 2 --lag 20 --size 64 --commits 20000
 bench: deps
 	@$(MAKE) --no-print-directory shared vfs
 	benches/compare '$(abspath $(DIST))' sid $(BENCH)

@@ -1,4 +1,4 @@
-"""Clusters of nodes on any libdqlite, without anything between them: formed, led, loaded and measured by benchmarks."""
+"""Clusters of nodes on any libdqlite, with nothing but a delay between them at most: formed, led, loaded and measured by benchmarks."""
 import os
 import re
 import socket
@@ -62,8 +62,14 @@ class Cluster:
 
     def start(self, at, wrapper=()):
         options = [] if self.luts[at].name == "bookworm" else self.options
+        if self.direct(at) != self.addresses[at]:
+            options = [f"bind={self.direct(at)}", *options]
         self.hosts[at] = nodes.Host(self.program, self.luts[at], self.directory(at), self.addresses[at], options, node_id=at + 1, wrapper=wrapper,
                                     environment={"LIBDQLITE_METRICS": self.metrics_name(at), **self.environment}, wait=120.0)
+
+    def direct(self, at):
+        """Where clients reach the node."""
+        return self.addresses[at]
 
     def metrics_name(self, at):
         return f"@{os.path.basename(self.base)}-{at + 1}"
@@ -86,7 +92,7 @@ class Cluster:
 
     def ask(self, at, name, timeout=10.0, **fields):
         """The answer to one request, or None where the node gives none."""
-        return nodes.ask(self.addresses[at], name, timeout, **fields)
+        return nodes.ask(self.direct(at), name, timeout, **fields)
 
     def find_leader(self):
         """The node that says of itself that it leads, now."""
@@ -152,6 +158,27 @@ class Cluster:
     def peaks_mib(self):
         """What each living node had in memory at most."""
         return [status_mib(self.hosts[at].pid, "VmHWM") for at in self.live()]
+
+
+class FarCluster(Cluster):
+    """A cluster whose nodes know each other by the addresses of a relay, which makes a round trip take `rtt_ms`. Clients go around it."""
+
+    def __init__(self, relay, rtt_ms, program, luts, *rest):
+        self.relay_program, self.rtt_ms, self.relay = relay, rtt_ms, None
+        self.targets = [nodes.free_address() for _ in luts]
+        super().__init__(program, luts, *rest)
+
+    def direct(self, at):
+        return self.targets[at]
+
+    def start(self, at, wrapper=()):
+        self.relay = self.relay or nodes.Relay(self.relay_program, self.rtt_ms, zip(self.addresses, self.targets))
+        super().start(at, wrapper)
+        self.hosts[at].address = self.direct(at)
+
+    def close(self):
+        super().close()
+        self.relay.close()
 
 
 class NodeProgram(subprocess.Popen):
