@@ -69,6 +69,7 @@ class Member:
 
     def __init__(self, number, lut, base, options):
         self.id, self.lut, self.options, self.host = number, lut, list(options), None
+        self.environment = {}
         self.listen, self.target = nodes.free_address(), nodes.free_address()
         self.directory = os.path.join(base, f"node{number}")
         os.makedirs(self.directory)
@@ -89,6 +90,8 @@ class Cluster:
         self.members = {n: Member(n, lut, self.base, [f"latency={latency}", *options, *given.get(n, ())]) for n, lut in enumerate(luts, 1)}
         self.tap = Tap(os.path.join(self.base, "capture.jsonl"), {n: (m.listen, m.target) for n, m in self.members.items()})
         self.load, self.shim = None, compile_shim(self.base) if slow_disks else None
+        # Whether C nodes write their errors to a file. One that aborts prints more than a pipe holds, and would hang there.
+        self.c_logs = False
 
     # -- processes
     def start(self, number, lut=None, wait=20.0, wrapper=()):
@@ -97,10 +100,12 @@ class Cluster:
             self.slow(number, False)
             wrapper = [*wrapper, "env", f"LD_PRELOAD={self.shim}", f"FAULT_FILE={self.fault_file(number)}"]
         member.lut = lut or member.lut
+        if self.c_logs and member.lut.is_c:
+            wrapper = ["sh", "-c", 'exec "$@" 2>>"$0"', f"{member.directory}.log", *wrapper]
         self.tap.tell("up", node=number, listen=member.listen, target=member.target)
         self.tap.tell("start", node=number, library=member.lut.name if member.lut.is_c else "ours")
         member.host = nodes.Host(self.program, member.lut, member.directory, member.listen, [f"bind={member.target}", *member.options],
-                                 node_id=number, wrapper=wrapper, wait=wait)
+                                 node_id=number, wrapper=wrapper, wait=wait, environment=member.environment)
 
     def ended(self, number, how):
         self.tap.tell("down", node=number, how=how)
@@ -166,6 +171,10 @@ class Cluster:
     # -- the network
     def rule(self, source, to, **rule):
         self.tap.tell("rule", source=source, to=to, rule=rule)
+
+    def delay(self, rtt_ms):
+        """A round trip between any two nodes takes so much longer from now on; `heal` leaves that."""
+        self.tap.tell("delay", seconds=rtt_ms / 2000)
 
     def cut(self, one, others=None, how="drop"):
         """Nothing passes between `one` and the others, in both directions."""

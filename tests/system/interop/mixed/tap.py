@@ -11,6 +11,7 @@ A rule for (from, to) says what happens to messages between two nodes; the newes
   loss     the part of the messages that is lost
   trickle  seconds that the data of an install_snapshot take
   junk     true: bytes that no receiver may look at become random
+The command `delay` gives the seconds that every message takes besides, whatever the rules are.
 """
 import asyncio
 import hashlib
@@ -169,7 +170,7 @@ class Link:
             return
         if rule.get("junk"):
             header, payload = with_junk(mtype, header, payload)
-        due = came
+        due = came + self.tap.delay
         if "delay" in rule and name in rule.get("types", (name,)):
             due += rule["delay"] * (1 + rule.get("jitter", 0) * random.random())
         pieces = [head + header, payload]
@@ -212,7 +213,7 @@ class Tap:
             number, listen, target = text.split("=")
             self.listen[int(number)], self.targets[int(number)] = address(listen), address(target)
         self.out, self.rules, self.count = open(capture, "w"), {}, 0
-        self.sent, self.answered, self.kinds = {}, {}, {}
+        self.sent, self.answered, self.kinds, self.delay = {}, {}, {}, 0
 
     def write(self, **record):
         record.setdefault("t", time.time())
@@ -271,6 +272,8 @@ class Tap:
                 for to in args["to"]:
                     if source != to:
                         self.rules[(source, to)] = args["rule"]
+        elif what == "delay":
+            self.delay = args["seconds"]
         elif what == "state":
             self.out.flush()
             return dict(sent=[[*k, *v] for k, v in self.sent.items()], answered=[[*k, *v] for k, v in self.answered.items()], kinds=self.kinds)
