@@ -6,6 +6,8 @@ What transactions did is told in facts about keys, each with a history of its ow
   ("add", key, value)     ("set", key, values)               sets that only grow
 Every value is written once for each key. Who read or wrote before whom follows from that, and makes a graph, with an edge also from each
 transaction that had ended to those that began later. A cycle in it is a history that no order explains. Elle works like this.
+
+What a transaction has read counts if its COMMIT or ROLLBACK succeeded. Much of it counts at once, too: see `read_at_once`.
 """
 import bisect
 import collections
@@ -37,6 +39,25 @@ def shorten(fact):
 
 
 WRITES, READS = ("append", "write", "add"), ("list", "read", "set")
+
+
+def read_at_once(statements, began, immediate, provisional):
+    """What a transaction has read that is a fact however it ends, as a transaction of its own: (begin, end, facts).
+
+    That one ends with the first answer, since later statements read the same version. `statements`: (whether it asks to write, its facts,
+    when it was answered) in order. Who has asked to write, by BEGIN IMMEDIATE (`immediate`) or by a statement, is confirmed only at the end.
+    Until then it reads committed data of any age; or, where the node is `provisional`, what may never be committed."""
+    facts, first, asked, written = [], None, immediate, set()
+    for writes, told, answered in statements:
+        asked |= writes
+        if asked and provisional:
+            break
+        written.update(fact[1] for fact in told if fact[0] in WRITES)
+        if not writes:
+            facts += [fact for fact in told if fact[1] not in written]
+            if first is None:
+                began, first = -math.inf if asked else began, answered
+    return began, first, facts
 
 
 class Checker:

@@ -6,7 +6,7 @@ usage: checker_test.py      exit 1 when a fault goes unnoticed, or is seen where
 import random
 import sys
 
-from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, Transaction, check
+from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, Transaction, check, read_at_once
 
 
 def t(begin, end, *facts, outcome=OK, connection=None):
@@ -48,6 +48,37 @@ ANOMALIES = [
 ]
 
 
+# Answered at time 3: a list with what a predecessor has appended, which is lost with its leader.
+LOST, READS_LOST = t(0, 9, ("append", "a", 1), outcome=FAILED), (False, [("list", "a", (1,))], 3)
+WRITES_B, READS_OLD = (True, [("append", "b", 2)], 3), (False, [("list", "a", ())], 3)
+# The case, whether it is wrong, BEGIN IMMEDIATE, a node with provisional reads, the statements, the outcome, the others.
+ENDS = [
+    ("provisional after BEGIN IMMEDIATE", False, True, True, [READS_LOST], FAILED, [LOST]),
+    ("provisional after a write", False, False, True, [WRITES_B, READS_LOST], UNKNOWN, [LOST]),
+    ("provisional, but COMMIT succeeds", True, True, True, [READS_LOST], OK, [LOST]),
+    ("provisional, but ROLLBACK succeeds", True, False, True, [WRITES_B, READS_LOST], ROLLED_BACK, [LOST]),
+    ("never asked to write", True, False, True, [READS_LOST], FAILED, [LOST]),
+    ("read before it asked to write", True, False, True, [READS_LOST, WRITES_B], UNKNOWN, [LOST]),
+    ("only committed data in quorum mode", True, True, False, [WRITES_B, READS_LOST], FAILED, [LOST]),
+    ("its own write is no aborted read", False, True, False, [WRITES_B, (False, [("list", "b", (2,))], 3)], FAILED, []),
+    ("old rows before a lost connection", True, False, True, [READS_OLD], UNKNOWN, [APPEND_1]),
+    ("old rows under the write lock of a deposed leader", False, True, False, [READS_OLD], FAILED, [APPEND_1]),
+    ("the same, but COMMIT succeeds", True, True, False, [READS_OLD], OK, [APPEND_1]),
+    ("rows that are committed only later", True, False, True, [READS_LOST], OK, [t(0, 9, ("append", "a", 1)), t(4, 5, ("list", "a", ()))]),
+    ("the same, provisional", False, True, True, [READS_LOST], OK, [t(0, 9, ("append", "a", 1)), t(4, 5, ("list", "a", ()))]),
+]
+
+
+def misjudged_ends():
+    """Transactions from time 2 to 8, written down as clients do it."""
+    for name, is_wrong, immediate, provisional, statements, outcome, others in ENDS:
+        began, answered, facts = read_at_once(statements, 2, immediate, provisional)
+        history = [*others, t(2, 8, *(fact for _, told, _ in statements for fact in told), outcome=outcome)]
+        wrong = check(history + ([t(began, answered, *facts)] if facts else []))
+        if bool(wrong) != is_wrong:
+            yield f"{name}: expected {'a fault' if is_wrong else 'nothing'}, told {wrong or 'nothing'}"
+
+
 def sound(seed):
     """A history with each transaction done at one moment of its time; where the outcome is unknown or a failure, clients are told so."""
     choice, now, lists, registers, sets, history = random.Random(seed), 0.0, {}, {}, {}, []
@@ -81,7 +112,7 @@ def sound(seed):
 
 
 def main():
-    missed = []
+    missed = list(misjudged_ends())
     for name, kind, history in ANOMALIES:
         told = {wrong[0] for wrong in check(history)}
         if kind not in told:
@@ -94,7 +125,7 @@ def main():
             missed.append(f"a sound history (seed {seed}) is told to be wrong: {wrong[0]}")
     for line in missed:
         print(f"checker_test: {line}")
-    print(f"checker_test: {'FAILED' if missed else 'ok'}, {len(ANOMALIES)} anomalies, 40 sound histories")
+    print(f"checker_test: {'FAILED' if missed else 'ok'}, {len(ANOMALIES)} anomalies, {len(ENDS)} ends of transactions, 40 sound histories")
     sys.exit(bool(missed))
 
 

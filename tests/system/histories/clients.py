@@ -7,10 +7,10 @@ import threading
 import time
 
 import wire_client
-from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, Transaction
+from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, WRITES, Transaction, read_at_once
 
 LISTS, REGISTERS, GROUPS, ACCOUNTS, MONEY = 4, 4, 2, 6, 100
-LEASE = REGISTERS                    # the register that only duels use
+LEASE = REGISTERS                    # the register that only duels and other aimed faults write
 LIST_LENGTH, GROUP_SIZE = 80, 60     # then another one is begun
 # Harmless when repeated.
 SCHEMA = ("CREATE TABLE IF NOT EXISTS lists(k INTEGER PRIMARY KEY, v TEXT)",
@@ -41,6 +41,7 @@ class Operation:
     def __init__(self, sql, params, sent=(), told=None, rows=False):
         self.sql, self.params, self.sent, self.rows = sql, params, list(sent), rows
         self.told = told or (lambda _: self.sent)
+        self.writes = not sql.startswith("SELECT")
 
 
 class Wares:
@@ -48,7 +49,9 @@ class Wares:
 
     def __init__(self):
         self.numbers, self.lengths = itertools.count(1), collections.Counter()
-        self.wrong, self.calm, self.interrupts = [], False, False
+        self.wrong, self.calm = [], False
+        # The library under test. Nodes on a C library beside it are excused for old rows.
+        self.lut = None
 
     def place(self, kind, count, size, choice):
         """One of `count` lists or sets in use; a full one is followed by another."""
@@ -78,8 +81,10 @@ class Client(threading.Thread):
         super().__init__(daemon=True)
         self.number, self.cluster, self.wares, self.history, self.flags, self.age = number, cluster, wares, history, flags, age
         self.random, self.ending = random.Random(f"{seed}/{number}"), threading.Event()
-        self.conn, self.node, self.known = None, None, {}
+        self.conn, self.idle, self.node, self.known = None, None, None, {}
         self.answers, self.leaves, self.opened = collections.Counter(), math.inf, 0
+        # Of the process that the connection leads to.
+        self.on_c, self.provisional = False, False
 
     # -- statements
     def write(self):
@@ -94,11 +99,14 @@ class Client(threading.Thread):
             key = self.wares.place("set", GROUPS, GROUP_SIZE, choice)
             return Operation("INSERT INTO elements VALUES(?, ?, ?)", [key, value, pad], [("add", f"set{key}", value)])
         key = choice.randrange(REGISTERS)
-        name = f"register{key}"
         if kind < 0.7 or key not in self.known:
-            return Operation("UPDATE registers SET version = version + 1, v = ?, pad = ? WHERE k = ? RETURNING version", [value, pad, key],
-                             [("write", name, None, value)], lambda rows: [("write", name, rows[0][0], value)], rows=True)
+            return self.overwrite(key, pad)
         return self.take(key) if kind < 0.85 else self.renew(key)
+
+    def overwrite(self, key, pad=""):
+        value, name = next(self.wares.numbers), f"register{key}"
+        return Operation("UPDATE registers SET version = version + 1, v = ?, pad = ? WHERE k = ? RETURNING version", [value, pad, key],
+                         [("write", name, None, value)], lambda rows: [("write", name, rows[0][0], value)], rows=True)
 
     def take(self, key):
         """Writes a register if it still is as this client knows it."""
@@ -176,6 +184,10 @@ class Client(threading.Thread):
     def open(self):
         self.opened += 1
         reply = self.conn.call("open", filename="ledger", flags=self.flags, vfs="")
+        # After the answer: if the node has been started again since, this connection tells nothing more.
+        member = self.cluster.members[self.node]
+        self.on_c = member.lut.is_c
+        self.provisional = member.lut is self.wares.lut and not self.on_c and member.environment.get("LIBDQLITE_READS") != "quorum"
         if reply["response"] != "db":
             self.close()
         return reply["response"] == "db"
@@ -206,7 +218,7 @@ class Client(threading.Thread):
 
     def call(self, name, schema=0, **fields):
         """Sometimes an interrupt follows. It has an answer of its own, and stops nothing that is done."""
-        if not self.wares.interrupts or self.random.random() > 0.05:
+        if self.on_c or self.random.random() > 0.05:
             return self.conn.call(name, schema, **fields)
         self.conn.send(wire_client.encode_request(name, schema, **fields))
         time.sleep(self.random.choice((0, 0.0003, 0.001, 0.004)))
@@ -225,9 +237,9 @@ class Client(threading.Thread):
         return reply
 
     # -- transactions
-    def run(self):
+    def run(self, work=None):
         try:
-            self.work()
+            (work or self.work)()
         except Exception as error:  # a mistake of the test itself must not pass for a quiet client
             self.wares.wrong.append(f"client {self.number}: {error!r}")
 
@@ -250,6 +262,8 @@ class Client(threading.Thread):
             if self.random.random() < 0.2:
                 self.ending.wait(self.random.uniform(0, 0.05))
         self.close()
+        if self.idle:
+            self.idle.close()
 
     def one(self):
         kind = self.random.random()
@@ -265,15 +279,24 @@ class Client(threading.Thread):
             self.text()
         elif kind < 0.65:
             self.script()
+        elif kind < 0.72:
+            self.retry()
         else:
             self.transaction()
 
     def note(self, began, outcome, facts, error=None):
         self.answers[f"{outcome}: {error}" if error else outcome] += 1
-        if facts:
-            connection = None if self.age is None else (self.number, self.opened)
-            self.history.append(Transaction(self.number, began - (self.age or 0), time.monotonic(), outcome, facts,
-                                            f"node {self.node}{f', {error}' if error else ''}", connection))
+        self.record(began, time.monotonic(), outcome, facts, error)
+
+    def record(self, began, ended, outcome, facts, remark):
+        if not facts:
+            return
+        connection = None if self.age is None else (self.number, self.opened)
+        # The C library confirms no read: unless a write is committed with it, it may be of any age.
+        if self.on_c and not self.wares.lut.is_c and (outcome == ROLLED_BACK or not any(fact[0] in WRITES for fact in facts)):
+            began = -math.inf
+        self.history.append(Transaction(self.number, began - (self.age or 0), ended, outcome, facts,
+                                        f"node {self.node}{' (C)' if self.on_c else ''}{f', {remark}' if remark else ''}", connection))
 
     def failed(self, error):
         """The outcome of what was refused or not answered; ends the connection unless it is of use."""
@@ -292,12 +315,15 @@ class Client(threading.Thread):
         return UNKNOWN
 
     def autocommit(self, operation):
+        """Whether it was done."""
         began = time.monotonic()
         try:
             facts = operation.told(self.run_sql(operation.sql, operation.params, operation.rows))
             self.note(began, OK, facts)
+            return True
         except (Refused, OSError, EOFError) as error:
             self.note(began, self.failed(error), operation.sent, error)
+            return False
 
     def plain_writes(self, count):
         """Writes whose answer tells nothing, so that they may be parts of a text."""
@@ -305,14 +331,14 @@ class Client(threading.Thread):
 
     def script(self):
         """Some transactions in one text, each by itself. A refusal that says that nothing was written speaks of all of them."""
-        operations = self.plain_writes(self.random.choice((3, 3, 10, 10, 600)))
+        operations = self.plain_writes(self.random.choice((3, 3, 10, 10, 10 if self.on_c else 600)))
         began, outcome, said = time.monotonic(), OK, None
         try:
             self.run_sql("; ".join(op.sql for op in operations), [param for op in operations for param in op.params])
         except (Refused, OSError, EOFError) as error:
             outcome, said = self.failed(error), error
-            # Who has to wait for others too long, or is interrupted, is told so in the middle.
-            if isinstance(error, Refused) and error.code in (5, 9):
+            # Who has to wait for others too long, or is interrupted, is told so in the middle. The C library says anything there.
+            if isinstance(error, Refused) and (error.code in (5, 9) or self.on_c):
                 outcome = UNKNOWN
         for operation in operations:
             self.note(began, outcome, operation.sent, said)
@@ -341,24 +367,65 @@ class Client(threading.Thread):
             operations += self.transfer()
         self.together(begin, operations, "ROLLBACK" if choice.random() < 0.1 else choice.choice(ends))
 
-    def together(self, begin, operations, end):
-        began, facts, sent, ending = time.monotonic(), [], [], False
+    def retry(self):
+        """Reads and then writes after a plain BEGIN, as Go's BeginTx makes it. After 517 the same statements come again, on this connection
+        or, as from a pool, on another one. Sometimes the next attempt finds nothing to write."""
+        choice = self.random
+        key, pooled = choice.randrange(REGISTERS), choice.random() < 0.5
+
+        def statements(writes):
+            yield self.read_registers()
+            if writes and key in self.known:
+                yield self.take(key)
+
+        for attempt in range(5):
+            error = self.together("BEGIN", statements(not attempt or choice.random() < 0.85), "COMMIT")
+            if not isinstance(error, Refused) or error.code != 517 or not self.conn or self.wares.calm:
+                return
+            self.answers[f"tried again on {'another' if pooled else 'the same'} connection"] += 1
+            if pooled and not self.change_connection():
+                return
+
+    def change_connection(self):
+        """To another one to the same node. The last one stays open and idle."""
+        idle, self.conn = self.conn, None
+        if self.idle:
+            self.idle.close()
+        self.idle = idle
         try:
-            self.run_sql(begin)
+            return self.go_to(self.node, idle.sock.gettimeout())
+        except (OSError, EOFError):
+            self.close()
+            return False
+
+    def together(self, begin, operations, end):
+        """Returns the error that ended it, if any. `begin` None: the caller has sent a plain BEGIN."""
+        began, statements, sent, ending, said = time.monotonic(), [], [], False, None
+        try:
+            if begin:
+                self.run_sql(begin)
             for operation in operations:
                 sent = operation.sent
-                facts += operation.told(self.run_sql(operation.sql, operation.params, operation.rows))
+                told = operation.told(self.run_sql(operation.sql, operation.params, operation.rows))
+                statements.append((operation.writes, told, time.monotonic()))
                 sent = []
             ending = True
             self.run_sql(end)
-            self.note(began, ROLLED_BACK if end == "ROLLBACK" else OK, facts)
+            outcome = ROLLED_BACK if end == "ROLLBACK" else OK
         except (Refused, OSError, EOFError) as error:
-            outcome = self.failed(error)
+            said = error
+        # Before the failure is dealt with, which may open the database anew.
+        since, answered, facts = read_at_once(statements, began, begin == "BEGIN IMMEDIATE", self.provisional)
+        self.record(since, answered, OK, facts, "as it was answered")
+        if said:
+            outcome = self.failed(said)
             # Nobody asked for it to be committed.
             outcome = outcome if ending and end != "ROLLBACK" else FAILED
             if self.conn and self.undo() and outcome == FAILED:
                 outcome = ROLLED_BACK
-            self.note(began, outcome, facts + sent, error)
+        whole = [fact for _, told, _ in statements for fact in told] + sent
+        self.note(began, outcome, [] if (whole, began) == (facts, since) else whole, said)
+        return said
 
     def undo(self):
         """Whether a ROLLBACK was acknowledged. Without a transaction it is refused, and right so."""

@@ -1,20 +1,36 @@
 """What is done to a cluster while clients work on it, and how it is made whole again."""
+import contextlib
 import random
+import threading
 import time
 
 import clients
 import members
-from members import SPARE, STANDBY, until
+import nodes
+from members import SPARE, STANDBY, Wrong, until
 
 CATCH_UP = 60.0
+# Seconds from the kill of one of our nodes until another library may start on its directory: that one knows nothing of its promise.
+DOWNGRADE_PAUSE = 1.0
 
 
 class Faults:
     """Each fault is a method that returns what ends it, if something has to."""
 
-    def __init__(self, cluster, wares, history, seed):
+    def __init__(self, cluster, wares, history, seed, reads="lease", other=None):
+        """`reads`: lease, quorum, or mixed for one of them at each start. `other`: the library that `roll` leads from and back to."""
         self.cluster, self.wares, self.history, self.random = cluster, wares, history, random.Random(seed)
         self.log, self.marks, self.paused = [], 0, set()
+        self.reads, self.other = reads, other
+        # The library that the nodes are being moved to, and how often all have arrived at one.
+        self.aim, self.rolls = wares.lut, 0
+        for n in cluster.members:
+            self.choose_reads(n)
+
+    def choose_reads(self, n):
+        reads = self.random.choice(("lease", "quorum")) if self.reads == "mixed" else self.reads
+        self.cluster.members[n].environment = {"LIBDQLITE_READS": reads}
+        return reads
 
     def say(self, text):
         self.log.append(f"{time.monotonic():.4f} {text}")
@@ -31,7 +47,31 @@ class Faults:
         return self.end(self.cluster.kill)
 
     def stop(self):
-        return self.end(self.cluster.stop)
+        return self.end(self.shut_down)
+
+    def is_excused(self, n):
+        """Whether the node runs on a C library that is not under test. That one aborts or hangs now and then, which counts as a kill."""
+        return self.cluster.members[n].lut is self.other and self.other.is_c
+
+    def shut_down(self, n):
+        try:
+            self.cluster.stop(n, 10 if self.is_excused(n) else 30)
+        except (Wrong, nodes.StartFailed) as error:
+            if not self.is_excused(n):
+                raise
+            self.say(f"{n} did not stop well: {str(error)[:80]!r}")
+
+    def revive(self):
+        """Starts the excused nodes again that have died."""
+        for n in self.cluster.live():
+            if self.is_excused(n) and self.cluster.members[n].host.process.poll() is not None:
+                self.say(f"{n} has died")
+                self.cluster.kill(n)
+                self.paused.discard(n)
+                self.start(n)
+
+    def until(self, what, condition, pause=0.03):
+        return until(what, CATCH_UP, lambda: self.revive() or condition(), pause)
 
     def end(self, how):
         n = self.victim()
@@ -48,10 +88,28 @@ class Faults:
             self.cluster.kill(n)
         return lambda: [self.start(n) for n in self.random.sample(victims, len(victims))]
 
-    def start(self, n):
+    def start(self, n, lut=None):
         if not self.cluster.members[n].alive():
-            self.say(f"start {n}")
-            self.cluster.start(n, wait=CATCH_UP)
+            lut = lut or self.cluster.members[n].lut
+            self.say(f"start {n} on {lut.label()}, reads by {self.choose_reads(n)}")
+            self.cluster.start(n, lut, wait=CATCH_UP)
+
+    def roll(self):
+        """A step of a rolling upgrade, or of the way back."""
+        behind = [n for n in self.cluster.live() if n not in self.paused and self.cluster.members[n].lut is not self.aim]
+        if behind:
+            self.move(self.random.choice(behind))
+
+    def move(self, n):
+        """Stops or kills a node, and starts it on the library that is aimed at as soon as that is allowed."""
+        how = self.random.choice((self.shut_down, self.cluster.kill))
+        self.say(f"{how.__name__} {n}, for another library")
+        how(n)
+        if how == self.cluster.kill and self.aim is self.other:
+            time.sleep(DOWNGRADE_PAUSE)
+        self.start(n, self.aim)
+        if all(member.lut is self.aim for member in self.cluster.members.values()):
+            self.aim, self.rolls = self.wares.lut if self.aim is self.other else self.other, self.rolls + 1
 
     def pause(self):
         n = self.victim()
@@ -140,6 +198,102 @@ class Faults:
         self.heal()
         self.wares.calm = False
 
+    def depose(self):
+        """The leader is paused, cut off, or both. Another one is elected and writes; then the old one is asked, also before it goes on."""
+        pauses, how = self.random.choice(((True, None), (True, "hold"), (True, "drop"), (False, "hold"), (False, "drop")))
+        with self.watched() as (leader, others, ask):
+            self.say(f"depose: {leader}{' is paused' if pauses else ''}{f', links {how}' if how else ''}")
+            if pauses:
+                self.paused.add(leader)
+                self.cluster.pause(leader)
+            if how:
+                self.cluster.cut(leader, how=how)
+            self.overwrite(others)
+            ask()
+            if pauses:
+                # For the requests to reach its sockets.
+                time.sleep(0.05)
+                self.resume(leader)
+                ask()
+
+    def forget(self):
+        """The leader has just a majority left. It is cut off from that, too, and one of these followers restarts at once: it must not help
+        to elect another while the leader relies on its promise."""
+        with self.watched() as (leader, others, ask):
+            self.random.shuffle(others)
+            n, eager = others[0], others[len(self.cluster.members) // 2:]
+            self.say(f"forget: {leader} is cut off from {eager}")
+            self.cluster.cut(leader, eager)
+            # Until these ask for votes.
+            time.sleep(2 * self.cluster.election)
+            self.say(f"forget: {leader} is cut off, {n} restarts")
+            self.cluster.cut(leader)
+            if self.other and self.cluster.members[n].lut is not self.aim:
+                self.move(n)
+            else:
+                self.cluster.kill(n)
+                self.start(n)
+            self.overwrite(others)
+            ask()
+
+    @contextlib.contextmanager
+    def watched(self):
+        """Gives the leader of a whole cluster, the others, and a function that sends reads to that leader without waiting for answers.
+        Their connections are opened before, and nothing else is under way, as in a duel."""
+        self.wares.calm = True
+        time.sleep(self.cluster.election)
+        leader, threads = self.cluster.leader(CATCH_UP), []
+        readers = [clients.Client(f"reader {at}", self.cluster, self.wares, self.history, self.random.random()) for at in range(6)]
+
+        def alone(reader):
+            reader.autocommit(reader.read_registers())
+
+        def within(begin):
+            return lambda reader: reader.together(begin, [reader.read_registers()], "COMMIT")
+
+        # The second has sent its BEGIN before: a transaction takes its version with its first read.
+        waiting = list(zip(readers, (alone, within(None), within("BEGIN IMMEDIATE")) * 2))
+
+        def ask():
+            for reader, read in waiting[:3]:
+                if reader.conn:
+                    threads.append(threading.Thread(target=reader.run, args=(lambda reader=reader, read=read: read(reader),), daemon=True))
+                    threads[-1].start()
+            del waiting[:3]
+
+        try:
+            for at, reader in enumerate(readers):
+                try:
+                    if reader.go_to(leader, 6 * self.cluster.election):
+                        alone(reader)
+                    if reader.conn and at % 3 == 1:
+                        reader.run_sql("BEGIN")
+                except (clients.Refused, OSError, EOFError):
+                    reader.close()
+            yield leader, [n for n in self.cluster.live() if n != leader], ask
+            for thread in threads:
+                thread.join(CATCH_UP)
+        finally:
+            for reader in readers:
+                reader.close()
+        self.heal()
+        self.wares.calm = False
+
+    def overwrite(self, among):
+        """Changes a register through one of these nodes, as soon as one leads."""
+        writer = clients.Client("writer", self.cluster, self.wares, self.history, self.random.random())
+
+        def written():
+            try:
+                leader = self.cluster.leader_now(among)
+                return leader and writer.go_to(leader, 6 * self.cluster.election) and writer.autocommit(writer.overwrite(clients.LEASE))
+            except (OSError, EOFError):
+                return False
+
+        self.until(f"a write on one of {among}", written, 0.005)
+        self.say(f"{writer.node} leads and has written")
+        writer.close()
+
     @staticmethod
     def lease(client):
         """Takes the lease, if the client gets that far."""
@@ -152,13 +306,16 @@ class Faults:
         """One or two faults at a time, for a while."""
         faults = [self.kill, self.kill, self.pause, self.pause, self.cut, self.cut, self.cut, self.stop, self.slow, self.transfer, self.transfer,
                   self.change, self.kill_all]
-        if self.random.random() < 0.15:
+        aimed = self.random.random()
+        if aimed < 0.3:
             # Without the leader there must be a majority.
             self.whole()
-            self.duel()
+            (self.duel if aimed < 0.15 else self.depose if aimed < 0.24 else self.forget)()
             return
-        endings = []
-        for fault in self.random.sample(faults, self.random.choice((1, 1, 2, 3))):
+        endings, chosen = [], self.random.sample(faults, self.random.choice((1, 1, 2, 3)))
+        if self.other:
+            chosen.insert(self.random.randint(0, len(chosen)), self.roll)
+        for fault in chosen:
             endings.append(fault())
             time.sleep(self.random.uniform(0, self.cluster.election))
         time.sleep(self.random.uniform(0, 4 * self.cluster.election))
@@ -167,6 +324,7 @@ class Faults:
             if end:
                 end()
                 time.sleep(self.random.uniform(0, self.cluster.election / 2))
+        self.revive()
         self.cluster.check_alive()
 
     def whole(self):
@@ -176,14 +334,18 @@ class Faults:
         self.heal()
         for n in self.cluster.members:
             self.start(n)
+        self.revive()
         began = time.monotonic()
+        # The C library has no queue of writers: beside the clients, the mark would hardly ever get its turn.
+        self.wares.calm = any(member.lut.is_c for member in self.cluster.members.values())
         for n in self.cluster.members:
             self.cluster.join(n, seconds=CATCH_UP)
         self.marks += 1
         mark = f"mark-{self.marks}."
-        until("a write", CATCH_UP, lambda: self.write(f"INSERT INTO marks VALUES('{mark}')"))
+        self.until("a write", lambda: self.write(f"INSERT INTO marks VALUES('{mark}')"))
         for n in self.cluster.members:
-            until(lambda: f"node {n} has what was written after all faults", CATCH_UP, lambda: self.holds(n, mark.encode()), 0.1)
+            self.until(lambda: f"node {n} has what was written after all faults", lambda: self.holds(n, mark.encode()), 0.1)
+        self.wares.calm = False
         self.say(f"whole after {time.monotonic() - began:.1f} s")
 
     def write(self, sql):
