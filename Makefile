@@ -309,7 +309,7 @@ go-test: shared
 # A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
 # (tests/system/crash/identities without --short for all cases). Last whole histories: random transactions on a cluster under all kinds of faults,
-# checked for strict serialisability; with planted stale reads first.
+# checked for strict serialisability; with planted stale reads first, and in the end with delay between the nodes, in both modes of reading.
 PAUSES ?= 6
 crash-test: shared
 	tests/system/crash/faults '$(abspath $(DIST))'
@@ -320,6 +320,8 @@ crash-test: shared
 	tests/system/histories/checker_test.py
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 5 --nodes 3 --plant
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --delay 4 --reads lease
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --delay 4 --reads quorum
 
 # Says so where Debian's packages of the C library cannot be fetched.
 interop-test: shared
@@ -381,10 +383,18 @@ soak-race: shared
 soak-cluster: shared
 	tests/system/interop/cluster '$(abspath $(DIST))' --long $(if $(ROWS),--rows $(ROWS))
 
-# An episode takes a minute.
+# An episode takes a minute; each run has a sixth of them. The last two are rolling upgrades and back: from the C library, and from the last
+# commit without leases. Says so where git does not have that one.
 EPISODES ?= 240
+BEFORE_LEASES := bd4d8c1
+HISTORIES = tests/system/histories/run '$(abspath $(DIST))' --episodes $$((($(EPISODES) + 5) / 6))
 soak-histories: shared
-	tests/system/histories/run '$(abspath $(DIST))' --episodes $(EPISODES)
+	$(HISTORIES)
+	$(HISTORIES) --delay 10
+	$(HISTORIES) --delay 4 --reads quorum
+	$(HISTORIES) --delay 2 --reads mixed
+	$(HISTORIES) --delay 2 --other sid
+	older=$$(PROFILE='$(PROFILE)' tools/build-commit $(BEFORE_LEASES)) && { [ -z "$$older" ] || $(HISTORIES) --delay 2 --other "$$older"; }
 
 soak-sessions: shared
 	tests/system/sessions/run '$(abspath $(DIST))' --seconds 3600 --steps 100
