@@ -201,8 +201,9 @@ int cowsql_node_handover(struct cowsql_node *n);
 /**
  * Stop serving: close all connections, finish all files, release the data directory.
  *
- * Blocks until that is done. Returns COWSQL_MISUSE where the node does not run. It may be called from any thread
- * but those that run the connect function.
+ * Blocks until that is done, and on a follower until its promise to the leader's lease is over: 0.9 seconds at most.
+ * Returns COWSQL_MISUSE where the node does not run. It may be called from any thread but those that run the connect
+ * function.
  */
 COWSQL_API
 int cowsql_node_stop(struct cowsql_node *n);
@@ -411,7 +412,7 @@ COWSQL_API cowsql_node_id cowsql_server_get_id(struct cowsql_server *server);
 
 /**
  * Hand the server's duties over to others before it is stopped: see cowsql_node_handover(). Stopping alone does
- * not; then the others find out by themselves, an election timeout later.
+ * not; then the others find out by themselves, and clients wait for an election.
  */
 COWSQL_API
 int cowsql_server_handover(struct cowsql_server *server);

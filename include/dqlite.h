@@ -214,8 +214,9 @@ int dqlite_node_handover(struct dqlite_node *n);
 /**
  * Stop serving: close all connections, finish all files, release the data directory.
  *
- * Blocks until that is done. Returns DQLITE_MISUSE where the node does not run. It may be called from any thread
- * but those that run the connect function.
+ * Blocks until that is done, and on a follower until its promise to the leader's lease is over: 0.9 seconds at most.
+ * Returns DQLITE_MISUSE where the node does not run. It may be called from any thread but those that run the connect
+ * function.
  */
 DQLITE_API
 int dqlite_node_stop(struct dqlite_node *n);
@@ -479,7 +480,7 @@ DQLITE_API dqlite_node_id dqlite_server_get_id(struct dqlite_server *server);
 
 /**
  * Hand the server's duties over to others before it is stopped: see dqlite_node_handover(). Stopping alone does
- * not; then the others find out by themselves, an election timeout later.
+ * not; then the others find out by themselves, and clients wait for an election.
  */
 DQLITE_API
 int dqlite_server_handover(struct dqlite_server *server);

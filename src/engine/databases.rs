@@ -2,7 +2,7 @@
 //! commit.
 //!
 //! Invariant: a reply that reports a write, or a read of an uncommitted version, leaves only when that
-//! version is committed. Databases are kept in the order in which this node learned of them, which is their
+//! version is committed, unless the core sends it as provisional. Databases are kept in the order in which this node learned of them, which is their
 //! order in snapshots.
 
 mod marks;

@@ -91,8 +91,9 @@ pub unsafe extern "C" fn dqlite_node_handover(n: *mut dqlite_node) -> c_int {
 
 /// Stop serving: close all connections, finish all files, release the data directory.
 ///
-/// Blocks until that is done. Returns DQLITE_MISUSE where the node does not run. It may be called from any thread
-/// but those that run the connect function.
+/// Blocks until that is done, and on a follower until its promise to the leader's lease is over: 0.9 seconds at most.
+/// Returns DQLITE_MISUSE where the node does not run. It may be called from any thread but those that run the connect
+/// function.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_stop(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.

@@ -165,7 +165,7 @@ pub unsafe extern "C" fn dqlite_server_get_id(server: *mut dqlite_server) -> dql
 }
 
 /// Hand the server's duties over to others before it is stopped: see dqlite_node_handover(). Stopping alone does
-/// not; then the others find out by themselves, an election timeout later.
+/// not; then the others find out by themselves, and clients wait for an election.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_handover(server: *mut dqlite_server) -> c_int {
     // SAFETY: the caller passes null or a live handle.

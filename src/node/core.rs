@@ -1,8 +1,9 @@
 //! Core: the state machine of a node. Events come in through `handle_*`, effects go out through
 //! [`Core::poll_effect`], time is an argument.
 //!
-//! Invariants: a reply that depends on a version leaves only when that version is committed. A request gets
-//! exactly one reply or a closed connection. Loops that create effects run in a fixed order.
+//! Invariants: a reply that depends on a version leaves only when that version is committed, unless it is
+//! provisional (`clients/transactions.rs`). A request gets exactly one reply or a closed connection.
+//! Loops that create effects run in a fixed order.
 //!
 //! `impl Core` stands in these files:
 //! - here: `handle_time`, `handle_sql_waits`, `handle_persisted`, `handle_persist_failed`, `.._send_failed`
