@@ -44,13 +44,14 @@ pub const WRITER_PLACE_KEPT: Duration = Duration::from_millis(250);
 pub const IDLE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the first read of a transaction that is expected to write waits for the write lock; then it reads without.
-/// The lock's holder may be the same program, waiting for this read.
-pub const RESERVATION_WAIT_MAX: Duration = Duration::from_secs(1);
+/// That is enough for 160 such transactions where replication takes 12 ms.
+pub const RESERVATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long such a transaction keeps others waiting without asking to write; then they go first.
 pub const RESERVATION_MAX: Duration = Duration::from_secs(1);
 
-/// The same between two of its statements.
+/// The same between two of its statements. It waits no longer than this for an idle transaction either: that may be
+/// the same program's.
 pub const RESERVATION_IDLE_MAX: Duration = Duration::from_millis(250);
 
 /// Kinds of transactions per database of which the node remembers whether they write; with more it forgets some.

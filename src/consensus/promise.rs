@@ -90,7 +90,6 @@ impl Consensus {
 
     /// Seeded bug: a tick that is made up for after a pause shortens the promise.
     pub(super) fn count_tick_against_promise(&mut self) {
-        let tick = u64::try_from(self.tick.as_nanos()).unwrap_or(0);
-        self.promise.made = Time(self.promise.made.0.saturating_sub(tick));
+        self.promise.made = self.promise.made.before(self.tick);
     }
 }

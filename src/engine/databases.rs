@@ -365,11 +365,11 @@ impl Databases {
     }
 
     /// Removes the connection from the queue, with its write lock and its waiting reply.
-    pub fn forget(&mut self, db: DatabaseId, conn: ConnectionId) {
+    pub fn forget(&mut self, db: DatabaseId, conn: ConnectionId, now: Time) {
         if let Some(state) = self.get_mut(db) {
             state.held.retain(|&(_, held)| held != conn);
             state.queue.handle_gone(conn);
-            state.forecasts.handle_gone(conn);
+            state.forecasts.handle_gone(conn, now);
         }
     }
 

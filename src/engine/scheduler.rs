@@ -6,16 +6,16 @@
 //! while an explicit transaction has the write lock. The queue runs nothing and does not know SQLite. The
 //! lock itself is in the page store; this queue only decides which connection may try next.
 //!
-//! A transaction that is only expected to write waits in the same queue, for a *reservation*. It is never refused, and
-//! no other waiter is refused because of it.
+//! A transaction that is only expected to write waits for a *reservation*. It is never refused, causes no rollback, and
+//! gives way before a writer would be refused because of it.
 
 mod reservation;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::base::{Time, limits};
-use reservation::Reservation;
+use reservation::{Applicants, Reservation};
 
 /// Identifies a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,6 +40,8 @@ pub enum QueueEffect {
     Reserved(ConnectionId),
     /// The connection has waited long enough for a reservation, and reads without one.
     NotReserved(ConnectionId),
+    /// The connection has kept others waiting for too long without writing, and has lost its reservation.
+    Lapsed(ConnectionId),
     /// The connection's busy timeout has passed: its request fails with code 5, `database is locked`.
     Busy(ConnectionId),
     /// The connection idled with the write lock while others waited: its transaction is rolled back.
@@ -53,7 +55,7 @@ impl QueueEffect {
             Self::Grant(conn) | Self::Reserved(conn) | Self::NotReserved(conn) | Self::Busy(conn) => {
                 conn == waiter
             }
-            Self::RollBack(_) => false,
+            Self::RollBack(_) | Self::Lapsed(_) => false,
         }
     }
 }
@@ -83,8 +85,7 @@ pub struct WriteQueue {
     granted: BTreeMap<ConnectionId, Time>,
     /// Connections that wait for a shorter time than the others, and until when.
     hurried: BTreeMap<ConnectionId, Time>,
-    /// Waiters that want a reservation. All of them are hurried.
-    reserving: BTreeSet<ConnectionId>,
+    applicants: Applicants,
     /// Places of those that were refused and may try again, and until when they are kept.
     kept: BTreeMap<ConnectionId, (Time, Time)>,
     effects: VecDeque<QueueEffect>,
@@ -101,7 +102,7 @@ impl WriteQueue {
             waiting: VecDeque::new(),
             granted: BTreeMap::new(),
             hurried: BTreeMap::new(),
-            reserving: BTreeSet::new(),
+            applicants: Applicants::default(),
             kept: BTreeMap::new(),
             effects: VecDeque::new(),
         }
@@ -114,8 +115,9 @@ impl WriteQueue {
                 self.holder = Holder::Transaction(conn, None);
                 self.effects.push_back(QueueEffect::Grant(conn));
             }
-            Holder::Reserved(owner, _) if owner == conn => {
-                self.holder = Holder::Running(conn);
+            // The statement may need no write lock after all, as for a temporary table.
+            Holder::Reserved(owner, ref mut reservation) if owner == conn => {
+                reservation.set_idle(None);
                 self.effects.push_back(QueueEffect::Grant(conn));
             }
             Holder::Transaction(..) if self.timeouts.wait.is_zero() => self.refuse(conn),
@@ -150,9 +152,7 @@ impl WriteQueue {
 
     /// The transaction of `conn` is about to read, and is expected to write later.
     pub fn handle_reservation_request(&mut self, conn: ConnectionId, now: Time) {
-        self.reserving.insert(conn);
-        self.hurried.insert(conn, now.after(self.timeouts.wait.min(limits::RESERVATION_WAIT_MAX)));
-        self.waiting.push_back((conn, now.after(self.timeouts.wait)));
+        self.applicants.push(conn, now);
         self.grant_next();
     }
 
@@ -171,13 +171,12 @@ impl WriteQueue {
         self.reservation_of(conn).into_iter().for_each(|reservation| reservation.stop(now));
     }
 
-    /// The reservation of `conn`, if it has one, ends unused. Writers get back the time that they waited for it.
-    pub fn end_reservation(&mut self, conn: ConnectionId, now: Time) {
-        let Some(spent) = self.reservation_of(conn).map(|reservation| reservation.spent(now)) else { return };
-        let latest = now.after(self.timeouts.wait);
-        self.waiting.iter_mut().for_each(|(_, deadline)| *deadline = deadline.after(spent).min(latest));
-        self.holder = Holder::Nobody;
-        self.grant_next();
+    /// Ends the reservation of `conn`, if it has one.
+    pub fn end_reservation(&mut self, conn: ConnectionId) {
+        if self.is_reserved_by(conn) {
+            self.holder = Holder::Nobody;
+            self.grant_next();
+        }
     }
 
     fn reservation_of(&mut self, conn: ConnectionId) -> Option<&mut Reservation> {
@@ -291,12 +290,18 @@ impl WriteQueue {
     /// Refuses waiters whose deadline has passed while a transaction has the write lock, and rolls back a
     /// transaction that idled too long. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Time) {
-        self.refuse_hurried(now);
-        if let Some(owner) =
-            self.holder().filter(|_| self.reservation_timeout().is_some_and(|end| end <= now))
+        if let Holder::Reserved(owner, reservation) = self.holder
+            && self.reservation_timeout().is_some_and(|end| end <= now)
         {
-            self.end_reservation(owner, now);
+            if reservation.end().is_some_and(|end| end <= now) {
+                self.effects.push_back(QueueEffect::Lapsed(owner));
+            }
+            self.end_reservation(owner);
         }
+        while self.applicants_timeout().is_some_and(|end| end <= now) {
+            self.effects.extend(self.applicants.pop().map(QueueEffect::NotReserved));
+        }
+        self.refuse_hurried(now);
         let Holder::Transaction(owner, idle_since) = self.holder else { return };
         while let Some(&(conn, deadline)) = self.waiting.front()
             && deadline <= now
@@ -316,14 +321,30 @@ impl WriteQueue {
     /// When [`Self::handle_timeout`] has something to do next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
-        let hurried = self.hurried.iter().filter(|(conn, _)| !self.granted.contains_key(conn));
-        let hurried = hurried.map(|(_, deadline)| *deadline).min();
-        Time::earliest([self.transaction_timeout(), self.reservation_timeout(), hurried])
+        Time::earliest([
+            self.transaction_timeout(),
+            self.reservation_timeout(),
+            self.applicants_timeout(),
+            self.hurried_timeout(),
+        ])
     }
 
+    fn hurried_timeout(&self) -> Option<Time> {
+        let hurried = self.hurried.iter().filter(|(conn, _)| !self.granted.contains_key(conn));
+        hurried.map(|(_, deadline)| *deadline).min()
+    }
+
+    /// A reservation also ends when a writer has waited for half of its busy timeout, or a hurried one for all of it.
     fn reservation_timeout(&self) -> Option<Time> {
         let Holder::Reserved(_, reservation) = self.holder else { return None };
-        reservation.end().filter(|_| !self.waiting.is_empty())
+        let halfway = |&(_, deadline): &(_, Time)| deadline.before(self.timeouts.wait / 2);
+        let end = reservation.end().filter(|_| self.waiting() > 0);
+        Time::earliest([end, self.waiting.front().map(halfway), self.hurried_timeout()])
+    }
+
+    fn applicants_timeout(&self) -> Option<Time> {
+        let idle = if let Holder::Transaction(_, since) = self.holder { since } else { None };
+        self.applicants.poll_timeout(self.timeouts.wait, idle)
     }
 
     fn transaction_timeout(&self) -> Option<Time> {
@@ -341,7 +362,7 @@ impl WriteQueue {
     /// Number of waiting connections.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.applicants.len()
     }
 
     /// The connection that has the write lock, or may try to take it.
@@ -373,7 +394,7 @@ impl WriteQueue {
         self.effects.retain(|effect| !effect.is_answer_to(conn));
         self.granted.remove(&conn);
         self.hurried.remove(&conn);
-        self.reserving.remove(&conn);
+        self.applicants.remove(conn);
         self.kept.remove(&conn);
     }
 
@@ -394,12 +415,7 @@ impl WriteQueue {
     /// Ends the request of `conn`, which is not in `waiting` any more.
     fn refuse(&mut self, conn: ConnectionId) {
         self.hurried.remove(&conn);
-        let reserves = self.reserving.remove(&conn);
-        self.effects.push_back(if reserves {
-            QueueEffect::NotReserved(conn)
-        } else {
-            QueueEffect::Busy(conn)
-        });
+        self.effects.push_back(QueueEffect::Busy(conn));
     }
 
     fn insert(&mut self, conn: ConnectionId, deadline: Time) {
@@ -408,15 +424,13 @@ impl WriteQueue {
     }
 
     fn grant_next(&mut self) {
-        if self.holder == Holder::Nobody
-            && !self.paused
-            && let Some((conn, deadline)) = self.waiting.pop_front()
-        {
-            if self.reserving.remove(&conn) {
-                self.hurried.remove(&conn);
-                self.holder = Holder::Reserved(conn, Reservation::default());
-                return self.effects.push_back(QueueEffect::Reserved(conn));
-            }
+        if self.holder != Holder::Nobody || self.paused {
+            return;
+        }
+        if let Some(conn) = self.applicants.take_turn(self.waiting.len()) {
+            self.holder = Holder::Reserved(conn, Reservation::default());
+            self.effects.push_back(QueueEffect::Reserved(conn));
+        } else if let Some((conn, deadline)) = self.waiting.pop_front() {
             self.granted.insert(conn, deadline);
             self.holder = Holder::Running(conn);
             self.effects.push_back(QueueEffect::Grant(conn));

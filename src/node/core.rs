@@ -475,6 +475,7 @@ impl Core {
         for conn in self.databases.discard_speculative() {
             self.fail_held(conn);
         }
+        self.roll_back_provisional();
         self.fail_lost_changes(lost_from, now);
     }
 

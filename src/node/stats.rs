@@ -142,7 +142,7 @@ pub struct NodeStats {
     pub reads_by_quorum: u64,
     /// Transactions for which the write lock was reserved before their first read.
     pub reservations: u64,
-    /// Those of them that ended without writing.
+    /// Reservations that ended without a write.
     pub reservations_unused: u64,
     /// Readers that were stopped because they kept too much memory.
     pub readers_stopped: u64,

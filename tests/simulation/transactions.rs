@@ -144,6 +144,21 @@ fn the_end_of_a_transaction_fails_if_what_it_read_is_lost() {
 }
 
 #[test]
+fn nothing_runs_behind_the_end_of_a_transaction_that_has_read_lost_rows() {
+    let mut clients = Clients::new(Reads::Lease);
+    clients.node.disk.set_capacity(Some(clients.node.disk.used_bytes()));
+    clients.expect(1, &[("CREATE TABLE large AS SELECT randomblob(100000)", WAITS)]);
+    clients.expect(2, &[("BEGIN IMMEDIATE", "ok")]);
+    clients.sync();
+    clients.node.disk.set_capacity(None);
+    clients.node.pass(limits::DISK_SPACE_RETRY);
+    clients.sync();
+    clients.expect(2, &[("ROLLBACK; UPDATE t SET n = 7", "error 13")]);
+    clients.commit(3, WRITE);
+    clients.expect(3, &[(READ, "1")]);
+}
+
+#[test]
 fn other_transactions_and_all_in_quorum_mode_see_committed_data_only() {
     let mut clients = Clients::new(Reads::Lease);
     clients.expect(1, &[(WRITE, WAITS)]);
@@ -197,7 +212,7 @@ fn a_program_that_holds_the_lock_on_one_connection_still_reads_on_another() {
     let mut clients = Clients::with_refusal(Reads::Lease);
     clients.expect(2, &[("BEGIN IMMEDIATE", "ok"), (WRITE, "ok")]);
     clients.expect(1, &[("BEGIN", "ok"), (READ, WAITS)]);
-    clients.node.pass(limits::RESERVATION_WAIT_MAX);
+    clients.node.pass(limits::RESERVATION_IDLE_MAX);
     assert_eq!(clients.answer(1), "1");
     clients.expect(1, &[("COMMIT", "ok"), ("BEGIN", "ok"), (READ, "1")]);
 }

@@ -8,6 +8,9 @@ enum Does {
     Read,
     Write,
     IsRefused,
+    GivesUpAndReads,
+    LapsesAndIsRefused,
+    Leaves,
 }
 
 fn statement(sql: &str, value: i64) -> Fingerprint {
@@ -16,15 +19,31 @@ fn statement(sql: &str, value: i64) -> Fingerprint {
 
 /// Runs a transaction, and returns what was expected of it.
 fn run(forecasts: &mut Forecasts, conn: u64, first: Fingerprint, does: Does) -> Forecast {
-    let conn = ConnectionId(conn);
-    forecasts.handle_first_read(conn, first);
-    let forecast = forecasts.forecast(conn);
+    run_at(forecasts, conn, first, does, 0)
+}
+
+fn at(ms: u64) -> Time {
+    Time(0).after(Duration::from_millis(ms))
+}
+
+fn run_at(forecasts: &mut Forecasts, conn: u64, first: Fingerprint, does: Does, ms: u64) -> Forecast {
+    let (conn, now) = (ConnectionId(conn), at(ms));
+    let forecast = forecasts.handle_first_read(conn, first, now);
+    assert_eq!(forecasts.expects_write(conn, now), forecast == Forecast::Writes);
     match does {
         Does::Read => {}
         Does::Write => forecasts.handle_write(conn),
-        Does::IsRefused => forecasts.handle_refused(conn),
+        Does::IsRefused => forecasts.handle_refused(conn, now),
+        Does::GivesUpAndReads => forecasts.handle_gave_up(conn),
+        Does::LapsesAndIsRefused => {
+            if forecast == Forecast::Writes {
+                forecasts.handle_lapsed(conn, now);
+            }
+            forecasts.handle_refused(conn, now);
+        }
+        Does::Leaves => forecasts.handle_gone(conn, now),
     }
-    forecasts.handle_end(conn);
+    forecasts.handle_end(conn, now);
     forecast
 }
 
@@ -99,8 +118,48 @@ fn clients_cannot_fill_the_memory() {
     for number in 0..5000 {
         let does = if number % 3 == 0 { Does::Read } else { Does::IsRefused };
         run(&mut forecasts, number, statement(&format!("SELECT a FROM t{number}"), 0), does);
-        forecasts.handle_gone(ConnectionId(number));
+        forecasts.handle_gone(ConnectionId(number), at(0));
     }
     assert!(forecasts.kinds.len() <= FORECAST_KINDS_MAX);
     assert_eq!((forecasts.refused.len(), forecasts.connections.len()), (FORECAST_RETRIES_MAX, 0));
+}
+
+#[test]
+fn a_retry_that_does_not_come_soon_is_forgotten() {
+    let mut forecasts = Forecasts::default();
+    run(&mut forecasts, 1, statement(QUERY, 7), Does::IsRefused);
+    assert_eq!(run_at(&mut forecasts, 1, statement(QUERY, 7), Does::Read, 2000), Forecast::Unknown);
+}
+
+/// Five readers a second beside 100 writers, all on the same connections.
+#[test]
+fn occasional_readers_are_held_up_ever_more_rarely() {
+    for reader in [Does::Read, Does::Leaves] {
+        let mut forecasts = Forecasts::default();
+        run(&mut forecasts, 0, statement(QUERY, 0), Does::IsRefused);
+        let mut held_up = 0;
+        for step in 0..6000 {
+            let does = if step % 20 == 19 { reader } else { Does::Write };
+            let forecast = run_at(&mut forecasts, step % 3, statement(QUERY, 1), does, 10 * step);
+            held_up += usize::from(step % 20 == 19 && forecast == Forecast::Writes);
+        }
+        assert!((1..=10).contains(&held_up), "{held_up} of 300");
+    }
+}
+
+#[test]
+fn guesses_that_hold_somebody_up_for_long_become_rare_also_for_retries() {
+    for does in [Does::GivesUpAndReads, Does::LapsesAndIsRefused] {
+        let (mut forecasts, same) = (Forecasts::default(), statement(QUERY, 0));
+        let mut guesses = Vec::new();
+        for ms in (0..30_000).step_by(250) {
+            run_at(&mut forecasts, 1, same, Does::IsRefused, ms);
+            let conn = ConnectionId(1);
+            if forecasts.handle_first_read(conn, same, at(ms)) == Forecast::Writes {
+                run_at(&mut forecasts, 1, same, does, ms);
+                guesses.push(ms);
+            }
+        }
+        assert_eq!(guesses, [0, 250, 1250, 5250, 21_250]);
+    }
 }

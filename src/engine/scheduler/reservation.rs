@@ -1,12 +1,14 @@
-//! Reservation of the write lock for a transaction that is expected to write, but has not asked to.
+//! Reservations of the write lock for transactions that are expected to write, but have not asked to.
 //!
 //! The expectation may be wrong, so others wait for a reservation only briefly. Time in which its reply waits for the
 //! cluster does not count: that is not the client's doing, and may be long on a slow network.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::ConnectionId;
 use crate::base::Time;
-use crate::base::limits::{RESERVATION_IDLE_MAX, RESERVATION_MAX};
+use crate::base::limits::{RESERVATION_IDLE_MAX, RESERVATION_MAX, RESERVATION_WAIT_MAX};
 
 /// The clock of a reservation. It begins stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,7 +23,7 @@ pub(super) struct Reservation {
 
 impl Reservation {
     pub(super) fn stop(&mut self, now: Time) {
-        (self.spent, self.since) = (self.spent(now), None);
+        self.spent += self.since.take().map_or(Duration::ZERO, |since| now.since(since));
     }
 
     pub(super) fn run(&mut self, now: Time) {
@@ -35,13 +37,57 @@ impl Reservation {
         self.idle_since = since;
     }
 
-    pub(super) fn spent(&self, now: Time) -> Duration {
-        self.spent + self.since.map_or(Duration::ZERO, |since| now.since(since))
-    }
-
     /// When the reservation ends if others wait.
     pub(super) fn end(&self) -> Option<Time> {
         let end = self.since?.after(RESERVATION_MAX.saturating_sub(self.spent));
         Some(self.idle_since.map_or(end, |idle| end.min(idle.after(RESERVATION_IDLE_MAX))))
+    }
+}
+
+/// Transactions that wait for a reservation.
+///
+/// Each reservation takes a round of replication, while writers share one. So all writers that wait go before the
+/// next reservation, but not those that come later.
+#[derive(Debug, Default)]
+pub(super) struct Applicants {
+    /// Each with the time of its arrival, in that order.
+    waiting: VecDeque<(ConnectionId, Time)>,
+    /// Writers that still go first, once they are counted.
+    writers_first: Option<usize>,
+}
+
+impl Applicants {
+    pub(super) fn push(&mut self, conn: ConnectionId, now: Time) {
+        self.waiting.push_back((conn, now));
+    }
+
+    pub(super) fn remove(&mut self, conn: ConnectionId) {
+        self.waiting.retain(|(waiter, _)| *waiter != conn);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// The write lock is free, and so many writers wait. Returns who gets a reservation, unless a writer goes first.
+    pub(super) fn take_turn(&mut self, writers: usize) -> Option<ConnectionId> {
+        let first = self.writers_first.take().unwrap_or(writers).min(writers);
+        if first > 0 && !self.waiting.is_empty() {
+            self.writers_first = Some(first - 1);
+            return None;
+        }
+        self.waiting.pop_front().map(|(conn, _)| conn)
+    }
+
+    /// When the first one gives up. `holder_idle`: since when the transaction with the write lock is idle. It may
+    /// belong to the same program, and wait for that read.
+    pub(super) fn poll_timeout(&self, busy_timeout: Duration, holder_idle: Option<Time>) -> Option<Time> {
+        let &(_, arrived) = self.waiting.front()?;
+        let idle = holder_idle.map(|since| since.max(arrived).after(RESERVATION_IDLE_MAX));
+        Time::earliest([Some(arrived.after(busy_timeout.min(RESERVATION_WAIT_MAX))), idle])
+    }
+
+    pub(super) fn pop(&mut self) -> Option<ConnectionId> {
+        self.waiting.pop_front().map(|(conn, _)| conn)
     }
 }

@@ -286,6 +286,10 @@ fn a_transaction_with_a_reservation_writes_before_those_that_came_later() {
     queue.handle_done(A, false, at(1));
     queue.handle_request(A, at(2));
     assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
+    // That statement wrote to a temporary table.
+    queue.handle_done(A, false, at(2));
+    queue.handle_request(A, at(2));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
     queue.handle_done(A, true, at(3));
     queue.handle_done(A, false, at(4));
     assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
@@ -299,7 +303,7 @@ fn writers_wait_only_briefly_for_a_reservation_whether_it_idles_or_works() {
     let end = at(5).after(limits::RESERVATION_IDLE_MAX);
     assert_eq!(queue.poll_timeout(), Some(end));
     queue.handle_timeout(end);
-    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+    assert_eq!(drain(&mut queue), [QueueEffect::Lapsed(A), QueueEffect::Grant(B)]);
 }
 
 #[test]
@@ -307,7 +311,7 @@ fn a_reservation_lasts_while_nobody_waits_or_its_reply_waits_for_the_cluster() {
     let mut queue = reserved(10_000);
     queue.handle_done(A, false, at(5));
     queue.stop_reservation(A, at(5));
-    assert_eq!(queue.poll_timeout(), None);
+    assert_eq!(queue.poll_timeout(), Some(at(5000)), "half of the writer's busy timeout");
     queue.run_reservation(A, at(3000));
     assert_eq!(queue.poll_timeout(), Some(at(3000).after(limits::RESERVATION_IDLE_MAX)));
     queue.handle_withdrawn(B, at(3001));
@@ -316,26 +320,48 @@ fn a_reservation_lasts_while_nobody_waits_or_its_reply_waits_for_the_cluster() {
 }
 
 #[test]
-fn an_unused_reservation_costs_no_writer_its_busy_timeout() {
+fn a_reservation_gives_way_before_a_writer_would_be_refused() {
     let mut queue = reserved(100);
-    queue.handle_request(C, at(0));
-    queue.handle_timeout(at(200));
-    assert_eq!(drain(&mut queue), []);
-    queue.end_reservation(A, at(200));
-    queue.handle_done(B, true, at(200));
-    assert_eq!((drain(&mut queue), queue.poll_timeout()), (vec![QueueEffect::Grant(B)], Some(at(300))));
+    queue.stop_reservation(A, at(1));
+    assert_eq!(queue.poll_timeout(), Some(at(50)));
+    queue.handle_timeout(at(50));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+
+    let mut queue = reserved(10_000);
+    queue.handle_withdrawn(B, at(0));
+    queue.handle_request_within(C, Some(MS), at(0));
+    queue.handle_timeout(at(1));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(C)]);
 }
 
 #[test]
-fn a_reader_that_gets_no_reservation_in_time_reads_without_one() {
-    for (wait, end) in [(10_000, at(0).after(limits::RESERVATION_WAIT_MAX)), (100, at(100))] {
-        let mut queue = WriteQueue::new(Timeouts { wait: MS * wait, idle: None });
+fn writers_that_wait_go_before_the_next_reservation_but_later_ones_do_not() {
+    let [d, e] = [4, 5].map(ConnectionId);
+    let mut queue = reserved(10_000);
+    queue.handle_reservation_request(C, at(0));
+    queue.handle_request(d, at(1));
+    queue.end_reservation(A);
+    queue.handle_request(e, at(2));
+    [B, d].into_iter().for_each(|conn| queue.handle_done(conn, false, at(3)));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B), QueueEffect::Grant(d), QueueEffect::Reserved(C)]);
+}
+
+#[test]
+fn a_reader_that_gets_no_reservation_in_time_reads_without_one_and_has_nobody_rolled_back() {
+    let (idles, works) = (limits::RESERVATION_IDLE_MAX, limits::RESERVATION_WAIT_MAX);
+    for (wait, holder_works, waits) in [(10_000, false, idles), (10_000, true, works), (100, true, 100 * MS)]
+    {
+        let mut queue = WriteQueue::new(Timeouts { wait: MS * wait, idle: Some(MS) });
         queue.handle_done(A, true, at(0));
-        queue.handle_reservation_request(B, at(0));
-        assert_eq!(queue.poll_timeout(), Some(end));
-        queue.handle_timeout(end);
+        if holder_works {
+            queue.handle_activity(A);
+        }
+        queue.handle_reservation_request(B, at(500));
+        queue.handle_timeout(at(501));
+        assert_eq!(queue.poll_timeout(), Some(at(500).after(waits)));
+        queue.handle_timeout(at(500).after(waits));
         assert_eq!(drain(&mut queue), [QueueEffect::NotReserved(B)]);
-        queue.handle_done(A, false, end);
+        queue.handle_done(A, false, at(5000));
         assert_eq!((drain(&mut queue), queue.holder()), (vec![], None));
     }
 }

@@ -273,7 +273,7 @@ impl Core {
                 // In case SQLite could not close it: else the write lock would never be free again.
                 state.database.release(WriterId(conn.0));
             }
-            self.databases.forget(db, conn);
+            self.databases.forget(db, conn, now);
             self.databases.note_ran(db);
             self.forget_if_empty(db);
         }

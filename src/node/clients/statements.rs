@@ -296,9 +296,9 @@ impl Core {
     pub(in crate::node) fn run_queues(&mut self, now: Time) {
         while let Some((db, effect)) = self.databases.poll_effect() {
             match effect {
-                QueueEffect::Grant(conn) | QueueEffect::NotReserved(conn) => {
-                    self.start_granted(conn, db, now)
-                }
+                QueueEffect::Grant(conn) => self.start_granted(conn, db, now),
+                QueueEffect::NotReserved(conn) => self.start_unreserved(conn, db, now),
+                QueueEffect::Lapsed(conn) => self.note_lapsed(conn, db, now),
                 QueueEffect::Reserved(conn) => self.start_reserved(conn, db, now),
                 QueueEffect::Busy(conn) => self.fail_waiting(conn, failure::LOCKED, now),
                 QueueEffect::RollBack(conn) => self.roll_back_idle(conn, db, now),

@@ -56,13 +56,9 @@ impl Core {
         let (Some(client), Some(state)) = (self.clients.get_mut(&conn), self.databases.get_mut(db)) else {
             return;
         };
-        let forecast = match client.first_read(&sql).filter(|_| leads && !bounds) {
-            Some(first) => {
-                state.forecasts.handle_first_read(conn, first);
-                state.forecasts.forecast(conn)
-            }
-            None => Forecast::Unknown,
-        };
+        let first = client.first_read(&sql).filter(|_| leads && !bounds);
+        let forecast =
+            first.map_or(Forecast::Unknown, |first| state.forecasts.handle_first_read(conn, first, now));
         if forecast == Forecast::Writes && state.queue.may_reserve(conn) {
             client.sql = SqlState::AwaitsLock { request: Some(SqlRequest::Client(sql)), since: now };
             return state.queue.handle_reservation_request(conn, now);
@@ -81,14 +77,47 @@ impl Core {
     pub(super) fn start_reserved(&mut self, conn: ConnectionId, db: DatabaseId, now: Time) {
         let Some(state) = self.databases.get_mut(db) else { return };
         let waits = self.clients.get(&conn).is_some_and(|it| matches!(it.sql, SqlState::AwaitsLock { .. }));
-        if waits && state.forecasts.forecast(conn) == Forecast::Writes {
+        if waits && state.forecasts.expects_write(conn, now) {
             state.queue.run_reservation(conn, now);
             self.counters.reservations += 1;
         } else {
-            state.queue.end_reservation(conn, now);
+            state.queue.end_reservation(conn);
         }
         state.sync_grant();
         self.start_granted(conn, db, now);
+    }
+
+    /// The client has waited for a reservation in vain.
+    pub(super) fn start_unreserved(&mut self, conn: ConnectionId, db: DatabaseId, now: Time) {
+        if let Some(state) = self.databases.get_mut(db) {
+            state.forecasts.handle_gave_up(conn);
+        }
+        self.start_granted(conn, db, now);
+    }
+
+    /// The client has lost its reservation to others that waited.
+    pub(super) fn note_lapsed(&mut self, conn: ConnectionId, db: DatabaseId, now: Time) {
+        self.counters.reservations_unused += 1;
+        if let Some(state) = self.databases.get_mut(db) {
+            state.forecasts.handle_lapsed(conn, now);
+        }
+    }
+
+    /// Uncommitted versions were discarded on a full disk. Idle transactions that have read one are rolled back now:
+    /// the rest of a text such as "ROLLBACK; INSERT ..." must not run. Others fail with their next reply.
+    pub(in crate::node) fn roll_back_provisional(&mut self) {
+        let has_lost = |client: &Client| {
+            let state = client.database.and_then(|db| self.databases.get(db));
+            state.zip(client.transaction.provisional).is_some_and(|(it, seq)| it.database.was_discarded(seq))
+        };
+        let idle = self.clients.iter_mut().filter(|(_, it)| matches!(it.sql, SqlState::Idle) && has_lost(it));
+        let idle = idle.map(|(conn, client)| {
+            client.transaction.provisional = None;
+            *conn
+        });
+        for conn in idle.collect::<Vec<_>>() {
+            self.roll_back(conn, failure::FULL);
+        }
     }
 
     /// The client's reply begins or ceases to wait for the cluster.
@@ -121,15 +150,19 @@ impl Core {
         let stale =
             matches!(&outcome.reply, Some(Reply::Failure(it)) if it.code == failure::STALE_SNAPSHOT.code);
         if stale {
-            state.forecasts.handle_refused(conn);
+            state.forecasts.handle_refused(conn, now);
         } else if outcome.holds_lock || outcome.released_lock {
             state.forecasts.handle_write(conn);
         }
-        if stale || outcome.stage == Stage::None || (before, outcome.stage) == (Stage::Reading, Stage::Begun)
+        if stale
+            || outcome.released_lock
+            || outcome.stage == Stage::None
+            || (before, outcome.stage) == (Stage::Reading, Stage::Begun)
         {
-            state.forecasts.handle_end(conn);
-            self.counters.reservations_unused += u64::from(state.queue.is_reserved_by(conn));
-            state.queue.end_reservation(conn, now);
+            state.forecasts.handle_end(conn, now);
+            self.counters.reservations_unused +=
+                u64::from(state.queue.is_reserved_by(conn) && !outcome.released_lock);
+            state.queue.end_reservation(conn);
         }
     }
 

@@ -57,11 +57,7 @@ pub const METRICS: &[Metric] = &[
         Counter,
         "Transactions for which the write lock was reserved before their first read.",
     ),
-    metric(
-        "dqlite_lock_reservations_unused_total",
-        Counter,
-        "Transactions with a reservation that ended without writing.",
-    ),
+    metric("dqlite_lock_reservations_unused_total", Counter, "Reservations that ended without a write."),
     metric(
         "dqlite_readers_interrupted_total",
         Counter,
