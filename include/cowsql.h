@@ -201,7 +201,7 @@ int cowsql_node_handover(struct cowsql_node *n);
 /**
  * Stop serving: close all connections, finish all files, release the data directory.
  *
- * Blocks until that is done, and on a follower until its promise to the leader's lease is over: 0.9 seconds at most.
+ * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its lease.
  * Returns COWSQL_MISUSE where the node does not run. It may be called from any thread but those that run the connect
  * function.
  */

@@ -24,6 +24,9 @@ impl Consensus {
             return;
         }
         let is_member = raw.raft.prs().get(from.0).is_some();
+        if self.handle_withdrawal(from, &result) {
+            return;
+        }
         if is_member {
             self.handle_echo(from, &result);
         }

@@ -99,7 +99,7 @@ impl Consensus {
     }
 
     /// Answers a label: at once if this node's term is durable, else as soon as it is.
-    fn answer_label(&mut self, to: NodeId, label: u64, features: u64) {
+    pub(super) fn answer_label(&mut self, to: NodeId, label: u64, features: u64) {
         let Some(raw) = &self.raw else { return };
         let term = Term(raw.raft.term);
         let last_index = if self.is_installing() { Index(0) } else { Index(raw.raft.raft_log.persisted) };
@@ -146,7 +146,7 @@ impl Consensus {
     }
 
     /// Gives these features to the answer that `handle` puts into raft-rs's queue, and to no other.
-    fn answering_with(&mut self, features: u64, handle: impl FnOnce(&mut Self)) {
+    pub(super) fn answering_with(&mut self, features: u64, handle: impl FnOnce(&mut Self)) {
         let all = self.has_bug(SeededBug::EchoInOtherAnswers);
         let queued = self.raw.as_ref().filter(|_| !all).map_or(0, |raw| raw.raft.msgs.len());
         handle(self);

@@ -157,7 +157,7 @@ impl KnownPeers {
     pub(super) fn handle_echo(&mut self, id: NodeId, done: LeaseRequest, sent: Time) {
         let echoes = self.0.entry(id).or_default().echoes.get_or_insert_default();
         match done {
-            LeaseRequest::Keep => {}
+            LeaseRequest::Keep | LeaseRequest::Withdraw => {}
             LeaseRequest::Promise => echoes.promised = echoes.promised.max(Some(sent)),
             LeaseRequest::Release => echoes.released = true,
         }
@@ -178,9 +178,10 @@ impl KnownPeers {
         self.0.get(&id)?.echoes?.promised
     }
 
-    /// Whether a promise may keep the peer from voting in a transfer.
-    pub(super) fn awaits_release(&self, id: NodeId) -> bool {
-        self.0.get(&id).and_then(|peer| peer.echoes).is_some_and(|echoes| !echoes.released)
+    /// Whether the peer is known to be free to vote in a transfer: it has confirmed its release, or makes no promises.
+    pub(super) fn is_free(&self, id: NodeId) -> bool {
+        let answered = |peer: &Peer| peer.acknowledges != Acknowledges::Unknown;
+        self.0.get(&id).is_some_and(|peer| peer.echoes.map_or(answered(peer), |echoes| echoes.released))
     }
 
     /// Whether the peer may be sent partial appends.

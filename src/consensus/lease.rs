@@ -15,7 +15,7 @@ use super::membership::is_voter;
 use super::seeded_bugs::SeededBug;
 use super::{Effect, Reads};
 use crate::base::{EntryKind, Index, NodeId, Time, limits};
-use crate::codec::peer::{AppendEntries, AppendResult, LeaseRequest, LeaseTag};
+use crate::codec::peer::{AppendEntries, AppendResult, LeaseRequest, LeaseTag, Message};
 
 const NANOS_PER_STAMP: u64 = 1_000_000;
 
@@ -75,6 +75,13 @@ impl Lease {
 
     fn release(&mut self, now: Time) {
         self.state = State::Released(now);
+    }
+
+    /// The promises for all tags so far are void, but new ones are asked for.
+    fn void_promises(&mut self, now: Time) {
+        if let State::Asking { released, .. } = &mut self.state {
+            *released = Some(now);
+        }
     }
 
     /// Asks for promises again. `floor` is an entry that no release has covered.
@@ -141,10 +148,28 @@ impl Consensus {
     /// Tags an append that leaves now. Every append of a leader that uses leases needs a tag: one without frees
     /// the follower.
     pub(super) fn add_tag(&self, to: NodeId, append: &mut AppendEntries) {
-        let Some(lease) = self.lease().filter(|_| append.term == self.term()) else { return };
+        let Some(lease) = self.lease().filter(|_| append.term == self.term() && append.tag.is_none()) else {
+            return;
+        };
         let request = lease.request(is_voter(self.configuration(), to).then(|| self.stored_by(to)));
         append.tag =
             Some(LeaseTag::new((self.config.id, append.term), request, lease.length, stamp(self.now)));
+    }
+
+    /// Frees a node that stops, if the answer asks for that. It may be no member any more, so all promises so far are
+    /// void, not only its own: the next round trip renews the lease. Returns whether the answer was such a request.
+    pub(super) fn handle_withdrawal(&mut self, from: NodeId, result: &AppendResult) -> bool {
+        let Some(tag) = result.echo().filter(|tag| tag.request() == LeaseRequest::Withdraw) else {
+            return false;
+        };
+        if let (Some(Message::AppendEntries(label)), Some(leadership), Some(address)) =
+            (self.label(), &mut self.leadership, self.callers.get(&from).cloned())
+        {
+            leadership.lease.void_promises(self.now);
+            let message = Message::AppendEntries(AppendEntries { tag: Some(tag), ..label });
+            self.effects.push_back(Effect::Send { to: from, address, message });
+        }
+        true
     }
 
     /// Notes the echo in a member's answer of this term, if there is one.
@@ -185,8 +210,7 @@ impl Consensus {
     }
 
     /// Gives up the lease, and frees the followers to elect another leader: before a transfer, or a stop.
-    pub fn release_lease(&mut self, now: Time) {
-        self.note_time(now);
+    pub(super) fn release_lease(&mut self) {
         let Some(leadership) = &mut self.leadership else { return };
         leadership.lease.release(self.now);
         self.peers.handle_release_sent();

@@ -13,7 +13,7 @@ use super::membership::{
     self, CatchUp, ChangeError, Placed, Promotion, RaftMembers, is_voter, transfer_target, voters_changed,
 };
 use super::seeded_bugs::SeededBug;
-use super::{ConsensusError, Effect};
+use super::{ConsensusError, Effect, Reads};
 use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::membership::{Configuration, Server};
 
@@ -207,7 +207,7 @@ impl Consensus {
         let until = self.now.after(self.config.election_timeout);
         let releases_until = Some(self.now.after(self.config.heartbeat));
         self.transfer = Some(Transfer { target, until, releases_until });
-        self.release_lease(self.now);
+        self.release_lease();
         self.advance_transfer();
         Ok(target)
     }
@@ -216,8 +216,14 @@ impl Consensus {
     /// too early is safe, but may fail.
     pub(super) fn advance_transfer(&mut self) {
         let Some(Transfer { target, releases_until: Some(until), .. }) = self.transfer else { return };
-        let is_free = |id| !self.peers.awaits_release(id);
-        if self.now >= until || (is_free(target) && self.is_majority(is_free)) {
+        // A voter that is down would make a majority that gives no votes.
+        let heard = |id| self.leadership.as_ref()?.known_peer(id)?.heard;
+        let is_up = |id| heard(id).is_some_and(|at| self.now.since(at) < 2 * self.config.heartbeat);
+        let is_free = |id| self.peers.is_free(id) && is_up(id);
+        if self.config.reads == Reads::Quorum
+            || self.now >= until
+            || (is_free(target) && self.is_majority(is_free))
+        {
             self.transfer = self.transfer.map(|transfer| Transfer { releases_until: None, ..transfer });
             if self.leadership.is_some() {
                 self.call("transfer", |raw| raw.transfer_leader(target.0));

@@ -21,7 +21,7 @@
 //! - `commit_broadcast`: when followers get the commit index
 //! - `application`: `handle_committed`
 //! - `read_index`: `request_read`, `handle_label_answer`
-//! - `lease`: `has_lease`, `release_lease`; `promise`: the follower's side
+//! - `lease`: `has_lease`; `promise`: the follower's side, and `handle_stop`
 //! - `failover`: `handle_peer_closed`, `handle_probed`
 //! - `staleness`: the age of a follower's data
 //! - `membership_change`: `request_change`, `transfer`, `handle_leadership_lost`
@@ -213,6 +213,8 @@ pub enum Effect {
     /// All reads up to this one may be answered now. This node led after they had arrived, and all that was
     /// committed then is applied.
     ReadsReady { up_to: ReadIndexId },
+    /// Connect to this peer, unless there is a connection: messages for it may follow soon.
+    Connect { to: NodeId, address: String },
     /// Ask this node on a new connection whether it leads; answered by [`Consensus::handle_probed`].
     ProbeLeader { probe: u64, id: NodeId, address: String },
     /// This node leads `term`. After another such effect, or after [`Effect::OutOfSpace`], it means that

@@ -26,6 +26,12 @@ use crate::codec::peer::{RequestVote, VoteResult};
 
 impl Consensus {
     pub(super) fn handle_vote_request(&mut self, from: NodeId, request: RequestVote) {
+        if !self.holds_pre_vote(from, request) {
+            self.answer_vote_request(from, request);
+        }
+    }
+
+    pub(super) fn answer_vote_request(&mut self, from: NodeId, request: RequestVote) {
         // The vote would be for another node than the sender.
         let foreign = request.candidate != from;
         if foreign {

@@ -387,6 +387,9 @@ impl Core {
                     self.counters.snapshots.sent += 1;
                     self.effects.push_back(Effect::SendSnapshot { to, address, term, wanted });
                 }
+                consensus::Effect::Connect { to, address } => {
+                    self.effects.push_back(Effect::ConnectPeer { to, address })
+                }
                 consensus::Effect::ProbeLeader { probe, id, address } => {
                     self.probe_leader(probe, id, address)
                 }

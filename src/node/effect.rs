@@ -76,6 +76,8 @@ pub enum Effect {
     },
     /// Another server has connected: it can be reached again.
     PeerConnected { id: NodeId },
+    /// Connect to this peer, unless there is a connection.
+    ConnectPeer { to: NodeId, address: String },
     /// Ask this node on a new connection whether it leads, for at most `patience`. Result: `handle_probed`.
     ProbeLeader { probe: u64, id: NodeId, address: String, patience: Duration },
     /// Send a message to a peer. If it is known to be lost: `handle_send_failed`.

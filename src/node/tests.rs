@@ -195,7 +195,7 @@ impl World {
                 | Effect::DropSnapshot
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),
-                Effect::Flush { .. } | Effect::ProbeLeader { .. } => {}
+                Effect::Flush { .. } | Effect::ConnectPeer { .. } | Effect::ProbeLeader { .. } => {}
             }
         }
     }

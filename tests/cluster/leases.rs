@@ -120,11 +120,16 @@ fn leadership_goes_to_a_node_that_has_just_started_and_among_five_promised_voter
 
 /// The next process on its directory may be the C library, which votes at once.
 #[test]
-fn a_follower_stops_only_when_its_promise_is_over() {
-    let mut cluster = Cluster::with(2, patient);
+fn a_follower_that_cannot_reach_its_leader_stops_only_when_its_promise_is_over() {
+    let links = Links::default();
+    let mut cluster = Cluster::with(2, |options| {
+        patient(options);
+        options.connector = links.around(&options.address, options.connector.clone());
+    });
     let mut client = client_with_rows(&cluster);
     let before_the_promise = Instant::now();
     client.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    links.cut(&declared(1));
     cluster.node(2).stop();
     assert!(before_the_promise.elapsed() >= PROMISE_MAX);
 }

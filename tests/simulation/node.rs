@@ -197,6 +197,7 @@ impl Node {
                 }
                 // There is no role management.
                 Effect::PeerConnected { .. }
+                | Effect::ConnectPeer { .. }
                 | Effect::Describe { .. }
                 | Effect::Handover(_)
                 | Effect::MeasureSpace { .. }

@@ -147,7 +147,9 @@ impl Settings {
 
     /// Writes the settings into the node's directory.
     pub fn keep(&self, directory: &Path) -> anyhow::Result<()> {
-        let mut kept = Self { data: None, ..self.clone() };
+        // A kept default would override LIBDQLITE_READS, and earlier releases refuse the key.
+        let reads = self.reads.filter(|reads| *reads != Reads::Lease);
+        let mut kept = Self { data: None, reads, ..self.clone() };
         kept.tls.make_absolute()?;
         let text = format!("{HEAD}{}", toml::to_string(&kept)?);
         let path = directory.join(KEPT);
@@ -188,6 +190,15 @@ mod tests {
         assert!(refused("pages = 'all'").contains("`off`, `read`"), "{}", refused("pages = 'all'"));
         // No file makes a second cluster where a disk was lost.
         assert!(refused("new-cluster = true").ends_with("found 'new-cluster'"));
+    }
+
+    #[test]
+    fn quorum_reads_are_kept_until_a_start_asks_for_the_lease() {
+        let place = tempfile::tempdir().unwrap();
+        for (given, kept) in [(Reads::Quorum, Some(Reads::Quorum)), (Reads::Lease, None)] {
+            Settings { reads: Some(given), ..Settings::default() }.keep(place.path()).unwrap();
+            assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap().reads, kept);
+        }
     }
 
     #[test]

@@ -4,12 +4,11 @@
 //! | Bits | Tag | Echo |
 //! |---|---|---|
 //! | 0-7 | length of the promise, in units of 4 ms | 0: C may define flags here |
-//! | 8 | promise | promised |
-//! | 9 | release | released |
+//! | 8-9 | the [`LeaseRequest`]: 0 keep, 1 promise, 2 release, 3 withdraw | the same if granted, else 0 |
 //! | 10-11 | 0 | 0 |
 //! | 12-15 | version: 1 | the same |
 //! | 16-31 | check of the leader's id and term | the same |
-//! | 32-63 | the leader's clock in milliseconds, wrapping | the same |
+//! | 32-63 | the leader's clock in milliseconds, wrapping; in a withdrawal the follower's random number | the same |
 //!
 //! A C leader fills the word with recycled memory, which often holds a tag that it once received. The check tells
 //! such a word from a tag of the sender.
@@ -34,6 +33,8 @@ pub enum LeaseRequest {
     Promise,
     /// The leader relies on no earlier promise any more.
     Release,
+    /// A follower that stops asks, in an answer of its own accord, to be freed. The leader confirms with the same tag.
+    Withdraw,
 }
 
 /// A tag, or the echo of one.
@@ -54,8 +55,7 @@ impl LeaseTag {
     /// The tag in this word, if the word has the form of one.
     #[must_use]
     pub fn from_word(word: u64) -> Option<Self> {
-        let both = PROMISE | RELEASE;
-        (word & FORM.0 == FORM.1 && word & both != both).then_some(Self(word))
+        (word & FORM.0 == FORM.1).then_some(Self(word))
     }
 
     /// The echo in these features, if they have the form of one.
@@ -86,7 +86,8 @@ impl LeaseTag {
         match self.0 & (PROMISE | RELEASE) {
             PROMISE => LeaseRequest::Promise,
             RELEASE => LeaseRequest::Release,
-            _ => LeaseRequest::Keep,
+            0 => LeaseRequest::Keep,
+            _ => LeaseRequest::Withdraw,
         }
     }
 
@@ -108,6 +109,7 @@ fn flag(request: LeaseRequest) -> u64 {
         LeaseRequest::Keep => 0,
         LeaseRequest::Promise => PROMISE,
         LeaseRequest::Release => RELEASE,
+        LeaseRequest::Withdraw => PROMISE | RELEASE,
     }
 }
 
@@ -146,7 +148,7 @@ mod tests {
 
     #[test]
     fn other_words_are_neither_tags_nor_echoes() {
-        for word in [0, 1, u64::MAX, AppendResult::EXACT, 0x2100, 0x1300, 0x1400] {
+        for word in [0, 1, u64::MAX, AppendResult::EXACT, 0x2100, 0x1400] {
             assert_eq!(LeaseTag::from_word(word), None, "{word:x}");
         }
         assert_eq!(LeaseTag::from_features(0x1101), None);

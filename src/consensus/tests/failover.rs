@@ -45,10 +45,17 @@ impl Node {
         (0..end).filter(asks).collect()
     }
 
-    fn grants_pre_vote(&mut self) -> bool {
+    /// Whether node 3 gets a pre-vote, if a probe that this causes has this result.
+    fn grants_pre_vote(&mut self, found: Probed) -> bool {
         self.sent.clear();
         self.receive(3, Message::RequestVote(asks(3, 3, (2, 2), true)));
-        self.sent_to(3) == [vote(3, true, Some(true))]
+        if let Some(Effect::ProbeLeader { probe, .. }) = self.take_news().pop() {
+            assert_eq!(self.sent, []);
+            self.consensus.handle_probed(probe, found, self.now);
+            self.poll();
+        }
+        let [answer] = &self.sent_to(3)[..] else { panic!("one answer") };
+        *answer == vote(3, true, Some(true))
     }
 }
 
@@ -75,18 +82,38 @@ fn voters_take_turns_to_replace_a_leader_that_is_gone_and_ask_ever_more_rarely()
 fn a_voter_grants_pre_votes_only_after_its_own_probe_and_then_holds_back() {
     let mut node = without_connection(1);
     let (probe, _) = node.next_probe().unwrap();
-    assert!(!node.grants_pre_vote());
+    assert!(!node.grants_pre_vote(Probed::Gone));
     node.consensus.handle_probed(probe, Probed::Gone, node.now);
-    assert!(node.grants_pre_vote());
+    node.poll();
+    assert!(node.grants_pre_vote(Probed::Gone));
     assert_eq!(node.pre_votes(300), [250]);
 }
 
 #[test]
-fn a_leader_that_answers_or_is_silent_stays_and_is_probed_again() {
+fn a_leader_that_answers_is_probed_again_and_a_silent_one_is_left_to_the_timeout() {
+    for (found, next) in [(Probed::Leads, Some((2, HEARTBEAT))), (Probed::Unknown, None)] {
+        let mut node = without_connection(1);
+        node.end_next_probe(found);
+        assert_eq!(node.next_probe(), next);
+        assert_eq!((node.consensus.leader(), node.pre_votes(500)), (Some(NodeId(2)), vec![]));
+    }
+}
+
+/// A proxy before all nodes was down, and the candidate's request is the first message after its return.
+#[test]
+fn no_pre_vote_is_granted_if_the_leader_is_reachable_again() {
     let mut node = without_connection(1);
-    node.end_next_probe(Probed::MayLead);
-    assert_eq!(node.next_probe(), Some((2, HEARTBEAT)));
+    node.end_next_probe(Probed::Gone);
+    assert_eq!(node.pre_votes(100), [13]);
+    assert!(!node.grants_pre_vote(Probed::Leads));
     assert_eq!((node.consensus.leader(), node.pre_votes(1000)), (Some(NodeId(2)), vec![]));
+}
+
+#[test]
+fn the_other_voters_are_dialed_before_the_probe() {
+    let mut node = without_connection(1);
+    node.wait(850 * MS);
+    assert_eq!(node.take_news(), [Effect::Connect { to: NodeId(3), address: "node-3".to_owned() }]);
 }
 
 #[test]
@@ -100,7 +127,7 @@ fn an_append_cancels_every_step() {
         node.receive(2, heartbeat(LeaseRequest::Keep, 2));
         probe.into_iter().for_each(|probe| node.consensus.handle_probed(probe, Probed::Gone, node.now));
         assert_eq!((node.next_probe(), node.pre_votes(1000)), (None, vec![]), "after {steps} steps");
-        assert!(!node.grants_pre_vote());
+        assert!(!node.grants_pre_vote(Probed::Gone));
     }
 }
 

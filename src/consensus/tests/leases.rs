@@ -358,3 +358,47 @@ pub(super) fn after_a_failed_transfer_only_voters_with_a_new_entry_are_asked_aga
     node.echo_all(&[3]);
     assert!(node.has_lease());
 }
+
+#[test]
+fn voters_that_are_down_do_not_count_as_released() {
+    let mut node = Node::start(with_leases(1), Stored::fresh(&voters(&[1, 2, 3, 4, 5])));
+    node.wait(2 * ELECTION);
+    for pre_vote in [true, false] {
+        [2, 3].into_iter().for_each(|id| node.receive(id, vote(2, true, Some(pre_vote))));
+        node.persist_all();
+    }
+    node.receive(4, result(2, 0, 2));
+    node.wait(2 * HEARTBEAT);
+    node.echo_all(&[2, 3]);
+    node.consensus.transfer(NodeId(2)).unwrap();
+    node.poll();
+    node.echo_all(&[2]);
+    assert_eq!(node.orders(), 0);
+    node.echo_all(&[3]);
+    assert_eq!(node.orders(), 1);
+}
+
+#[test]
+fn a_follower_that_stops_is_freed_by_a_leader_that_relies_on_no_promise_so_far() {
+    let mut leader = leader_with_lease();
+    let late = leader.last_tag(2);
+    let mut follower = Node::start(with_leases(2), leader.stored.clone());
+    let promise = tagged(Some(late), append(2, (2, 2), 2, &[]));
+    follower.receive(1, promise.clone());
+    follower.consensus.handle_stop(follower.now);
+    follower.poll();
+    let request = follower.sent_to(1).pop().unwrap();
+    let of_another_stop = LeaseTag::new((NodeId(1), Term(2)), LeaseRequest::Withdraw, Duration::ZERO, 5);
+    follower.receive(1, tagged(Some(of_another_stop), promise.clone()));
+    assert!(follower.consensus.promised_until() > follower.now);
+
+    leader.receive(2, request);
+    leader.echo(2, late);
+    assert!(!leader.has_lease());
+    follower.receive(1, leader.sent_to(2).pop().unwrap());
+    follower.receive(1, promise);
+    assert!(follower.consensus.promised_until() <= follower.now);
+    leader.wait(HEARTBEAT);
+    leader.echo_all(&[3]);
+    assert!(leader.has_lease());
+}

@@ -71,6 +71,8 @@ struct SimulatedNode {
     fast: i64,
     /// No C node starts on its directory before this time: it would break a promise.
     downgrade_from: u64,
+    /// A clean stop has begun.
+    stops: bool,
     /// The time until which the process is paused.
     stalled: u64,
     disk_busy: bool,
@@ -151,6 +153,7 @@ impl Simulation {
                 life: 0,
                 fast: prng.below(81) as i64 - 40,
                 downgrade_from: 0,
+                stops: false,
                 stalled: 0,
                 disk_busy: false,
                 slow_disk: false,

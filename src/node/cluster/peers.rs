@@ -173,9 +173,9 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// The node is about to close its connections and stop. A leader frees its followers from their promises.
+    /// The node is about to stop. A leader frees its followers from their promises, and a follower asks to be freed.
     pub fn handle_stop(&mut self, now: Time) {
-        self.consensus.release_lease(now);
+        self.consensus.handle_stop(now);
         self.run_until_idle(now);
     }
 

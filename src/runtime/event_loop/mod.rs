@@ -223,7 +223,9 @@ pub struct EventLoop {
 /// Phases of the node, from the start to the end of the event loop.
 pub enum Phase {
     Serving,
-    /// Statements may finish until this time, and the promise to the leader runs out.
+    /// The node stops, but its promise to the leader has not ended.
+    Promised,
+    /// Statements may finish until this time.
     Draining(Time),
     /// The log writer closes its files.
     Closing,
@@ -233,8 +235,11 @@ pub enum Phase {
 impl EventLoop {
     /// The next time at which the event loop has work.
     fn next_timeout(&self) -> Option<Time> {
-        let promised = Some(self.core.promised_until()).filter(|end| *end > self.turn_began);
-        let draining = if let Phase::Draining(until) = self.phase { promised.or(Some(until)) } else { None };
+        let draining = match self.phase {
+            Phase::Promised => Some(self.core.promised_until()),
+            Phase::Draining(until) => Some(until),
+            Phase::Serving | Phase::Closing | Phase::Done => None,
+        };
         let (accept, space) = (self.sockets.accept_again, self.sockets.space_requests.poll_timeout());
         let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout(self.turn_began));
         Time::earliest([core, pool, draining, accept, space, self.peers.poll_timeout()])
@@ -355,9 +360,15 @@ impl EventLoop {
     fn begin_stop(&mut self, now: Time) {
         self.transfers.end();
         self.core.end_snapshots();
+        // The last messages use the connections that there are: other nodes may have stopped already.
+        self.dials.stop(Duration::ZERO);
         self.core.handle_stop(now);
         self.execute_all(now);
         self.serve_peers(now);
+        self.phase = Phase::Promised;
+    }
+
+    fn close_sockets(&mut self, now: Time) {
         self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
         self.peers.close(&self.registry);
         if let Some(mut acceptor) = self.acceptor.take()
@@ -372,8 +383,10 @@ impl EventLoop {
     }
 
     fn step_phase(&mut self, now: Time) {
+        if matches!(self.phase, Phase::Promised) && now >= self.core.promised_until() {
+            self.close_sockets(now);
+        }
         if let Phase::Draining(until) = self.phase
-            && now >= self.core.promised_until()
             && (self.sockets.sql.is_empty() && self.snapshots_running == 0 || now >= until)
         {
             if self.snapshots_running > 0 {
@@ -444,6 +457,7 @@ impl EventLoop {
                 }
                 self.send_peer(to, &address, &message, now);
             }
+            Effect::ConnectPeer { to, address } => self.peers.connect(to, &address),
             Effect::ProbeLeader { probe, id, address, patience } => {
                 self.probe_leader(probe, (id, address), patience, now);
             }

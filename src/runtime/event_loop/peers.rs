@@ -52,7 +52,7 @@ impl EventLoop {
         let report = move |found| handle.deliver(Message::Probed { probe, found });
         if let Err(error) = self.describe.probe_leader(leader, patience, report) {
             log::debug!("the leader cannot be probed: {error}");
-            self.core.handle_probed(probe, Probed::MayLead, now);
+            self.core.handle_probed(probe, Probed::Unknown, now);
         }
     }
 

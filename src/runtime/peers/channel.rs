@@ -192,10 +192,7 @@ impl Channel {
 
     /// Queues a message to the peer, whose address is `address` now.
     pub fn send(&mut self, address: &str, message: EncodedMessage) {
-        if self.address != address {
-            address.clone_into(&mut self.address);
-            self.abort();
-        }
+        self.set_address(address);
         if message.fleeting && matches!(self.state, State::Waiting(_)) {
             return;
         }
@@ -222,6 +219,21 @@ impl Channel {
         };
         if dials {
             self.dial();
+        }
+    }
+
+    /// Dials without a message, unless there is a connection or an attempt.
+    pub fn connect(&mut self, address: &str) {
+        self.set_address(address);
+        if matches!(self.state, State::Idle | State::Closed(_)) {
+            self.dial();
+        }
+    }
+
+    fn set_address(&mut self, address: &str) {
+        if self.address != address {
+            address.clone_into(&mut self.address);
+            self.abort();
         }
     }
 

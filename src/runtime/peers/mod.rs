@@ -53,8 +53,22 @@ struct Peer {
 impl Peers {
     /// Queues a message to the peer with this id, whose address is `address` now.
     pub fn send(&mut self, to: NodeId, address: &str, message: EncodedMessage) {
+        if let Some(peer) = self.use_peer(to, address) {
+            peer.transfers.messages += 1;
+            peer.channel.send(address, message);
+        }
+    }
+
+    /// Connects to the peer, unless there is a connection or an attempt.
+    pub fn connect(&mut self, to: NodeId, address: &str) {
+        if let Some(peer) = self.use_peer(to, address) {
+            peer.channel.connect(address);
+        }
+    }
+
+    fn use_peer(&mut self, to: NodeId, address: &str) -> Option<&mut Peer> {
         if self.closed {
-            return;
+            return None;
         }
         self.sent += 1;
         let (last_used, attempts) = (self.sent, self.attempts_forgotten);
@@ -65,9 +79,8 @@ impl Peers {
             transfers: MessageCounts::default(),
         });
         peer.last_used = last_used;
-        peer.transfers.messages += 1;
-        peer.channel.send(address, message);
         self.touched.insert(to);
+        Some(peer)
     }
 
     /// Counts of the messages that were sent to each peer.

@@ -69,9 +69,13 @@ impl Cluster {
 
     fn probe(&mut self, from: usize, to: usize, probe: u64) {
         let unknown = self.places[from].kind == Kind::Released || self.is_silent(from, to);
-        let gone = !unknown && (self.is_cut(from, to) || !self.leads(to));
+        let found = match () {
+            () if unknown => Probed::Unknown,
+            () if self.is_cut(from, to) || !self.leads(to) => Probed::Gone,
+            () => Probed::Leads,
+        };
         let node = self.places[from].node.as_mut().unwrap();
-        node.core.handle_probed(probe, if gone { Probed::Gone } else { Probed::MayLead }, node.now);
+        node.core.handle_probed(probe, found, node.now);
         node.collect();
     }
 

@@ -74,6 +74,27 @@ impl Simulation {
         self.settle(id)
     }
 
+    /// A clean stop begins: the node is killed once it may end, and any library may start at once.
+    pub(super) fn stop(&mut self, id: u64) -> Verdict {
+        let now = self.clock(id, self.now);
+        let place = self.place(id);
+        if let (Server::Ours(it), false) = (&mut place.server, place.stops) {
+            it.consensus.handle_stop(now);
+            place.stops = true;
+        }
+        self.settle(id)
+    }
+
+    pub(super) fn end_stop(&mut self, id: u64) {
+        let now = self.clock(id, self.now);
+        let place = self.place(id);
+        if place.stops && matches!(&place.server, Server::Ours(it) if now >= it.consensus.promised_until()) {
+            let after_last_kill = place.downgrade_from;
+            self.kill(id);
+            self.place(id).downgrade_from = after_last_kill;
+        }
+    }
+
     /// While there are faults, a probe may be refused although the leader runs: a proxy before it is down.
     pub(super) fn begin_probes(&mut self, id: u64) {
         let life = self.place(id).life;
@@ -87,7 +108,7 @@ impl Simulation {
 
     pub(super) fn end_probe(&mut self, id: u64, probe: u64, gone: bool) {
         if let Server::Ours(it) = &mut self.place(id).server {
-            it.consensus.handle_probed(probe, if gone { Probed::Gone } else { Probed::MayLead }, it.now);
+            it.consensus.handle_probed(probe, if gone { Probed::Gone } else { Probed::Leads }, it.now);
         }
     }
 }

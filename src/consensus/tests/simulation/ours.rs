@@ -104,7 +104,7 @@ impl Ours {
                 Effect::ReadEntries { first, last } => self.wanted.push((first, last)),
                 Effect::ReadsReady { up_to } => self.ready.push(up_to),
                 Effect::ProbeLeader { probe, id, .. } => self.probes.push((probe, id)),
-                Effect::BecameLeader { .. } => {}
+                Effect::BecameLeader { .. } | Effect::Connect { .. } => {}
                 Effect::BecameFollower { .. } | Effect::Unavailable { .. } => {
                     self.lost_leadership = true;
                     self.writes.clear();

@@ -207,6 +207,7 @@ impl Simulation {
             }
             Some(1) => self.cut(id, other, while_long),
             Some(2) => self.place(id).stalled = while_long,
+            Some(3) if id == other && self.place(id).stalled <= self.now => return self.stop(id),
             Some(3) => self.kill(id),
             Some(4) => {
                 let slow = self.place(id).slow_disk;

@@ -112,7 +112,7 @@ impl Simulation {
         place.server = Server::Down(disk.crash(&mut prng));
         place.life += 1;
         place.reads.clear();
-        place.downgrade_from = now + 1000 * MS;
+        (place.downgrade_from, place.stops) = (now + 1000 * MS, false);
         self.prng = prng;
         for other in (1..=self.count()).filter(|other| *other != id) {
             self.reconnect((id, other));
@@ -253,6 +253,7 @@ impl Simulation {
         }
         self.begin_probes(id);
         self.schedule(id);
+        self.end_stop(id);
         Ok(())
     }
 

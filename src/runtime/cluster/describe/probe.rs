@@ -27,7 +27,7 @@ impl DescribeClient {
         threads::start("dqlite-probe", move || {
             let found = catch_unwind(AssertUnwindSafe(|| describe.probe(id, &address, &budget)));
             drop((request, call));
-            report(found.unwrap_or(Probed::MayLead));
+            report(found.unwrap_or(Probed::Unknown));
         })?;
         Ok(())
     }
@@ -35,17 +35,17 @@ impl DescribeClient {
     fn probe(&self, id: NodeId, address: &str, budget: &Budget) -> Probed {
         // The node may have stopped before this thread began; then the connect function must not be called.
         if budget.left().is_none() {
-            return Probed::MayLead;
+            return Probed::Unknown;
         }
         let client = Client::connect(&self.connector, address, budget).map_err(AskError::Broken);
         match client.and_then(|mut client| client.leader(budget)) {
-            Ok(Some((leader, _))) if leader == id => Probed::MayLead,
+            Ok(Some((leader, _))) if leader == id => Probed::Leads,
             Ok(_) => Probed::Gone,
             Err(AskError::Broken(text)) if budget.left().is_some() => {
                 log::debug!("the leader, node {id}, cannot be reached: {text}");
                 Probed::Gone
             }
-            Err(AskError::Broken(_) | AskError::Refused { .. }) => Probed::MayLead,
+            Err(AskError::Broken(_) | AskError::Refused { .. }) => Probed::Unknown,
         }
     }
 }
@@ -71,7 +71,7 @@ mod tests {
     fn a_leader_is_gone_if_it_refuses_closes_or_leads_no_more() {
         let says = |id, address| answering(vec![Response::Server { id: NodeId(id), address }]);
         let long = Duration::from_secs(60);
-        assert_eq!(probed(says(1, b"a"), long), Probed::MayLead);
+        assert_eq!(probed(says(1, b"a"), long), Probed::Leads);
         assert_eq!(probed(says(2, b"b"), long), Probed::Gone);
         assert_eq!(probed(says(0, b""), long), Probed::Gone, "it has restarted");
         assert_eq!(probed(answering(Vec::new()), long), Probed::Gone, "a proxy closes");
@@ -82,6 +82,6 @@ mod tests {
     fn silence_proves_nothing() {
         let (near, _far) = UnixStream::pair().unwrap();
         let silent = Connector::new(move |_| near.try_clone().map(OwnedFd::from).map_err(|_| 1));
-        assert_eq!(probed(silent, Duration::from_millis(30)), Probed::MayLead);
+        assert_eq!(probed(silent, Duration::from_millis(30)), Probed::Unknown);
     }
 }
