@@ -40,6 +40,9 @@ const RETRY_WITHIN: Duration = Duration::from_secs(2);
 const SUSPENSIONS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
 const CALM: Duration = Duration::from_secs(10);
 
+/// A wrong guess suspends its rule for at least so many times the time that its transaction took.
+const COST_FACTOR: u32 = 20;
+
 /// Identifies a statement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint {
@@ -119,10 +122,10 @@ impl Suspension {
     }
 
     /// Guesses that were made before a suspension began do not extend it.
-    fn begin(&mut self, now: Time) {
+    fn begin(&mut self, at_least: Duration, now: Time) {
         if self.is_over(now) {
             let before = if now.since(self.until) < CALM { self.length } else { Duration::ZERO };
-            self.length = (before * 4).clamp(SUSPENSIONS.0, SUSPENSIONS.1);
+            self.length = (before * 4).max(at_least).clamp(SUSPENSIONS.0, SUSPENSIONS.1);
             self.until = now.after(self.length);
         }
     }
@@ -170,6 +173,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug)]
 struct Open {
     first: Fingerprint,
+    began: Time,
     rule: Option<Rule>,
     /// It has waited for a reservation in vain.
     gave_up: bool,
@@ -216,7 +220,7 @@ impl Forecasts {
             // An earlier statement of this transaction, such as SAVEPOINT, may have read nothing.
             | connection.open.is_some_and(|open| open.rule == Some(Rule::Retry) && !open.gave_up);
         let rule = kind.rule(retries, own, now);
-        connection.open = Some(Open { first, rule, gave_up: false });
+        connection.open = Some(Open { first, began: now, rule, gave_up: false });
         match rule {
             Some(_) => Forecast::Writes,
             None if is_reader => Forecast::OnlyReads,
@@ -245,7 +249,8 @@ impl Forecasts {
     pub fn handle_lapsed(&mut self, conn: ConnectionId, now: Time) {
         let open = self.connections.get(&conn).and_then(|it| it.open);
         if let Some(kind) = open.and_then(|open| self.kinds.get_mut(&open.first.kind)) {
-            kind.no_guess.begin(now);
+            // Briefly at first: one pause of a busy client has the same effect.
+            kind.no_guess.begin(Duration::ZERO, now);
         }
     }
 
@@ -267,15 +272,17 @@ impl Forecasts {
 
     /// The transaction of `conn` has ended.
     pub fn handle_end(&mut self, conn: ConnectionId, now: Time) {
-        match self.record(conn, false) {
-            Some((Open { gave_up: true, .. }, kind)) => kind.no_guess.begin(now),
-            Some((Open { rule: Some(Rule::OwnRun), .. }, kind)) => {
+        let Some((open, kind)) = self.record(conn, false) else { return };
+        let cost = now.since(open.began).saturating_mul(COST_FACTOR);
+        match open.rule {
+            _ if open.gave_up => kind.no_guess.begin(cost, now),
+            Some(Rule::OwnRun) => {
                 // The connection is one of a pool, so the run on all of them says even less.
-                kind.no_own_run.begin(now);
-                kind.no_run.begin(now);
+                kind.no_own_run.begin(cost, now);
+                kind.no_run.begin(cost, now);
             }
-            Some((Open { rule: Some(Rule::Run), .. }, kind)) => kind.no_run.begin(now),
-            Some((Open { rule: Some(Rule::Retry) | None, .. }, _)) | None => {}
+            Some(Rule::Run) => kind.no_run.begin(cost, now),
+            Some(Rule::Retry) | None => {}
         }
     }
 

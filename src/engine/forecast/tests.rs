@@ -163,3 +163,19 @@ fn guesses_that_hold_somebody_up_for_long_become_rare_also_for_retries() {
         assert_eq!(guesses, [0, 250, 1250, 5250, 21_250]);
     }
 }
+
+#[test]
+fn a_reader_that_has_waited_for_long_spares_those_after_it_for_longer() {
+    let (mut forecasts, first) = (Forecasts::default(), statement(QUERY, 1));
+    run(&mut forecasts, 0, statement(QUERY, 0), Does::IsRefused);
+    let after_writers = |forecasts: &mut Forecasts, ms| {
+        for conn in 1..=8 {
+            run_at(forecasts, conn, first, Does::Write, ms);
+        }
+        forecasts.handle_first_read(ConnectionId(100 + ms), first, at(ms))
+    };
+    assert_eq!(after_writers(&mut forecasts, 0), Forecast::Writes);
+    forecasts.handle_gone(ConnectionId(100), at(500));
+    assert_eq!(after_writers(&mut forecasts, 10_499), Forecast::Unknown);
+    assert_eq!(after_writers(&mut forecasts, 10_500), Forecast::Writes);
+}
