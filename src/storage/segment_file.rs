@@ -83,7 +83,7 @@ impl<F> Preparation<F> {
         self.named && self.zeroed >= self.zero_to
     }
 
-    /// Leaves the rest of it unwritten: it will be filled so soon that the zeros would only delay that.
+    /// Leaves the rest of it unwritten: the zeros would cost more than they save.
     pub fn leave_unwritten(&mut self) {
         self.zero_to = self.zero_to.min(self.zeroed);
     }

@@ -16,7 +16,7 @@ use crate::disk::Disk;
 use crate::storage::snapshots::FinishedSnapshot;
 use crate::storage::writer::DirectoryWriter;
 use crate::storage::{Preparation, StorageError};
-use segments::{PrepareRequester, SharedWriter};
+use segments::{PrepareRequester, RecentWrites, SharedWriter};
 
 /// Work that must become durable.
 #[derive(Debug)]
@@ -197,10 +197,14 @@ impl<D: Disk> LogWriter<D> {
         if self.closed {
             return None;
         }
-        self.writer.take_preparation().unwrap_or_else(|error| {
+        let mut preparation = self.writer.take_preparation().unwrap_or_else(|error| {
             log::debug!("no segment prepared ahead: {error}");
             None
-        })
+        })?;
+        if self.batch.recent.take_were_large() {
+            preparation.leave_unwritten();
+        }
+        Some(preparation)
     }
 
     /// Takes a preparation back.
@@ -272,6 +276,7 @@ struct Batch {
     bytes: usize,
     /// Histogram: entries per write.
     sizes: Arc<Sizes>,
+    recent: RecentWrites,
     /// The disk was full, and entries from this index on were lost or not cut off. Nothing more is written
     /// until a truncation begins there or before: entries behind a hole must never be written.
     hole: Option<(Index, StorageError)>,
@@ -304,6 +309,7 @@ impl Batch {
         let result = if count == 0 { Ok(()) } else { writer.append(&self.entries) };
         if count > 0 {
             self.sizes.record(count);
+            self.recent.record(self.bytes);
         }
         self.entries.clear();
         self.bytes = 0;

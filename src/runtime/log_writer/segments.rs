@@ -17,18 +17,32 @@ use crate::runtime::os::clock::Clock;
 use crate::storage::snapshots::newest_bytes;
 use crate::storage::{Preparation, StorageError, ZERO_STEP_BYTES};
 
-/// If segments fill faster than this, new ones are not filled with zeros first. The zeros would take disk and
-/// processor time from the log, and a sync that carries many commits may take longer.
-///
-/// 16 writers are well below it on a disk in memory: near the limit the zeros slow writers down, which brings
-/// more zeros.
-const FILLS_FAST: Duration = Duration::from_millis(200);
-
-/// Number of segments in a row that must have filled so fast: the first two are prepared at the start.
-const FAST_MIN: u32 = 2;
-
 /// The longest pause between two steps of zeroing.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
+
+/// While writes to the log are this large on average, new segments are not filled with zeros first. Zeros save
+/// a fixed time per sync and double the bytes written, so they only pay for small writes.
+const LARGE_WRITE_BYTES: usize = 16 << 10;
+
+/// Sizes of the writes to the log since a segment was last prepared.
+#[derive(Default)]
+pub(super) struct RecentWrites {
+    count: usize,
+    bytes: usize,
+}
+
+impl RecentWrites {
+    pub(super) fn record(&mut self, bytes: usize) {
+        self.count = self.count.saturating_add(1);
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+
+    /// Whether they were too large for zeros to pay. Starts a new count.
+    pub(super) fn take_were_large(&mut self) -> bool {
+        let Self { count, bytes } = std::mem::take(self);
+        bytes.checked_div(count).is_some_and(|mean| mean >= LARGE_WRITE_BYTES)
+    }
+}
 
 /// The log writer, for one thread at a time; `None` after a panic.
 pub struct SharedWriter<D: Disk>(Mutex<Option<LogWriter<D>>>);
@@ -123,7 +137,7 @@ pub fn prepare<D: Disk + Clone>(
     clock: Clock,
     room: impl Fn(u64, u64),
 ) {
-    let (mut last, mut fast): (Option<Time>, u32) = (None, 0);
+    let mut last: Option<Time> = None;
     let mut asked = false;
     while (asked || prepare_requests.receiver.recv().is_ok()) && !prepare_requests.have_ended() {
         asked = false;
@@ -135,11 +149,7 @@ pub fn prepare<D: Disk + Clone>(
         let Some(mut preparation) = taken else { continue };
         let now = clock.now();
         let filled_in = last.replace(now).map(|last| now.since(last));
-        fast = if filled_in.is_some_and(|time| time < FILLS_FAST) { fast.saturating_add(1) } else { 0 };
         let mut pause = pause(filled_in.unwrap_or_default());
-        if fast >= FAST_MIN {
-            preparation.leave_unwritten();
-        }
         let outcome = loop {
             match preparation.step_on(disk.clone()) {
                 Ok(true) => {}
@@ -166,7 +176,8 @@ mod tests {
     use std::time::Duration;
 
     use super::super::{DiskWork, LogWriter};
-    use super::{PAUSE_MAX, SharedWriter, pause, prepare, prepare_requests};
+    use super::{LARGE_WRITE_BYTES, PAUSE_MAX, SharedWriter, pause, prepare, prepare_requests};
+    use crate::base::{Entry, EntryKind, Index, Payload, Term};
     use crate::disk::{Disk, SimulatedDisk};
     use crate::runtime::os::clock::Clock;
     use crate::storage::writer::{DirectoryWriter, WriterConfig, WriterState};
@@ -188,6 +199,36 @@ mod tests {
         prepare(&shared_writer, &disk, &prepare_requests, Clock::start(), |_, _| {});
         assert!(shared_writer.take_preparation().is_none(), "nothing is begun any more");
         assert_eq!(disk.list().unwrap(), []);
+    }
+
+    #[test]
+    fn a_segment_is_zeroed_ahead_only_after_small_writes() {
+        let state = WriterState { next_index: Index(1), ..WriterState::default() };
+        let disk = SimulatedDisk::new(1);
+        let mut writer = LogWriter::new(DirectoryWriter::new(disk.clone(), state, WriterConfig::default()));
+        let mut index = 0;
+        for (len, zeroed) in [(LARGE_WRITE_BYTES, false), (LARGE_WRITE_BYTES - 8, true), (1 << 20, false)] {
+            // The first round uses up a segment that was prepared after other writes.
+            for round in 0..2 {
+                let mut preparation = loop {
+                    index += 1;
+                    let payload = Payload::from_bytes(&vec![1; len]);
+                    let entries =
+                        vec![Entry { index: Index(index), term: Term(1), kind: EntryKind::Command, payload }];
+                    let work =
+                        DiskWork::Persist { ticket: index, truncate_from: None, entries, metadata: None };
+                    writer.work([work], &|_| {});
+                    if let Some(preparation) = writer.take_preparation() {
+                        break preparation;
+                    }
+                };
+                disk.take_trace();
+                while preparation.step_on(disk.clone()).unwrap() {}
+                let writes = disk.take_trace().iter().filter(|line| line.starts_with("write ")).count();
+                assert!(round == 0 || (writes > 1) == zeroed, "{writes} writes after entries of {len} bytes");
+                writer.give_back(preparation, Ok(()));
+            }
+        }
     }
 
     #[test]
