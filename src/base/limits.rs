@@ -60,8 +60,9 @@ pub const FORECAST_KINDS_MAX: usize = 1024;
 /// Refused transactions per database whose retry is expected; with more the oldest is forgotten.
 pub const FORECAST_RETRIES_MAX: usize = 256;
 
-/// Proposals of one database in flight above which its finished transactions wait and merge into one.
-pub const PROPOSALS_IN_FLIGHT_MAX: usize = 3;
+/// Proposals of one database in flight above which its finished transactions wait and merge into one. With a
+/// few, a transaction on a slow network would wait for most of a round trip before its own begins.
+pub const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 
 /// Finished transactions of one database that wait for the next short statement, to share its sync.
 pub const BURST_TRANSACTIONS_MAX: usize = 16;

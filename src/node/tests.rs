@@ -490,7 +490,7 @@ fn a_database_that_was_deleted_is_forgotten_by_every_server_when_nobody_has_it_o
 #[test]
 fn writes_that_finish_while_the_disk_is_busy_share_one_entry() {
     let mut world = World::new();
-    let conns: Vec<ConnectionId> = (1..=8).map(ConnectionId).collect();
+    let conns: Vec<ConnectionId> = (1..=21).map(ConnectionId).collect();
     for &conn in &conns {
         world.open(conn);
         world.exec(conn, "UPDATE t SET a = 1");
@@ -502,8 +502,8 @@ fn writes_that_finish_while_the_disk_is_busy_share_one_entry() {
     for &conn in &conns {
         assert_eq!(world.answers(conn), ["result 1"], "{conn:?}");
     }
-    // Three entries may be in flight; the other transactions share one.
-    assert_eq!(world.commands(), 4);
+    // 16 entries may be in flight; the other transactions share one.
+    assert_eq!(world.commands(), 17);
 }
 
 #[test]
