@@ -29,7 +29,7 @@ use super::cluster::describe::DescribeClient;
 use super::log_writer::handle::LogWriterHandle;
 use super::log_writer::{DiskDone, DiskWork};
 use super::metrics::{Meters, StatsReport};
-use super::net::Acceptor;
+use super::net::{Acceptor, lingering};
 use super::os::clock::Clock;
 use super::os::threads;
 use super::page_file::PageFileHandle;
@@ -223,8 +223,8 @@ pub struct EventLoop {
 /// Phases of the node, from the start to the end of the event loop.
 pub enum Phase {
     Serving,
-    /// The node stops, but its promise to the leader has not ended.
-    Promised,
+    /// The node stops since this time, but its promise to the leader has not ended.
+    Promised(Time),
     /// Statements may finish until this time.
     Draining(Time),
     /// The log writer closes its files.
@@ -236,7 +236,7 @@ impl EventLoop {
     /// The next time at which the event loop has work.
     fn next_timeout(&self) -> Option<Time> {
         let draining = match self.phase {
-            Phase::Promised => Some(self.core.promised_until()),
+            Phase::Promised(_) => Some(self.core.promised_until()),
             Phase::Draining(until) => Some(until),
             Phase::Serving | Phase::Closing | Phase::Done => None,
         };
@@ -365,16 +365,20 @@ impl EventLoop {
         self.core.handle_stop(now);
         self.execute_all(now);
         self.serve_peers(now);
-        self.phase = Phase::Promised;
+        self.phase = Phase::Promised(now);
     }
 
-    fn close_sockets(&mut self, now: Time) {
+    /// `has_waited`: the leader did not release the promise.
+    fn close_sockets(&mut self, has_waited: bool, now: Time) {
         self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
         self.peers.close(&self.registry);
-        if let Some(mut acceptor) = self.acceptor.take()
-            && let Err(error) = self.registry.deregister(acceptor.source())
-        {
-            log::debug!("the listening socket was not registered: {error}");
+        if let Some(mut acceptor) = self.acceptor.take() {
+            if let Err(error) = self.registry.deregister(acceptor.source()) {
+                log::debug!("the listening socket was not registered: {error}");
+            }
+            if has_waited {
+                lingering::linger(acceptor);
+            }
         }
         let conns: BTreeSet<ConnectionId> = self.sockets.connections.keys().copied().collect();
         for conn in conns {
@@ -383,8 +387,10 @@ impl EventLoop {
     }
 
     fn step_phase(&mut self, now: Time) {
-        if matches!(self.phase, Phase::Promised) && now >= self.core.promised_until() {
-            self.close_sockets(now);
+        if let Phase::Promised(since) = self.phase
+            && now >= self.core.promised_until()
+        {
+            self.close_sockets(self.core.promised_until() > since, now);
         }
         if let Phase::Draining(until) = self.phase
             && (self.sockets.sql.is_empty() && self.snapshots_running == 0 || now >= until)

@@ -66,7 +66,10 @@ impl Listener {
                 }
                 last
             }
-            BindAddress::Abstract(name) => Self::bind_unix(&SocketAddrUnix::new_abstract_name(&name)?),
+            BindAddress::Abstract(name) => {
+                super::lingering::close(&name);
+                Self::bind_unix(&SocketAddrUnix::new_abstract_name(&name)?)
+            }
             BindAddress::Autobind => Self::bind_unix(&SocketAddrUnix::new_unnamed()),
         }
     }

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod connector;
+pub mod lingering;
 pub mod listener;
 
 use std::io::{self, IoSlice, Read};
