@@ -47,10 +47,14 @@ fn three_nodes_become_voters_and_come_back_with_nothing_but_their_directories() 
 #[test]
 fn a_node_joins_one_that_is_started_a_moment_after_it() {
     let (place, own) = (TempDir::new().unwrap(), address());
+    let check = TcpListener::bind(&own).unwrap();
     std::thread::scope(|scope| {
         let second =
             scope.spawn(|| Node::start(&place.path().join("2"), &["--join", &own, "--address", &address()]));
-        std::thread::park_timeout(std::time::Duration::from_millis(500));
+        // As a node that checks its address: a connection that is closed with unread bytes is reset.
+        let (early, _) = check.accept().unwrap();
+        early.peek(&mut [0]).unwrap();
+        drop((check, early));
         let first = Node::start(&place.path().join("1"), &["--new-cluster", "--address", &own]);
         let _second = second.join().unwrap();
         first.wait_for_roles(2, 0);

@@ -55,8 +55,10 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
     }
 }
 
+/// A node that starts first checks its address with a socket of its own, and resets the connections that arrive there.
 fn does_not_listen(error: &Error) -> bool {
-    matches!(error, Error::Io { error, .. } if error.kind() == io::ErrorKind::ConnectionRefused)
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset};
+    matches!(error, Error::Io { error, .. } if matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe))
 }
 
 /// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
