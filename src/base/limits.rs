@@ -103,10 +103,12 @@ pub const UNWRITTEN_BYTES_MAX: usize = 2 * LOG_CACHE_BYTES_MAX;
 /// The size of a log segment file, in bytes: C's.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// Free space that the log leaves beside that of a snapshot. With less, a snapshot is made that cuts the log;
-/// its space is taken before entries can have it, and no older snapshot stays. Four segments, since the free
-/// space is checked once for each.
-pub const SPARE_ROOM_BYTES: u64 = 4 * SEGMENT_BYTES;
+/// Bytes of pages beyond the memory budget that a start keeps in memory while the page file is full.
+pub const BUDGET_EXCESS_BYTES_MAX: u64 = 32 << 20;
+
+/// How long a writer waits while no write lock is granted, because earlier writes have not reached the disk or a
+/// majority. Then it is refused with code 5. A longer busy timeout counts instead.
+pub const WRITER_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Entries of one batch on disk; C takes a larger count for damage.
 pub const BATCH_ENTRIES_MAX: u64 = 262_144;

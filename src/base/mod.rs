@@ -18,6 +18,7 @@ pub mod page_address;
 pub mod page_pool;
 pub mod prng;
 pub mod role;
+pub mod space;
 pub mod time;
 
 pub use backlog::Backlog;
@@ -30,4 +31,5 @@ pub use mutex::lock;
 pub use page_address::{PageAddress, SLOT_BYTES, slot_offset};
 pub use prng::Prng;
 pub use role::Role;
+pub use space::{FileUsage, SpaceRequest};
 pub use time::Time;

@@ -6,9 +6,13 @@
 //!   faster there is no such majority, and nothing changes.
 //! - Hanging disk: where nothing that the leader accepts becomes durable on any node, it gives up leadership
 //!   without a successor. Until its disk answers it starts no election either.
+//! - Any other disk operation that does not return, such as a spill or the read of a page: leadership goes to another
+//!   voter, and this one starts no election meanwhile.
 //! - Blocked SQLite: where all of SQLite is behind one lock, one function that SQLite cannot interrupt blocks
 //!   all statements. Then leadership goes to another voter, and this one starts no election before a
 //!   statement gets the lock. Storing entries and voting need no SQL.
+
+use std::time::Duration;
 
 use raft::StateRole;
 
@@ -18,9 +22,9 @@ use crate::base::NodeId;
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
 
-/// Election timeouts without any statement entering SQLite after which a leader hands over. The second: after
-/// which it gives up, where its successor does not answer.
-const SQL_TIMEOUTS: [usize; 2] = [1, 2];
+/// The least time for one disk operation after which a leader hands over, however short its timeouts are. Deletions
+/// and snapshots take seconds on a busy disk.
+const OPERATION_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// Election timeouts for which others have to wait for the leader's disk before it hands over.
 const LATE_TIMEOUTS: usize = 2;
@@ -98,6 +102,9 @@ pub(super) struct StallDetector {
     /// Statements that wait for SQLite.
     sql: Stall,
     sql_mark: Option<u64>,
+    /// The oldest operation on the disk, by any thread.
+    operation: Stall,
+    operation_mark: Option<u64>,
     /// Ticks for which others wait for this disk before leadership is handed over.
     patience: usize,
     patience_min: usize,
@@ -106,8 +113,8 @@ pub(super) struct StallDetector {
 impl StallDetector {
     pub(super) fn new(election_ticks: usize) -> Self {
         let patience = LATE_TIMEOUTS * election_ticks;
-        let (disk, sql) = (Stall::default(), Stall::default());
-        Self { disk, sql, sql_mark: None, patience, patience_min: patience }
+        let (disk, sql, operation) = Default::default();
+        Self { disk, sql, sql_mark: None, operation, operation_mark: None, patience, patience_min: patience }
     }
 }
 
@@ -117,16 +124,30 @@ impl Consensus {
         self.watch.sql_mark = mark;
     }
 
-    /// Whether no statement has entered SQLite for so long that this node could not lead.
-    pub(super) fn runs_no_sql(&self) -> bool {
-        let [patience, _] = SQL_TIMEOUTS;
-        self.watch.sql_mark.is_some() && self.watch.sql.ticks > patience * self.raft_config.election_tick
+    /// The number of the disk operation that has run longest, if any runs.
+    pub fn handle_disk_waits(&mut self, mark: Option<u64>) {
+        self.watch.operation_mark = mark;
+    }
+
+    /// What has kept clients waiting for so long that this node could not lead, and the ticks since it is so.
+    pub(super) fn blockage(&self) -> Option<(&'static str, usize)> {
+        let (watch, election) = (&self.watch, self.raft_config.election_tick);
+        let least = OPERATION_TIME_MIN.as_nanos().checked_div(self.tick.as_nanos()).unwrap_or(0);
+        let for_disk = usize::try_from(least).unwrap_or(usize::MAX).max(TIMEOUTS * election);
+        let beyond = |stall: &Stall, mark: Option<u64>, patience: usize| {
+            stall.ticks.checked_sub(patience).filter(|ticks| *ticks > 0 && mark.is_some())
+        };
+        let sql = beyond(&watch.sql, watch.sql_mark, election);
+        let disk = beyond(&watch.operation, watch.operation_mark, for_disk);
+        disk.map(|ticks| ("an operation on the disk does not return", ticks))
+            .or(sql.map(|ticks| ("one statement keeps all others from running", ticks)))
     }
 
     /// Checks for stalls once per tick.
     pub(super) fn check_stalls(&mut self) {
         self.watch.disk.tick(self.persistence.oldest_ticket());
         self.watch.sql.tick(self.watch.sql_mark);
+        self.watch.operation.tick(self.watch.operation_mark);
         let Some(raw) = &self.raw else { return };
         // The only voter goes on waiting: it has no successor.
         let has_heirs = raw.raft.prs().conf().voters().ids().iter().any(|id| id != self.config.id.0);
@@ -136,10 +157,9 @@ impl Consensus {
         let election = self.raft_config.election_tick;
         if self.watch.disk.ticks > TIMEOUTS * election {
             self.give_up(&format!("the disk has not finished a write for {TIMEOUTS} election timeouts"));
-        } else if self.runs_no_sql() && self.transfer.is_none() {
-            let [_, patience] = SQL_TIMEOUTS;
-            let text = "one statement keeps all others from running";
-            if self.watch.sql.ticks > patience * election {
+        } else if let Some((text, ticks)) = self.blockage().filter(|_| self.transfer.is_none()) {
+            // The successor does not answer.
+            if ticks > election {
                 self.give_up(text);
                 return;
             }

@@ -117,7 +117,7 @@ impl Consensus {
             && raw.raft.raft_log.unstable_entries().is_empty()
             && self.disk_full.is_none()
             && !self.is_installing()
-            && !self.runs_no_sql()
+            && self.blockage().is_none()
             && self.lacks().is_none()
     }
 

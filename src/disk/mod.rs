@@ -6,6 +6,7 @@
 
 pub mod copy_on_write;
 pub mod directory;
+mod pending;
 pub mod real;
 pub mod seam;
 pub mod shared;

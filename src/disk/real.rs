@@ -15,6 +15,7 @@ use std::time::Duration;
 use rustix::fs::{Advice, AtFlags, FallocateFlags, FileType, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 
+use super::pending::Pending;
 use super::seam::{Disk, is_no_space};
 use super::shared::{SharedDisk, SharedFile};
 use crate::base::counters::DiskCounters;
@@ -40,6 +41,7 @@ pub struct RealDisk {
     directory: Arc<File>,
     meter: Option<Arc<DiskCounters>>,
     deletions: Option<Deletions>,
+    pending: Arc<Pending>,
 }
 
 impl RealDisk {
@@ -50,7 +52,18 @@ impl RealDisk {
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let directory = retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?;
-        Ok(Self { directory: Arc::new(File::from(directory)), meter: None, deletions: None })
+        Ok(Self {
+            directory: Arc::new(File::from(directory)),
+            meter: None,
+            deletions: None,
+            pending: Arc::default(),
+        })
+    }
+
+    /// The number of the operation on this directory that has run longest, if any runs.
+    #[must_use]
+    pub fn oldest_operation(&self) -> Option<u64> {
+        self.pending.oldest()
     }
 
     /// The same directory; writes and syncs through this value are counted there.
@@ -75,6 +88,7 @@ impl RealDisk {
 
     /// Writes with `write`, and once more if there was no room before all deleted files were closed.
     fn with_room(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        let write = || self.pending.run(&write);
         match (write(), self.deletions) {
             (Err(error), Some(deletions)) if is_no_space(&error) => {
                 (deletions.finish)();
@@ -99,18 +113,7 @@ impl RealDisk {
         done
     }
 
-    fn open_with(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        let mode = Mode::RUSR | Mode::WUSR;
-        let flags = flags | OFlags::CLOEXEC;
-        let file = retry_on_intr(|| rustix::fs::openat(&*self.directory, name, flags, mode))?;
-        Ok(File::from(file))
-    }
-}
-
-impl Disk for RealDisk {
-    type File = File;
-
-    fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
+    fn files(&self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         for item in rustix::fs::Dir::read_from(&*self.directory)? {
             let item = item?;
@@ -128,6 +131,22 @@ impl Disk for RealDisk {
         Ok(files)
     }
 
+    fn open_with(&self, name: &str, flags: OFlags) -> io::Result<File> {
+        let mode = Mode::RUSR | Mode::WUSR;
+        let flags = flags | OFlags::CLOEXEC;
+        let file =
+            self.pending.run(|| retry_on_intr(|| rustix::fs::openat(&*self.directory, name, flags, mode)))?;
+        Ok(File::from(file))
+    }
+}
+
+impl Disk for RealDisk {
+    type File = File;
+
+    fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
+        self.pending.run(|| self.files())
+    }
+
     fn create(&mut self, name: &str) -> io::Result<File> {
         self.open_with(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
     }
@@ -139,7 +158,7 @@ impl Disk for RealDisk {
     fn read_at(&mut self, file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         let mut done = 0;
         while let Some(rest) = buf.get_mut(done..).filter(|rest| !rest.is_empty()) {
-            match file.read_at(rest, offset.saturating_add(done as u64)) {
+            match self.pending.run(|| file.read_at(rest, offset.saturating_add(done as u64))) {
                 Ok(0) => break,
                 Ok(len) => done += len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -154,11 +173,11 @@ impl Disk for RealDisk {
     }
 
     fn set_len(&mut self, file: &mut File, len: u64) -> io::Result<()> {
-        file.set_len(len)
+        self.pending.run(|| file.set_len(len))
     }
 
     fn free_bytes(&mut self) -> io::Result<u64> {
-        let found = rustix::fs::fstatvfs(&*self.directory)?;
+        let found = self.pending.run(|| rustix::fs::fstatvfs(&*self.directory))?;
         Ok(found.f_bavail.saturating_mul(found.f_frsize))
     }
 
@@ -173,20 +192,20 @@ impl Disk for RealDisk {
     }
 
     fn sync(&mut self, file: &mut File) -> io::Result<()> {
-        self.timed(|| file.sync_data())
+        self.pending.run(|| self.timed(|| file.sync_data()))
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
-        self.timed(|| self.directory.sync_all())
+        self.pending.run(|| self.timed(|| self.directory.sync_all()))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        Ok(rustix::fs::renameat(&*self.directory, from, &*self.directory, to)?)
+        Ok(self.pending.run(|| rustix::fs::renameat(&*self.directory, from, &*self.directory, to))?)
     }
 
     fn unlink(&mut self, name: &str) -> io::Result<()> {
         let held = self.hold(name);
-        rustix::fs::unlinkat(&*self.directory, name, AtFlags::empty())?;
+        self.pending.run(|| rustix::fs::unlinkat(&*self.directory, name, AtFlags::empty()))?;
         if let Some((close, file)) = held {
             close(file);
         }
@@ -213,7 +232,7 @@ impl SharedFile for Shared {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+        self.disk.pending.run(|| self.file.read_exact_at(out, offset))
     }
 
     fn prefetch(&self, bytes: Range<u64>) {
@@ -229,14 +248,16 @@ impl SharedFile for Shared {
 
     fn punch_hole(&self, bytes: Range<u64>) -> io::Result<()> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        Ok(retry_on_intr(|| rustix::fs::fallocate(&self.file, flags, bytes.start, bytes.end - bytes.start))?)
+        let punch = || rustix::fs::fallocate(&self.file, flags, bytes.start, bytes.end - bytes.start);
+        Ok(self.disk.pending.run(|| retry_on_intr(punch))?)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+        self.disk.pending.run(|| self.file.set_len(len))
     }
 
     fn sync(&self) -> io::Result<()> {
+        // No pending operation: it may take minutes on a sound disk, and no client waits for it.
         self.disk.timed(|| self.file.sync_data())
     }
 }

@@ -13,6 +13,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::seam::Disk;
@@ -202,11 +203,12 @@ impl State {
         Ok(())
     }
 
-    /// Whether a file may have this length; if not, the error is the length that it may have.
-    fn room(&self, inode: usize, len: u64) -> Result<(), u64> {
+    /// Whether there is space for these bytes of a file; if not, the error is the end of those that have it.
+    fn room(&self, inode: usize, bytes: Range<u64>) -> Result<(), u64> {
         let now = self.model.len(inode);
-        let grown = len.saturating_sub(now);
+        let (grown, holes) = (bytes.end.saturating_sub(now), self.model.hole_bytes(inode, bytes.clone()));
         let free = self.capacity.map_or(u64::MAX, |all| all.saturating_sub(self.model.used_bytes()));
+        let free = free.checked_sub(holes).ok_or(bytes.start)?;
         if grown > free { Err(now + free) } else { Ok(()) }
     }
 
@@ -274,7 +276,7 @@ impl Disk for SimulatedDisk {
         let inode = state.inode(file)?;
         let line = format!("write {} {offset}+{}", state.model.name(inode), bytes.len());
         let fault = state.begin(line)?;
-        let (done, refused) = match (fault, state.room(inode, offset + bytes.len() as u64)) {
+        let (done, refused) = match (fault, state.room(inode, offset..offset + bytes.len() as u64)) {
             (None, Ok(())) => (bytes, None),
             (None, Err(end)) => {
                 let fits = usize::try_from(end.saturating_sub(offset)).unwrap_or(0);
@@ -309,7 +311,7 @@ impl Disk for SimulatedDisk {
         let line = format!("preallocate {} {len}", state.model.name(inode));
         let mut fault = state.begin(line)?;
         // As ext4 does it: the space that was taken before the disk was full stays taken.
-        let got = match (fault, state.room(inode, len)) {
+        let got = match (fault, state.room(inode, 0..len)) {
             (None | Some(Fault::PowerOff), Ok(())) => len,
             (None | Some(Fault::PowerOff), Err(end)) => {
                 fault = fault.or(Some(Fault::NoSpace));

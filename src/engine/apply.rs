@@ -90,6 +90,7 @@ impl Applier {
             ApplyFailure { index, reason: format!("database '{name}': {error}") }
         })?;
         state.database.note_applied(index.0, ids);
+        databases.note_size(db);
         databases.note_garbage(garbage);
         Ok(())
     }

@@ -6,32 +6,27 @@
 //! order in snapshots.
 
 mod marks;
+mod state;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::forecast::Forecasts;
-use super::scheduler::{ConnectionId, QueueEffect, Timeouts, WriteQueue};
+use super::scheduler::{ConnectionId, QueueEffect, Timeouts};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{Index, PageNo, Prng, Time};
-use crate::pages::{CommitDenied, Database, Garbage, PageStore, Version, View, WriterId, page1};
+use crate::base::{Index, Prng, Time};
+use crate::pages::{CommitDenied, Database, Garbage, PageStore, Version};
 use marks::Marks;
+pub use state::DatabaseState;
 
 /// Number of a database in the node's list. It is never used again for another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DatabaseId(pub u64);
 
-/// Stands for no connection: connections count from 1.
-const NOBODY: WriterId = WriterId(0);
-
-/// One database with its queue and its waiting replies.
-#[derive(Debug)]
-pub struct DatabaseState {
-    /// The page store, which the connections share.
-    pub database: Arc<Database>,
-    pub queue: WriteQueue,
-    pub forecasts: Forecasts,
-    held: VecDeque<(u64, ConnectionId)>,
+/// The size of all committed databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DataSize {
+    pub bytes: u64,
+    pub databases: u64,
 }
 
 /// State of a version that a reply depends on.
@@ -56,7 +51,7 @@ pub struct Databases {
     sqlite_version: u32,
     writable: Result<(), CommitDenied>,
     transaction_max: u64,
-    /// Databases whose queues may have effects. Only these are checked, as with the next three sets.
+    /// Databases whose queues may have effects. Only these are checked, as with the next four sets.
     touched: Marks,
     /// Databases whose queues have a timeout.
     timed: Marks,
@@ -64,6 +59,12 @@ pub struct Databases {
     unproposed: Marks,
     /// Databases with newly committed versions: replies that waited for them may leave.
     moved: Marks,
+    /// Databases whose queues are paused.
+    paused: Marks,
+    /// Writers wait for a snapshot that needs the disk space.
+    holds_writers: bool,
+    /// The sum of the committed sizes.
+    bytes: u64,
     /// Old pages that are slow to drop.
     garbage: Vec<Garbage>,
     /// Gives each database its instance number.
@@ -94,6 +95,9 @@ impl Databases {
             timed: Marks::default(),
             unproposed: Marks::default(),
             moved: Marks::default(),
+            paused: Marks::default(),
+            holds_writers: false,
+            bytes: 0,
             garbage: Vec::new(),
             instances: Prng::new(0),
             takes_pages: false,
@@ -121,11 +125,8 @@ impl Databases {
         let db = DatabaseId(self.next);
         self.next += 1;
         self.by_name.insert(database.name().to_vec(), db);
-        let queue = WriteQueue::new(self.timeouts);
-        self.list.insert(
-            db,
-            DatabaseState { database, queue, forecasts: Forecasts::default(), held: VecDeque::new() },
-        );
+        self.list.insert(db, DatabaseState::new(database, self.timeouts));
+        self.note_size(db);
         db
     }
 
@@ -154,7 +155,7 @@ impl Databases {
     fn restore_one(&mut self, db: DatabaseId, fresh: Arc<Database>) -> Vec<Arc<Version>> {
         let (writable, transaction_max, store) = (self.writable, self.transaction_max, self.store.clone());
         let Some(state) = self.get_mut(db) else { return Vec::new() };
-        match state.database.restore_from(&fresh) {
+        let old = match state.database.restore_from(&fresh) {
             Ok(old) => old,
             Err(error) => {
                 // Not possible with databases that this library writes: connections keep the old data, and
@@ -172,7 +173,9 @@ impl Databases {
                 state.database = fresh;
                 Vec::new()
             }
-        }
+        };
+        self.note_size(db);
+        old
     }
 
     /// Returns the database with this name; creates an empty one if there is none.
@@ -193,11 +196,14 @@ impl Databases {
     pub fn forget_empty(&mut self, db: DatabaseId) {
         if let Some(state) = self.list.remove(&db) {
             self.by_name.remove(state.database.name());
+            self.bytes -= state.counted_bytes;
             // Its clients may still ask for the outcome of a commit, once they have opened the name again.
             let last = state.database.entry_of(state.database.committed_seq());
             self.unknown_to = self.unknown_to.max(last);
         }
-        for marks in [&mut self.touched, &mut self.timed, &mut self.unproposed, &mut self.moved] {
+        for marks in
+            [&mut self.touched, &mut self.timed, &mut self.unproposed, &mut self.moved, &mut self.paused]
+        {
             marks.remove(&db);
         }
     }
@@ -220,10 +226,18 @@ impl Databases {
         self.list.iter().map(|(db, state)| (*db, state))
     }
 
-    /// Size of all committed pages in bytes.
+    /// The size of all committed databases.
     #[must_use]
-    pub fn committed_bytes(&self) -> u64 {
-        self.list.values().map(DatabaseState::committed_bytes).sum()
+    pub fn size(&self) -> DataSize {
+        DataSize { bytes: self.bytes, databases: self.list.len() as u64 }
+    }
+
+    /// The committed version of the database has changed.
+    pub(crate) fn note_size(&mut self, db: DatabaseId) {
+        if let Some(state) = self.list.get_mut(&db) {
+            let bytes = state.committed_bytes();
+            self.bytes = self.bytes - std::mem::replace(&mut state.counted_bytes, bytes) + bytes;
+        }
     }
 
     /// Allows or refuses writes on all databases, including later ones.
@@ -250,10 +264,24 @@ impl Databases {
         self.store.as_ref()
     }
 
-    /// Pages were evicted: writers that waited for that may go on.
-    pub fn handle_spilled(&mut self) {
-        self.touched.0 = self.list.keys().copied().collect();
-        self.list.values_mut().for_each(DatabaseState::pause_or_resume);
+    /// Stops granting the database's write lock while writers must wait, and resumes afterwards.
+    pub fn pause_or_resume(&mut self, db: DatabaseId) {
+        let is_held = self.holds_writers;
+        self.get_mut(db).into_iter().for_each(|state| state.pause_or_resume(is_held));
+    }
+
+    /// Writers of paused queues go on, unless they still must wait.
+    pub fn resume_writers(&mut self) {
+        std::mem::take(&mut self.paused).0.into_iter().for_each(|db| self.pause_or_resume(db));
+    }
+
+    /// Sets whether writers and spills wait.
+    pub fn hold_writers(&mut self, holds: bool) {
+        if std::mem::replace(&mut self.holds_writers, holds) != holds {
+            self.store.iter().for_each(|store| store.pause_spills(holds));
+            self.list.values_mut().for_each(|state| state.pause_or_resume(holds));
+            self.touched.0 = self.list.keys().copied().collect();
+        }
     }
 
     /// Sets whether clients may write pages, for all databases and later ones.
@@ -314,6 +342,7 @@ impl Databases {
     fn commit(&mut self, db: DatabaseId, commit: impl FnOnce(&Database) -> Garbage) {
         if let Some(state) = self.list.get(&db) {
             let garbage = commit(&state.database);
+            self.note_size(db);
             self.moved.insert(db);
             self.note_garbage(garbage);
         }
@@ -353,7 +382,7 @@ impl Databases {
             }
             !ready
         });
-        state.pause_or_resume();
+        self.pause_or_resume(db);
         released
     }
 
@@ -384,7 +413,7 @@ impl Databases {
             if garbage.is_large() {
                 self.garbage.push(garbage);
             }
-            state.pause_or_resume();
+            state.pause_or_resume(self.holds_writers);
             failed.extend(state.held.drain(..).map(|(_, conn)| conn));
         }
         failed
@@ -406,6 +435,11 @@ impl Databases {
                 return Some((db, effect));
             }
             self.touched.pop_first();
+            if state.queue.is_paused() {
+                self.paused.insert(db);
+            } else {
+                self.paused.remove(&db);
+            }
             match state.queue.poll_timeout() {
                 Some(_) => self.timed.insert(db),
                 None => self.timed.remove(&db),
@@ -430,45 +464,6 @@ impl Databases {
                 self.touched.insert(*db);
             }
         }
-    }
-}
-
-impl DatabaseState {
-    /// Whether the database is as new.
-    #[must_use]
-    pub fn is_new(&self) -> bool {
-        let head = self.database.pin(View::Head);
-        head.n_pages() == 1 && head.held(PageNo(1)).is_some_and(|first| page1::is_base(first.as_slice()))
-    }
-
-    /// Whether the database was deleted for good: no uncommitted version could restore it.
-    #[must_use]
-    pub fn is_deleted(&self) -> bool {
-        let version = self.database.pin(View::Committed);
-        let marked = || version.held(PageNo(1)).is_some_and(|first| page1::is_marker(first.as_slice()));
-        version.n_pages() == 1 && version.seq() == self.database.head_seq() && marked()
-    }
-
-    /// Size of the committed pages in bytes.
-    #[must_use]
-    pub fn committed_bytes(&self) -> u64 {
-        self.database.pin(View::Committed).bytes()
-    }
-
-    /// Stops granting the write lock while too much is uncommitted, and resumes afterwards.
-    pub fn pause_or_resume(&mut self) {
-        self.queue.set_paused(self.database.is_overloaded());
-    }
-
-    /// Sets which connection may take the page store's write lock: the queue's holder; any, when there is
-    /// none; none, while the queue is paused.
-    pub fn sync_grant(&self) {
-        let who = match self.queue.holder() {
-            Some(conn) => Some(WriterId(conn.0)),
-            None if self.queue.is_paused() => Some(NOBODY),
-            None => None,
-        };
-        self.database.grant_only(who);
     }
 }
 

@@ -8,5 +8,5 @@ pub mod jobs;
 pub mod proposer;
 pub mod scheduler;
 
-pub use databases::{DatabaseId, Databases, Hold};
+pub use databases::{DataSize, DatabaseId, Databases, Hold};
 pub use scheduler::{ConnectionId, QueueEffect, Timeouts};

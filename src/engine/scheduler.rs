@@ -3,7 +3,7 @@
 //! Sans-io: time comes in as `now`, decisions go out through [`WriteQueue::poll_effect`].
 //!
 //! Invariants: at most one holder; waiters are served first come, first served; a waiter is refused only
-//! while an explicit transaction has the write lock. The queue runs nothing and does not know SQLite. The
+//! while an explicit transaction has the write lock, or after a long pause. The queue runs nothing and does not know SQLite. The
 //! lock itself is in the page store; this queue only decides which connection may try next.
 //!
 //! A transaction that is only expected to write waits for a *reservation*. It is never refused, causes no rollback, and
@@ -44,6 +44,8 @@ pub enum QueueEffect {
     Lapsed(ConnectionId),
     /// The connection's busy timeout has passed: its request fails with code 5, `database is locked`.
     Busy(ConnectionId),
+    /// The queue has been paused for too long: the connection's request fails.
+    Stalled(ConnectionId),
     /// The connection idled with the write lock while others waited: its transaction is rolled back.
     RollBack(ConnectionId),
 }
@@ -52,9 +54,11 @@ impl QueueEffect {
     /// Whether this answers a waiting connection. Such an effect is void once the connection does not wait.
     fn is_answer_to(self, waiter: ConnectionId) -> bool {
         match self {
-            Self::Grant(conn) | Self::Reserved(conn) | Self::NotReserved(conn) | Self::Busy(conn) => {
-                conn == waiter
-            }
+            Self::Grant(conn)
+            | Self::Reserved(conn)
+            | Self::NotReserved(conn)
+            | Self::Busy(conn)
+            | Self::Stalled(conn) => conn == waiter,
             Self::RollBack(_) | Self::Lapsed(_) => false,
         }
     }
@@ -78,6 +82,8 @@ pub struct WriteQueue {
     timeouts: Timeouts,
     holder: Holder,
     paused: bool,
+    /// When a granted write last ended.
+    moved_at: Time,
     /// Sorted by deadline, which is the order of arrival.
     waiting: VecDeque<(ConnectionId, Time)>,
     /// Granted connections that are not done, with their deadlines: one that is refused by the page store
@@ -99,6 +105,7 @@ impl WriteQueue {
             timeouts,
             holder: Holder::Nobody,
             paused: false,
+            moved_at: Time::default(),
             waiting: VecDeque::new(),
             granted: BTreeMap::new(),
             hurried: BTreeMap::new(),
@@ -197,7 +204,9 @@ impl WriteQueue {
 
     /// The statement of `conn` ended; `holds_lock` says whether the connection still has the write lock.
     pub fn handle_done(&mut self, conn: ConnectionId, holds_lock: bool, now: Time) {
-        self.granted.remove(&conn);
+        if self.granted.remove(&conn).is_some() {
+            self.moved_at = now;
+        }
         self.hurried.remove(&conn);
         match self.holder {
             Holder::Running(owner) | Holder::Transaction(owner, _) if owner == conn => {
@@ -302,6 +311,12 @@ impl WriteQueue {
             self.effects.extend(self.applicants.pop().map(QueueEffect::NotReserved));
         }
         self.refuse_hurried(now);
+        while self.pause_timeout().is_some_and(|end| end <= now)
+            && let Some((conn, _)) = self.waiting.pop_front()
+        {
+            self.hurried.remove(&conn);
+            self.effects.push_back(QueueEffect::Stalled(conn));
+        }
         let Holder::Transaction(owner, idle_since) = self.holder else { return };
         while let Some(&(conn, deadline)) = self.waiting.front()
             && deadline <= now
@@ -326,7 +341,15 @@ impl WriteQueue {
             self.reservation_timeout(),
             self.applicants_timeout(),
             self.hurried_timeout(),
+            self.pause_timeout(),
         ])
+    }
+
+    /// When the first waiter gives up, if only the pause keeps it waiting.
+    fn pause_timeout(&self) -> Option<Time> {
+        let &(_, deadline) = self.waiting.front().filter(|_| self.paused && self.holder == Holder::Nobody)?;
+        let since = deadline.before(self.timeouts.wait).max(self.moved_at);
+        Some(since.after(self.timeouts.wait.max(limits::WRITER_PAUSE_MAX)))
     }
 
     fn hurried_timeout(&self) -> Option<Time> {

@@ -6,16 +6,18 @@
 //! Loops that create effects run in a fixed order.
 //!
 //! `impl Core` stands in these files:
-//! - here: `handle_time`, `handle_sql_waits`, `handle_persisted`, `handle_persist_failed`, `.._send_failed`
+//! - here: `handle_time`, `handle_*_waits`, `handle_persisted`, `handle_persist_failed`, `.._send_failed`
 //! - `clients/mod.rs`: `handle_connected`, `_bytes`, `_written`, `_gone`, `_sql_opened`, `_sql_closed`
 //! - `clients/statements.rs`: `handle_sql_ran`
 //! - `cluster/membership.rs`: `handle_node_request`
 //! - `cluster/peers.rs`: `handle_peer_bytes`, `handle_unreachable`, `handle_probed`, `handle_stop`
 //! - `cluster/roles.rs`: `handle_described`, `handle_handover`
-//! - `snapshots/create.rs`: `handle_snapshot`, `handle_room`, `handle_snapshot_unsent`
+//! - `snapshots/create.rs`: `handle_snapshot`, `handle_snapshot_unsent`; `snapshots/space.rs`: `handle_file_usage`
 //! - `snapshots/install.rs`: `handle_intake_*`, `handle_snapshot_*`, `handle_restored`, `handle_entries_read`
 //! - `memory_budget.rs`: `handle_page_event`
 //! - without `handle_*`: `stats.rs`, `cluster/{identity,leader_monitor}.rs`, and reads, dumps and limits in `clients`
+
+mod apply;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,13 +29,14 @@ use super::cluster::leader_monitor::LeaderMonitor;
 use super::cluster::membership::{ChangeRequester, Pending};
 use super::cluster::peers::Inbound;
 use super::cluster::roles::Roles;
+use super::disk_space::DiskSpace;
 use super::effect::{Discarded, Effect};
 use super::logged::Logged;
 use super::memory_budget::Backpressure;
 use super::snapshots::install::SnapshotIntake;
 use super::snapshots::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::stats::Counters;
-use crate::base::{Entry, EntryKind, Event, FlightRecorder, Index, NodeId, Term, Time};
+use crate::base::{EntryKind, Event, FlightRecorder, Index, NodeId, Term, Time};
 use crate::codec::command::encode_undo;
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::{self, Consensus, ReadIndexId};
@@ -97,6 +100,7 @@ pub struct Core {
     pub(super) proposer: Proposer,
     pub(super) applier: Applier,
     pub(super) schedule: SnapshotSchedule,
+    pub(super) space: DiskSpace,
     pub(super) snapshot_in_flight: Option<(SnapshotMeta, u64)>,
     /// The node stops, and begins no snapshot any more.
     pub(super) stops: bool,
@@ -148,6 +152,7 @@ impl Core {
             recorder: FlightRecorder::default(),
             proposer: Proposer::default(),
             applier: Applier::default(),
+            space: DiskSpace::new(),
             snapshot_in_flight: None,
             stops: false,
             backpressure: Backpressure::default(),
@@ -205,6 +210,11 @@ impl Core {
         self.consensus.handle_sql_waits(moves);
     }
 
+    /// The number of the disk operation that has run longest, if any runs. Call before `handle_time`.
+    pub fn handle_disk_waits(&mut self, oldest: Option<u64>) {
+        self.consensus.handle_disk_waits(oldest);
+    }
+
     /// A series of short statements begins and lasts until [`Self::end_burst`]. While a writer is about to
     /// run, finished transactions wait for it and share its entry and its sync.
     pub fn begin_burst(&mut self) {
@@ -236,7 +246,7 @@ impl Core {
             log::error!("the disk is full, the node tries again: {text}");
         }
         if no_space {
-            self.schedule.handle_full();
+            self.space.handle_refused();
         }
         self.consensus.handle_persist_failed(ticket, no_space);
         self.run_until_idle(now);
@@ -253,6 +263,7 @@ impl Core {
         self.applier = Applier::default();
         self.applied = (index, term);
         self.schedule.handle_restored(index, term);
+        self.space.handle_restored();
     }
 
     /// Whether this node leads and serves clients: an entry of its own term is applied.
@@ -265,7 +276,10 @@ impl Core {
     #[must_use]
     pub fn is_about_to_lead(&self) -> bool {
         let settled = self.ready && !self.consensus.has_pending_change();
-        !settled && self.failed.is_none() && self.consensus.is_only_voter()
+        !settled
+            && self.failed.is_none()
+            && !self.backpressure.is_replay_stalled()
+            && self.consensus.is_only_voter()
     }
 
     /// The reason why this node is unavailable, if it is.
@@ -292,6 +306,7 @@ impl Core {
             self.propose(now);
             let followed = self.follow_consensus(now);
             still_serves &= !followed;
+            self.follow_disk_space();
             let released = self.release(now);
             let managed = self.manage_roles(now) || self.begin_next_change(now);
             if !followed && !released && !managed && !self.databases.has_touched() {
@@ -394,7 +409,7 @@ impl Core {
                     self.probe_leader(probe, id, address)
                 }
                 consensus::Effect::SnapshotWanted { covering } => self.make_snapshot_covering(covering, now),
-                consensus::Effect::ReadEntries { first, last } => self.read_entries(first, last),
+                consensus::Effect::ReadEntries { first, last } => self.read_entries(first, last, now),
                 consensus::Effect::OutOfSpace { lost_from } => self.run_out_of_space(lost_from, now),
                 consensus::Effect::ReadsReady { up_to } => self.release_reads(up_to, now),
                 other => self.follow_membership(other, now),
@@ -411,47 +426,6 @@ impl Core {
             self.databases.set_writable(if self.full { Err(CommitDenied::Full) } else { Ok(()) });
             self.run_queued_requests(now);
             self.roles.manager.handle_leading(true, now);
-        }
-    }
-
-    /// Applies all entries that consensus returned at once.
-    pub(super) fn apply(&mut self, entries: &[Entry], now: Time) {
-        let last = entries.last().map_or(0, |entry| entry.index.0);
-        self.recorder.note(now, Event::Apply, [last, entries.len() as u64]);
-        for entry in entries {
-            self.apply_one(entry, now);
-            if self.failed.is_some() {
-                // The entry does not count as applied: no snapshot may cover it.
-                return;
-            }
-            self.applied = (entry.index, entry.term);
-            self.counters.handle_applied(entry.payload.len());
-            self.schedule.handle_applied(entry.index, entry.payload.len());
-        }
-        if let Some(last) = entries.last() {
-            self.consensus.handle_applied(last.index);
-        }
-        self.start_snapshot_if_due();
-    }
-
-    fn apply_one(&mut self, entry: &Entry, now: Time) {
-        match entry.kind {
-            EntryKind::Barrier => {}
-            EntryKind::Change => {
-                self.forget_removed();
-                self.finish_changes(entry.index, entry.term, now);
-            }
-            EntryKind::Command => {
-                if self.proposer.handle_committed(&mut self.databases, entry.index, entry.term, now) {
-                    return;
-                }
-                if let Err(failure) = self.applier.apply(&mut self.databases, entry.index, &entry.payload) {
-                    log::error!("{failure}");
-                    self.failed = Some(failure.to_string());
-                    self.consensus.fail(&failure.to_string());
-                    self.lose_leadership(now);
-                }
-            }
         }
     }
 

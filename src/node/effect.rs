@@ -3,17 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::{Entry, Index, NodeId, PageNo, Payload, Term};
+use crate::base::{Entry, Index, NodeId, PageNo, Payload, SpaceRequest, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message};
 use crate::engine::jobs::SqlRequest;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::pages::{Database, Garbage, Version};
 
+/// How a snapshot keeps the pages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotForm {
+    /// In its own file, as the C library does.
+    Pages,
+    /// In the page file, with a page table as its own file.
+    Table,
+}
+
 /// A snapshot to write: the versions of all databases at one applied entry.
 #[derive(Clone, Debug)]
 pub struct SnapshotJob {
     pub meta: SnapshotMeta,
+    pub form: SnapshotForm,
     /// All databases, in the order in which the node learned of them.
     pub databases: Vec<(Vec<u8>, Arc<Version>)>,
 }
@@ -88,7 +98,7 @@ pub enum Effect {
     ReadPages { conn: ConnectionId, db: DatabaseId, version: Arc<Version>, pages: Vec<PageNo> },
     /// Receive a leader's snapshot, and cancel an earlier one that is still arriving. Result:
     /// `handle_intake_stored` or `handle_intake_failed`.
-    TakeSnapshot(InstallSnapshot),
+    TakeSnapshot(InstallSnapshot, SnapshotForm),
     /// The next bytes of that snapshot.
     SnapshotBytes { bytes: Vec<u8> },
     /// Cancel that snapshot: no more bytes will come.
@@ -106,6 +116,8 @@ pub enum Effect {
     /// Write a snapshot and install it. `choose_trailing` returns how many entries before it stay. Result:
     /// `handle_snapshot`.
     Snapshot(SnapshotJob),
+    /// Free disk space, in order with the work of the log. Result: `handle_file_usage`.
+    FreeSpace(SpaceRequest),
     /// Request the metadata of these servers. Result: `handle_described`.
     Describe {
         /// Identifies the round in its result.

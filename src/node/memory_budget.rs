@@ -3,7 +3,8 @@
 //! * A leader's writers wait in their queue, and are refused while the file has no room.
 //! * A follower does not read what other nodes send. While the file has no room it reads, since it may have to
 //!   vote, but takes entries for lost.
-//! * A node that replays its log does not read the next part.
+//! * A node that replays its log does not read the next part. While the file is full it goes a little beyond the
+//!   budget. It refuses its clients if no space can be freed.
 //!
 //! The log writer never waits for the page file, so nobody takes its disk for stalled. But a leader whose page
 //! file is full or damaged hands over.
@@ -12,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::Core;
-use super::effect::Effect;
+use super::effect::{Effect, SnapshotForm};
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, UNWRITTEN_BYTES_MAX};
 use crate::base::{EntryKind, Index, NodeId, Time};
+use crate::codec::client::{Failure, failure};
 use crate::codec::peer::Message;
 use crate::pages::{PageEvent, PageStore};
 
@@ -30,6 +32,8 @@ const ADMITTED_BYTES_MAX: usize = 2 * SPECULATIVE_BYTES_MAX;
 pub(super) struct Backpressure {
     /// Entries to read from the disk after the next spill.
     reads: Vec<(Index, Index)>,
+    /// They wait because the page file is full.
+    is_replay_stalled: bool,
     /// The last handover, and the pause after it.
     handover: (Time, Duration),
     /// A page could not be read.
@@ -38,10 +42,17 @@ pub(super) struct Backpressure {
     admitted_bytes: usize,
 }
 
+impl Backpressure {
+    pub(super) fn is_replay_stalled(&self) -> bool {
+        self.is_replay_stalled
+    }
+}
+
 impl Core {
     /// Lets the store evict pages of all databases.
     pub fn set_page_store(&mut self, store: Arc<PageStore>) {
         self.schedule.set_budget(store.budget());
+        self.space.set_budget(store.budget());
         self.databases.set_page_store(store);
     }
 
@@ -49,11 +60,15 @@ impl Core {
     pub fn handle_page_event(&mut self, event: PageEvent, now: Time) {
         match event {
             PageEvent::Spilled => {
-                self.databases.handle_spilled();
-                let reads = self.backpressure.reads.drain(..);
-                self.effects.extend(reads.map(|(first, last)| Effect::ReadEntries { first, last }));
+                self.databases.resume_writers();
+                self.backpressure.is_replay_stalled = false;
+                for (first, last) in std::mem::take(&mut self.backpressure.reads) {
+                    self.read_entries(first, last, now);
+                }
             }
+            PageEvent::Released(usage) => self.space.handle_pages(usage),
             PageEvent::Full(text) => {
+                self.space.handle_refused();
                 self.logged_full.warn(&format!("{text}: clients cannot write until there is room"), now);
                 if self.databases.page_store().is_some_and(|store| store.is_full()) {
                     self.hand_over_for_pages("the page file has no room", now);
@@ -79,12 +94,17 @@ impl Core {
     }
 
     /// Requests entries from the disk, once there is memory for their pages.
-    pub(super) fn read_entries(&mut self, first: Index, last: Index) {
-        if first > self.applied_index() && self.databases.page_store().is_some_and(|store| store.is_behind())
-        {
-            self.backpressure.reads.push((first, last));
-        } else {
-            self.effects.push_back(Effect::ReadEntries { first, last });
+    pub(super) fn read_entries(&mut self, first: Index, last: Index, now: Time) {
+        let store = self.databases.page_store().filter(|_| first > self.applied_index());
+        let is_stalled = store.is_some_and(|store| store.is_overflowing());
+        if !is_stalled && !store.is_some_and(|store| store.is_behind()) {
+            return self.effects.push_back(Effect::ReadEntries { first, last });
+        }
+        self.backpressure.reads.push((first, last));
+        if is_stalled && self.space.is_exhausted() {
+            self.backpressure.is_replay_stalled = true;
+            let text = "database or disk is full: the page file has no space for the rest of the log";
+            self.fail_queued_requests(&Failure::new(failure::FULL.code, text), now);
         }
     }
 
@@ -96,13 +116,11 @@ impl Core {
         self.databases.page_store().is_some_and(is_behind)
     }
 
-    /// Whether the message has entries for whose pages there is no room. Its sender repeats them after a heartbeat.
+    /// Whether the message has entries for which there is no disk space. Its sender repeats them after a heartbeat.
     pub(super) fn has_no_room_for(&mut self, message: &Message) -> bool {
-        let (Message::AppendEntries(append), Some(store)) = (message, self.databases.page_store()) else {
-            return false;
-        };
+        let Message::AppendEntries(append) = message else { return false };
         let admitted = &mut self.backpressure.admitted_bytes;
-        if !store.is_full() {
+        if !self.space.holds_writers() && !self.databases.page_store().is_some_and(|store| store.is_full()) {
             *admitted = 0;
             return false;
         }
@@ -130,8 +148,7 @@ impl Core {
 
     /// Whether a page table may name a damaged page that was replaced since. True once for each error.
     pub(super) fn take_table_damage(&mut self) -> bool {
-        let bytes = self.databases.committed_bytes();
         std::mem::take(&mut self.backpressure.has_damage)
-            && self.databases.page_store().is_some_and(|store| store.budget().wants_table(bytes))
+            && self.space.form(self.databases.size()) == SnapshotForm::Table
     }
 }

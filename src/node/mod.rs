@@ -4,6 +4,7 @@
 pub mod clients;
 pub mod cluster;
 pub mod core;
+mod disk_space;
 pub mod effect;
 pub mod logged;
 mod memory_budget;

@@ -65,6 +65,8 @@ struct World {
     handover: Vec<HandoverStep>,
     /// Values that the event loop would drop on another thread.
     garbage: Vec<Discarded>,
+    /// The log writer was asked to measure the disk.
+    measures: bool,
 }
 
 fn config(snapshots: SnapshotPolicy, wait: Duration) -> CoreConfig {
@@ -127,6 +129,15 @@ impl World {
         Self::of(Core::new(config(snapshots, wait), fresh(), Time(0)).unwrap())
     }
 
+    /// Answers all requests for disk space: so much is free.
+    fn measure(&mut self, free: u64) {
+        while std::mem::take(&mut self.measures) {
+            let files = crate::base::FileUsage { free, segment: 8 << 20, ..Default::default() };
+            self.core.handle_file_usage(files, self.now);
+            self.collect();
+        }
+    }
+
     fn of(core: Core) -> Self {
         let mut world = Self {
             core,
@@ -144,6 +155,7 @@ impl World {
             to_describe: Vec::new(),
             handover: Vec::new(),
             garbage: Vec::new(),
+            measures: false,
         };
         world.collect();
         world
@@ -173,6 +185,7 @@ impl World {
                 Effect::Describe { round, servers } => {
                     self.to_describe.push((round, servers.iter().map(|server| server.id).collect()));
                 }
+                Effect::FreeSpace(_) => self.measures = true,
                 Effect::Handover(step) => self.handover.push(step),
                 Effect::Drop(garbage) => self.garbage.push(garbage),
                 Effect::MeasureSpace { conn } => {
@@ -190,7 +203,7 @@ impl World {
                     self.core.handle_pages_read(conn, of, Ok(read), self.now);
                 }
                 Effect::ReadEntries { .. }
-                | Effect::TakeSnapshot(_)
+                | Effect::TakeSnapshot(..)
                 | Effect::SnapshotBytes { .. }
                 | Effect::DropSnapshot
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),

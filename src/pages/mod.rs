@@ -41,7 +41,8 @@ pub use pins::{Pin, Pinned};
 #[cfg(test)]
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{
-    Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, Reservation, StoredPage,
+    Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, PageUsage, Reservation,
+    StoredPage,
 };
 pub use version::{PageRef, Version, prefetched_at};
 

@@ -13,6 +13,7 @@
 mod cache;
 #[cfg(test)]
 pub mod memory_file;
+mod release;
 mod reservation;
 mod seeded_bugs;
 mod slot_set;
@@ -117,12 +118,23 @@ impl std::error::Error for PageError {}
 pub enum PageEvent {
     /// What had to wait for a spill may go on, or is refused.
     Spilled,
+    /// The free slots were returned to the file system, as requested.
+    Released(PageUsage),
     /// Pages cannot be written, for this reason. It is tried again.
     Full(String),
     /// A page could not be read since the last event of this kind.
     Damaged,
     /// This sync failed: evicted pages may be lost.
     Failed(String),
+}
+
+/// What a snapshot would change in the file, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PageUsage {
+    /// Slots that page tables name, and no database does.
+    pub for_tables: u64,
+    /// Committed pages that have no slot yet.
+    pub unwritten: u64,
 }
 
 /// Statistics of a store, in bytes unless the name says otherwise.
@@ -153,6 +165,10 @@ pub struct PageStore {
     full: AtomicBool,
     /// A database is gone since the last sweep, or most of one.
     sweep_wanted: AtomicBool,
+    /// All free slots are to be returned to the file system.
+    release_wanted: AtomicBool,
+    /// A snapshot needs the free space of the disk.
+    spills_paused: AtomicBool,
     databases: Mutex<Vec<Weak<Database>>>,
     /// Held by the thread that writes.
     space: Mutex<FreeSpace>,
@@ -199,6 +215,8 @@ impl PageStore {
             awaited: AtomicBool::new(false),
             full: AtomicBool::new(false),
             sweep_wanted: AtomicBool::new(false),
+            release_wanted: AtomicBool::new(false),
+            spills_paused: AtomicBool::new(false),
             databases: Mutex::default(),
             space: Mutex::default(),
             usage: Mutex::default(),
@@ -218,10 +236,15 @@ impl PageStore {
     #[must_use]
     pub fn stats(&self) -> PageStats {
         let bytes = |pages: usize| (pages * SLOT_BYTES) as u64;
-        let held = self.databases().into_iter().map(|it| it.pin(View::Committed).tree.count_held()).sum();
+        let held = self.count_held();
         let Usage { on_disk, free } = *lock(&self.usage);
         let (cached, cache_hits) = (bytes(self.cache.len()), self.cache.hits());
         PageStats { cached, held: bytes(held), file: bytes(on_disk), free: bytes(free), cache_hits }
+    }
+
+    /// Committed pages in memory beside the cache.
+    fn count_held(&self) -> usize {
+        self.databases().into_iter().map(|it| it.pin(View::Committed).tree.count_held()).sum()
     }
 
     /// The image at this address, which is this page of this database, from the cache or the file.

@@ -6,13 +6,14 @@ use super::page_file;
 use super::settings::MemorySetting;
 use super::snapshot::check;
 use super::snapshot::pages::{SnapshotPages, committed, total_bytes};
-use crate::base::{Index, Term};
+use crate::base::{Index, SpaceRequest, Term};
 use crate::consensus;
 use crate::disk::SharedDisk;
 use crate::node::core::RestoredNode;
 use crate::pages::{MemoryBudget, StoredPage};
 use crate::storage::loader::{self, LoadOptions, Loaded, LoadedSnapshot};
 use crate::storage::page_file::{PageFile, PageFileOptions, delete_unused, table_snapshots};
+use crate::storage::writer::{DirectoryWriter, WriterConfig};
 use crate::storage::{SnapshotHeader, WriterState};
 
 /// How to load a directory.
@@ -73,10 +74,7 @@ fn load_with<D: SharedDisk>(
     options: &StartOptions,
     page_file: Option<Arc<PageFile>>,
 ) -> Result<LoadedNode, String> {
-    let pages = SnapshotPages::for_start(page_file.as_deref());
-    let loaded =
-        loader::load_with(disk, &options.load, &|image| pages.add(image), &|found| pages.check(found));
-    let loaded = loaded.map_err(|error| error.to_string())?;
+    let (pages, loaded) = load_pages(disk, options, page_file.as_deref())?;
     loaded.notes.iter().for_each(|note| log::warn!("{note}"));
     let table = loaded.snapshot.as_ref().and_then(LoadedSnapshot::table_name);
     match &page_file {
@@ -86,7 +84,7 @@ fn load_with<D: SharedDisk>(
         }
         None => delete_unused(disk).unwrap_or_else(|error| log::warn!("page file: not deleted: {error}")),
     }
-    let (writer, mut snapshot_time) = (WriterState::from(&loaded), loaded.newest_snapshot_time);
+    let (mut writer, mut snapshot_time) = (WriterState::from(&loaded), loaded.newest_snapshot_time);
     let restored = restored(loaded, options.bootstrapped)?;
     pages.attach(&restored.databases);
     drop(pages);
@@ -95,10 +93,53 @@ fn load_with<D: SharedDisk>(
         if file.store().budget().wants_table(total_bytes(&databases)) {
             snapshot_time = snapshot_time.saturating_add(1);
             let added = file.add_table(disk, &SnapshotHeader::new(meta.clone(), snapshot_time), databases);
+            writer.snapshot_is_table = added.is_ok();
             added.unwrap_or_else(|text| log::warn!("no snapshot at {}, the log stays: {text}", meta.index));
         }
     }
     Ok(LoadedNode { restored, writer, snapshot_time, page_file })
+}
+
+/// Runs the loader. If the page file has no space for the snapshot's pages, deletes obsolete files and runs it again.
+fn load_pages<'a, D: SharedDisk>(
+    disk: &mut D,
+    options: &StartOptions,
+    page_file: Option<&PageFile>,
+) -> Result<(SnapshotPages<'a>, Loaded<StoredPage>), String> {
+    let mut may_delete = true;
+    loop {
+        let pages = SnapshotPages::for_start(page_file);
+        let loaded =
+            loader::load_with(disk, &options.load, &|image| pages.add(image), &|found| pages.check(found));
+        let (error, file) = match (loaded, page_file.filter(|_| pages.has_overflowed())) {
+            (Ok(loaded), _) => return Ok((pages, loaded)),
+            (Err(error), None) => return Err(error.to_string()),
+            (Err(error), Some(file)) => (error, file),
+        };
+        drop(pages);
+        file.store().request_release();
+        file.store().release();
+        if !std::mem::take(&mut may_delete) || !delete_obsolete(disk, options, file) {
+            return Err(format!(
+                "io: {error}; the databases fit neither the disk nor the memory budget: free disk space, or raise \
+                 LIBDQLITE_MEMORY_MIB"
+            ));
+        }
+    }
+}
+
+/// Deletes what is before the newest snapshot, if its checksum is right and its pages then fit. Returns whether it did.
+fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &PageFile) -> bool {
+    let Ok(loaded) = loader::load_offline(disk, &options.load) else { return false };
+    loaded.notes.iter().for_each(|note| log::warn!("{note}"));
+    let Some(snapshot) = loaded.snapshot.as_ref().filter(|it| it.has_checksum) else { return false };
+    let bytes: u64 =
+        snapshot.databases.iter().map(|it| u64::from(it.n_pages) * u64::from(it.page_size)).sum();
+    let needed = bytes.saturating_sub(file.store().overflow_bytes_max());
+    let mut writer = DirectoryWriter::new(disk, WriterState::from(&loaded), WriterConfig::default());
+    let usage = writer.free_space(SpaceRequest::default());
+    usage.is_ok_and(|usage| usage.obsolete > 0 && usage.free.saturating_add(usage.obsolete) >= needed)
+        && writer.free_space(SpaceRequest { wanted: u64::MAX, unreserves: false }).is_ok()
 }
 
 /// The way back: writes a snapshot as the C library does, in place of those with page tables.

@@ -18,7 +18,6 @@ use super::event_loop::single_writer::SingleWriterDetector;
 use super::event_loop::{self, EventLoop, LISTEN, LoopHandle, Message, Phase, Poller, Sockets, WAKE};
 use super::handover::Handover;
 use super::load::{self, LoadedNode, StartOptions};
-use super::log_writer::DiskDone;
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
 use super::metrics::server::Registration;
 use super::metrics::{Meters, StatsReport, StatsSource};
@@ -238,9 +237,10 @@ impl RunningNode {
             LoopHandle { parked, mailbox, threads: Arc::default(), recorder: core.recorder().clone() };
         let pool = start_sql_pool(options.settings.sql_workers, &handle)?;
         // If a later step fails, these threads have ended when this returns: the directory is free again.
-        let (on_room, on_done) = log_writer_reports(&handle);
+        let report = handle.clone();
+        let on_done = move |done| report.deliver(Message::Disk(done));
         let (mut disk_threads, log_writer) =
-            LogWriterHandle::start(writer, &directory, &lock, clock, &meters, on_room, on_done)?;
+            LogWriterHandle::start(writer, &directory, &lock, clock, &meters, on_done)?;
         let page_file = page_file
             .map(|file| serve_page_file(file, (&directory, &lock), &handle, &mut disk_threads))
             .transpose()?;
@@ -416,15 +416,6 @@ fn serve_page_file(
     let (file, thread) = thread.start(file, (directory.clone(), Arc::clone(lock)), report)?;
     threads.add(thread);
     Ok(file)
-}
-
-/// Free space is posted to the event loop; the log writer steps it with its results.
-fn log_writer_reports(
-    handle: &LoopHandle,
-) -> (impl Fn(u64, u64) + Send + 'static, impl Fn(DiskDone) + Send + 'static) {
-    let (mailbox, report) = (handle.mailbox.clone(), handle.clone());
-    let on_room = move |free, newest| mailbox.post(Message::Room { free, newest });
-    (on_room, move |done| report.deliver(Message::Disk(done)))
 }
 
 fn stats_source(id: NodeId, handle: &LoopHandle, meters: Arc<Meters>) -> StatsSource {

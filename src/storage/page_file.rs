@@ -208,12 +208,16 @@ impl PageFile {
         if let Ok(mut tables) = self.tables.try_lock() {
             self.release_deleted(disk, &mut tables);
         }
+        let released = self.store.release().map(PageEvent::Released);
         let full = self.store.spill().err().map(|error| PageEvent::Full(in_words(error)));
         let spilled = self.store.take_awaited().then_some(PageEvent::Spilled);
         let errors = self.access.counters.errors.get();
         let is_news = self.errors_reported.swap(errors, Ordering::Relaxed) < errors;
         let failed = self.failure.get().cloned().map(PageEvent::Failed);
-        [full, spilled, is_news.then_some(PageEvent::Damaged), failed].into_iter().flatten().collect()
+        [released, full, spilled, is_news.then_some(PageEvent::Damaged), failed]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     fn release_deleted<D: Disk>(&self, disk: &mut D, tables: &mut Tables) {

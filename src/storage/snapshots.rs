@@ -8,7 +8,6 @@ use std::ops::Deref;
 
 use super::io::{Io, StorageError};
 use crate::base::crc::checksum;
-use crate::base::limits;
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::names::{self, FileName, SnapshotName};
@@ -43,13 +42,6 @@ pub fn complete_snapshots(listing: &[(String, u64)]) -> Vec<SnapshotName> {
         .collect();
     found.sort_unstable();
     found
-}
-
-/// The size of the newest complete snapshot of a listing, or 0.
-#[must_use]
-pub fn newest_bytes(listing: &[(String, u64)]) -> u64 {
-    let newest = complete_snapshots(listing).last().map(|name| names::snapshot_name(*name));
-    listing.iter().find(|(name, _)| Some(name) == newest.as_ref()).map_or(0, |(_, size)| *size)
 }
 
 /// A snapshot without its databases.
@@ -128,8 +120,7 @@ pub fn write_snapshot<D: Disk, S: PageSource>(
     let stream = |out: &mut DataWriter<'_, &mut D>| {
         if compress { lz4::compress(payload, len, out) } else { copy(payload, out) }
     };
-    // Data that cannot be compressed become a little longer; the metadata file needs room, too.
-    write_files(disk, header, len + len / 128 + 4096, stream, check_frame).map(|(files, ())| files)
+    write_files(disk, header, stream, check_frame).map(|(files, ())| files)
 }
 
 fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
@@ -141,12 +132,10 @@ fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
     }
 }
 
-/// Writes both files. `check` reads the data back from the file, and returns its findings. `reserve`: room
-/// that the log must not take meanwhile.
+/// Writes both files. `check` reads the data back from the file, and returns its findings.
 fn write_files<D: Disk, T>(
     disk: &mut D,
     header: &SnapshotHeader,
-    reserve: u64,
     stream: impl FnOnce(&mut DataWriter<'_, &mut D>) -> io::Result<()>,
     check: impl FnOnce(&mut dyn Read, u64) -> io::Result<T>,
 ) -> Result<(FinishedSnapshot, T), StorageError> {
@@ -159,7 +148,7 @@ fn write_files<D: Disk, T>(
         bytes: 0,
         is_table: false,
     };
-    let written = write_data(&mut io, &snap.temporary_data, reserve, stream, check).and_then(|done| {
+    let written = write_data(&mut io, &snap.temporary_data, stream, check).and_then(|done| {
         let meta = snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
         io.write_temporary(&snap.temporary_meta, &meta)?;
         if io.read_all(&snap.temporary_meta)? == meta {
@@ -199,12 +188,10 @@ fn free_name(header: &SnapshotHeader, listing: &[(String, u64)]) -> SnapshotName
 fn write_data<D: Disk, T>(
     io: &mut Io<D>,
     name: &str,
-    reserve: u64,
     stream: impl FnOnce(&mut DataWriter<'_, D>) -> io::Result<()>,
     check: impl FnOnce(&mut dyn Read, u64) -> io::Result<T>,
 ) -> Result<(u64, T), StorageError> {
     let mut file = io.create(name)?;
-    let reserved = take_room(io, name, &mut file, reserve)?;
     let mut writer =
         DataWriter { io, name, file: &mut file, chunk: Vec::new(), len: 0, synced: 0, sum: 0, failed: None };
     let streamed = stream(&mut writer).and_then(|()| writer.flush());
@@ -213,31 +200,9 @@ fn write_data<D: Disk, T>(
         return Err(failed);
     }
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
-    if reserved {
-        io.set_len(name, &mut file, len)?;
-    }
     // Before it takes its final name: else a crash can leave that name with old or no bytes.
     io.sync(name, &mut file)?;
     read_back(io, name, &file, (len, sum), check).map(|found| (len, found))
-}
-
-/// Reserves the file's room at once where the disk is nearly full. Entries would take it meanwhile, and
-/// without the snapshot they are never deleted. Returns whether it did.
-fn take_room<D: Disk>(
-    io: &mut Io<D>,
-    name: &str,
-    file: &mut D::File,
-    bytes: u64,
-) -> Result<bool, StorageError> {
-    let free = io.free_bytes();
-    if bytes == 0 || free < bytes || free - bytes >= limits::SPARE_ROOM_BYTES {
-        return Ok(false);
-    }
-    match io.preallocate(name, file, 0, bytes) {
-        // It may need less than that.
-        Err(StorageError::NoSpace { .. } | StorageError::Refused { .. }) => Ok(false),
-        done => done.map(|()| true),
-    }
 }
 
 /// Reads the whole file again: its bytes are those that were written, and `check` accepts them.

@@ -67,6 +67,8 @@ pub struct WriterState {
     pub closed: Vec<(Index, Index)>,
     /// The last index that the newest snapshot covers; 0 when there is none.
     pub snapshot_index: Index,
+    /// Whether that snapshot is a page table.
+    pub snapshot_is_table: bool,
 }
 
 impl<P> From<&Loaded<P>> for WriterState {
@@ -76,6 +78,7 @@ impl<P> From<&Loaded<P>> for WriterState {
             metadata_version: loaded.metadata_version,
             closed: loaded.closed_segments.clone(),
             snapshot_index: loaded.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index),
+            snapshot_is_table: loaded.snapshot.as_ref().is_some_and(|it| it.table_name().is_some()),
         }
     }
 }
@@ -87,6 +90,7 @@ pub struct DirectoryWriter<D: Disk> {
     config: WriterConfig,
     next_index: Index,
     snapshot_index: Index,
+    snapshot_is_table: bool,
     metadata_version: u64,
     closed: VecDeque<(Index, Index)>,
     closing: VecDeque<Closing<D::File>>,
@@ -94,6 +98,8 @@ pub struct DirectoryWriter<D: Disk> {
     preparation: Option<Preparation<D::File>>,
     /// The name of a segment that another thread is preparing.
     in_preparation: Option<String>,
+    /// A snapshot needs the free space: none is reserved ahead.
+    is_unreserved: bool,
     counter: u64,
     /// Files that do not belong to the log any more and must be deleted before anything else is written.
     obsolete: Vec<String>,
@@ -112,12 +118,14 @@ impl<D: Disk> DirectoryWriter<D> {
             config,
             next_index: Index(state.next_index.0.max(1)),
             snapshot_index: state.snapshot_index,
+            snapshot_is_table: state.snapshot_is_table,
             metadata_version: state.metadata_version,
             closed: state.closed.into(),
             closing: VecDeque::new(),
             current: None,
             preparation: None,
             in_preparation: None,
+            is_unreserved: false,
             counter: 0,
             obsolete: Vec::new(),
             obsolete_unsynced: false,

@@ -269,6 +269,7 @@ fn disk_with_log() -> SimulatedDisk {
 fn disk_with_snapshot(compress: bool) -> SimulatedDisk {
     let disk = disk_with_log();
     let job = SnapshotJob {
+        form: dqlite::node::effect::SnapshotForm::Pages,
         meta: SnapshotMeta {
             index: Index(3),
             term: Term(1),

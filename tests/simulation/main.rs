@@ -26,11 +26,13 @@ mod cluster;
 mod history;
 mod node;
 mod page_client;
+mod space;
 mod transactions;
 
 /// Seeds of a usual run.
 const SEEDS: u64 = 300;
 const CLUSTER_SEEDS: u64 = 60;
+const SPACE_SEEDS: u64 = 30;
 
 /// How long a node may take to answer all clients, in seconds of its own time.
 const PATIENCE_S: usize = 90;
@@ -310,6 +312,17 @@ fn whatever_happens_clients_are_told_the_truth_and_the_node_starts_again() {
             panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
         }
     }
+}
+
+#[test]
+fn a_node_on_a_small_disk_frees_all_space_that_can_be_freed() {
+    let mut counts = space::Counts::default();
+    for seed in seeds(SPACE_SEEDS) {
+        if let Err(text) = space::SmallDisk::new(seed, &mut counts).run() {
+            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
+        }
+    }
+    println!("{counts:?}");
 }
 
 #[test]

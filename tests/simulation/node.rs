@@ -3,8 +3,8 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dqlite::base::{Entry, EntryKind, Index, NodeId, Payload, Prng, Role, Term, Time};
@@ -19,7 +19,7 @@ use dqlite::format::metadata::Metadata;
 use dqlite::format::names;
 use dqlite::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use dqlite::node::clients::pages::PagesAccess;
-use dqlite::node::effect::SnapshotJob;
+use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::node::snapshots::policy::SnapshotPolicy;
 use dqlite::node::{Core, CoreConfig, Effect};
 use dqlite::pages::{Database, MemoryBudget, Page};
@@ -39,6 +39,8 @@ use dqlite::storage::{Preparation, SnapshotHeader};
 
 /// The first node of a cluster may begin one.
 const ID: NodeId = NodeId(1);
+
+pub const SEGMENT_BYTES: u64 = 24 << 10;
 
 /// Where a node listens.
 pub fn address(id: NodeId) -> String {
@@ -77,7 +79,9 @@ pub struct Node {
     interrupted: BTreeSet<ConnectionId>,
     snapshots: VecDeque<SnapshotJob>,
     snapshot_time: u64,
-    compress: bool,
+    pub compress: bool,
+    /// The databases that clients have opened.
+    opened: BTreeMap<Vec<u8>, Weak<Database>>,
     page_file: Option<Arc<PageFile>>,
     /// Messages to other nodes.
     pub mail: VecDeque<(NodeId, Message)>,
@@ -86,7 +90,7 @@ pub struct Node {
     /// Snapshots that other nodes need.
     pub transfers: VecDeque<TransferJob>,
     /// A leader's snapshot, as far as it has arrived.
-    intake: Option<(InstallSnapshot, Vec<u8>)>,
+    intake: Option<(InstallSnapshot, SnapshotForm, Vec<u8>)>,
     /// Databases of a snapshot that is being installed.
     placing: Vec<Arc<Database>>,
     pub closed: Vec<ConnectionId>,
@@ -107,6 +111,32 @@ impl Node {
         prng: &mut Prng,
         change: impl FnOnce(&mut CoreConfig),
     ) -> Result<Self, String> {
+        Self::launch((id, now), disk, prng, memory, change)
+    }
+
+    /// Starts the only node of a cluster with this memory setting. Its writers wait for each other.
+    pub fn start_with(
+        now: Time,
+        disk: &SimulatedDisk,
+        memory: MemorySetting,
+        prng: &mut Prng,
+    ) -> Result<Self, String> {
+        Self::launch(
+            (ID, now),
+            disk,
+            prng,
+            |_| memory,
+            |config| config.timeouts.wait = Duration::from_secs(10),
+        )
+    }
+
+    fn launch(
+        (id, now): (NodeId, Time),
+        disk: &SimulatedDisk,
+        prng: &mut Prng,
+        memory: impl FnOnce(&mut Prng) -> MemorySetting,
+        change: impl FnOnce(&mut CoreConfig),
+    ) -> Result<Self, String> {
         let (mut directory, address) = (disk.clone(), address(id));
         loader::prepare(&mut directory).map_err(|error| error.to_string())?;
         let bootstrapped =
@@ -123,7 +153,7 @@ impl Node {
         page_file.iter().for_each(|file| core.set_page_store(Arc::clone(file.store())));
         core.set_pages_access(PagesAccess::Write);
         let writer =
-            WriterConfig { segment_bytes: 24 << 10, prewrite: prng.below(2) == 0, ..Default::default() };
+            WriterConfig { segment_bytes: SEGMENT_BYTES, prewrite: prng.below(2) == 0, ..Default::default() };
         let mut node = Self {
             core,
             now,
@@ -138,6 +168,7 @@ impl Node {
             snapshots: VecDeque::new(),
             snapshot_time,
             compress,
+            opened: BTreeMap::new(),
             page_file,
             mail: VecDeque::new(),
             probes: VecDeque::new(),
@@ -160,7 +191,11 @@ impl Node {
                     self.closed.push(conn);
                     self.core.handle_gone(conn, self.now);
                 }
-                Effect::OpenSql { conn, database, .. } => self.jobs.push(Job::Open(conn, database)),
+                Effect::OpenSql { conn, database, .. } => {
+                    self.opened.insert(database.name().to_vec(), Arc::downgrade(&database));
+                    self.jobs.push(Job::Open(conn, database));
+                }
+                Effect::FreeSpace(request) => self.work.push_back(DiskWork::FreeSpace(request)),
                 Effect::RunSql { conn, request } => self.jobs.push(Job::Run(conn, request)),
                 Effect::ResumeSql { conn } => self.jobs.push(Job::Resume(conn)),
                 Effect::CloseSql { conn } => self.jobs.push(Job::Close(conn)),
@@ -185,9 +220,9 @@ impl Node {
                     let read = read_entries(&mut self.disk.clone(), first, last);
                     self.core.handle_entries_read(first, read, self.now);
                 }
-                Effect::TakeSnapshot(head) => self.intake = Some((head, Vec::new())),
+                Effect::TakeSnapshot(head, form) => self.intake = Some((head, form, Vec::new())),
                 Effect::SnapshotBytes { bytes } => {
-                    self.intake.iter_mut().for_each(|(_, taken)| taken.extend(&bytes));
+                    self.intake.iter_mut().for_each(|(.., taken)| taken.extend(&bytes));
                 }
                 Effect::DropSnapshot => self.intake = None,
                 Effect::ReadPages { conn, db, version, pages } => {
@@ -319,6 +354,7 @@ impl Node {
             Some(DiskDone::Failed { ticket, no_space, text }) => {
                 self.core.handle_persist_failed(ticket, no_space, &text, self.now);
             }
+            Some(DiskDone::Measured(usage)) => self.core.handle_file_usage(usage, self.now),
             Some(DiskDone::Installed) => self.core.handle_snapshot(Ok(()), self.now),
             Some(DiskDone::NotInstalled { text }) => self.core.handle_snapshot(Err(text), self.now),
             Some(DiskDone::Restored) => {
@@ -335,12 +371,17 @@ impl Node {
     }
 
     /// A leader's snapshot has arrived: its thread stores and checks it.
-    fn store_snapshot(&mut self, head: InstallSnapshot, bytes: Vec<u8>) {
+    fn store_snapshot(&mut self, head: InstallSnapshot, form: SnapshotForm, bytes: Vec<u8>) {
         self.snapshot_time += 1;
         let InstallSnapshot { meta, configuration_bytes, data_bytes, .. } = head;
         let header = SnapshotHeader { meta, configuration_bytes, time: self.snapshot_time };
-        let job =
-            IntakeJob { header, data_bytes, compress: self.compress, page_file: self.page_file.clone() };
+        let job = IntakeJob {
+            header,
+            data_bytes,
+            form,
+            compress: self.compress,
+            page_file: self.page_file.clone(),
+        };
         let (report, reported) = std::sync::mpsc::channel();
         let done = move |result| report.send(result).unwrap();
         SnapshotReceiver::start(self.disk.clone(), job, || {}, done).unwrap().push(bytes);
@@ -358,14 +399,27 @@ impl Node {
         self.collect();
     }
 
-    /// The thread of the page file and a snapshot thread do their work.
-    pub fn run_snapshot(&mut self) {
+    pub fn page_file(&self) -> Option<&PageFile> {
+        self.page_file.as_deref()
+    }
+
+    pub fn databases(&self) -> Vec<Arc<Database>> {
+        self.opened.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The thread of the page file does its work.
+    pub fn run_pages(&mut self) {
         for event in self.page_file.iter().flat_map(|file| file.maintain(&mut self.disk)) {
             self.core.handle_page_event(event, self.now);
         }
         self.collect();
-        if let Some((head, bytes)) = self.intake.take_if(|intake| is_complete(intake)) {
-            self.store_snapshot(head, bytes);
+    }
+
+    /// That thread and a snapshot thread do their work.
+    pub fn run_snapshot(&mut self) {
+        self.run_pages();
+        if let Some((head, form, bytes)) = self.intake.take_if(|intake| is_complete(intake)) {
+            self.store_snapshot(head, form, bytes);
         }
         let Some(job) = self.snapshots.pop_front() else { return };
         self.snapshot_time += 1;
@@ -412,7 +466,7 @@ fn memory(prng: &mut Prng) -> MemorySetting {
     }
 }
 
-fn is_complete((head, taken): &(InstallSnapshot, Vec<u8>)) -> bool {
+fn is_complete((head, _, taken): &(InstallSnapshot, SnapshotForm, Vec<u8>)) -> bool {
     taken.len() as u64 == head.data_bytes
 }
 

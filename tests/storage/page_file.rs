@@ -12,7 +12,7 @@ use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
 use dqlite::disk::simulated::{Fault, Survival};
 use dqlite::disk::{Disk, SimulatedDisk};
 use dqlite::format::snapshot::{SnapshotDatabase, decode_data};
-use dqlite::node::effect::SnapshotJob;
+use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::pages::{Database, MemoryBudget, Page, PageEvent, View};
 use dqlite::runtime::load::{StartOptions, load};
 use dqlite::runtime::page_file::offline;
@@ -106,10 +106,10 @@ impl Node {
     }
 
     fn pin(&self) -> SnapshotJob {
-        SnapshotJob {
-            meta: meta(self.index()),
-            databases: vec![(b"test".to_vec(), self.database.pin(View::Committed))],
-        }
+        let version = self.database.pin(View::Committed);
+        let has_table = self.file.as_ref().is_some_and(|it| it.store().budget().wants_table(version.bytes()));
+        let form = if has_table { SnapshotForm::Table } else { SnapshotForm::Pages };
+        SnapshotJob { meta: meta(self.index()), form, databases: vec![(b"test".to_vec(), version)] }
     }
 
     /// Commits and spills between the pin and the snapshot's writing, and afterwards.

@@ -59,6 +59,8 @@ table! {
     UNREADABLE = 266 "disk I/O error";
     /// Another connection holds the database.
     LOCKED = 5 "database is locked";
+    /// No write lock was granted for too long.
+    STALLED = 5 "database is locked: earlier writes have not reached this node's disk, or the other nodes";
     /// The snapshot read is older than the last write.
     STALE_SNAPSHOT = 517 "database is locked";
     /// A second open on one connection.

@@ -226,3 +226,21 @@ fn statements_that_take_turns_and_the_only_voter_stay_where_they_are() {
     }
     assert!(node.consensus.is_leader());
 }
+
+#[test]
+fn a_leader_with_a_disk_operation_that_hangs_hands_over_and_one_with_slow_operations_stays() {
+    let (mut cluster, old) = led(3);
+    let mut wait = |ticks, mark: &dyn Fn(u32) -> u32| {
+        for tick in 0..ticks {
+            cluster.node(old).consensus.handle_disk_waits(Some(mark(tick).into()));
+            cluster.wait(HEARTBEAT / 5);
+        }
+        cluster.leader().unwrap()
+    };
+    assert_eq!(wait(12 * TICKS, &|tick| tick / (2 * TICKS)), old);
+    let new = wait(4 * TICKS, &|_| 100);
+    assert_ne!(new, old);
+    cluster.node(new).consensus.transfer(crate::base::NodeId(old)).unwrap();
+    cluster.wait(2 * ELECTION);
+    assert_ne!(cluster.leader(), Some(old), "it still hangs");
+}

@@ -1,6 +1,7 @@
 //! Model of a directory: what a program sees, what would survive a crash, and the changes between the two.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::Survival;
 use crate::base::Prng;
@@ -8,6 +9,9 @@ use crate::disk::{overwrite, resize};
 
 /// The unit that a medium writes whole or not at all.
 const SECTOR_BYTES: u64 = 512;
+
+/// The unit of a hole.
+const BLOCK_BYTES: u64 = 4096;
 
 /// One atomic change of the names: a rename deletes one and creates one.
 #[derive(Clone, Debug)]
@@ -29,6 +33,8 @@ struct Inode {
     durable: Vec<u8>,
     /// Changes since the last sync, in order.
     pending: Vec<Change>,
+    /// Blocks that take no space.
+    holes: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -78,7 +84,27 @@ impl Model {
     }
 
     pub fn used_bytes(&self) -> u64 {
-        self.names.values().map(|&inode| self.len(inode)).sum()
+        self.names.values().map(|&inode| self.len(inode) - self.hole_bytes(inode, 0..u64::MAX)).sum()
+    }
+
+    /// The size of the holes that these bytes of the file touch.
+    pub fn hole_bytes(&self, inode: usize, bytes: Range<u64>) -> u64 {
+        let end = bytes.end.div_ceil(BLOCK_BYTES).min(self.len(inode) / BLOCK_BYTES);
+        let blocks = (bytes.start / BLOCK_BYTES).min(end)..end;
+        self.inodes.get(inode).map_or(0, |file| file.holes.range(blocks).count() as u64 * BLOCK_BYTES)
+    }
+
+    /// Makes these bytes zeros; whole blocks of them take no space.
+    pub fn punch_hole(&mut self, inode: usize, bytes: Range<u64>) {
+        let end = bytes.end.min(self.len(inode));
+        self.write(
+            inode,
+            bytes.start,
+            &vec![0; usize::try_from(end.saturating_sub(bytes.start)).unwrap_or(0)],
+        );
+        if let Some(file) = self.inodes.get_mut(inode) {
+            file.holes.extend(bytes.start.div_ceil(BLOCK_BYTES)..end / BLOCK_BYTES);
+        }
     }
 
     pub fn len(&self, inode: usize) -> u64 {
@@ -115,6 +141,13 @@ impl Model {
     fn change(&mut self, inode: usize, change: Change) {
         if let Some(file) = self.inodes.get_mut(inode) {
             apply(&mut file.seen, &change);
+            let filled = match &change {
+                Change::Write { bytes, .. } if bytes.is_empty() => 0..0,
+                Change::Write { offset, bytes } => *offset..offset + bytes.len() as u64,
+                Change::SetLen(len) => *len..u64::MAX,
+            };
+            let blocks = filled.start / BLOCK_BYTES..filled.end.div_ceil(BLOCK_BYTES);
+            file.holes.retain(|block| !blocks.contains(block));
             file.pending.push(change);
         }
     }

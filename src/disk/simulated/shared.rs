@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 
-use super::{FaultFile, SimulatedDisk};
+use super::{Fault, FaultFile, SimulatedDisk, refusal};
 use crate::disk::{Disk, SharedDisk, SharedFile};
 
 struct Shared {
@@ -35,9 +35,14 @@ impl SharedFile for Shared {
     }
 
     fn punch_hole(&self, bytes: Range<u64>) -> io::Result<()> {
-        let end = bytes.end.min(self.disk.state().model.len(self.file.inode));
-        let len = usize::try_from(end.saturating_sub(bytes.start)).map_err(io::Error::other)?;
-        self.write(bytes.start, &vec![0; len])
+        let mut state = self.disk.state();
+        let inode = state.inode(&self.file)?;
+        let line = format!("punch_hole {} {bytes:?}", state.model.name(inode));
+        let fault = state.begin(line)?;
+        if matches!(fault, None | Some(Fault::PowerOff)) {
+            state.model.punch_hole(inode, bytes);
+        }
+        fault.map_or(Ok(()), |fault| Err(refusal(fault)))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -134,3 +134,22 @@ fn a_database_with_pages_of_another_size_takes_the_place_of_the_old_one() {
     assert_eq!(shape(&old.pin(View::Committed)), (9, 9));
     assert!(old.reserve(WriterId(2), &old.pin(View::Head)).is_err());
 }
+
+#[test]
+fn the_total_size_follows_commits_snapshots_and_deletions() {
+    let mut databases = databases();
+    let pages = |databases: &Databases| (databases.size().bytes / 4096, databases.size().databases);
+    let (large, empty) = (databases.insert(with_pages(b"large", 9)), databases.open(b"empty"));
+    assert_eq!(pages(&databases), (10, 2));
+    databases.set_writable(Ok(()));
+    let database = Arc::clone(&databases.get(large).unwrap().database);
+    let pinned = database.pin(View::Head);
+    database.reserve(WriterId(1), &pinned).unwrap();
+    let deleted = database.publish_delete(WriterId(1), pinned);
+    assert_eq!(pages(&databases), (10, 2), "it is not committed");
+    databases.commit_to(large, deleted.seq());
+    assert_eq!(pages(&databases), (2, 2));
+    databases.forget_empty(empty);
+    databases.restore(vec![with_pages(b"large", 4), with_pages(b"new", 3)]);
+    assert_eq!(pages(&databases), (7, 2));
+}

@@ -370,3 +370,19 @@ fn a_reader_that_gets_no_reservation_in_time_reads_without_one_and_has_nobody_ro
 fn without_a_busy_timeout_nothing_is_reserved() {
     assert!(!queue(0).may_reserve(A) && queue(1).may_reserve(A));
 }
+
+#[test]
+fn a_paused_writer_is_refused_once_no_write_has_ended_for_a_long_time() {
+    let (mut queue, later) = (queue(100), Time(0).after(Duration::from_secs(20)));
+    [A, B, C].into_iter().for_each(|conn| queue.handle_request(conn, Time(0)));
+    queue.set_paused(true);
+    assert_eq!((drain(&mut queue), queue.poll_timeout()), (vec![QueueEffect::Grant(A)], None));
+    queue.handle_done(A, false, later);
+    let end = later.after(limits::WRITER_PAUSE_MAX);
+    assert_eq!(queue.poll_timeout(), Some(end));
+    queue.handle_timeout(Time(end.0 - 1));
+    assert_eq!(drain(&mut queue), []);
+    queue.handle_timeout(end);
+    assert_eq!(drain(&mut queue), [QueueEffect::Stalled(B), QueueEffect::Stalled(C)]);
+    assert_eq!(queue.poll_timeout(), None);
+}

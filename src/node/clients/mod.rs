@@ -404,6 +404,15 @@ impl Core {
         }
     }
 
+    /// The node will not serve clients soon: waiting requests fail.
+    pub(super) fn fail_queued_requests(&mut self, failure: &Failure, now: Time) {
+        for conn in self.all_clients() {
+            if !self.is_ready() && self.clients.get(&conn).is_some_and(|client| client.queued.is_some()) {
+                self.fail(conn, failure, now);
+            }
+        }
+    }
+
     /// Fails all requests that cannot be confirmed any more, and closes databases. `held` are the clients
     /// whose replies waited for a discarded version.
     pub(super) fn fail_clients(&mut self, held: &[ConnectionId], closed: Closed, now: Time) {

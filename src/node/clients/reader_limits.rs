@@ -119,8 +119,8 @@ impl Core {
         let dbs: BTreeSet<DatabaseId> = old.iter().map(|(_, db, _)| *db).collect();
         self.stop_idle_dumps(now);
         // One reader alone hardly keeps as much as all databases have, however long it reads.
-        let is_full = self.databases.page_store().is_some_and(|store| store.is_full());
-        let file_bytes = if is_full { bytes } else { bytes.max(self.databases.committed_bytes()) };
+        let file_bytes =
+            if self.space.take_ends_readers() { 0 } else { bytes.max(self.databases.size().bytes) };
         for db in dbs {
             let Some(state) = self.databases.get(db) else { continue };
             let limit = bytes.max(state.committed_bytes() / 4);

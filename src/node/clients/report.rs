@@ -35,7 +35,7 @@ impl Core {
         let stats = self.stats();
         let sqlite = self.config.sqlite_version;
         let role = stats.role.map_or("none", Role::name);
-        let bytes = self.databases.committed_bytes();
+        let bytes = self.databases.size().bytes;
         let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
         let mut items = vec![
             ("version", env!("CARGO_PKG_VERSION").to_owned()),
@@ -50,7 +50,7 @@ impl Core {
             ("applied_index", stats.applied.to_string()),
             ("snapshot_index", stats.snapshot.to_string()),
             ("database_bytes", bytes.to_string()),
-            ("snapshot_bytes_max", self.schedule.next_bytes(bytes, 0).to_string()),
+            ("snapshot_bytes_max", self.schedule.snapshot_bytes(self.databases.size()).to_string()),
             ("catching_up", catching_up.join(",")),
         ];
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));

@@ -89,9 +89,9 @@ impl Core {
         let taken =
             state.database.lock_holder().map(|owner| ConnectionId(owner.0)).filter(|owner| *owner != conn);
         let taken = taken.map(|owner| (owner, is_idle(owner)));
+        // The client also waits when too many transactions are uncommitted.
+        self.databases.pause_or_resume(db);
         if let Some(state) = self.databases.get_mut(db) {
-            // The client also waits when too many transactions are uncommitted.
-            state.pause_or_resume();
             if taken.is_none() && state.queue.is_paused() {
                 state.queue.handle_done(conn, false, now);
                 state.queue.handle_request(conn, now);
@@ -110,8 +110,8 @@ impl Core {
     ) {
         if let Some(state) = self.databases.get_mut(db) {
             state.queue.handle_done(conn, outcome.holds_lock, now);
-            state.pause_or_resume();
         }
+        self.databases.pause_or_resume(db);
         self.follow_transaction(conn, db, &outcome, now);
         if self.end_stopped_reader(conn, &outcome) {
             return;
@@ -301,6 +301,7 @@ impl Core {
                 QueueEffect::Lapsed(conn) => self.note_lapsed(conn, db, now),
                 QueueEffect::Reserved(conn) => self.start_reserved(conn, db, now),
                 QueueEffect::Busy(conn) => self.fail_waiting(conn, failure::LOCKED, now),
+                QueueEffect::Stalled(conn) => self.fail_waiting(conn, failure::STALLED, now),
                 QueueEffect::RollBack(conn) => self.roll_back_idle(conn, db, now),
             }
         }

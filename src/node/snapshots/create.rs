@@ -6,7 +6,7 @@ use crate::codec::membership::SnapshotMeta;
 use crate::consensus::membership::Placed;
 use crate::engine::DatabaseId;
 use crate::node::core::Core;
-use crate::node::effect::{Effect, SnapshotJob};
+use crate::node::effect::{Effect, SnapshotForm, SnapshotJob};
 use crate::pages::View;
 
 impl Core {
@@ -15,6 +15,7 @@ impl Core {
         let Some((meta, trailing)) = self.snapshot_in_flight.take() else { return };
         let (index, term) = (meta.index, meta.term);
         self.recorder.note(now, Event::SnapshotEnded, [index.0, u64::from(result.is_ok())]);
+        self.space.handle_snapshot_ended(result.is_ok());
         match result {
             Ok(()) => {
                 let keep_from = Index(index.0.saturating_sub(trailing).saturating_add(1));
@@ -48,9 +49,8 @@ impl Core {
 
     pub(in crate::node) fn start_snapshot_if_due(&mut self) {
         let (index, term) = self.applied;
-        if self.may_begin_snapshot() && self.schedule.is_due(index, term, || self.databases.committed_bytes())
-        {
-            self.start_snapshot();
+        if self.may_begin_snapshot() && self.schedule.is_due(index, term, self.databases.size()) {
+            self.start_usual_snapshot();
         }
     }
 
@@ -59,22 +59,7 @@ impl Core {
         let (index, _) = self.applied;
         if covering <= index && self.wants_snapshot(false, now) {
             log::info!("a peer needs a snapshot from {covering} on: writing one at {index}");
-            self.start_snapshot();
-        }
-    }
-
-    /// Free bytes on the disk, and the size of the newest snapshot's file. Called for each new segment, and
-    /// whenever the disk is full.
-    pub fn handle_room(&mut self, free: u64, newest: u64, now: Time) {
-        let bytes = self.schedule.next_bytes(self.databases.committed_bytes(), newest);
-        if self.schedule.frees_room(free, bytes) && self.wants_snapshot(false, now) {
-            log::info!(
-                "{} MiB are free on the disk: writing a snapshot at {}, to cut the log",
-                free >> 20,
-                self.applied_index()
-            );
-            self.start_snapshot();
-            self.run_until_idle(now);
+            self.start_usual_snapshot();
         }
     }
 
@@ -84,14 +69,14 @@ impl Core {
         if !unreadable {
             self.consensus.handle_snapshot_sent(to, Err(text.to_owned()));
             if self.take_table_damage() && self.wants_snapshot(false, now) {
-                self.start_snapshot();
+                self.start_usual_snapshot();
             }
         } else {
             self.consensus.handle_snapshot_unreadable(to, text);
             if self.wants_snapshot(true, now) {
                 let index = self.applied_index();
                 log::warn!("the newest snapshot cannot be read, writing another one at {index}: {text}");
-                self.start_snapshot();
+                self.start_usual_snapshot();
             }
         }
         self.run_until_idle(now);
@@ -99,7 +84,7 @@ impl Core {
 
     /// False within a transaction: a node that starts from such a snapshot would apply its end without its
     /// beginning.
-    fn may_begin_snapshot(&self) -> bool {
+    pub(super) fn may_begin_snapshot(&self) -> bool {
         !self.stops && !self.applier.is_within_transaction()
     }
 
@@ -117,7 +102,11 @@ impl Core {
         dbs.into_iter().for_each(|db| self.forget_if_empty(db));
     }
 
-    fn start_snapshot(&mut self) {
+    fn start_usual_snapshot(&mut self) {
+        self.start_snapshot(self.space.form(self.databases.size()));
+    }
+
+    pub(super) fn start_snapshot(&mut self, form: SnapshotForm) {
         self.forget_all_empty();
         let (index, term) = self.applied;
         let databases = self
@@ -127,8 +116,9 @@ impl Core {
         let Placed { configuration, index: configuration_index } =
             self.consensus.committed_configuration().clone();
         let meta = SnapshotMeta { index, term, configuration, configuration_index };
-        let job = SnapshotJob { meta: meta.clone(), databases: databases.collect() };
-        let trailing = self.schedule.trailing(self.databases.committed_bytes());
+        let job = SnapshotJob { meta: meta.clone(), form, databases: databases.collect() };
+        let trailing = self.schedule.trailing(self.databases.size().bytes);
+        self.space.handle_snapshot_started(form, self.databases.size());
         self.schedule.handle_started();
         self.snapshot_in_flight = Some((meta, trailing));
         self.effects.push_back(Effect::Snapshot(job));

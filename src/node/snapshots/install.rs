@@ -99,7 +99,7 @@ impl Core {
     /// begins any more: its thread would keep the directory locked after the stop.
     pub fn end_snapshots(&mut self) {
         (self.stops, self.snapshot_in_flight) = (true, None);
-        self.effects.retain(|effect| !matches!(effect, Effect::Snapshot(_) | Effect::TakeSnapshot(_)));
+        self.effects.retain(|effect| !matches!(effect, Effect::Snapshot(_) | Effect::TakeSnapshot(..)));
         self.intake.take_if(|intake| !matches!(intake.stage, Stage::Installing));
     }
 
@@ -123,7 +123,8 @@ impl Core {
                 let stage = Stage::Arriving { conn, last_received: Some(now) };
                 let place = (head.meta.index, head.meta.term);
                 self.intake = Some(SnapshotIntake { term: head.term, place, stage });
-                self.effects.push_back(Effect::TakeSnapshot(head));
+                let form = self.space.handle_intake(head.data_bytes);
+                self.effects.push_back(Effect::TakeSnapshot(head, form));
             }
         }
     }
@@ -159,6 +160,7 @@ impl Core {
 
     /// The snapshot could not be stored, or is damaged. Log and databases are unchanged.
     pub fn handle_intake_failed(&mut self, text: &str, now: Time) {
+        self.space.handle_intake_failed();
         if self.intake.take().is_some() && self.consensus.handle_snapshot_received() {
             self.consensus.handle_snapshot_installed(Err(text.to_owned()));
         }
@@ -205,6 +207,7 @@ impl Core {
     pub fn handle_not_restored(&mut self, next: Index, no_space: bool, text: &str, now: Time) {
         self.intake = None;
         if no_space {
+            self.space.handle_refused();
             self.consensus.handle_tail_lost(next);
             self.consensus.handle_snapshot_installed(Err(text.to_owned()));
         } else {

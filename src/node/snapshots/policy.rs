@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Index, SLOT_BYTES, Term, Time, limits};
+use crate::base::{Index, SLOT_BYTES, Term, Time};
 use crate::consensus::snapshot_pause;
+use crate::engine::DataSize;
 use crate::format::page_table::ADDRESS_BYTES;
 use crate::pages::MemoryBudget;
 
@@ -15,9 +16,6 @@ const ENTRIES_MIN: u64 = 1024;
 
 /// Minimum of log bytes between two default snapshots.
 const BYTES_MIN: u64 = 16 << 20;
-
-/// Minimum of log bytes between two snapshots that free disk space.
-const FREED_MIN: u64 = 1 << 20;
 
 /// Limit for entries kept before a snapshot, by default: C's number.
 const TRAILING_MAX: u64 = 8192;
@@ -48,6 +46,11 @@ pub enum SnapshotPolicy {
     },
 }
 
+/// The size of a page table: an address for each page, and the first page of each database.
+pub(in crate::node) fn table_bytes(data: DataSize) -> u64 {
+    (data.bytes / (SLOT_BYTES / ADDRESS_BYTES) as u64).saturating_add(data.databases * SLOT_BYTES as u64)
+}
+
 /// Follows the growth of the log and decides when a snapshot is due.
 #[derive(Debug)]
 pub struct SnapshotSchedule {
@@ -56,10 +59,6 @@ pub struct SnapshotSchedule {
     last: Index,
     term_min: Term,
     bytes_since: u64,
-    /// Log bytes that a snapshot would replace.
-    uncovered: u64,
-    /// The disk was full since the last snapshot began.
-    full: bool,
     sizes: VecDeque<u64>,
     newest: Index,
     running: bool,
@@ -80,8 +79,6 @@ impl SnapshotSchedule {
             last,
             term_min: term,
             bytes_since: 0,
-            uncovered: 0,
-            full: false,
             sizes: VecDeque::new(),
             newest: last,
             running: false,
@@ -96,10 +93,14 @@ impl SnapshotSchedule {
         self.budget = Some(budget);
     }
 
-    /// The size of the page table, if databases of so many bytes get one.
-    fn table_bytes(&self, database_bytes: u64) -> Option<u64> {
-        let has_table = self.budget.is_some_and(|budget| budget.wants_table(database_bytes));
-        has_table.then_some(database_bytes / (SLOT_BYTES / ADDRESS_BYTES) as u64)
+    fn has_table(&self, database_bytes: u64) -> bool {
+        self.budget.is_some_and(|budget| budget.wants_table(database_bytes))
+    }
+
+    /// The size of a snapshot's file before compression, where the disk has the space.
+    #[must_use]
+    pub fn snapshot_bytes(&self, data: DataSize) -> u64 {
+        if self.has_table(data.bytes) { table_bytes(data) } else { data.bytes }
     }
 
     /// An entry with a payload of `bytes` was applied.
@@ -107,7 +108,6 @@ impl SnapshotSchedule {
         let bytes = bytes as u64;
         self.newest = index;
         self.bytes_since = self.bytes_since.saturating_add(bytes);
-        self.uncovered = self.uncovered.saturating_add(bytes);
         self.sizes.push_back(bytes);
         if self.sizes.len() as u64 > self.sizes_max() {
             self.sizes.pop_front();
@@ -126,7 +126,7 @@ impl SnapshotSchedule {
     /// Whether a snapshot at the applied entry `index` of `term` should start now. One of a lower term than
     /// an earlier snapshot would count as older than that one, so it waits for the next term.
     #[must_use]
-    pub fn is_due(&self, index: Index, term: Term, database_bytes: impl FnOnce() -> u64) -> bool {
+    pub fn is_due(&self, index: Index, term: Term, data: DataSize) -> bool {
         let entries = index.0.saturating_sub(self.last.0);
         if self.running || term < self.term_min || entries == 0 {
             return false;
@@ -139,44 +139,34 @@ impl SnapshotSchedule {
                     Some(budget) => self.bytes_since >= BYTES_MIN.min(budget.bytes as u64),
                     None => entries >= ENTRIES_MIN && self.bytes_since >= BYTES_MIN,
                 };
-                let snapshot_bytes = |whole| self.table_bytes(whole).unwrap_or(whole);
-                is_enough && self.bytes_since >= snapshot_bytes(database_bytes())
+                is_enough && self.bytes_since >= self.snapshot_bytes(data)
             }
         }
     }
 
     /// Whether a snapshot at `index` of `term` should start now because a peer needs it, although none is
-    /// due. `again`: the newest one cannot be read, so another one of the same entry helps.
+    /// due, and apart from the pause after a failure. `again`: the newest one cannot be read, so another one of the same entry helps.
+    #[must_use]
+    pub fn is_useful(&self, index: Index, term: Term, again: bool) -> bool {
+        let better = index > self.covered || (again && index == self.covered && index > Index(0));
+        better && !self.running && term >= self.term_min
+    }
+
+    /// The same, and the pause is over.
     #[must_use]
     pub fn is_wanted(&self, index: Index, term: Term, again: bool, now: Time) -> bool {
-        let better = index > self.covered || (again && index == self.covered && index > Index(0));
-        better && !self.running && term >= self.term_min && now >= self.rests_until
+        self.is_useful(index, term, again) && !self.is_resting(now)
     }
 
-    /// The disk was full.
-    pub fn handle_full(&mut self) {
-        self.full = true;
-    }
-
-    /// Upper limit for the size of the next snapshot. The databases have `whole` bytes, and the newest
-    /// snapshot's file has `newest` (0: none), perhaps compressed.
+    /// Whether the pause after a failed snapshot lasts.
     #[must_use]
-    pub fn next_bytes(&self, whole: u64, newest: u64) -> u64 {
-        let payload = if newest == 0 { whole } else { whole.min(newest.saturating_add(self.uncovered)) };
-        self.table_bytes(whole).unwrap_or(payload)
-    }
-
-    /// Whether a snapshot of `snapshot_bytes` should cut the log, as only `free` bytes are left on the disk.
-    /// There must be room for it, and it must free enough.
-    #[must_use]
-    pub fn frees_room(&self, free: u64, snapshot_bytes: u64) -> bool {
-        let little = self.full || free < snapshot_bytes.saturating_add(limits::SPARE_ROOM_BYTES);
-        little && free >= snapshot_bytes && self.uncovered >= FREED_MIN.max(snapshot_bytes / 8)
+    pub fn is_resting(&self, now: Time) -> bool {
+        self.failures > 0 && now < self.rests_until
     }
 
     /// A snapshot has started.
     pub fn handle_started(&mut self) {
-        (self.running, self.full) = (true, false);
+        self.running = true;
         // Entries applied during the snapshot count for the next one. After a failure, that one is due after
         // the same amount of log again: a full disk must not get constant retries.
         self.bytes_since = 0;
@@ -188,7 +178,6 @@ impl SnapshotSchedule {
         match done {
             Some((index, term)) => {
                 (self.last, self.covered, self.term_min, self.failures) = (index, index, term, 0);
-                self.uncovered = self.bytes_since;
             }
             None => {
                 self.last = self.newest;
@@ -212,7 +201,7 @@ impl SnapshotSchedule {
     pub fn handle_restored(&mut self, index: Index, term: Term) {
         (self.failures, self.rests_until) = (0, Time::default());
         (self.last, self.newest, self.covered, self.term_min) = (index, index, index, term);
-        (self.bytes_since, self.uncovered, self.full) = (0, 0, false);
+        self.bytes_since = 0;
         self.sizes.clear();
     }
 
@@ -225,7 +214,7 @@ impl SnapshotSchedule {
             self.sizes.iter().rev().take_while(fits).count() as u64
         };
         match self.policy {
-            SnapshotPolicy::Default if self.table_bytes(snapshot_bytes).is_some() => {
+            SnapshotPolicy::Default if self.has_table(snapshot_bytes) => {
                 fitting(snapshot_bytes.clamp(BYTES_MIN, TABLE_TRAILING_BYTES_MAX))
             }
             SnapshotPolicy::Default => fitting(snapshot_bytes.max(BYTES_MIN)).min(TRAILING_MAX),
@@ -241,17 +230,22 @@ mod tests {
     use super::{SnapshotPolicy, SnapshotSchedule};
     use crate::base::{Index, Term, Time};
     use crate::consensus::snapshot_pause;
+    use crate::engine::DataSize;
+
+    fn size(bytes: u64) -> DataSize {
+        DataSize { bytes, databases: 0 }
+    }
 
     #[test]
     fn given_numbers_rule_exactly() {
         let given = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
         let mut schedule = SnapshotSchedule::new(given, Index(10), Term(1));
-        assert!(!schedule.is_due(Index(17), Term(1), || 0));
-        assert!(schedule.is_due(Index(18), Term(1), || u64::MAX));
+        assert!(!schedule.is_due(Index(17), Term(1), size(0)));
+        assert!(schedule.is_due(Index(18), Term(1), size(u64::MAX)));
         schedule.handle_started();
-        assert!(!schedule.is_due(Index(18), Term(1), || 0));
+        assert!(!schedule.is_due(Index(18), Term(1), size(0)));
         schedule.handle_ended(Some((Index(18), Term(1))), Time(0));
-        assert!(!schedule.is_due(Index(25), Term(1), || 0));
+        assert!(!schedule.is_due(Index(25), Term(1), size(0)));
         assert_eq!(schedule.trailing(0), 16);
     }
 
@@ -259,52 +253,11 @@ mod tests {
     fn by_default_entries_and_bytes_must_both_have_come() {
         let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(0));
         (1..=2000).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert!(!schedule.is_due(Index(2000), Term(1), || 0), "8 MB of log are too little");
+        assert!(!schedule.is_due(Index(2000), Term(1), size(0)), "8 MB of log are too little");
         (2001..=5000).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert!(schedule.is_due(Index(5000), Term(1), || 1 << 20));
-        assert!(!schedule.is_due(Index(5000), Term(1), || 1 << 30), "less log than database");
+        assert!(schedule.is_due(Index(5000), Term(1), size(1 << 20)));
+        assert!(!schedule.is_due(Index(5000), Term(1), size(1 << 30)), "less log than database");
         assert_eq!(schedule.trailing(0), 4096, "16 MiB of entries stay");
-    }
-
-    #[test]
-    fn little_room_is_a_reason_for_a_snapshot_that_frees_more_than_it_costs() {
-        let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(0));
-        let (mib, spare) = (1 << 20, super::limits::SPARE_ROOM_BYTES);
-        (1..=255).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert!(!schedule.frees_room(mib, 0), "less than a mebibyte");
-        (256..=512).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert_eq!(
-            [0, 1, 9 * mib].map(|newest| schedule.next_bytes(8 * mib, newest)),
-            [8 * mib, 2 * mib + 1, 8 * mib]
-        );
-        assert!(schedule.frees_room(mib, mib) && schedule.frees_room(spare, mib));
-        assert!(!schedule.frees_room(spare + mib, mib), "there is room");
-        assert!(!schedule.frees_room(mib - 1, mib), "there is none for it");
-        assert!(!schedule.frees_room(spare, 17 * mib), "most of it would be written again");
-        // A quota: the free space is unknown.
-        schedule.handle_full();
-        assert!(schedule.frees_room(u64::MAX, mib));
-        schedule.handle_started();
-        assert!(!schedule.frees_room(u64::MAX, mib));
-        schedule.handle_ended(None, Time(0));
-        assert!(schedule.frees_room(mib, mib), "what it did not free is still there");
-        schedule.handle_started();
-        schedule.handle_ended(Some((Index(512), Term(1))), Time(0));
-        assert!(!schedule.frees_room(mib, mib));
-        // What the disk refused is part of a leader's snapshot now.
-        schedule.handle_full();
-        schedule.handle_restored(Index(1024), Term(2));
-        (1025..=2048).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert!(!schedule.frees_room(u64::MAX, mib));
-    }
-
-    #[test]
-    fn a_leaders_snapshot_has_cut_the_log_of_a_disk_that_was_full() {
-        let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(0));
-        schedule.handle_full();
-        schedule.handle_restored(Index(1000), Term(1));
-        (1001..=2000).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert!(!schedule.frees_room(u64::MAX, 1 << 20), "nothing was refused since");
     }
 
     #[test]
@@ -313,9 +266,9 @@ mod tests {
         (1..=5000).for_each(|index| schedule.handle_applied(Index(index), 4096));
         schedule.handle_started();
         (5001..=10_000).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        assert!(!schedule.is_due(Index(10_000), Term(1), || 0), "one at a time");
+        assert!(!schedule.is_due(Index(10_000), Term(1), size(0)), "one at a time");
         schedule.handle_ended(Some((Index(5000), Term(1))), Time(0));
-        assert!(schedule.is_due(Index(10_000), Term(1), || 0));
+        assert!(schedule.is_due(Index(10_000), Term(1), size(0)));
     }
 
     #[test]
@@ -364,8 +317,8 @@ mod tests {
     fn a_snapshot_of_a_lower_term_than_the_last_waits() {
         let given = SnapshotPolicy::Given { threshold: 1, trailing: 4, dynamic: false };
         let schedule = SnapshotSchedule::new(given, Index(16), Term(2));
-        assert!(!schedule.is_due(Index(17), Term(1), || 0));
-        assert!(schedule.is_due(Index(18), Term(2), || 0));
+        assert!(!schedule.is_due(Index(17), Term(1), size(0)));
+        assert!(schedule.is_due(Index(18), Term(2), size(0)));
     }
 
     #[test]
@@ -373,8 +326,10 @@ mod tests {
         let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(1));
         schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
         schedule.handle_applied(Index(1), 20 << 20);
-        let is_due = |mib: u64| schedule.is_due(Index(1), Term(1), || mib << 20);
+        let is_due = |mib: u64| schedule.is_due(Index(1), Term(1), size(mib << 20));
         assert_eq!([20, 21, 500, 501, 10_240, 10_241].map(is_due), [true, false, false, true, true, false]);
+        let many = DataSize { bytes: 501 << 20, databases: 10_000 };
+        assert!(!schedule.is_due(Index(1), Term(1), many), "the table has the first page of each");
         (2..50_000).for_each(|index| schedule.handle_applied(Index(index), 32 << 10));
         assert_eq!([500 << 20, 10 << 30].map(|bytes| schedule.trailing(bytes)), [8192, 32_768]);
     }

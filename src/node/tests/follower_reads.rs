@@ -388,7 +388,7 @@ impl World {
         };
         self.core.handle_snapshot_head(C, (NodeId(2), "127.0.0.1:9002"), head, self.now);
         let taken = self.core.poll_effect();
-        assert!(matches!(taken, Some(Effect::TakeSnapshot(_))), "{taken:?}");
+        assert!(matches!(taken, Some(Effect::TakeSnapshot(..))), "{taken:?}");
     }
 
     fn drops_snapshot(&mut self) -> bool {

@@ -86,11 +86,11 @@ fn nor_is_one_taken_there_for_want_of_room() {
         world.collect();
     }
     let little = 2 << 20;
-    world.core.handle_room(little, 0, world.now);
-    world.collect();
+    world.measure(little);
     assert_eq!(world.snapshots, []);
     world.sync();
-    world.core.handle_room(little, 0, world.now);
-    world.collect();
+    world.core.space.handle_refused();
+    world.pass(Duration::ZERO);
+    world.measure(little);
     assert_eq!(world.snapshots.len(), 1, "it has ended");
 }

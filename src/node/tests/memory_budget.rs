@@ -41,7 +41,7 @@ fn a_leader_with_a_full_or_damaged_page_file_hands_over_and_tries_again_less_and
 fn a_replay_of_the_log_waits_for_the_spill() {
     let mut world = World::new();
     let (store, _database) = world.exceed_budget(&MemoryFile::default());
-    world.core.read_entries(Index(7), Index(9));
+    world.core.read_entries(Index(7), Index(9), world.now);
     assert!(world.core.poll_effect().is_none() && store.spill().is_ok() && store.take_awaited());
     world.core.handle_page_event(PageEvent::Spilled, world.now);
     assert!(matches!(

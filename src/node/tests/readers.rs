@@ -401,6 +401,8 @@ fn readers_are_stopped_when_they_keep_more_of_the_page_file_than_all_databases_h
     let store = evicting(&other);
     world.core.set_page_store(Arc::clone(&store));
     world.open(B);
+    // The test has written its pages past the node.
+    world.core.databases.note_size(crate::engine::DatabaseId(0));
     let write_other = |rounds| {
         for round in 0..rounds {
             write_all(&other, round);

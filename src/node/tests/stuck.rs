@@ -357,19 +357,18 @@ fn a_disk_that_is_nearly_full_is_a_reason_for_a_snapshot_and_a_snapshot_for_writ
         world.sync();
         world.answers(A);
     }
-    world.core.handle_room(1 << 30, 0, world.now);
-    world.collect();
+    world.measure(1 << 30);
     assert_eq!(world.snapshots, [], "there is room");
     world.exec(A, "UPDATE t SET a = 1");
     world.run_write(false);
     world.no_room_at_all();
     assert_eq!(world.answers(A), ["failure 13 database or disk is full"]);
     world.roll_back(A);
-    world.core.handle_room(1 << 20, 0, world.now);
-    world.collect();
+    world.measure(1 << 20);
     assert_eq!(world.snapshots.len(), 1);
     world.core.handle_snapshot(Ok(()), world.now);
     world.collect();
+    world.measure(2 << 20);
     world.sync();
     world.exec(A, "UPDATE t SET a = 1");
     assert_eq!(world.run_write(false), A);
@@ -410,4 +409,28 @@ fn a_reply_that_comes_during_the_rollback_of_an_idle_transaction_leaves_the_data
     assert!(
         world.answers(A)[0].starts_with("failure 5 database is locked: this connection's transaction idled")
     );
+}
+
+#[test]
+fn writers_wait_while_a_snapshot_needs_the_disk_space_but_not_for_ever() {
+    let mut world = World::new();
+    world.open(A);
+    for _ in 0..300 {
+        world.exec(A, "UPDATE t SET a = 1");
+        world.run_write(false);
+        world.sync();
+        world.answers(A);
+    }
+    world.measure(1 << 20);
+    assert_eq!(world.snapshots.len(), 1);
+    world.exec(A, "UPDATE t SET a = 1");
+    world.pass(Duration::from_secs(29));
+    assert!(world.jobs.is_empty() && world.answers(A).is_empty());
+    world.pass(Duration::from_secs(1));
+    assert!(world.answers(A)[0].starts_with("failure 5 database is locked: earlier writes have not reached"));
+    world.exec(A, "UPDATE t SET a = 1");
+    world.core.handle_snapshot(Ok(()), world.now);
+    world.collect();
+    world.measure(1 << 30);
+    assert_eq!(world.run_write(false), A);
 }

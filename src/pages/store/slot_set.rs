@@ -68,6 +68,24 @@ impl SlotSet {
         removed
     }
 
+    /// Removes all slots that `used` does not have, and returns them in the same way.
+    pub(super) fn remove_all_but(&mut self, used: &Self, len_max: u64) -> Vec<Range<u64>> {
+        let mut removed: Vec<Range<u64>> = Vec::new();
+        for (at, word) in (0..).zip(&mut self.0) {
+            let mut unused = *word & !used.word(at);
+            *word &= used.word(at);
+            while unused != 0 {
+                let slot = u64::from(at) * u64::from(u64::BITS) + u64::from(unused.trailing_zeros());
+                unused &= unused - 1;
+                match removed.last_mut() {
+                    Some(last) if last.end == slot && slot - last.start < len_max => last.end += 1,
+                    _ => removed.push(slot..slot + 1),
+                }
+            }
+        }
+        removed
+    }
+
     fn word(&self, at: u32) -> u64 {
         self.0.get(at as usize).copied().unwrap_or(0)
     }

@@ -181,6 +181,11 @@ impl FreeSpace {
         }
     }
 
+    /// The same for every free slot.
+    pub(super) fn take_all_holes(&mut self) -> Vec<Range<u64>> {
+        self.on_disk.remove_all_but(&self.taken, HOLE_SLOTS_MAX)
+    }
+
     /// The number of slots that the file must be long enough for.
     pub(super) fn end(&self) -> u64 {
         self.on_disk.end()

@@ -4,10 +4,12 @@
 //! The pages of an eighth of the budget go at a time, neighbours together. Nothing is synced: the log has it all.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use super::seeded_bugs::SeededBug;
+use super::slot_set::SlotSet;
 use super::space::{Claim, FreeSpace};
 use super::{Lease, PageStore, cache_pages};
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock, slot_offset};
@@ -27,7 +29,9 @@ impl PageStore {
         if database.page_size() as usize == SLOT_BYTES && !database.has_store() {
             // Under the lock: a sweep or a spill that finds the database finds it with its first lease.
             let mut databases = lock(&self.databases);
-            databases.retain(|database| database.strong_count() > 0);
+            if databases.len() == databases.capacity() {
+                databases.retain(|database| database.strong_count() > 0);
+            }
             databases.push(Arc::downgrade(database));
             database.use_store(&self.lease(database));
         }
@@ -109,7 +113,7 @@ impl PageStore {
         self.free_slots(&mut space);
         let counted = self.unspilled.load(Ordering::SeqCst);
         let mut spilled = Ok(0);
-        if counted >= self.spill_at() {
+        if counted >= self.spill_at() && !self.spills_paused.load(Ordering::SeqCst) {
             spilled = self.evict_committed(&mut space);
             if spilled.is_ok() {
                 self.unspilled.fetch_sub(counted, Ordering::SeqCst);
@@ -127,20 +131,26 @@ impl PageStore {
             self.sweep(space);
         }
         space.reclaim();
-        let bytes = |slots: u64| slots * SLOT_BYTES as u64;
         let holes = space.take_holes(2 * self.unspilled_max());
+        self.punch(&holes, space);
+    }
+
+    /// Returns these ranges of slots to the file system.
+    pub(super) fn punch(&self, holes: &[Range<u64>], space: &FreeSpace) {
+        let bytes = |slots: u64| slots * SLOT_BYTES as u64;
         holes.iter().for_each(|hole| self.file.punch_hole(bytes(hole.start)..bytes(hole.end)));
         if holes.last().is_some_and(|hole| hole.start >= space.end()) {
             self.file.truncate(bytes(space.end()));
         }
     }
 
-    /// Finds out which slots the databases name now, and gives their versions a new claim.
-    fn sweep(self: &Arc<Self>, space: &mut FreeSpace) {
+    /// Finds out which slots the databases name now, and gives their versions a new claim. Returns the number
+    /// of slots that only reservations have.
+    pub(super) fn sweep(self: &Arc<Self>, space: &mut FreeSpace) -> usize {
         // Before the list of databases, to which an import adds its own before it ends.
         let early = self.has_bug(SeededBug::EarlyDatabases).then(|| self.databases());
         self.interlude();
-        let mut named = space.begin_sweep();
+        let (reserved, mut named) = (space.begin_sweep(), SlotSet::from_iter([0]));
         let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
         self.interlude();
         for database in &early.unwrap_or_else(|| self.databases()) {
@@ -157,7 +167,11 @@ impl PageStore {
             }
         }
         let before = if self.has_bug(SeededBug::NoLease) { Weak::new() } else { Arc::downgrade(&before) };
+        let in_databases = named.len();
+        named.insert_all(&reserved);
+        let only_reserved = named.len() - in_databases;
         space.end_sweep(named, before);
+        only_reserved
     }
 
     fn evict_committed(self: &Arc<Self>, space: &mut FreeSpace) -> io::Result<usize> {
@@ -233,6 +247,9 @@ impl PageStore {
             let written = self.file.write(slot_offset(first.slot()), &bytes);
             run.iter().for_each(|(address, _)| space.note_written(address.slot(), written.is_ok()));
             if let Err(error) = written {
+                // A part may have been written, and would keep space that the log needs.
+                self.file
+                    .punch_hole(slot_offset(first.slot())..slot_offset(first.slot()) + bytes.len() as u64);
                 placed.iter().for_each(|(address, _)| space.put_back(address.slot()));
                 return Err(error);
             }

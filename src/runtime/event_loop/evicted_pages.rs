@@ -1,4 +1,4 @@
-//! Evicted pages: news of the page file, and reads for dumps on a thread of their own.
+//! Evicted pages: reads for dumps on a thread of their own.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -8,8 +8,7 @@ use crossbeam_channel::{Sender, unbounded};
 use super::{EventLoop, LoopHandle, Message};
 use crate::base::{PageNo, Time};
 use crate::engine::{ConnectionId, DatabaseId};
-use crate::pages::{Page, PageError, PageEvent, Version};
-use crate::runtime::log_writer::DiskWork;
+use crate::pages::{Page, PageError, Version};
 use crate::runtime::os::threads;
 use crate::storage::page_file::PageFile;
 
@@ -26,13 +25,6 @@ impl EventLoop {
     /// The page file, for another thread.
     pub(super) fn page_file(&self) -> Option<Arc<PageFile>> {
         self.page_file.as_ref().map(|handle| Arc::clone(&handle.0))
-    }
-
-    pub(super) fn handle_page_event(&mut self, event: PageEvent, now: Time) {
-        if matches!(event, PageEvent::Full(_)) {
-            self.submit(DiskWork::ReleaseRoom { bytes: 0 });
-        }
-        self.core.handle_page_event(event, now);
     }
 
     /// Reads pages for a dump. The thread starts with the first request, and stays.

@@ -119,13 +119,6 @@ pub enum Message {
     RoleTargets(Targets),
     /// The program moved the node to another failure domain.
     FailureDomain(u64),
-    /// Free space on the disk, measured before a segment is prepared.
-    Room {
-        /// Free bytes on the disk.
-        free: u64,
-        /// Size of the newest snapshot on the disk, or 0.
-        newest: u64,
-    },
     /// From the thread that reads old entries of the log.
     EntriesRead {
         /// The first index that was requested.
@@ -320,7 +313,7 @@ impl EventLoop {
             Message::Sql(SqlDone::Closed { conn }) => self.forget_sql(conn, now),
             Message::Disk(done) => self.handle_disk(done, now),
             Message::PagesRead { conn, of, result } => self.core.handle_pages_read(conn, of, result, now),
-            Message::PageFile(event) => self.handle_page_event(event, now),
+            Message::PageFile(event) => self.core.handle_page_event(event, now),
             Message::EntriesRead { first, result } => self.core.handle_entries_read(first, result, now),
             Message::IntakeRoom => self.core.pause_intake(false, now),
             Message::Arrived { attempt, result } => self.handle_arrived(attempt, result, now),
@@ -347,7 +340,6 @@ impl EventLoop {
             Message::HandoverFailed => self.core.handle_handover_failed(now),
             Message::RoleTargets(targets) => self.core.set_role_targets(targets),
             Message::FailureDomain(code) => self.core.set_failure_domain(code),
-            Message::Room { free, newest } => self.core.handle_room(free, newest, now),
             Message::Space(space) => self.handle_space(space, now),
             Message::Stats(reply) => {
                 // The requester's timeout may have passed.
@@ -472,7 +464,8 @@ impl EventLoop {
                 self.read_pages(PagesWanted { conn, db, version, pages }, now);
             }
             Effect::ReadEntries { first, last } => self.read_entries(first, last, now),
-            Effect::TakeSnapshot(head) => self.take_snapshot(head, now),
+            Effect::TakeSnapshot(head, form) => self.take_snapshot(head, form, now),
+            Effect::FreeSpace(request) => self.submit(DiskWork::FreeSpace(request)),
             Effect::SnapshotBytes { bytes } => self.pass_snapshot_bytes(bytes, now),
             Effect::DropSnapshot => self.drop_snapshot(),
             Effect::SendSnapshot { to, address, term, wanted } => {

@@ -13,6 +13,7 @@ impl EventLoop {
         }
         match done {
             DiskDone::Discarded => {}
+            DiskDone::Measured(usage) => self.core.handle_file_usage(usage, now),
             DiskDone::Persisted { ticket } => {
                 // Clients that waited for this write may write again.
                 self.pool.handle_write(now);

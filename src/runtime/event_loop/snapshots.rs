@@ -12,7 +12,7 @@ use super::{EventLoop, Message};
 use crate::base::limits::SNAPSHOT_TIMEOUT;
 use crate::base::{Event, Index, NodeId, Term, Time, Unread};
 use crate::codec::peer::InstallSnapshot;
-use crate::node::effect::SnapshotJob;
+use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::{Database, Version};
 use crate::runtime::log_writer::DiskWork;
 use crate::runtime::os::clock;
@@ -151,13 +151,13 @@ impl EventLoop {
     }
 
     /// Starts to receive a leader's snapshot, of which the head has arrived.
-    pub(super) fn take_snapshot(&mut self, head: InstallSnapshot, now: Time) {
+    pub(super) fn take_snapshot(&mut self, head: InstallSnapshot, form: SnapshotForm, now: Time) {
         self.transfers.attempts += 1;
         let attempt = self.transfers.attempts;
         let InstallSnapshot { meta, configuration_bytes, data_bytes, .. } = head;
-        self.submit(DiskWork::ReleaseRoom { bytes: data_bytes });
         let header = SnapshotHeader { meta, configuration_bytes, time: self.next_snapshot_time() };
-        let job = IntakeJob { header, data_bytes, compress: self.compress, page_file: self.page_file() };
+        let job =
+            IntakeJob { header, data_bytes, form, compress: self.compress, page_file: self.page_file() };
         let (woken, done, held) = (self.handle.clone(), self.handle.clone(), Arc::clone(&self.lock));
         let intake = SnapshotReceiver::start(
             self.directory.metered(&self.meters.snapshots),

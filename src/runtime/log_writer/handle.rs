@@ -78,7 +78,6 @@ impl LogWriterHandle {
         lock: &Arc<DirectoryLock>,
         clock: Clock,
         meters: &Meters,
-        on_room: impl Fn(u64, u64) + Send + 'static,
         on_done: impl Fn(DiskDone) + Send + 'static,
     ) -> io::Result<(DiskThreads, Self)> {
         // Dropped after the values that end the threads.
@@ -100,7 +99,7 @@ impl LogWriterHandle {
         let (prepared, locked) = (Arc::clone(&log_writer.shared_writer), Arc::clone(lock));
         let aside = directory.metered(&meters.ahead);
         started.0.push(threads::start("dqlite-ahead", move || {
-            segments::prepare(&prepared, &aside, &prepare_requests, clock, on_room);
+            segments::prepare(&prepared, &aside, &prepare_requests, clock);
             drop(locked);
         })?);
         let (written, more, locked) =
@@ -126,7 +125,7 @@ impl LogWriterHandle {
                 }
             }
             DiskWork::Install { .. } | DiskWork::Restore { .. } => self.installs += 1,
-            DiskWork::Discard { .. } | DiskWork::ReleaseRoom { .. } => {}
+            DiskWork::Discard { .. } | DiskWork::FreeSpace(_) => {}
             DiskWork::Close => self.requester.end(),
         }
         self.hand_over();
@@ -167,7 +166,7 @@ impl LogWriterHandle {
             | DiskDone::NotRestored { .. } => {
                 self.installs = self.installs.saturating_sub(1);
             }
-            DiskDone::Discarded | DiskDone::Closed { .. } => {}
+            DiskDone::Discarded | DiskDone::Measured(_) | DiskDone::Closed { .. } => {}
         }
     }
 }
@@ -193,7 +192,7 @@ mod tests {
         let writer = DirectoryWriter::new(disk.clone(), WriterState::default(), WriterConfig::default());
         let (clock, meters) = (Clock::start(), Meters::default());
         let (threads, mut log_writer) =
-            LogWriterHandle::start(writer, &disk, &lock, clock, &meters, |_, _| {}, |_| {}).unwrap();
+            LogWriterHandle::start(writer, &disk, &lock, clock, &meters, |_| {}).unwrap();
         log_writer.submit(DiskWork::Close, || false);
         // Waits until both threads have ended.
         drop(threads);

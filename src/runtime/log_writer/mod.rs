@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use crate::base::counters::Sizes;
-use crate::base::limits::WRITE_BYTES_MAX;
-use crate::base::{Entry, Index, NodeId, Term};
+use crate::base::limits::{SEGMENT_BYTES, WRITE_BYTES_MAX};
+use crate::base::{Entry, FileUsage, Index, NodeId, SpaceRequest, Term};
 use crate::disk::Disk;
 use crate::storage::snapshots::FinishedSnapshot;
 use crate::storage::writer::DirectoryWriter;
@@ -41,8 +41,8 @@ pub enum DiskWork {
     Restore { snapshot: FinishedSnapshot },
     /// Deletes the files of a snapshot that is no longer needed.
     Discard { snapshot: FinishedSnapshot },
-    /// Deletes what only nodes that lag would need, for the page file or for a leader's snapshot of so many bytes.
-    ReleaseRoom { bytes: u64 },
+    /// Frees disk space, and measures it.
+    FreeSpace(SpaceRequest),
     /// Closes the files and ends the thread.
     Close,
 }
@@ -77,6 +77,7 @@ pub enum DiskDone {
     },
     /// The files of a needless snapshot are deleted.
     Discarded,
+    Measured(FileUsage),
     /// The files are closed.
     Closed {
         /// The reason why they could not be closed cleanly, if so. Reported work stays durable.
@@ -138,7 +139,7 @@ fn refused(work: &DiskWork) -> Option<DiskDone> {
         DiskWork::Persist { ticket, .. } => DiskDone::Failed { ticket: *ticket, no_space: false, text },
         DiskWork::Install { .. } => DiskDone::NotInstalled { text },
         DiskWork::Restore { .. } => DiskDone::NotRestored { next: Index(0), no_space: false, text },
-        DiskWork::Discard { .. } | DiskWork::ReleaseRoom { .. } => return None,
+        DiskWork::Discard { .. } | DiskWork::FreeSpace(_) => return None,
         DiskWork::Close => DiskDone::Closed { error: Some(text) },
     })
 }
@@ -253,8 +254,13 @@ impl<D: Disk> LogWriter<D> {
                     writer.discard_snapshot(&snapshot);
                     report(DiskDone::Discarded);
                 }
-                // After a failure the next append fails, and tells.
-                DiskWork::ReleaseRoom { bytes } => drop(writer.release_room(bytes)),
+                DiskWork::FreeSpace(request) => {
+                    batch.flush(writer, report);
+                    // After a failure of the disk the next append fails, and tells.
+                    let unknown =
+                        FileUsage { free: u64::MAX, segment: SEGMENT_BYTES, ..FileUsage::default() };
+                    report(DiskDone::Measured(writer.free_space(request).unwrap_or(unknown)));
+                }
                 DiskWork::Close => {
                     *closed = true;
                     batch.flush(writer, report);

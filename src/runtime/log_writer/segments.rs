@@ -14,7 +14,6 @@ use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{Time, lock};
 use crate::disk::Disk;
 use crate::runtime::os::clock::Clock;
-use crate::storage::snapshots::newest_bytes;
 use crate::storage::{Preparation, StorageError, ZERO_STEP_BYTES};
 
 /// The longest pause between two steps of zeroing.
@@ -128,25 +127,18 @@ fn pause(filled_in: Duration) -> Duration {
 }
 
 /// Prepares segments until no more are needed or all requesters are dropped. It writes on `disk` itself, so
-/// that appends never wait for it. `room` is called each time with the free bytes and the size of the newest
-/// snapshot.
+/// that appends never wait for it.
 pub fn prepare<D: Disk + Clone>(
     shared_writer: &SharedWriter<D>,
     disk: &D,
     prepare_requests: &PrepareRequests,
     clock: Clock,
-    room: impl Fn(u64, u64),
 ) {
     let mut last: Option<Time> = None;
     let mut asked = false;
     while (asked || prepare_requests.receiver.recv().is_ok()) && !prepare_requests.have_ended() {
         asked = false;
-        let taken = shared_writer.take_preparation();
-        let mut look = disk.clone();
-        if let (Ok(free), Ok(files)) = (look.free_bytes(), look.list()) {
-            room(free, newest_bytes(&files));
-        }
-        let Some(mut preparation) = taken else { continue };
+        let Some(mut preparation) = shared_writer.take_preparation() else { continue };
         let now = clock.now();
         let filled_in = last.replace(now).map(|last| now.since(last));
         let mut pause = pause(filled_in.unwrap_or_default());
@@ -196,7 +188,7 @@ mod tests {
         let preparation = shared_writer.take_preparation().unwrap();
         shared_writer.lock().as_mut().unwrap().work([DiskWork::Close], &|_| requester.end());
         shared_writer.give_back(preparation, Ok(()));
-        prepare(&shared_writer, &disk, &prepare_requests, Clock::start(), |_, _| {});
+        prepare(&shared_writer, &disk, &prepare_requests, Clock::start());
         assert!(shared_writer.take_preparation().is_none(), "nothing is begun any more");
         assert_eq!(disk.list().unwrap(), []);
     }

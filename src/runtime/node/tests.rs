@@ -100,7 +100,13 @@ fn install(term: u64, index: u64) -> peer::Message {
 fn arrived(directory: &Path, index: u64) -> Arrived {
     let (disk, bytes) = (RealDisk::open(directory).unwrap(), encode_payload_header(0));
     let (header, data_bytes) = (SnapshotHeader::new(meta(index), 1), bytes.len() as u64);
-    let job = IntakeJob { header, data_bytes, compress: false, page_file: None };
+    let job = IntakeJob {
+        header,
+        data_bytes,
+        form: crate::node::effect::SnapshotForm::Pages,
+        compress: false,
+        page_file: None,
+    };
     let (report, reported) = bounded(1);
     let done = move |result| report.send(result).unwrap();
     SnapshotReceiver::start(disk, job, || {}, done).unwrap().push(bytes.to_vec());

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::check::{check_database, check_with, database};
-use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::format::snapshot::SnapshotDatabase;
 use crate::pages::{Database, Import, Page, StoredPage, Version, View};
 use crate::storage::loader::LoadedSnapshot;
@@ -22,8 +21,8 @@ pub struct SnapshotPages<'a> {
     /// The file, if it is to be synced from time to time.
     synced: Option<&'a PageFile>,
     count: Cell<u64>,
-    /// Bytes that may stay in memory since the file has no room for them.
-    spare: Cell<u64>,
+    /// Bytes that may stay in memory since the file has no room for them; `None` once a page was refused.
+    spare: Cell<Option<u64>>,
 }
 
 impl<'a> SnapshotPages<'a> {
@@ -31,14 +30,20 @@ impl<'a> SnapshotPages<'a> {
     #[must_use]
     pub fn new(file: Option<&PageFile>) -> Self {
         let import = file.map(|file| file.store().import());
-        Self { import, synced: None, count: Cell::new(0), spare: Cell::new(0) }
+        Self { import, synced: None, count: Cell::new(0), spare: Cell::new(Some(0)) }
     }
 
-    /// For a start, which serves readers also on a full disk: there a snapshot that is too small for a page table
-    /// stays in memory.
+    /// For a start, which serves readers also on a full disk: there pages stay in memory, a little beyond the budget.
     #[must_use]
     pub fn for_start(file: Option<&PageFile>) -> Self {
-        Self { spare: Cell::new(PEER_PAYLOAD_BYTES_MAX), ..Self::new(file) }
+        let spare = file.map_or(0, |file| file.store().overflow_bytes_max());
+        Self { spare: Cell::new(Some(spare)), ..Self::new(file) }
+    }
+
+    /// Whether a page was refused, since neither the file nor the memory could take it.
+    #[must_use]
+    pub fn has_overflowed(&self) -> bool {
+        self.spare.get().is_none()
     }
 
     /// For pages that a page table will name.
@@ -61,9 +66,8 @@ impl<'a> SnapshotPages<'a> {
             file.flush()?;
         }
         import.add(Arc::clone(&image).into()).or_else(|error| {
-            let left = self.spare.get().checked_sub(image.len() as u64);
-            self.spare.set(left.ok_or_else(|| format!("page file: {error}"))?);
-            Ok(image.into())
+            self.spare.set(self.spare.get().and_then(|spare| spare.checked_sub(image.len() as u64)));
+            if self.has_overflowed() { Err(format!("page file: {error}")) } else { Ok(image.into()) }
         })
     }
 

@@ -16,6 +16,7 @@ use super::pages::{SnapshotPages, committed};
 use crate::base::limits::INTAKE_BYTES_MAX;
 use crate::disk::Disk;
 use crate::format::snapshot::decode_data_with;
+use crate::node::effect::SnapshotForm;
 use crate::pages::Database;
 use crate::runtime::os::threads::{self, DroppedAside};
 use crate::storage::page_file::PageFile;
@@ -28,6 +29,8 @@ pub struct IntakeJob {
     pub header: SnapshotHeader,
     /// Number of bytes after the header.
     pub data_bytes: u64,
+    /// A page table needs `page_file`.
+    pub form: SnapshotForm,
     /// Whether the file is to be compressed.
     pub compress: bool,
     /// Takes the pages, if there is a memory budget.
@@ -120,7 +123,7 @@ fn receive<D: Disk>(
     cancelled: &AtomicBool,
 ) -> Result<Arrived, String> {
     let (file, len) = (job.page_file.as_deref(), job.data_bytes);
-    let (files, databases) = if let Some(file) = file.filter(|file| file.store().budget().wants_table(len)) {
+    let (files, databases) = if let Some(file) = file.filter(|_| job.form == SnapshotForm::Table) {
         let (pages, mut source) = (SnapshotPages::for_table(file), Exactly::new(source, len));
         let found =
             decode_data_with(&mut source, len, |image| pages.add(image)).map_err(|error| error.text)?;
@@ -217,7 +220,13 @@ mod tests {
     fn start(disk: &SimulatedDisk, data_bytes: u64) -> (SnapshotReceiver, Outcome) {
         let meta = SnapshotMeta { index: Index(9), term: Term(2), ..SnapshotMeta::default() };
         let header = SnapshotHeader::new(meta, 1);
-        let job = IntakeJob { header, data_bytes, compress: true, page_file: None };
+        let job = IntakeJob {
+            header,
+            data_bytes,
+            form: super::SnapshotForm::Pages,
+            compress: true,
+            page_file: None,
+        };
         let (report, reported) = bounded(1);
         let done = move |result| report.send(result).unwrap();
         (SnapshotReceiver::start(disk.clone(), job, || {}, done).unwrap(), reported)

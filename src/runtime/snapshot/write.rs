@@ -6,11 +6,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::pages::{committed, total_bytes};
+use super::pages::committed;
 use super::replay::rebuild;
 use crate::base::PageNo;
 use crate::disk::Disk;
-use crate::node::effect::SnapshotJob;
+use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::Version;
 use crate::storage::page_file::PageFile;
 use crate::storage::snapshots::{FinishedSnapshot, PageSource, SnapshotHeader, write_snapshot};
@@ -76,6 +76,9 @@ pub fn write<D: Disk>(
     let mut writer = SnapshotWriter { disk: &mut disk, header, compress, cancelled, is_damaged: false };
     // After a panic, only temporary files are left, which the next start deletes.
     let written = catch_unwind(AssertUnwindSafe(|| match page_file {
+        Some(file) if job.form == SnapshotForm::Table => {
+            file.write_snapshot(writer.disk, &writer.header, databases.collect())
+        }
         Some(file) => writer.with_page_file(file, databases.collect()),
         None => writer.with_pages(databases.collect()),
     }));
@@ -112,9 +115,6 @@ impl<D: Disk> SnapshotWriter<'_, D> {
         file: &PageFile,
         databases: Vec<(Vec<u8>, Version)>,
     ) -> Result<FinishedSnapshot, String> {
-        if file.store().budget().wants_table(total_bytes(&databases)) {
-            return file.write_snapshot(self.disk, &self.header, databases);
-        }
         let kept = file.has_tables().then(|| databases.clone());
         let text = match self.with_pages(databases) {
             Err(text) if self.is_damaged => text,
@@ -176,7 +176,11 @@ mod tests {
     #[test]
     fn a_snapshot_of_a_node_that_stops_ends_early_and_leaves_nothing() {
         let pinned = Database::new(b"test", 4096, 3_040_001).pin(View::Committed);
-        let job = SnapshotJob { meta: SnapshotMeta::default(), databases: vec![(b"test".to_vec(), pinned)] };
+        let job = SnapshotJob {
+            meta: SnapshotMeta::default(),
+            form: super::SnapshotForm::Pages,
+            databases: vec![(b"test".to_vec(), pinned)],
+        };
         let mut disk = SimulatedDisk::new(1);
         let stopped = write(disk.clone(), None, job.clone(), true, 7, &AtomicBool::new(true));
         assert!(stopped.is_err_and(|text| text.contains("not needed any more")));

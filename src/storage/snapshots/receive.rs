@@ -35,7 +35,7 @@ pub fn receive_snapshot<D: Disk, R: Read, P, T>(
             .map_err(|error| io::Error::other(error.to_string()))?;
         judge(databases).map_err(io::Error::other)
     };
-    write_files(disk, header, 0, stream, look)
+    write_files(disk, header, stream, look)
 }
 
 /// Reads exactly the announced number of bytes; fewer are an error, more are left alone.

@@ -18,7 +18,7 @@ pub(in crate::storage) fn write_table<D: Disk>(
     table: PageTable<impl ExactSizeIterator<Item = Option<PageAddress>>>,
 ) -> Result<FinishedSnapshot, StorageError> {
     let stream = |out: &mut DataWriter<'_, &mut D>| table.encode(out);
-    let (files, ()) = write_files(disk, header, 0, stream, |_, _| Ok(()))?;
+    let (files, ()) = write_files(disk, header, stream, |_, _| Ok(()))?;
     Ok(FinishedSnapshot { is_table: true, ..files })
 }
 

@@ -149,38 +149,3 @@ fn no_more_than_so_many_bytes_wait_for_a_sync_however_large_the_snapshot_is() {
     assert!(all > 5 * UNSYNCED_BYTES, "{all}");
     assert!(most <= UNSYNCED_BYTES + 2 * CHUNK_BYTES as u64, "{most} bytes waited");
 }
-
-/// A database during whose reading other files fill the disk.
-struct Crowded<'a>(&'a SimulatedDisk);
-
-impl PageSource for Crowded<'_> {
-    fn name(&self) -> &[u8] {
-        b"main.db"
-    }
-    fn page_size(&self) -> u32 {
-        4096
-    }
-    fn n_pages(&self) -> u32 {
-        300
-    }
-    fn page(&self, number: u32, out: &mut Vec<u8>) -> io::Result<()> {
-        Pages(300).page(number, out)?;
-        let mut disk = self.0.clone();
-        let free = usize::try_from(disk.free_bytes().unwrap()).unwrap();
-        let mut file = disk.create(&format!("entries-{number}")).unwrap();
-        disk.write_at(&mut file, 0, &vec![1; free])
-    }
-}
-
-#[test]
-fn entries_do_not_take_the_room_of_a_snapshot_that_is_being_written() {
-    for compress in [false, true] {
-        let disk = SimulatedDisk::new(1);
-        disk.set_capacity(Some(1_500_000));
-        let snap = write_snapshot(&mut disk.clone(), &header(), &[Crowded(&disk)], compress).unwrap();
-        let found = disk.content("tmp-snapshot-2-9-1").unwrap();
-        assert_eq!(found.len() as u64, snap.bytes, "it ends where its content does");
-        assert_eq!(decode_data(found.as_slice(), snap.bytes).unwrap()[0].n_pages, 300);
-        assert!(disk.content("entries-1").unwrap().len() > 100_000);
-    }
-}

@@ -57,9 +57,8 @@ impl<D: Disk> DirectoryWriter<D> {
         if let Some(reserved) = self.preparation.take_if(|begun| begun.is_reserved()) {
             return Ok(reserved);
         }
-        self.keep_room(0)?;
         let free = self.io.free_bytes();
-        if free > 0 && free / 2 < self.segment_len() {
+        if self.is_unreserved || (free > 0 && free / 2 < self.segment_len()) {
             return Err(StorageError::NoSpace {
                 text: format!("{free} bytes are free, and kept for entries"),
             });

@@ -32,8 +32,7 @@ impl<D: Disk> DirectoryWriter<D> {
         }
         let snapshot = snap.name;
         without_room(self.drop_snapshots(snapshot, SNAPSHOTS_KEPT, false))?;
-        without_room(self.drop_segments(snapshot, trailing))?;
-        without_room(self.keep_room(0))
+        without_room(self.drop_segments(snapshot, trailing))
     }
 
     /// Replaces the whole log by a leader's snapshot, whose last entry the log of this node does not have:
@@ -57,14 +56,6 @@ impl<D: Disk> DirectoryWriter<D> {
         let closed = std::mem::take(&mut self.closed);
         self.obsolete.extend(closed.into_iter().map(|(first, last)| names::closed_name(first, last)));
         without_room(self.delete_obsolete())
-    }
-
-    /// Deletes what only nodes that lag would need, as far as a snapshot of so many bytes needs the room.
-    ///
-    /// # Errors
-    /// As [`StorageError`] says.
-    pub fn release_room(&mut self, bytes: u64) -> Result<(), StorageError> {
-        without_room(self.begin().and_then(|()| self.keep_room(bytes)))
     }
 
     fn install(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
@@ -105,7 +96,7 @@ impl<D: Disk> DirectoryWriter<D> {
 
     fn place(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
         snap.place(&mut self.io)?;
-        self.snapshot_index = snap.name.index;
+        (self.snapshot_index, self.snapshot_is_table) = (snap.name.index, snap.is_table);
         Ok(())
     }
 

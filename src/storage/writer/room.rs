@@ -1,14 +1,21 @@
-//! Room for entries: a segment to write to, a short one on a nearly full disk, and the files to delete on a
-//! full one.
+//! Disk space of the log: a segment to write to, a short one on a nearly full disk, and the files to delete when more
+//! space is wanted.
 
 use super::DirectoryWriter;
-use crate::base::limits;
+use crate::base::{FileUsage, SpaceRequest};
 use crate::disk::Disk;
 use crate::format::names::{self, FileName, SnapshotName};
 use crate::format::segment::SEGMENT_HEADER;
 use crate::storage::io::StorageError;
-use crate::storage::segment_file::first_that_fits;
+use crate::storage::segment_file::{OpenSegment, first_that_fits};
 use crate::storage::snapshots::complete_snapshots;
+
+/// The segment in use keeps this fraction of a segment when the log gives back its reserve: a new leader needs its
+/// first entry stored before it serves reads.
+const KEPT_DIVISOR: u64 = 8;
+
+/// With so many segments free beside a write, its failure had another cause than a full disk.
+const FREE_SEGMENTS: u64 = 4;
 
 impl<D: Disk> DirectoryWriter<D> {
     /// Makes sure that there is a segment to write to, which is long enough for so many bytes.
@@ -52,7 +59,7 @@ impl<D: Disk> DirectoryWriter<D> {
     /// much free as it takes, else as long as that allows, and if necessary as short as possible.
     fn lens(&mut self, len: u64, end: u64) -> [u64; 2] {
         let least = self.in_blocks(end);
-        let whole = self.segment_len().max(least);
+        let whole = if self.is_unreserved { least } else { self.segment_len().max(least) };
         let free = self.io.free_bytes();
         // On a nearly full disk there may be some room for this segment.
         let fits = if len.saturating_add(free) < least { whole } else { len.saturating_add(free / 2) };
@@ -77,75 +84,125 @@ impl<D: Disk> DirectoryWriter<D> {
         snapshots.iter().rfind(|snapshot| snapshot.index == self.snapshot_index).copied()
     }
 
-    /// Frees space for the next snapshot and some segments, if too little is free. Deletes only data before the
-    /// newest snapshot: first older snapshots, then the oldest entries. The next one has the size of the newest, and
-    /// `at_least` bytes.
-    pub(super) fn keep_room(&mut self, at_least: u64) -> Result<(), StorageError> {
-        let mut free = self.io.free_bytes();
-        if free == u64::MAX {
+    /// Frees space as requested, then measures. Deletions for which the disk has no space are left to the next request.
+    ///
+    /// # Errors
+    /// As [`StorageError`] says.
+    pub fn free_space(&mut self, request: SpaceRequest) -> Result<FileUsage, StorageError> {
+        self.is_unreserved = request.unreserves;
+        // Deleted files become free a little later: they are counted here.
+        let mut counted = self.io.free_bytes();
+        let freed = self.begin().and_then(|()| {
+            self.delete_until(request.wanted, &mut counted)?;
+            if request.unreserves { self.unreserve() } else { Ok(()) }
+        });
+        if let Err(failed @ StorageError::Failed { .. }) = freed {
+            return Err(failed);
+        }
+        let usage = self.usage()?;
+        Ok(FileUsage { free: usage.free.max(counted), ..usage })
+    }
+
+    fn usage(&mut self) -> Result<FileUsage, StorageError> {
+        let listing = self.io.list()?;
+        let newest = self.newest_of(&complete_snapshots(&listing));
+        let mut usage =
+            FileUsage { free: self.io.free_bytes(), segment: self.segment_len(), ..FileUsage::default() };
+        let in_use = |name: &str| self.current.as_ref().filter(|current| current.name == name);
+        let is_prepared = |name: &str| {
+            self.in_preparation.as_deref().or(self.preparation.as_ref().map(|it| it.name())) == Some(name)
+        };
+        for (name, size) in &listing {
+            match (FileName::parse(name), newest) {
+                (FileName::SnapshotData(other), Some(newest)) if other < newest => usage.obsolete += size,
+                (FileName::SnapshotData(other), Some(newest))
+                    if other == newest && !self.snapshot_is_table =>
+                {
+                    usage.snapshot = *size;
+                }
+                (FileName::Closed(_, last), Some(newest)) if last <= newest.index => usage.obsolete += size,
+                (FileName::Closed(first, _), Some(newest)) if first <= newest.index => {
+                    usage.straddling += size
+                }
+                (FileName::Open(_), _) if is_prepared(name) => usage.reserved += size,
+                (FileName::Open(_), _) => {
+                    usage.reserved += in_use(name).map_or(0, |it| size.saturating_sub(self.kept_len(it)));
+                }
+                _ => {}
+            }
+        }
+        Ok(usage)
+    }
+
+    /// Deletes what is before the newest snapshot until `free` reaches `wanted`: older snapshots first, then the oldest
+    /// entries. Adds their sizes to `free`.
+    fn delete_until(&mut self, wanted: u64, free: &mut u64) -> Result<(), StorageError> {
+        // `u64::MAX` asks for everything, also where the free space is unknown.
+        let is_enough = |free: u64| free >= wanted && wanted < u64::MAX;
+        if is_enough(*free) {
             return Ok(());
         }
+        self.finish_closing()?;
         let listing = self.io.list()?;
         let size =
             |wanted: String| listing.iter().find(|(name, _)| *name == wanted).map_or(0, |found| found.1);
         let all = complete_snapshots(&listing);
         let Some(newest) = self.newest_of(&all) else { return Ok(()) };
-        let wanted =
-            size(names::snapshot_name(newest)).max(at_least).saturating_add(limits::SPARE_ROOM_BYTES);
-        if free >= wanted {
-            return Ok(());
-        }
-        // Deleted files become free a little later: they are counted here.
-        let older = all.iter().filter(|other| **other < newest);
-        free = free.saturating_add(older.map(|other| size(names::snapshot_name(*other))).sum());
         self.drop_snapshots(newest, 1, true)?;
+        let older = all.iter().filter(|other| **other < newest);
+        *free = free.saturating_add(older.map(|other| size(names::snapshot_name(*other))).sum());
         while let Some(&(first, last)) = self.closed.front()
-            && free < wanted
+            && !is_enough(*free)
             && last <= newest.index
         {
-            let kept = self.closed.len();
+            if self.closed.len() == 1 && self.current.as_ref().is_some_and(|current| !current.is_empty()) {
+                // It is the anchor of the segment in use.
+                self.finish_current()?;
+            }
             self.drop_segments(newest, newest.index.0 - last.0)?;
-            if self.closed.len() == kept {
+            if self.closed.front() == Some(&(first, last)) {
                 break;
             }
-            free = free.saturating_add(size(names::closed_name(first, last)));
+            *free = free.saturating_add(size(names::closed_name(first, last)));
         }
         Ok(())
     }
 
-    /// Does work that writes so many bytes. If the disk is full, makes room and does it again.
+    /// Deletes the next segment, and cuts the one in use.
+    fn unreserve(&mut self) -> Result<(), StorageError> {
+        self.drop_preparation()?;
+        self.finish_closing()?;
+        let len = self.current.as_ref().map_or(0, |current| self.kept_len(current));
+        if let Some(current) = self.current.as_mut().filter(|current| len < current.len) {
+            current.clean_tail(&mut self.io)?;
+            // First: after a failed cut the length is unknown. The cut need not be durable, since it removes zeros.
+            current.len = current.len.min(len);
+            self.io.set_len(&current.name, &mut current.file, current.len)?;
+        }
+        Ok(())
+    }
+
+    fn kept_len(&self, segment: &OpenSegment<D::File>) -> u64 {
+        self.in_blocks(segment.used + self.segment_len() / KEPT_DIVISOR)
+    }
+
+    /// Does work that writes so many bytes. If the disk is full and obsolete files have the space, deletes them and
+    /// does it again: a failed write would end a leadership.
     pub(super) fn with_room(
         &mut self,
         bytes: u64,
         work: impl Fn(&mut Self) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        match work(self) {
-            Err(StorageError::NoSpace { .. }) if self.make_room(bytes)? => work(self),
-            done => done,
+        let done = work(self);
+        if !matches!(done, Err(StorageError::NoSpace { .. })) {
+            return done;
         }
-    }
-
-    /// Deletes files before the newest snapshot, if that can free `bytes`: entries that would spare lagging
-    /// nodes a snapshot, and with them older snapshots, which are of no use without. Returns whether it did.
-    fn make_room(&mut self, bytes: u64) -> Result<bool, StorageError> {
-        let free = self.io.free_bytes();
-        if free.saturating_sub(bytes) >= limits::SPARE_ROOM_BYTES {
-            // The cause was another one: no descriptor was left.
-            return Ok(false);
+        let FileUsage { mut free, obsolete, segment, .. } = self.usage()?;
+        let is_full = free.saturating_sub(bytes) < FREE_SEGMENTS * segment;
+        if !is_full || obsolete == 0 || free.saturating_add(obsolete) < bytes {
+            return done;
         }
-        let listing = self.io.list()?;
-        let Some(newest) = self.newest_of(&complete_snapshots(&listing)) else { return Ok(false) };
-        let needless = |name: &str| match FileName::parse(name) {
-            FileName::SnapshotData(other) => other < newest,
-            FileName::Closed(_, last) => last <= newest.index,
-            _ => false,
-        };
-        let freed: u64 = listing.iter().filter(|(name, _)| needless(name)).map(|(_, size)| size).sum();
-        if freed == 0 || free.saturating_add(freed) < bytes {
-            return Ok(false);
-        }
-        self.drop_snapshots(newest, 1, true)?;
-        self.drop_segments(newest, 0)?;
-        Ok(true)
+        self.delete_until(u64::MAX, &mut free)?;
+        work(self)
     }
 }

@@ -4,7 +4,7 @@
 use super::crash::scripts;
 use super::script::{Run, Step, load, survivals};
 use super::*;
-use crate::base::limits;
+use crate::base::SpaceRequest;
 use crate::disk::simulated::{Fault, Survival};
 use crate::format::metadata::Metadata;
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
@@ -337,33 +337,56 @@ fn a_vote_and_a_truncation_make_room_for_themselves() {
     }
 }
 
-#[test]
-fn a_leaders_snapshot_that_is_larger_than_the_own_one_gets_the_room_of_old_files() {
-    let mut run = with_old_files(limits::SPARE_ROOM_BYTES + (1 << 20));
-    for (bytes, stays) in [(1 << 20, true), (2 << 20, false)] {
-        run.writer.release_room(bytes).unwrap();
-        assert_eq!(names(&run.disk).contains(&crate::format::names::closed_name(Index(1), Index(3))), stays);
-    }
+fn request(wanted: u64, unreserves: bool) -> SpaceRequest {
+    SpaceRequest { wanted, unreserves }
 }
 
 #[test]
-fn entries_before_a_snapshot_stay_only_while_the_next_one_has_room() {
-    for (free, stay) in [(u64::MAX, 8), (limits::SPARE_ROOM_BYTES, 7), (1 << 20, 0)] {
-        let disk = SimulatedDisk::new(1);
-        let mut run = Run::new(&disk, false);
-        for _ in 0..9 {
-            run.step(&Step::Append { term: 1, sizes: &[(1, 3000)] }).unwrap();
-        }
-        // Closes the last full segment.
-        let next = run.writer.take_preparation().unwrap().unwrap();
-        run.writer.give_back(next, Ok(())).unwrap();
-        disk.set_capacity(free.checked_add(disk.used_bytes()));
-        run.step(&Step::Snapshot { index: 8, trailing: 100 }).unwrap();
-        let kept = names(&disk).iter().filter(|name| name.starts_with('0')).count();
-        // The last one gives the first index of the open one.
-        assert_eq!(kept, stay.max(1), "{free}: {:?}", names(&disk));
+fn obsolete_files_are_deleted_as_far_as_space_is_wanted_and_the_oldest_first() {
+    let mut run = with_old_files(1000);
+    let before = run.writer.free_space(request(1000, false)).unwrap();
+    assert!(before.free == 1000 && before.obsolete > 18_000 && before.snapshot > 0, "{before:?}");
+    let mut left = Vec::new();
+    for wanted in [1001, 6000, u64::MAX] {
+        let usage = run.writer.free_space(request(wanted, false)).unwrap();
+        assert_eq!(usage.free, run.disk.clone().free_bytes().unwrap());
+        assert!(usage.free >= wanted.min(before.obsolete), "{usage:?}");
+        left.push(names(&run.disk).iter().filter(|name| name.starts_with('0')).count());
         check_all(&run, 3);
     }
+    assert!(left[0] > left[1] && left[1] > left[2], "{left:?}");
+    assert_eq!(run.writer.free_space(request(0, false)).unwrap().obsolete, 0);
+}
+
+#[test]
+fn the_segment_in_use_is_deleted_too_if_a_snapshot_covers_it() {
+    let mut run = with_old_files(0);
+    run.disk.set_capacity(None);
+    run.step(&Step::Snapshot { index: 24, trailing: 100 }).unwrap();
+    run.writer.free_space(request(u64::MAX, false)).unwrap();
+    assert!(names(&run.disk).iter().all(|name| name.starts_with("snapshot")), "{:?}", names(&run.disk));
+    check_all(&run, 3);
+    run.step(&Step::Append { term: 1, sizes: &[(1, 64)] }).unwrap();
+    check_all(&run, 3);
+}
+
+#[test]
+fn the_log_gives_back_its_reserve_and_takes_none_until_the_next_request() {
+    let disk = SimulatedDisk::new(1);
+    let mut run = Run::new(&disk, true);
+    run.step(&Step::Append { term: 1, sizes: &[(1, 64)] }).unwrap();
+    run.step(&Step::Ahead).unwrap();
+    let (used, reserved) = (disk.used_bytes(), run.writer.free_space(request(0, false)).unwrap().reserved);
+    assert!(reserved > 4096);
+    assert_eq!(run.writer.free_space(request(0, true)).unwrap().reserved, 0);
+    assert_eq!(disk.used_bytes(), used - reserved);
+    run.step(&Step::Ahead).unwrap_err();
+    check_all(&run, 8);
+    run.step(&Step::Append { term: 1, sizes: &[(1, 1000)] }).unwrap();
+    assert!(disk.used_bytes() < 2048);
+    check_all(&run, 8);
+    run.writer.free_space(request(0, false)).unwrap();
+    run.step(&Step::Ahead).unwrap();
 }
 
 #[test]

@@ -125,6 +125,7 @@ impl Run {
             metadata_version: started.metadata.0,
             closed: started.closed.iter().map(|&(first, last)| (Index(first), Index(last))).collect(),
             snapshot_index: Index(started.snapshot.1),
+            snapshot_is_table: false,
         };
         let writer = DirectoryWriter::new(disk.clone(), state, small(false));
         Self { disk: disk.clone(), writer, view: View::of(started), also: Vec::new(), past: Vec::new() }

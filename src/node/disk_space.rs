@@ -1,0 +1,306 @@
+//! The owner of disk space: knows what the log, the snapshots and the page file hold, and decides what to free next.
+//!
+//! It works in rounds. One begins at the start, after each snapshot, whenever the disk has refused a write, and when
+//! the log has grown by a part of what is left. A round takes these steps in order, and ends once enough is free:
+//!
+//! 1. Measure.
+//! 2. Delete obsolete files.
+//! 3. Return the page file's free slots to the file system.
+//! 4. Write a snapshot, in the form that fits. It makes the log and the last snapshot obsolete for the next round.
+//! 5. End old readers that keep replaced pages, if a write was refused.
+//!
+//! A snapshot needs space before it frees any. So it begins while it still fits, and writers wait for a round or a
+//! snapshot once they have used their share of the rest. After a refusal it is tried whatever the estimate says: the size after
+//! compression is unknown, and a quota does not show in the free space.
+
+mod snapshot_cost;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+use super::effect::SnapshotForm;
+use crate::base::{FileUsage, SpaceRequest};
+use crate::engine::DataSize;
+use crate::pages::{MemoryBudget, PageUsage};
+use snapshot_cost::Holdings;
+
+/// Segments that should stay free beside the space for the next snapshot.
+const SPARE_SEGMENTS: u64 = 4;
+
+/// What the owner asks for. Each step but the snapshot has a report, which comes before the next step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceStep {
+    /// For the log writer. Report: [`DiskSpace::handle_files`].
+    Files(SpaceRequest),
+    /// The page file returns its free slots. Report: [`DiskSpace::handle_pages`].
+    Pages,
+    Snapshot(SnapshotForm),
+}
+
+/// The rest of the node, as far as a decision depends on it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Situation {
+    pub data: DataSize,
+    /// A snapshot may begin, and would cover more than the newest one.
+    pub may_snapshot: bool,
+    /// The pause after a failed snapshot has not ended.
+    pub is_resting: bool,
+}
+
+/// The report that a round waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Measuring,
+    Deleting,
+    Sweeping,
+    Remeasuring,
+    /// The log gives back its reserve for this snapshot.
+    Unreserving(SnapshotForm),
+}
+
+/// Why a round is wanted, in ascending urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Growth,
+    Refusal,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    stage: Stage,
+    cause: Cause,
+    /// A write was refused although enough seemed free: the round takes all steps.
+    is_blind: bool,
+}
+
+/// A snapshot that is being written.
+#[derive(Clone, Copy, Debug)]
+struct Writing {
+    form: SnapshotForm,
+    /// Bytes of the entries that it covers, and the newest snapshot does not.
+    covers: u64,
+    /// The space that it could use.
+    usable: u64,
+}
+
+/// See the module's description.
+#[derive(Debug, Default)]
+pub struct DiskSpace {
+    budget: Option<MemoryBudget>,
+    /// The last reports. That of the page file is only known within a round.
+    files: Option<FileUsage>,
+    pages: Option<PageUsage>,
+    /// Bytes of entries that were applied since the newest snapshot, and since the last report.
+    uncovered: u64,
+    unmeasured: u64,
+    /// The value of `unmeasured` at which the next round begins.
+    interval: u64,
+    /// Bytes of entries that may be applied until that round has ended, or the snapshot that is being written.
+    allowance: u64,
+    round: Option<Round>,
+    next_round: Option<Cause>,
+    /// Bytes that a leader's snapshot is about to take.
+    incoming: u64,
+    writing: Option<Writing>,
+    /// The last snapshot, if it failed.
+    failed: Option<Writing>,
+    /// The last round found too little space.
+    is_short: bool,
+    /// A write was refused, no step could help, and nothing was applied since.
+    is_exhausted: bool,
+    ends_readers: bool,
+    steps: VecDeque<SpaceStep>,
+}
+
+impl DiskSpace {
+    /// An owner that begins its first round.
+    #[must_use]
+    pub fn new() -> Self {
+        let mut space = Self { allowance: u64::MAX, ..Self::default() };
+        space.want_round(Cause::Growth);
+        space
+    }
+
+    /// The node has a page file.
+    pub fn set_budget(&mut self, budget: MemoryBudget) {
+        self.budget = Some(budget);
+    }
+
+    pub fn poll_step(&mut self) -> Option<SpaceStep> {
+        self.steps.pop_front()
+    }
+
+    /// Whether writers and spills must wait, since a snapshot needs the space that is left.
+    #[must_use]
+    pub fn holds_writers(&self) -> bool {
+        (self.allowance == 0 && (self.round.is_some() || self.writing.is_some()))
+            || self.round.is_some_and(|round| matches!(round.stage, Stage::Unreserving(_)))
+    }
+
+    /// Whether the disk is full, and the node has found nothing more to free.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted
+    }
+
+    /// Whether old readers must end if they keep any part of the page file: since the last call a write was refused, and
+    /// no other step could help.
+    pub fn take_ends_readers(&mut self) -> bool {
+        std::mem::take(&mut self.ends_readers)
+    }
+
+    /// An entry of so many bytes was applied.
+    pub fn handle_applied(&mut self, bytes: u64) {
+        self.uncovered = self.uncovered.saturating_add(bytes);
+        self.unmeasured = self.unmeasured.saturating_add(bytes);
+        self.allowance = self.allowance.saturating_sub(bytes);
+        self.is_exhausted = false;
+        if self.unmeasured >= self.interval && self.round.is_none() {
+            self.want_round(Cause::Growth);
+        }
+    }
+
+    /// The disk has refused a write of the log or of the page file.
+    pub fn handle_refused(&mut self) {
+        self.want_round(Cause::Refusal);
+    }
+
+    /// The form for a snapshot that is due, or that a peer needs.
+    #[must_use]
+    pub fn form(&self, data: DataSize) -> SnapshotForm {
+        self.holdings(data).form()
+    }
+
+    /// A snapshot of this node's databases begins.
+    pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
+        let holdings = self.holdings(data);
+        self.allowance = holdings.allowance(form);
+        self.writing = Some(Writing { form, covers: self.uncovered, usable: holdings.usable() });
+    }
+
+    /// That snapshot is installed, or it is not.
+    pub fn handle_snapshot_ended(&mut self, is_installed: bool) {
+        let Some(writing) = self.writing.take() else { return };
+        self.failed = (!is_installed).then_some(writing);
+        if is_installed {
+            self.is_exhausted = false;
+            self.uncovered = self.uncovered.saturating_sub(writing.covers);
+        }
+        self.want_round(Cause::Growth);
+    }
+
+    /// A leader's snapshot of so many bytes begins to arrive. Returns the form in which to store it.
+    pub fn handle_intake(&mut self, bytes: u64) -> SnapshotForm {
+        let (form, cost) = self.holdings(DataSize { bytes, databases: 1 }).intake();
+        self.incoming = cost;
+        self.want_round(Cause::Growth);
+        form
+    }
+
+    /// That snapshot could not be stored.
+    pub fn handle_intake_failed(&mut self) {
+        self.want_round(if self.is_short { Cause::Refusal } else { Cause::Growth });
+    }
+
+    /// That snapshot has replaced the log.
+    pub fn handle_restored(&mut self) {
+        (self.uncovered, self.failed) = (0, None);
+        self.writing.iter_mut().for_each(|writing| writing.covers = 0);
+        self.want_round(Cause::Growth);
+    }
+
+    /// The log writer has done what it was asked, and measured.
+    pub fn handle_files(&mut self, files: FileUsage, situation: Situation) {
+        let Some(mut round) = self.round else { return };
+        (self.files, self.unmeasured) = (Some(files), 0);
+        let wanted = self.holdings(situation.data).wanted().saturating_add(self.incoming);
+        let is_enough = files.free >= wanted;
+        round.is_blind |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
+        let delete =
+            SpaceRequest { wanted: if round.is_blind { u64::MAX } else { wanted }, unreserves: false };
+        match round.stage {
+            Stage::Unreserving(form) => self.end_round(situation.may_snapshot.then_some(form), situation),
+            _ if is_enough && !round.is_blind => {
+                self.is_short = false;
+                self.end_round(None, situation);
+            }
+            Stage::Measuring => self.take(round, Stage::Deleting, SpaceStep::Files(delete)),
+            Stage::Deleting if self.budget.is_some() => self.take(round, Stage::Sweeping, SpaceStep::Pages),
+            Stage::Deleting | Stage::Sweeping | Stage::Remeasuring => self.choose_snapshot(round, situation),
+        }
+    }
+
+    /// The page file has returned its free slots.
+    pub fn handle_pages(&mut self, pages: PageUsage) {
+        if let Some(round) = self.round.filter(|round| round.stage == Stage::Sweeping) {
+            self.pages = Some(pages);
+            self.take(round, Stage::Remeasuring, SpaceStep::Files(SpaceRequest::default()));
+        }
+    }
+
+    /// Nothing but a snapshot, or the end of readers, can free more.
+    fn choose_snapshot(&mut self, round: Round, situation: Situation) {
+        self.is_short = true;
+        let holdings = self.holdings(situation.data);
+        let failed = self.failed;
+        let form = match round.cause {
+            Cause::Growth => Some(holdings.form()).filter(|form| holdings.is_due(*form)),
+            Cause::Refusal => holdings.last_resort(failed.map(|it| it.form), round.is_blind),
+        };
+        // Writers would use up the space during the pause.
+        let is_promising =
+            |form| failed.is_some_and(|it| it.form != form || holdings.has_more_than(it.usable));
+        let is_allowed = |form: &_| !situation.is_resting || (holdings.fits(*form) && is_promising(*form));
+        self.is_exhausted |= round.cause == Cause::Refusal && (form.is_none() || failed.is_some());
+        self.ends_readers |= self.is_exhausted;
+        match form.filter(|form| situation.may_snapshot && is_allowed(form)) {
+            Some(form) if round.is_blind || holdings.allowance(form) == 0 => {
+                let request = SpaceRequest { wanted: 0, unreserves: true };
+                self.take(round, Stage::Unreserving(form), SpaceStep::Files(request));
+            }
+            form => self.end_round(form, situation),
+        }
+    }
+
+    fn take(&mut self, round: Round, stage: Stage, step: SpaceStep) {
+        self.round = Some(Round { stage, ..round });
+        self.steps.push_back(step);
+    }
+
+    fn end_round(&mut self, snapshot: Option<SnapshotForm>, situation: Situation) {
+        let holdings = self.holdings(situation.data);
+        self.interval = holdings.interval();
+        if self.writing.is_none() {
+            self.allowance = holdings.share();
+        }
+        (self.round, self.pages) = (None, None);
+        if let Some(form) = snapshot {
+            // Another round would let the log reserve space again. One follows the snapshot.
+            self.next_round = None;
+            self.steps.push_back(SpaceStep::Snapshot(form));
+        } else if let Some(cause) = self.next_round.take() {
+            self.want_round(cause);
+        } else {
+            self.incoming = 0;
+        }
+    }
+
+    fn want_round(&mut self, cause: Cause) {
+        if self.round.is_some() || (self.writing.is_some() && self.holds_writers()) {
+            self.next_round = self.next_round.max(Some(cause));
+        } else {
+            let cause = self.next_round.take().map_or(cause, |waiting| waiting.max(cause));
+            let round = Round { stage: Stage::Measuring, cause, is_blind: false };
+            self.take(round, Stage::Measuring, SpaceStep::Files(SpaceRequest::default()));
+        }
+    }
+
+    fn holdings(&self, data: DataSize) -> Holdings {
+        let mut files = self.files.unwrap_or(FileUsage { free: u64::MAX, ..FileUsage::default() });
+        // An entry takes space in the log, and its pages as much in the page file.
+        let copies = if self.budget.is_some() { 2 } else { 1 };
+        files.free = files.free.saturating_sub(self.unmeasured.saturating_mul(copies));
+        Holdings { files, pages: self.pages, budget: self.budget, data, uncovered: self.uncovered }
+    }
+}

@@ -1,0 +1,145 @@
+//! Estimates: the disk space that a snapshot would take and free, in each form.
+
+use super::SPARE_SEGMENTS;
+use crate::base::FileUsage;
+use crate::engine::DataSize;
+use crate::node::effect::SnapshotForm;
+use crate::node::snapshots::policy::table_bytes;
+use crate::pages::{MemoryBudget, PageUsage};
+
+/// A snapshot is worth its writes if it frees this fraction of them. It never is for less than this fraction of a
+/// segment.
+const GAIN_DIVISOR: u64 = 8;
+
+/// What is known of all users of the disk at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Holdings {
+    pub(super) files: FileUsage,
+    pub(super) pages: Option<PageUsage>,
+    pub(super) budget: Option<MemoryBudget>,
+    pub(super) data: DataSize,
+    /// Bytes of entries since the newest snapshot.
+    pub(super) uncovered: u64,
+}
+
+impl Holdings {
+    /// The form of the C library where that is possible and fits. Else a page table, where that takes less.
+    pub(super) fn form(&self) -> SnapshotForm {
+        let pages = self.cost(SnapshotForm::Pages);
+        let is_too_large = pages > self.usable() && self.cost(SnapshotForm::Table) < pages;
+        match self.budget {
+            Some(budget) if budget.wants_table(self.data.bytes) || is_too_large => SnapshotForm::Table,
+            _ => SnapshotForm::Pages,
+        }
+    }
+
+    /// The form in which to store a leader's snapshot of this data, and the space that it takes.
+    pub(super) fn intake(&self) -> (SnapshotForm, u64) {
+        let bytes = self.data.bytes;
+        let Some(budget) = self.budget else { return (SnapshotForm::Pages, bytes) };
+        // The pages go to the page file in either form.
+        let twice = bytes.saturating_mul(2);
+        if budget.wants_table(bytes) || self.usable().saturating_add(self.files.obsolete) < twice {
+            (SnapshotForm::Table, bytes)
+        } else {
+            (SnapshotForm::Pages, twice)
+        }
+    }
+
+    /// The free space below which obsolete files are deleted.
+    pub(super) fn wanted(&self) -> u64 {
+        let has_table = self.budget.is_some_and(|budget| budget.wants_table(self.data.bytes));
+        let form = if has_table { SnapshotForm::Table } else { SnapshotForm::Pages };
+        self.need(form).saturating_add(SPARE_SEGMENTS * self.files.segment)
+    }
+
+    /// Whether a snapshot should begin while space is short: it fits, and frees enough or would not fit much longer.
+    pub(super) fn is_due(&self, form: SnapshotForm) -> bool {
+        let Some(slack) = self.usable().checked_sub(self.cost(form)) else { return false };
+        let is_short = self.usable() < self.need(form).saturating_add(SPARE_SEGMENTS * self.files.segment);
+        is_short && self.gain(form) >= (self.cost(form) / GAIN_DIVISOR).min(slack).max(self.gain_min())
+    }
+
+    /// The snapshot to try after a write was refused, whether it seems to fit or not. `failed`: the form that was
+    /// tried last, in vain. `is_blind`: the refusal may have had another cause.
+    pub(super) fn last_resort(&self, failed: Option<SnapshotForm>, is_blind: bool) -> Option<SnapshotForm> {
+        let has_choice = self.budget.is_some_and(|budget| !budget.wants_table(self.data.bytes));
+        let form = match failed.filter(|form| has_choice && (*form == self.form() || !self.fits(self.form())))
+        {
+            Some(SnapshotForm::Pages) => SnapshotForm::Table,
+            Some(SnapshotForm::Table) => SnapshotForm::Pages,
+            None => self.form(),
+        };
+        let worthwhile = if is_blind { self.cost(form) / GAIN_DIVISOR } else { 0 };
+        // A page table frees the whole snapshot before it, which the other form would replace by one as large.
+        let forms = [form].into_iter().chain((has_choice && !is_blind).then_some(SnapshotForm::Table));
+        forms.into_iter().find(|form| self.gain(*form) >= worthwhile.max(self.gain_min()))
+    }
+
+    /// Bytes of entries that may be applied while a snapshot is written. The log may reserve two segments meanwhile.
+    pub(super) fn allowance(&self, form: SnapshotForm) -> u64 {
+        self.files.free.saturating_sub(self.need(form).saturating_add(2 * self.files.segment)) / 2
+    }
+
+    /// Bytes of entries after which the next snapshot still fits, if it does now. Each may take space in the log and the
+    /// page file, and add to the snapshot.
+    pub(super) fn share(&self) -> u64 {
+        self.usable().checked_sub(self.cost(self.form())).map_or(u64::MAX, |slack| slack / 3)
+    }
+
+    /// Bytes of entries until the next round.
+    pub(super) fn interval(&self) -> u64 {
+        (self.share() / 2).clamp(self.gain_min() / 4, self.files.segment)
+    }
+
+    pub(super) fn fits(&self, form: SnapshotForm) -> bool {
+        self.cost(form) <= self.usable()
+    }
+
+    /// Whether a snapshot can use noticeably more than so many bytes.
+    pub(super) fn has_more_than(&self, bytes: u64) -> bool {
+        self.usable().saturating_sub(bytes) >= self.gain_min()
+    }
+
+    /// The space that a snapshot can use.
+    pub(super) fn usable(&self) -> u64 {
+        self.files.free.saturating_add(self.files.reserved)
+    }
+
+    /// Committed pages that are only in memory; without a report, as many as the budget allows.
+    fn unwritten(&self) -> u64 {
+        let at_most = self.budget.map_or(0, |budget| self.data.bytes.min(budget.bytes as u64));
+        self.pages.map_or(at_most, |pages| pages.unwritten)
+    }
+
+    /// Upper estimate of the space that a snapshot takes before it frees any.
+    fn cost(&self, form: SnapshotForm) -> u64 {
+        match (form, self.files.snapshot) {
+            (SnapshotForm::Table, _) => table_bytes(self.data).saturating_add(self.unwritten()),
+            (SnapshotForm::Pages, 0) => self.data.bytes,
+            // The newest one may be compressed.
+            (SnapshotForm::Pages, newest) => self.data.bytes.min(newest.saturating_add(self.uncovered)),
+        }
+    }
+
+    /// The same together with the spills that are to come.
+    fn need(&self, form: SnapshotForm) -> u64 {
+        match form {
+            SnapshotForm::Pages => self.cost(form).saturating_add(self.unwritten()),
+            SnapshotForm::Table => self.cost(form),
+        }
+    }
+
+    /// The space that becomes obsolete through a snapshot, beyond what replaces the newest one.
+    fn gain(&self, form: SnapshotForm) -> u64 {
+        let size = if form == SnapshotForm::Table { table_bytes(self.data) } else { self.cost(form) };
+        let for_tables = self.pages.map_or(0, |pages| pages.for_tables);
+        [self.uncovered, self.files.straddling, for_tables, self.files.snapshot.saturating_sub(size)]
+            .into_iter()
+            .fold(0, u64::saturating_add)
+    }
+
+    fn gain_min(&self) -> u64 {
+        self.files.segment / GAIN_DIVISOR
+    }
+}

@@ -1,0 +1,161 @@
+use super::{DiskSpace, Situation, SpaceStep};
+use crate::base::{FileUsage, SpaceRequest};
+use crate::engine::DataSize;
+use crate::node::effect::SnapshotForm::{self, Pages, Table};
+use crate::pages::{MemoryBudget, PageUsage};
+
+const MIB: u64 = 1 << 20;
+
+/// A node whose reports stay the same, whatever it is asked to do.
+struct Fixed {
+    space: DiskSpace,
+    files: FileUsage,
+    pages: PageUsage,
+    data: DataSize,
+    is_resting: bool,
+    requests: Vec<SpaceRequest>,
+}
+
+impl Fixed {
+    /// Sizes in MiB.
+    fn new(data: u64, free: u64, has_budget: bool) -> Self {
+        let mut space = DiskSpace::new();
+        if has_budget {
+            space.set_budget(MemoryBudget::new(16 << 20));
+        }
+        let files = FileUsage { free: free * MIB, segment: 8 * MIB, ..FileUsage::default() };
+        let (pages, data) = (PageUsage::default(), DataSize { bytes: data * MIB, databases: 1 });
+        let mut fixed = Self { space, files, pages, data, is_resting: false, requests: Vec::new() };
+        assert_eq!(fixed.run(), None, "there is no log yet");
+        fixed
+    }
+
+    /// Answers all steps; returns the snapshot that begins.
+    fn run(&mut self) -> Option<SnapshotForm> {
+        self.requests.clear();
+        loop {
+            match self.space.poll_step()? {
+                SpaceStep::Files(request) => {
+                    self.requests.push(request);
+                    self.space.handle_files(
+                        self.files,
+                        Situation { data: self.data, may_snapshot: true, is_resting: self.is_resting },
+                    );
+                }
+                SpaceStep::Pages => self.space.handle_pages(self.pages),
+                SpaceStep::Snapshot(form) => {
+                    self.space.handle_snapshot_started(form, self.data);
+                    return Some(form);
+                }
+            }
+        }
+    }
+
+    fn apply(&mut self, bytes: u64) -> Option<SnapshotForm> {
+        self.space.handle_applied(bytes);
+        self.run()
+    }
+
+    fn refuse(&mut self) -> Option<SnapshotForm> {
+        self.space.handle_refused();
+        self.run()
+    }
+}
+
+#[test]
+fn a_large_disk_is_measured_once_for_each_segment_and_nothing_is_deleted() {
+    let mut node = Fixed::new(100, 10_000, true);
+    let mut requests = Vec::new();
+    for _ in 0..80 {
+        assert_eq!(node.apply(MIB), None);
+        requests.append(&mut node.requests);
+    }
+    assert_eq!(requests, [SpaceRequest::default(); 10]);
+}
+
+#[test]
+fn a_snapshot_begins_when_it_frees_an_eighth_of_its_size_or_before_it_no_longer_fits() {
+    for (free, expected) in [(140, None), (130, Some(15)), (104, Some(4)), (99, None)] {
+        let mut node = Fixed::new(100, free, false);
+        assert_eq!((1..100).find(|_| node.apply(MIB).is_some()), expected, "{free} MiB free");
+    }
+}
+
+#[test]
+fn a_compressed_snapshot_is_the_estimate_for_the_next_one() {
+    let mut node = Fixed::new(100, 20, false);
+    node.files.snapshot = MIB;
+    assert_eq!(node.apply(8 * MIB), Some(Pages));
+}
+
+#[test]
+fn a_page_table_is_written_only_where_the_pages_do_not_fit() {
+    for (free, has_budget, form) in [(101, true, Pages), (99, true, Table), (99, false, Pages)] {
+        let node = Fixed::new(100, free, has_budget);
+        assert_eq!(node.space.form(node.data), form);
+    }
+    for (free, form) in [(200, Pages), (199, Table)] {
+        let mut node = Fixed::new(0, free, true);
+        assert_eq!(node.space.handle_intake(100 * MIB), form);
+        node.run();
+        assert!(node.requests.iter().any(|request| request.wanted >= 200 * MIB) == (form == Pages));
+    }
+}
+
+#[test]
+fn pages_that_only_the_last_table_keeps_are_a_reason_for_a_snapshot() {
+    let mut node = Fixed::new(100, 20, true);
+    assert_eq!(node.refuse(), None);
+    node.pages.for_tables = 450 * MIB;
+    assert_eq!(node.refuse(), Some(Table));
+}
+
+#[test]
+fn writers_wait_for_a_snapshot_once_they_have_used_their_share() {
+    let mut node = Fixed::new(100, 130, false);
+    assert_eq!(node.apply(16 * MIB), Some(Pages));
+    let held_after = (1..100).find(|_| {
+        node.space.handle_applied(MIB);
+        node.space.holds_writers()
+    });
+    assert_eq!(held_after, Some(7));
+    node.space.handle_snapshot_ended(false);
+    node.is_resting = true;
+    assert_eq!((node.run(), node.space.holds_writers()), (None, false));
+    node.files.free += MIB;
+    assert_eq!(node.apply(8 * MIB), Some(Pages), "more space ends the pause after a failure");
+}
+
+#[test]
+fn writers_wait_for_a_round_that_is_late() {
+    let mut node = Fixed::new(100, 190, false);
+    let held_after = (1..100).find(|_| {
+        node.space.handle_applied(MIB);
+        node.space.holds_writers()
+    });
+    assert_eq!(held_after, Some(30));
+    assert_eq!((node.run(), node.space.holds_writers()), (None, false));
+}
+
+#[test]
+fn after_a_refusal_each_form_is_tried_and_then_readers_end() {
+    let mut node = Fixed::new(100, 0, true);
+    node.space.handle_applied(50 * MIB);
+    assert_eq!(node.run(), None, "nothing seems to fit");
+    for (form, ends_readers) in [(Table, false), (Pages, true), (Table, true)] {
+        assert_eq!(node.refuse(), Some(form));
+        assert!(node.requests.last().unwrap().unreserves && node.space.holds_writers());
+        assert_eq!(node.space.take_ends_readers(), ends_readers);
+        node.space.handle_snapshot_ended(false);
+        assert_eq!(node.run(), None);
+        assert!(!node.requests.last().unwrap().unreserves);
+    }
+}
+
+#[test]
+fn a_quota_frees_everything_although_the_disk_seems_empty() {
+    let mut node = Fixed::new(100, 10_000, false);
+    assert_eq!((node.apply(MIB), node.refuse()), (None, None), "too little log to write 100 MiB for");
+    assert!(node.requests.iter().any(|request| request.wanted == u64::MAX));
+    assert_eq!((node.apply(20 * MIB), node.refuse()), (None, Some(Pages)));
+}

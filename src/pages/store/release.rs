@@ -1,0 +1,55 @@
+//! What the store does for the owner of disk space: it returns free slots, pauses spills, and reports its usage.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{PageStore, PageUsage};
+use crate::base::limits::BUDGET_EXCESS_BYTES_MAX;
+use crate::base::{SLOT_BYTES, lock};
+
+impl PageStore {
+    /// Asks for a call of [`Self::release`].
+    pub fn request_release(&self) {
+        self.release_wanted.store(true, Ordering::SeqCst);
+        self.file.request_spill();
+    }
+
+    /// If that was requested, returns each free slot to the file system, and reports what is left.
+    pub fn release(self: &Arc<Self>) -> Option<PageUsage> {
+        if !self.release_wanted.swap(false, Ordering::SeqCst) {
+            return None;
+        }
+        let mut space = lock(&self.space);
+        let for_tables = self.sweep(&mut space);
+        space.reclaim();
+        let holes = space.take_all_holes();
+        self.punch(&holes, &space);
+        // The first page of each database is never written to the file.
+        let unwritten = self.count_held().saturating_sub(self.databases().len());
+        let bytes = |pages: usize| (pages * SLOT_BYTES) as u64;
+        Some(PageUsage { for_tables: bytes(for_tables), unwritten: bytes(unwritten) })
+    }
+
+    /// While spills are paused, writers wait once the budget is used up.
+    pub fn pause_spills(&self, paused: bool) {
+        self.spills_paused.store(paused, Ordering::SeqCst);
+        self.file.request_spill();
+    }
+
+    /// Bytes of pages that may be in memory while a node starts on a full disk.
+    #[must_use]
+    pub fn overflow_bytes_max(&self) -> u64 {
+        (self.budget.bytes as u64).saturating_add(BUDGET_EXCESS_BYTES_MAX)
+    }
+
+    /// Whether the file is full, and more than that is in memory. If so, the next spill is awaited.
+    #[must_use]
+    pub fn is_overflowing(&self) -> bool {
+        let in_memory = || ((self.count_held() + self.cache.len()) * SLOT_BYTES) as u64;
+        self.is_full() && in_memory() > self.overflow_bytes_max() && {
+            self.awaited.store(true, Ordering::SeqCst);
+            // A spill may have ended before it saw that.
+            self.is_full()
+        }
+    }
+}
