@@ -79,7 +79,7 @@ pub fn client_session(data: &[u8]) {
         loop {
             while let Some(event) = session.poll_event(true) {
                 let ends = matches!(event, SessionEvent::Close(_) | SessionEvent::PeerUpgrade { .. });
-                let waits = !matches!(event, SessionEvent::Interrupt);
+                let waits = !matches!(event, SessionEvent::Interrupt | SessionEvent::PagesReleased);
                 events.push(format!("{event:?}"));
                 assert!(events.len() < data.len() + 8, "a session that asks for ever: {:?}", events.last());
                 if ends {

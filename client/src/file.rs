@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::Access;
 
+use crate::cookie::{COOKIE, Cookie};
 use crate::link::Link;
 use crate::trouble::{Trouble, code};
+use crate::version::Version;
 
 /// How long one try waits for the write lock. Then the program's busy handler is asked.
 const TRY: Duration = Duration::from_millis(50);
@@ -69,6 +71,9 @@ pub struct MainFile {
     counter: u32,
     /// The version for which `counter` stands.
     seen: Option<(u64, u64)>,
+    cookie: Cookie,
+    /// The [`Self::origin`] of the last version of which SQLite may have parsed the schema.
+    last: Option<(u64, Version)>,
     /// Whether the program has a busy handler that ever said to go on.
     has_handler: bool,
     /// A failure that SQLite had no way to report: the next transaction fails with it.
@@ -88,6 +93,8 @@ impl MainFile {
             ignores_writes: false,
             counter: 0,
             seen: None,
+            cookie: Cookie::default(),
+            last: None,
             has_handler: false,
             unreported: None,
         }
@@ -127,6 +134,7 @@ impl MainFile {
                     "the database has another page size now: open it anew",
                 ));
             }
+            self.check_cookie();
             let id = version.map(|version| version.id);
             if self.seen != id {
                 (self.seen, self.counter) = (id, self.counter.wrapping_add(1));
@@ -138,6 +146,23 @@ impl MainFile {
         }
         self.lock = self.lock.max(level);
         Ok(())
+    }
+
+    /// The version in hand, with the number of the connection that it came on.
+    fn origin(&self) -> Option<(u64, Version)> {
+        let link = self.link.as_ref()?;
+        Some((link.counts.connects, link.version()?))
+    }
+
+    /// A transaction begins. Only on one connection to a leader does a schema cookie stand for one schema.
+    fn check_cookie(&mut self) {
+        let Some((connection, version)) = self.origin() else { return };
+        if let Some((before, last)) = self.last.replace((connection, version))
+            && before != connection
+            && version.has_content_of(&last) != Some(true)
+        {
+            self.cookie.doubt();
+        }
     }
 
     /// Begins a transaction on the leader. SQLite asks a busy handler between its tries by itself; for a program
@@ -169,6 +194,11 @@ impl MainFile {
             }
         }
         self.lock = self.lock.min(level);
+        if self.lock == Lock::None
+            && let Some(link) = &mut self.link
+        {
+            link.release();
+        }
     }
 
     /// Ends a transaction that has changed nothing. Fails if what it found is lost.
@@ -187,6 +217,10 @@ impl MainFile {
         if self.lock > Lock::None && self.link()?.version().is_none() {
             return Err(Trouble::new(code::IOERR, "the version that was read is lost with its leader"));
         }
+        self.read_pages(offset, out)
+    }
+
+    fn read_pages(&mut self, offset: u64, out: &mut [u8]) -> Result<bool, Trouble> {
         let (size, n_pages, counter) = (self.page_size as usize, self.n_pages(), self.counter);
         let (mut at, mut rest, mut complete) = (offset, out, true);
         while !rest.is_empty() {
@@ -202,7 +236,14 @@ impl MainFile {
                     let image = self.image(page)?;
                     copy(image.get(within..).unwrap_or_default(), part);
                     if page == 1 {
-                        present(counter, within, part);
+                        let cookie = number(image, COOKIE.start);
+                        let is_written = self.writes.as_ref().is_some_and(|it| it.pages.contains_key(&1));
+                        present(
+                            counter,
+                            if is_written { cookie } else { self.cookie.show(cookie) },
+                            within,
+                            part,
+                        );
                     }
                 }
             }
@@ -246,8 +287,8 @@ impl MainFile {
         let image = if bytes.len() == size {
             Box::from(bytes)
         } else {
-            let mut image = if page <= self.n_pages() { self.image(page)?.to_vec() } else { Vec::new() };
-            image.resize(size, 0);
+            let mut image = vec![0; size];
+            let _complete = self.read_pages(offset - within as u64, &mut image)?;
             image.iter_mut().skip(within).zip(bytes).for_each(|(to, from)| *to = *from);
             image.into_boxed_slice()
         };
@@ -325,7 +366,8 @@ impl MainFile {
         if n_pages > 0 && n_pages < writes.n_pages {
             self.cut(n_pages);
         }
-        let Some(Writes { pages, n_pages }) = self.writes.take() else { return Ok(()) };
+        let Some(Writes { mut pages, n_pages }) = self.writes.take() else { return Ok(()) };
+        pages.entry(1).and_modify(|first| self.cookie.store(first));
         // The leader ends the transaction, whatever comes of it.
         (self.writer, self.ignores_writes) = (false, true);
         // The counter stands for these pages, also if they are never committed.
@@ -337,6 +379,8 @@ impl MainFile {
             let code = if repeats { code::ABORT_ROLLBACK } else { trouble.code };
             return Err(Trouble { code, ..trouble });
         }
+        // A commit on the next leader was made on the same content.
+        self.last = self.origin().or(self.last);
         self.seen = self.link()?.version().map(|version| version.id);
         self.ignores_writes = self.seen.is_none();
         self.seen = self.seen.filter(|_| is_as_presented);
@@ -384,8 +428,8 @@ fn copy(from: &[u8], to: &mut [u8]) {
 }
 
 /// Shows the header of page 1 as SQLite expects it here: with a rollback journal, and with the connection's own change
-/// counter. `part` begins at `at` of the page.
-fn present(counter: u32, at: usize, part: &mut [u8]) {
+/// counter and schema cookie. `part` begins at `at` of the page.
+fn present(counter: u32, cookie: u32, at: usize, part: &mut [u8]) {
     let mut put = |place: usize, bytes: &[u8]| {
         for (place, byte) in (place..).zip(bytes) {
             if let Some(to) = place.checked_sub(at).and_then(|place| part.get_mut(place)) {
@@ -394,6 +438,7 @@ fn present(counter: u32, at: usize, part: &mut [u8]) {
         }
     };
     put(18, &[1, 1]);
+    put(COOKIE.start, &cookie.to_be_bytes());
     COUNTERS.iter().for_each(|place| put(*place, &counter.to_be_bytes()));
 }
 

@@ -5,12 +5,14 @@
 //! pages to it. All other files go to the VFS that was there before.
 //!
 //! From the bottom up: `certificate` is for clusters with TLS, `target` reads stubs, `cache` keeps pages of one
-//! version, `link` is a connection to the leader with its cache, `file` the main file of one SQLite connection,
-//! `journal` a rollback journal in memory, `names` tells to which files such journals belong. They are safe code.
+//! `version`, `link` is a connection to the leader with its cache, `file` the main file of one SQLite connection,
+//! `cookie` the number of its schema, `journal` a rollback journal in memory, `names` tells to which files such
+//! journals belong. They are safe code.
 //! `sqlite`, `vfs` and `preload` are the C side.
 
 mod cache;
 mod certificate;
+mod cookie;
 #[cfg(feature = "divert")]
 mod divert;
 mod file;
@@ -22,4 +24,5 @@ mod sqlite;
 mod target;
 mod trouble;
 mod uptime;
+mod version;
 mod vfs;

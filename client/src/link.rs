@@ -1,7 +1,8 @@
 //! Link: a connection to the leader, with the version of the database that it read last and pages of it.
 //!
 //! Invariants: all pages in the cache are of the version in hand. Between transactions a lost leader is replaced without
-//! a word; within one, too, if nobody has written since the transaction began. Else its loss is an error.
+//! a word; within one, too, if nobody has written since the transaction began. Else its loss is an error. The leader is
+//! told when a transaction is over, unless the next one may begin without asking it.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use crate::cache::Cache;
 use crate::target::Target;
 use crate::trouble::{Trouble, code};
 use crate::uptime::Uptime;
+use crate::version::Version;
 
 /// How long to look for a leader: several elections.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -58,28 +60,6 @@ fn now() -> (Uptime, u64) {
     (Uptime::now(), COMMITS.load(Ordering::Acquire))
 }
 
-/// The version in hand.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Version {
-    pub id: (u64, u64),
-    /// The last log entry that may have changed the database; 0 if it is not known.
-    entry: u64,
-    /// The last log entry that the leader had applied.
-    applied: u64,
-    pub n_pages: u32,
-    pub page_size: u32,
-}
-
-impl Version {
-    /// Whether the next leader's version is known to have the content of the last one's: nothing has changed the database
-    /// since what the last one had applied, and the next one has applied all of that. A cluster that was restored from a
-    /// backup has not, as its log begins anew. Not covered: one that has applied more entries since than the old one ever
-    /// had, and changed this database in none of the later ones, is taken for the same cluster.
-    fn is_same_as(&self, last: &Self) -> bool {
-        self.entry != 0 && last.entry != 0 && self.entry <= last.applied && last.applied <= self.applied
-    }
-}
-
 /// What a link has done.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
@@ -99,8 +79,10 @@ pub struct Link {
     version: Option<Version>,
     /// How the current transaction began. All but reads have the write lock.
     access: Access,
-    /// The last log entry that the leader had applied, for questions about later ones.
-    applied: u64,
+    /// Whether the leader knows the request to release a version.
+    can_release: bool,
+    /// Whether the leader may keep a version for this link.
+    is_pinned: bool,
     /// When the version was known to be the newest one that is committed, and `COMMITS` at that time.
     validated: Option<(Uptime, u64)>,
     cache: Cache,
@@ -120,6 +102,7 @@ impl Link {
         if link.cache.get(1).is_none() {
             link.forget();
             link.begin(Access::Read, Duration::ZERO)?;
+            link.release();
         }
         Ok(link)
     }
@@ -142,7 +125,8 @@ impl Link {
             connection: None,
             version: None,
             access: Access::Read,
-            applied: 0,
+            can_release: false,
+            is_pinned: false,
             validated: None,
             cache: Cache::new(kib.unwrap_or(CACHE_KIB).saturating_mul(1 << 10)),
             ahead: (0, 1),
@@ -241,11 +225,12 @@ impl Link {
                 }
                 self.connect(*deadline)?;
             }
-            let known = self.version.map(|version| version.id);
+            let (known, releases) = (self.version.map(|version| version.id), self.releases());
             let Some(connection) = &mut self.connection else { continue };
             let asked = now();
             self.counts.begins += 1;
-            match connection.begin_pages(access, known, wait, BEGIN_IMAGES) {
+            self.is_pinned = true;
+            match connection.begin_pages(access, known, wait, BEGIN_IMAGES, releases) {
                 Ok(set) => {
                     self.take(&set);
                     self.access = access;
@@ -266,7 +251,7 @@ impl Link {
     /// Begins a transaction anew that was lost with its leader. False: another program may have written since `base`, so
     /// that it cannot go on.
     fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<bool, Trouble> {
-        let Some(base) = base.filter(|base| base.entry != 0) else { return Ok(false) };
+        let Some(base) = base.filter(Version::is_committed) else { return Ok(false) };
         let access = if writes { Access::Write { shows_no_row: false } } else { Access::Read };
         self.begin(access, TRY_AGAIN)?;
         let is_same = self.version.is_some_and(|version| version.is_same_as(&base));
@@ -310,6 +295,7 @@ impl Link {
         let pages: Vec<u32> = (page..end).filter(|page| self.cache.get(*page).is_none()).collect();
         let Some(connection) = &mut self.connection else { return Err(self.lost()) };
         self.counts.reads += 1;
+        self.is_pinned = true;
         match connection.read_pages(&pages) {
             Ok(set) => {
                 self.keep(&set);
@@ -351,7 +337,7 @@ impl Link {
             Err(error) => error,
         };
         if error.is_in_doubt() {
-            let outcome = self.is_committed(id).map_err(|unknown| {
+            let outcome = self.is_committed(id, base).map_err(|unknown| {
                 let text = format!("commit in doubt, {error}: {}", unknown.text);
                 self.failed(Trouble::new(code::IOERR, text))
             });
@@ -402,13 +388,14 @@ impl Link {
 
     /// The answer to a commit was lost: asks the next leader what became of it. If it is there, SQLite goes on with a
     /// version of which no page is here: what it reads before the end of the transaction fails.
-    fn is_committed(&mut self, id: [u8; 16]) -> Result<bool, Trouble> {
+    fn is_committed(&mut self, id: [u8; 16], base: Option<Version>) -> Result<bool, Trouble> {
+        let (entry, identity) = base.as_ref().map_or((0, None), Version::position);
         self.drop_connection();
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             self.connect(deadline)?;
             let Some(connection) = &mut self.connection else { continue };
-            match connection.commit_outcome(id, self.applied) {
+            match connection.commit_outcome(id, entry, identity) {
                 Ok(committed) => return Ok(committed),
                 Err(again) if is_another_leaders(&again) && Instant::now() < deadline => {
                     self.drop_connection()
@@ -437,6 +424,23 @@ impl Link {
         if !hidden || self.begin_again(base, false)? { Ok(()) } else { Err(trouble) }
     }
 
+    /// Whether the leader is told of the end of each transaction. With `stale`, the next one may need the same version.
+    fn releases(&self) -> bool {
+        self.target.stale.is_zero()
+    }
+
+    /// No transaction is open: the leader need not keep the version in hand. This takes no round trip.
+    pub fn release(&mut self) {
+        if std::mem::take(&mut self.is_pinned)
+            && self.can_release
+            && self.releases()
+            && self.is_own()
+            && self.connection.as_mut().is_some_and(|connection| connection.release_pages().is_err())
+        {
+            self.drop_connection();
+        }
+    }
+
     /// Takes a new version in hand: drops the pages that it changed.
     fn take(&mut self, set: &PageSet) {
         match &set.changed {
@@ -447,15 +451,8 @@ impl Link {
             self.cache.truncate(set.n_pages);
         }
         self.keep(set);
-        // Not the highest one: a cluster that was restored from a backup counts anew.
-        self.applied = set.applied;
-        self.version = Some(Version {
-            id: set.version,
-            entry: set.entry,
-            applied: set.applied,
-            n_pages: set.n_pages,
-            page_size: set.page_size,
-        });
+        self.can_release = set.identity.is_some();
+        self.version = Some(set.into());
     }
 
     /// Keeps the images. The first one, which is needed, comes last into the cache, so that it is not the first to leave.
@@ -472,7 +469,7 @@ impl Link {
     }
 
     fn drop_connection(&mut self) {
-        self.connection = None;
+        (self.connection, self.can_release) = (None, false);
         self.forget();
     }
 

@@ -8,6 +8,7 @@ mod linearizable_reads;
 mod log_lines;
 mod memory_budget;
 mod peers;
+mod programs;
 mod roles;
 mod stats;
 

@@ -6,7 +6,7 @@ use super::Version;
 use super::group::Record;
 
 /// So many pages are freed in less than a millisecond.
-const LARGE_PAGES: usize = 1024;
+pub(super) const LARGE_PAGES: usize = 1024;
 
 /// Versions and finished transactions that a database has replaced. The thread with the last reference to a
 /// page frees it, and a change of a large database leaves hundreds of thousands of them.

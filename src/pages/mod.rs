@@ -37,7 +37,7 @@ pub use database::Database;
 pub use garbage::Garbage;
 pub use group::Group;
 pub use page::Page;
-pub use pins::{Pin, Pinned};
+pub use pins::{Pin, PinCost, Pinned};
 #[cfg(test)]
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{

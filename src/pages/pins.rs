@@ -2,12 +2,17 @@
 //!
 //! A pinned version keeps the pages that later versions replaced. Each connection records its pin in a place
 //! of its own, without a lock that others wait for; a query reads all places.
+//!
+//! For a client that runs SQLite itself, the place also *keeps* the version. So the node can replace or release it
+//! between two requests, without running anything on the client's connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use super::{Version, WriterId};
+use super::garbage::LARGE_PAGES;
+use super::store::Lease;
+use super::{Garbage, Version, WriterId};
 use crate::base::lock;
 
 const NONE: u64 = u64::MAX;
@@ -21,6 +26,16 @@ pub struct Pin {
     times: AtomicU64,
     /// Does not keep the version alive: the connection does.
     version: Mutex<Weak<Version>>,
+    /// The same version, where the connection does not hold it itself.
+    kept: Mutex<Option<Arc<Version>>>,
+}
+
+/// What a kept version costs beside the committed one, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PinCost {
+    pub memory: u64,
+    /// Slots of the page file, of any database, that are not free because of this version and newer old ones.
+    pub file: u64,
 }
 
 impl Pin {
@@ -47,11 +62,57 @@ impl Pin {
         Some(self.seq.load(Ordering::Acquire)).filter(|seq| *seq != NONE)
     }
 
+    /// Holds the pinned version for the connection; `None`: none any more.
+    pub fn keep(&self, version: Option<Arc<Version>>) {
+        let _before = std::mem::replace(&mut *lock(&self.kept), version);
+    }
+
+    /// The version that is held for the connection, unless it was released.
+    #[must_use]
+    pub fn kept(&self) -> Option<Arc<Version>> {
+        lock(&self.kept).clone()
+    }
+
+    /// Unpins the kept version. No request may run on the connection.
+    pub fn release(&self, committed: &Version) -> Garbage {
+        let Some(version) = lock(&self.kept).take() else { return Garbage::default() };
+        self.set_seq(None);
+        garbage(version, committed)
+    }
+
+    /// Replaces the kept version by `committed`, if that has the same number and so the same content. The old copy
+    /// holds pages that were evicted since, and slots that other databases have given up. No request may run on the
+    /// connection.
+    pub fn refresh(&self, committed: &Arc<Version>) -> Garbage {
+        let mut kept = lock(&self.kept);
+        let Some(old) = kept.take_if(|kept| kept.seq() == committed.seq()) else { return Garbage::default() };
+        *kept = Some(Arc::clone(committed));
+        self.set_rest(committed);
+        garbage(old, committed)
+    }
+
+    /// The cost of the kept version. Memory is counted only a little beyond `limit`.
+    #[must_use]
+    pub fn cost(&self, committed: &Version, limit: u64) -> PinCost {
+        let Some(version) = self.kept() else { return PinCost::default() };
+        let page_bytes = u64::from(version.page_size());
+        let pages = usize::try_from(limit / page_bytes).unwrap_or(usize::MAX).saturating_add(1);
+        PinCost {
+            memory: version.tree.count_beside(&committed.tree, pages) as u64 * page_bytes,
+            file: version.lease.as_deref().map_or(0, Lease::kept_bytes),
+        }
+    }
+
     /// The version, unless the connection is just changing it.
     fn version(&self) -> Option<Arc<Version>> {
         let seq = self.seq()?;
         lock(&self.version).upgrade().filter(|version| version.seq() == seq)
     }
+}
+
+fn garbage(version: Arc<Version>, committed: &Version) -> Garbage {
+    let pages = version.tree.count_beside(&committed.tree, LARGE_PAGES + 1);
+    Garbage { versions: vec![version], records: Vec::new(), pages }
 }
 
 /// The pins of all connections to one database.
@@ -61,14 +122,14 @@ pub(super) struct Pins(Mutex<Places>);
 #[derive(Debug, Default)]
 struct Places {
     next: u64,
-    all: BTreeMap<u64, Weak<Pin>>,
+    all: BTreeMap<(WriterId, u64), Weak<Pin>>,
 }
 
 /// A connection's place among the pins of its database; free again when dropped.
 #[derive(Debug)]
 pub struct Pinned {
     pin: Arc<Pin>,
-    key: u64,
+    key: (WriterId, u64),
 }
 
 impl Pinned {
@@ -82,9 +143,9 @@ impl Pinned {
 impl Pins {
     pub(super) fn add(&self, who: WriterId) -> Pinned {
         let (seq, times) = (AtomicU64::new(NONE), AtomicU64::new(0));
-        let pin = Arc::new(Pin { who, seq, times, version: Mutex::new(Weak::new()) });
+        let pin = Arc::new(Pin { who, seq, times, version: Mutex::new(Weak::new()), kept: Mutex::new(None) });
         let mut places = lock(&self.0);
-        let key = places.next;
+        let key = (who, places.next);
         places.next += 1;
         places.all.insert(key, Arc::downgrade(&pin));
         Pinned { pin, key }
@@ -92,6 +153,13 @@ impl Pins {
 
     pub(super) fn remove(&self, pinned: &Pinned) {
         lock(&self.0).all.remove(&pinned.key);
+    }
+
+    /// The connection's place that keeps a version.
+    pub(super) fn keeping(&self, who: WriterId) -> Option<Arc<Pin>> {
+        let places = lock(&self.0);
+        let mut own = places.all.range((who, 0)..=(who, u64::MAX)).filter_map(|(_, pin)| pin.upgrade());
+        own.find(|pin| lock(&pin.kept).is_some())
     }
 
     fn list(&self) -> Vec<Arc<Pin>> {

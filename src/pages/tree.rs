@@ -6,6 +6,7 @@
 //! A page is held in memory, or evicted to the page file; then the tree has its address there. Each node knows
 //! which of its children may lead to pages in memory, so that these are found without a look at the others.
 
+mod digest;
 mod evict;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Page, StoredPage, btree};
 use crate::base::{PageAddress, PageNo};
+use digest::{LeafSums, Sum};
 pub(super) use evict::Written;
 
 const BITS: u32 = 6;
@@ -62,6 +64,7 @@ struct Inner {
     children: [Option<Arc<Node>>; FANOUT],
     /// A bit for each child below which pages may be in memory. Without it there are none.
     holding: u64,
+    sum: Sum,
 }
 
 /// Neighbouring pages.
@@ -72,12 +75,13 @@ pub(super) struct Leaf {
     /// A bit for each page that was checked and may be lent. It is not synchronised: a thread that does not
     /// see a bit checks the page again.
     lendable: AtomicU64,
+    sums: LeafSums,
 }
 
 impl Clone for Leaf {
     fn clone(&self) -> Self {
         let lendable = AtomicU64::new(self.lendable.load(Ordering::Relaxed));
-        Self { slots: self.slots.clone(), holding: self.holding, lendable }
+        Self { slots: self.slots.clone(), holding: self.holding, lendable, sums: self.sums.clone() }
     }
 }
 
@@ -93,6 +97,7 @@ impl Leaf {
         if let Some(place) = self.slots.get_mut(at) {
             self.holding = self.holding & !(1 << at) | u64::from(slot.held().is_some()) << at;
             *self.lendable.get_mut() &= !(1 << at);
+            self.sums.forget(at);
             *place = slot;
         }
     }
@@ -117,8 +122,9 @@ impl Node {
                 slots: [const { Slot::EMPTY }; FANOUT],
                 holding: 0,
                 lendable: AtomicU64::new(0),
+                sums: LeafSums::default(),
             }),
-            _ => Self::Inner(Inner { children: [const { None }; FANOUT], holding: 0 }),
+            _ => Self::Inner(Inner { children: [const { None }; FANOUT], holding: 0, sum: Sum::default() }),
         }
     }
 
@@ -303,6 +309,7 @@ fn insert(node: &mut Arc<Node>, level: u32, key: u32, page: Slot) {
         Node::Inner(inner) => {
             if let Some(child) = inner.children.get_mut(at) {
                 inner.holding |= u64::from(page.held().is_some()) << at;
+                inner.sum.forget();
                 let below = level.saturating_sub(1);
                 insert(child.get_or_insert_with(|| Arc::new(Node::empty(below))), below, key, page);
             }
@@ -314,6 +321,7 @@ fn drop_leaf(node: &mut Arc<Node>, level: u32, key: u32) {
     if let Node::Inner(inner) = Arc::make_mut(node)
         && let Some(place) = inner.children.get_mut(slot(key, level))
     {
+        inner.sum.forget();
         match place {
             Some(child) if !(u64::from(key) + 1).is_multiple_of(width(level)) => {
                 drop_leaf(child, level - 1, key)
@@ -328,6 +336,7 @@ fn drop_leaf(node: &mut Arc<Node>, level: u32, key: u32) {
 fn fill_front(node: &mut Arc<Node>, other: &Arc<Node>) {
     let (Node::Inner(inner), Node::Inner(others)) = (Arc::make_mut(node), &**other) else { return };
     inner.holding |= others.holding;
+    inner.sum.forget();
     for (child, other) in inner.children.iter_mut().zip(&others.children) {
         match (child, other) {
             (Some(child), Some(other)) => return fill_front(child, other),
@@ -403,6 +412,7 @@ fn cut(node: &mut Arc<Node>, level: u32, keep: u64) {
             }
         }
         Node::Inner(inner) => {
+            inner.sum.forget();
             for (place, start) in inner.children.iter_mut().zip(starts) {
                 if start >= keep {
                     *place = None;

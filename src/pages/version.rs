@@ -193,6 +193,17 @@ impl Version {
         page1::schema_cookie(self.first())
     }
 
+    /// A number that stands for the content: equal on all nodes that have the same pages, and never 0. The first call
+    /// for a database reads all of its pages in memory, later ones only those that have changed.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        // Each node makes page 1 of a new database itself, with the version of its own SQLite.
+        if self.n_pages == 1 && page1::is_base(self.first()) {
+            return 1;
+        }
+        self.tree.digest(self.page_size).wrapping_add(self.n_pages.into()).max(2)
+    }
+
     /// The stored image of page 1.
     pub(super) fn first(&self) -> &[u8] {
         self.tree.held(PageNo(1)).map(Page::as_slice).unwrap_or_default()

@@ -7,7 +7,7 @@ use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
     NOT_LEADER, REQUEST_TYPE,
 };
-use crate::codec::client::pages::{PagesError, PagesRequest};
+use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
 use crate::codec::client::request::{OPEN_FOLLOWER_READS, asks_for_nulls};
 use crate::codec::client::{
     Failure, Format, HEARTBEAT_TIMEOUT_MS, Request, Response, Schema, ServerEntry, extension,
@@ -48,9 +48,14 @@ pub(super) enum RequestKind {
 /// How to go on with a request.
 pub(super) enum Next {
     Ask(RequestKind, SessionEvent),
+    /// An event for the node that has no reply.
+    Tell(SessionEvent),
     Answer(Vec<u8>),
     Close(CloseReason),
-    Upgrade { id: NodeId, address: Vec<u8> },
+    Upgrade {
+        id: NodeId,
+        address: Vec<u8>,
+    },
 }
 
 impl Next {
@@ -69,6 +74,10 @@ impl Next {
 
 impl Client {
     pub(super) fn dispatch(&mut self, request: Request<'_>, leading: bool) -> Next {
+        // It gets not even a failure: the client would take that for the reply to its next request.
+        if matches!(request, Request::Pages { body } if body.starts_with(&RELEASE_BODY)) {
+            return Next::Tell(SessionEvent::PagesReleased);
+        }
         self.check(request, leading).unwrap_or_else(|failure| Next::failure(&failure))
     }
 
@@ -208,7 +217,7 @@ impl Client {
             }
             Reply::RowsPart(messages) | Reply::Message(messages) => messages,
             Reply::Parts(parts) | Reply::SomeParts(parts) => parts.concat(),
-            Reply::Pages { set, images } => [set.encode_head(), images.concat()].concat(),
+            Reply::Pages { set, images } => [set.encode_head(), images.concat(), set.encode_tail()].concat(),
         }
     }
 

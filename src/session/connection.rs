@@ -118,6 +118,7 @@ impl Session {
             Reply::Pages { set, images } => {
                 self.out.push(set.encode_head());
                 self.out.push_shared(images);
+                self.out.push(set.encode_tail());
             }
             other => self.out.push(self.client.encode(kind, other)),
         }
@@ -283,6 +284,7 @@ impl Session {
                 self.state = State::Busy(Job { number: self.jobs, kind, phase, began_at: self.frames.fed() });
                 return Some(Some(event));
             }
+            Next::Tell(event) => return Some(Some(event)),
             Next::Answer(message) => self.out.push(message),
             Next::Close(reason) => self.close(reason),
             Next::Upgrade { id, address } => {

@@ -59,6 +59,8 @@ pub enum SessionEvent {
     MoreRows,
     /// The client needs no more rows: reset the statement. The request is over and gets no reply.
     RowsAbandoned,
+    /// The client runs SQLite itself, and is outside a transaction: release its version. There is no reply.
+    PagesReleased,
     /// The connection is now one between peers. The session is over.
     PeerUpgrade {
         id: NodeId,

@@ -3,6 +3,8 @@
 //!
 //! Invariants: the write lock is held only while its version is pinned. A commit changes nothing unless all of
 //! it is valid.
+//!
+//! The connection's pin keeps the version, and the node may release it between requests that need no write lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,14 +38,15 @@ pub enum CommitError {
 #[derive(Debug)]
 pub struct ClientFile {
     control: Arc<Control>,
-    pin: Option<Arc<Version>>,
+    /// The version of the current transaction, or of the last one.
+    seq: Option<u64>,
 }
 
 impl ClientFile {
     /// A file without a transaction. `who` writes.
     #[must_use]
     pub fn new(database: Arc<Database>, who: WriterId) -> Self {
-        Self { control: Control::new(database, who), pin: None }
+        Self { control: Control::new(database, who), seq: None }
     }
 
     /// State that the connection's owner reads, as for a connection with SQLite.
@@ -52,16 +55,22 @@ impl ClientFile {
         &self.control
     }
 
-    /// The version of the current transaction, or of the last one.
-    #[must_use]
-    pub fn version(&self) -> Option<&Arc<Version>> {
-        self.pin.as_ref()
+    /// The version of the current transaction, or of the last one. One that was released is pinned again, if it is
+    /// still the committed one.
+    pub fn version(&mut self) -> Option<Arc<Version>> {
+        self.control.pin().kept().or_else(|| {
+            let committed = self.control.database().pin(View::Committed);
+            (self.seq == Some(committed.seq())).then(|| {
+                self.set_pin(Arc::clone(&committed));
+                committed
+            })
+        })
     }
 
     /// Instance of the database and number of the current version.
     #[must_use]
     pub fn current(&self) -> Option<(u64, u64)> {
-        Some((self.control.database().instance(), self.pin.as_ref()?.seq()))
+        Some((self.control.database().instance(), self.seq?))
     }
 
     /// Begins to read the newest committed version. An open transaction ends.
@@ -100,9 +109,9 @@ impl ClientFile {
     /// # Errors
     /// The reason why the write lock was refused; `Stale` without a current version.
     pub fn upgrade(&mut self) -> Result<(), WriteLockError> {
-        let pin = self.pin.as_ref().ok_or(WriteLockError::Stale)?;
-        self.control.database().reserve(self.control.who(), pin)?;
-        self.control.note_pinned(pin);
+        let pin = self.version().ok_or(WriteLockError::Stale)?;
+        self.control.database().reserve(self.control.who(), &pin)?;
+        self.control.note_pinned(&pin);
         self.control.note_lock(true);
         Ok(())
     }
@@ -130,7 +139,7 @@ impl ClientFile {
         pages: &[PageNo],
         images: &[u8],
     ) -> Result<(), CommitError> {
-        let Some(pin) = self.pin.clone().filter(|_| self.control.holds_lock()) else {
+        let Some(pin) = self.control.pin().kept().filter(|_| self.control.holds_lock()) else {
             return Err(CommitError::NoWriteLock);
         };
         let size = pin.page_size() as usize;
@@ -147,12 +156,11 @@ impl ClientFile {
         let images = images.chunks_exact(size).map(Page::from_slice);
         let changes: BTreeMap<PageNo, Page> = pages.iter().copied().zip(images).collect();
         // The store reuses the nodes of a version without other users.
-        self.pin = None;
+        self.control.pin().keep(None);
         let changes = Changes { pages: changes, n_pages };
         let version = database.publish_as(id, self.control.who(), pin, changes);
-        self.control.note_pinned(&version);
+        self.set_pin(Arc::clone(&version));
         self.control.note_published(&version);
-        self.pin = Some(version);
         Ok(())
     }
 
@@ -168,14 +176,16 @@ impl ClientFile {
     pub fn drop_version(&mut self) -> bool {
         let held = self.control.holds_lock();
         self.end();
-        self.pin = None;
+        self.seq = None;
+        self.control.pin().keep(None);
         self.control.note_unpinned();
         held
     }
 
     fn set_pin(&mut self, version: Arc<Version>) {
         self.control.note_pinned(&version);
-        self.pin = Some(version);
+        self.seq = Some(version.seq());
+        self.control.pin().keep(Some(version));
     }
 }
 
@@ -248,6 +258,24 @@ mod tests {
         b.write().unwrap();
         assert!(b.drop_version());
         assert_eq!(database.lock_holder(), None);
+    }
+
+    #[test]
+    fn a_version_that_was_released_is_pinned_again_only_while_it_is_the_committed_one() {
+        let (database, mut a, mut b) = open();
+        let release =
+            || drop(database.kept_pin(WriterId(2)).unwrap().release(&database.pin(View::Committed)));
+        b.read();
+        release();
+        assert_eq!(database.pins(), []);
+        assert_eq!(b.upgrade(), Ok(()));
+        b.end();
+        release();
+        a.write().unwrap();
+        a.commit([1; 16], 2, &[PageNo(1), PageNo(2)], &images(2, &[7])).unwrap();
+        drop(database.commit_to(database.head_seq()));
+        assert!(b.version().is_none());
+        assert_eq!(b.upgrade(), Err(WriteLockError::Stale));
     }
 
     #[test]

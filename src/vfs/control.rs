@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::VFS_NAME;
 use super::main_file::Code;
 use crate::base::lock;
-use crate::pages::{Database, Pinned, Version, View, WriteLockError, WriterId};
+use crate::pages::{Database, Pin, Pinned, Version, View, WriteLockError, WriterId};
 
 const NONE: u64 = u64::MAX;
 /// The file name for SQLite when it must not see the client's name, since it would give that a special
@@ -179,6 +179,10 @@ impl Control {
 
     pub(super) fn deletes(&self) -> bool {
         self.deletes.load(Ordering::Acquire)
+    }
+
+    pub(super) fn pin(&self) -> &Pin {
+        self.pinned.pin()
     }
 
     pub(super) fn note_pinned(&self, version: &Arc<Version>) {

@@ -13,13 +13,23 @@ use crate::support::cluster::{Cluster, wait_for};
 
 /// Begins a transaction that reads.
 fn begin(client: &mut Client) -> PageSet {
-    let begin =
-        PagesRequest::Begin { access: Access::Read, known: None, wait: Duration::ZERO, images_max: 0 };
-    client.request(&Request::Pages { body: &begin.encode() }).unwrap();
+    let begin = PagesRequest::Begin {
+        access: Access::Read,
+        known: None,
+        wait: Duration::ZERO,
+        images_max: 0,
+        releases: false,
+    };
+    PageSet::decode(&ask(client, &begin).1).unwrap().0
+}
+
+/// Returns the type and the body of the answer.
+fn ask(client: &mut Client, request: &PagesRequest) -> (u8, Vec<u8>) {
+    client.request(&Request::Pages { body: &request.encode() }).unwrap();
     let (mut frames, mut chunk) = (FrameReader::new(1 << 20), [0; 4096]);
     loop {
         if let Some(frame) = frames.next_frame().unwrap() {
-            return PageSet::decode(frame.body).unwrap().0;
+            return (frame.header.kind, frame.body.to_vec());
         }
         let len = client.read(&mut chunk).unwrap();
         frames.feed(&chunk[..len]);
@@ -51,4 +61,9 @@ fn nodes_that_began_with_a_snapshot_know_that_a_database_is_the_same_on_the_next
     assert!(before.entry > 0 && before.entry <= after.applied, "{before:?} {after:?}");
     assert!(after.entry > 0 && after.entry <= before.applied, "{before:?} {after:?}");
     assert!(before.applied <= after.applied, "{before:?} {after:?}");
+    assert_eq!(before.digest, after.digest);
+    // It goes on with the same log, so it knows that a commit on the last leader is lost.
+    let outcome = PagesRequest::Outcome { id: [1; 16], entry: before.applied, leader: Some(before.leader) };
+    let (kind, body) = ask(&mut cluster.leader_client(NAME).1, &outcome);
+    assert_eq!((kind, &body[..8]), (0, &4_u64.to_le_bytes()[..]), "{}", body.escape_ascii());
 }

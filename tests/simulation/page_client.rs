@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dqlite::base::{CommitId, PageNo, Prng};
-use dqlite::codec::client::pages::{Access, PAGES, PageSet, PagesRequest};
+use dqlite::codec::client::pages::{Access, Leadership, PAGES, PageSet, PagesRequest, RELEASE_BODY};
 use dqlite::codec::client::{Context, Frame, FrameReader, Header, Request, Response, Schema};
 use dqlite::engine::ConnectionId;
 
@@ -31,8 +31,8 @@ pub enum Mistake {
 pub struct Commits {
     pub history: History,
     mistake: Option<Mistake>,
-    /// The log entry that each of them began after.
-    entries: BTreeMap<i64, u64>,
+    /// The log entry that each of them began after, and the leader that had applied it.
+    entries: BTreeMap<i64, (u64, Leadership)>,
 }
 
 impl Commits {
@@ -66,11 +66,17 @@ pub struct PageClient {
     /// Page 1, as the commit under way changes it.
     written: Option<Vec<u8>>,
     /// The last log entry that the node had applied.
-    applied: u64,
+    applied: (u64, Leadership),
 }
 
 fn commit_id(number: i64) -> CommitId {
     i128::from(number).to_le_bytes()
+}
+
+fn message(body: &[u8]) -> Vec<u8> {
+    let words = u32::try_from(body.len() / 8).unwrap();
+    let header = Header { words, kind: PAGES, schema: Schema::V0.code(), extra: 0 };
+    [&header.encode()[..], body].concat()
 }
 
 impl PageClient {
@@ -84,7 +90,7 @@ impl PageClient {
             set: None,
             cache: BTreeMap::new(),
             written: None,
-            applied: 0,
+            applied: Default::default(),
         }
     }
 
@@ -103,11 +109,8 @@ impl PageClient {
     }
 
     fn send(&mut self, node: &mut Node, request: &PagesRequest, asked: Asked) {
-        let body = request.encode();
-        let words = u32::try_from(body.len() / 8).unwrap();
-        let header = Header { words, kind: PAGES, schema: Schema::V0.code(), extra: 0 };
         self.asked = Some(asked);
-        node.receive(self.conn, &[&header.encode()[..], &body].concat());
+        node.receive(self.conn, &message(&request.encode()));
     }
 
     /// Sends a random request.
@@ -117,6 +120,10 @@ impl PageClient {
         }
         if !self.is_open {
             return self.open(node);
+        }
+        // At any time: within a write it must have no effect, and it never has an answer.
+        if self.conn.0.is_multiple_of(2) {
+            node.receive(self.conn, &message(&RELEASE_BODY));
         }
         // Its own commit, one of a client that is gone, or one that is still under way.
         if prng.below(5) == 0
@@ -148,6 +155,7 @@ impl PageClient {
                     known: set.map(|set| (set.instance, set.version)),
                     wait: Duration::from_millis(300 * prng.below(2)),
                     images_max: 4 * prng.below(2),
+                    releases: self.conn.0.is_multiple_of(2),
                 };
                 self.send(node, &request, Asked::Begin(shown.then(|| commits.history.mark()), access));
             }
@@ -163,13 +171,15 @@ impl PageClient {
     /// Reads the counter.
     pub fn read(&mut self, node: &mut Node, commits: &Commits) {
         let access = Access::Read;
-        let request = PagesRequest::Begin { access, known: None, wait: Duration::ZERO, images_max: 1 };
+        let request =
+            PagesRequest::Begin { access, known: None, wait: Duration::ZERO, images_max: 1, releases: false };
         self.send(node, &request, Asked::Begin(Some(commits.history.mark()), access));
     }
 
     /// Asks what became of a commit.
     pub fn ask_for_outcome(&mut self, node: &mut Node, commits: &Commits, number: i64) {
-        let request = PagesRequest::Outcome { id: commit_id(number), entry: commits.entries[&number] };
+        let (entry, leader) = commits.entries[&number];
+        let request = PagesRequest::Outcome { id: commit_id(number), entry, leader: Some(leader) };
         self.send(node, &request, Asked::Outcome(number));
     }
 
@@ -224,7 +234,10 @@ impl PageClient {
         images: &[u8],
         commits: &mut Commits,
     ) -> Result<(), String> {
-        self.applied = set.applied;
+        self.applied = (set.applied, set.leader);
+        if self.set.as_ref().is_some_and(|last| has_same_content(last, &set) && last.digest != set.digest) {
+            return Err(format!("one content has two digests: {:?} and {set:?}", self.set));
+        }
         if let Asked::Begin(..) = asked {
             match &set.changed {
                 Some(changed) => changed.iter().for_each(|page| drop(self.cache.remove(page))),
@@ -285,7 +298,7 @@ impl PageClient {
     }
 }
 
-/// Whether the next leader's version has the content of the last one's, by the rule of `Version::is_same_as` in `client/`.
+/// Whether the next leader's version has the content of the last one's, by the log entries of `Version::is_same_as` in `client/`.
 fn has_same_content(last: &PageSet, next: &PageSet) -> bool {
     next.entry != 0 && last.entry != 0 && next.entry <= last.applied && last.applied <= next.applied
 }

@@ -237,6 +237,14 @@ impl Connection {
         self.receive(expected)
     }
 
+    /// Sends a request that has no answer. It may wait a moment for the next one: then the server wakes only once.
+    pub(crate) fn tell(&mut self, request: Encoder) -> Result<(), Error> {
+        self.stream.set_deferred(!self.unread);
+        let sent = self.send(request);
+        self.stream.set_deferred(false);
+        sent
+    }
+
     fn send(&mut self, request: Encoder) -> Result<(), Error> {
         self.stream.patience = Patience::WhileAlive;
         self.send_now(request)

@@ -24,7 +24,7 @@ pub use codec::{Role, Server, Value};
 pub use connection::{Changes, Connection, Statement};
 pub use error::{Error, code};
 pub use files::{CopyError, Files};
-pub use pages::{Access, CommitId, PageSet};
+pub use pages::{Access, CommitId, Identity, PageSet};
 pub use parts::Parts;
 pub use rows::Rows;
 pub use transport::{Connector, DEFAULT_PORT, Socket, Stream, Tcp, prepare, with_port};

@@ -26,6 +26,18 @@ pub enum Access {
     Upgrade,
 }
 
+/// What tells a version apart from those of a cluster that was recovered or restored, where log entries have the same
+/// numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// Stands for the content of the version, on any server.
+    pub digest: u64,
+    /// The term of the last log entry that the server has applied.
+    pub term: u64,
+    /// Random number of this run of the server.
+    pub run: u64,
+}
+
 /// A version of the database, with pages of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageSet {
@@ -39,6 +51,8 @@ pub struct PageSet {
     pub page_size: u32,
     /// Pages that differ from the version that the program has; `None`: any page may.
     pub changed: Option<Vec<u32>>,
+    /// `None` from servers of earlier releases, which do not know [`Connection::release_pages`] either.
+    pub identity: Option<Identity>,
     images: Vec<u32>,
     /// The images stand from here on.
     at: usize,
@@ -65,7 +79,11 @@ impl PageSet {
         let images = numbers(&mut r, images)?;
         let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?.len();
         let at = body.len() - r.rest().len() - bytes;
-        Ok(Self { version, entry, applied, n_pages, page_size, changed, images, at, body })
+        let identity = match r.rest() {
+            [] => None,
+            _ => Some(Identity { digest: r.u64("digest")?, term: r.u64("term")?, run: r.u64("run")? }),
+        };
+        Ok(Self { version, entry, applied, n_pages, page_size, changed, identity, images, at, body })
     }
 }
 
@@ -83,13 +101,15 @@ fn numbers(r: &mut Decoder<'_>, count: u32) -> Decoded<Vec<u32>> {
 
 impl Connection {
     /// Begins a transaction. `known`: the version whose pages the program has. `wait`: how long to wait for the
-    /// write lock. At most `images` pages are sent along.
+    /// write lock. At most `images` pages are sent along. `releases`: [`Self::release_pages`] follows when the
+    /// transaction is over.
     pub fn begin_pages(
         &mut self,
         access: Access,
         known: Option<(u64, u64)>,
         wait: Duration,
         images: u64,
+        releases: bool,
     ) -> Result<PageSet, Error> {
         let (instance, version) = known.unwrap_or((0, NONE));
         let flags = match access {
@@ -100,7 +120,7 @@ impl Connection {
         };
         let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let request = Encoder::new(request::PAGES).u64(0).u64(instance).u64(version).u64(flags).u64(wait);
-        self.ask_pages(request.u64(images))
+        self.ask_pages(request.u64(images).u64(releases.into()))
     }
 
     /// Pages of the version that the transaction began with.
@@ -128,10 +148,24 @@ impl Connection {
         self.ask(Encoder::new(request::PAGES).u64(3), answer::EMPTY).map(drop)
     }
 
-    /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after. From
-    /// then on the answer is final. Fails with code 1 if the server cannot know.
-    pub fn commit_outcome(&mut self, id: CommitId, entry: u64) -> Result<bool, Error> {
-        let request = Encoder::new(request::PAGES).u64(4).bytes(&id).u64(entry);
+    /// Tells the server that it need not keep the version any longer, and waits for nothing. Only for a server whose
+    /// answers have an [`Identity`].
+    pub fn release_pages(&mut self) -> Result<(), Error> {
+        self.tell(Encoder::new(request::PAGES).u64(5))
+    }
+
+    /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after, with the
+    /// `identity` of that answer. From then on the answer is final. Fails with code 1 if the server cannot know.
+    pub fn commit_outcome(
+        &mut self,
+        id: CommitId,
+        entry: u64,
+        identity: Option<Identity>,
+    ) -> Result<bool, Error> {
+        let mut request = Encoder::new(request::PAGES).u64(4).bytes(&id).u64(entry);
+        if let Some(identity) = identity {
+            request = request.u64(identity.term).u64(identity.run);
+        }
         match self.ask(request, answer::EMPTY) {
             Ok(_) => Ok(true),
             Err(Error::Refused { code: 4, .. }) => Ok(false),
@@ -147,7 +181,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use super::PageSet;
+    use super::{Identity, PageSet};
 
     #[test]
     fn a_set_is_read_back_and_never_from_fewer_bytes() {
@@ -162,6 +196,11 @@ mod tests {
         for length in 0..body.len() {
             PageSet::decode(body[..length].to_vec()).unwrap_err();
         }
+        assert_eq!(set.identity, None);
+        body.extend([6_u64, 7, 8].map(u64::to_le_bytes).concat());
+        let longer = PageSet::decode(body.clone()).unwrap();
+        assert_eq!(longer.identity, Some(Identity { digest: 6, term: 7, run: 8 }));
+        assert!(longer.images().eq(set.images()));
         body[44..48].copy_from_slice(&u32::MAX.to_le_bytes());
         PageSet::decode(body).unwrap_err();
     }

@@ -117,6 +117,10 @@ impl Stream for SecuredStream {
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         self.stream.sock.0.set_timeout(timeout)
     }
+
+    fn set_deferred(&mut self, deferred: bool) {
+        self.stream.sock.0.set_deferred(deferred);
+    }
 }
 
 #[cfg(test)]

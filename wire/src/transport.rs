@@ -11,11 +11,17 @@ use crate::waiting::left;
 /// The port of addresses that name none.
 pub const DEFAULT_PORT: u16 = 8080;
 
+/// Linux's `MSG_MORE` and `MSG_NOSIGNAL`. The system sends such bytes with the next ones, or after about 200 ms.
+const SEND_DEFERRED: i32 = 0x8000 | 0x4000;
+
 /// A connection to a server.
 pub trait Stream: Read + Write + Send {
     /// Limits how long one `read` or `write` may wait. A call that exceeds it fails with `TimedOut` or
     /// `WouldBlock`, and can be repeated.
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()>;
+
+    /// Sets whether the next writes may wait a moment for later ones, and leave in one packet with those.
+    fn set_deferred(&mut self, _deferred: bool) {}
 }
 
 /// A TCP socket. Its connection ends when the process that made it drops it, though others that were forked meanwhile have
@@ -27,6 +33,7 @@ pub struct Socket {
     process: u32,
     /// The system's number for this socket, which no other one ever has.
     cookie: Option<u64>,
+    deferred: bool,
 }
 
 impl Socket {
@@ -37,7 +44,12 @@ impl Socket {
 
 impl From<TcpStream> for Socket {
     fn from(tcp: TcpStream) -> Self {
-        Self { cookie: SockRef::from(&tcp).cookie().ok(), tcp: Some(tcp), process: std::process::id() }
+        Self {
+            cookie: SockRef::from(&tcp).cookie().ok(),
+            tcp: Some(tcp),
+            process: std::process::id(),
+            deferred: false,
+        }
     }
 }
 
@@ -62,7 +74,10 @@ impl Read for Socket {
 
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.tcp()?.write(bytes)
+        match self.deferred {
+            true => SockRef::from(self.tcp()?).send_with_flags(bytes, SEND_DEFERRED),
+            false => self.tcp()?.write(bytes),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -74,6 +89,10 @@ impl Stream for Socket {
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         self.tcp()?.set_read_timeout(Some(timeout))?;
         self.tcp()?.set_write_timeout(Some(timeout))
+    }
+
+    fn set_deferred(&mut self, deferred: bool) {
+        self.deferred = deferred;
     }
 }
 
@@ -161,13 +180,13 @@ pub fn with_port(address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
+    use std::io::{Read, Write};
     use std::net::{TcpListener, TcpStream};
     use std::time::{Duration, Instant};
 
     use socket2::SockRef;
 
-    use super::{connect_any, connect_tcp, prepare, with_port};
+    use super::{Stream, connect_any, connect_tcp, prepare, with_port};
     use crate::waiting::SHORT;
 
     #[test]
@@ -181,6 +200,17 @@ mod tests {
         let (client, _) = server.accept().unwrap();
         prepare(&client).unwrap();
         assert_eq!(SockRef::from(&client).tcp_user_timeout().unwrap(), None, "it may pause while it reads");
+    }
+
+    #[test]
+    fn deferred_bytes_arrive_though_no_others_follow() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut socket = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let (mut client, _) = server.accept().unwrap();
+        socket.set_deferred(true);
+        socket.write_all(&[7]).unwrap();
+        client.set_read_timeout(Some(SHORT)).unwrap();
+        client.read_exact(&mut [0]).unwrap();
     }
 
     #[test]

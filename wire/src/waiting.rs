@@ -53,6 +53,11 @@ impl WaitingStream {
         self.connector.to_secure()
     }
 
+    /// See [`Stream::set_deferred`].
+    pub fn set_deferred(&mut self, deferred: bool) {
+        self.stream.get_mut().set_deferred(deferred);
+    }
+
     /// Runs `step`, a read or a write, until it is done or the patience is at its end.
     fn patiently(
         &mut self,

@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Intent, Link, Lock, MainFile, Program, Writes, code, number};
-use crate::link::tests::{COMMIT, END, PLAN, Plan, leader};
+use crate::link::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
 
 impl Program for Intent {
     fn intent(&self) -> Intent {
@@ -132,5 +133,41 @@ fn a_database_grows_past_a_gibibyte_without_the_page_that_sqlite_leaves_out() {
         file.write(offset, &vec![7; page_size as usize]).unwrap();
         let written: Vec<u32> = file.writes.take().unwrap().pages.into_keys().collect();
         assert_eq!(written, [lock_page - 1, lock_page + 1]);
+    }
+}
+
+#[test]
+fn the_version_is_released_when_the_last_lock_is_and_not_before() {
+    let is_open = Arc::new(AtomicBool::new(false));
+    let counts = Arc::clone(&is_open);
+    let (target, released) =
+        leader(move |_| Plan { last: counts.load(Ordering::Relaxed).then_some(RELEASE), ..PLAN });
+    let mut file = MainFile::new(Link::open(&target).unwrap());
+    file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
+    is_open.store(true, Ordering::Relaxed);
+    file.unlock(Lock::Shared);
+    file.read(0, &mut [0; 4096]).unwrap();
+    assert_eq!(released.load(Ordering::Relaxed), 0);
+    file.unlock(Lock::None);
+    file.lock(Lock::Shared, &mut Intent::Read).unwrap();
+    assert_eq!(released.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn another_content_on_another_connection_is_shown_with_a_new_schema_cookie() {
+    for (digest, is_new) in [(Some(5), false), (Some(6), true), (None, true)] {
+        let (target, _) = leader(move |number| match number {
+            0 => Plan { last: Some(END), ..PLAN },
+            _ => Plan { digest, ..PLAN },
+        });
+        let mut file = MainFile::new(Link::open(&target).unwrap());
+        let cookies = [Lock::Reserved, Lock::Shared].map(|level| {
+            let mut cookie = [0; 4];
+            file.lock(level, &mut Intent::Read).unwrap();
+            file.read(40, &mut cookie).unwrap();
+            file.unlock(Lock::None);
+            cookie
+        });
+        assert_eq!(cookies[0] != cookies[1], is_new, "{digest:?}");
     }
 }

@@ -2,13 +2,13 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dqlite_wire::Access;
 
-use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, OFFERS_MAX, Target, Uptime, Version, code};
+use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, OFFERS_MAX, Target, Uptime, code};
 
 fn target(server: &str) -> Target {
     Target::parse(&format!("dqlite://{server}/db"), Path::new("/")).unwrap()
@@ -48,6 +48,7 @@ const READ: u8 = 1;
 pub const COMMIT: u8 = 2;
 pub const END: u8 = 3;
 pub const OUTCOME: u8 = 4;
+pub const RELEASE: u8 = 5;
 
 /// The log entry that leaders have applied, if none changed the database later.
 const APPLIED: u64 = 9;
@@ -65,11 +66,19 @@ pub struct Plan {
     pub images: u32,
     /// Whether it serves pages, unlike leaders of the C library.
     pub serves: bool,
+    /// `None` for a leader of an earlier release.
+    pub digest: Option<u64>,
 }
 
 /// The leader is lost with the first commit, and those of earlier ones are lost.
-pub const PLAN: Plan =
-    Plan { entry: 7, last: Some(COMMIT), refused: Some((OUTCOME, 4)), images: 0, serves: true };
+pub const PLAN: Plan = Plan {
+    entry: 7,
+    last: Some(COMMIT),
+    refused: Some((OUTCOME, 4)),
+    images: 0,
+    serves: true,
+    digest: Some(5),
+};
 
 /// Answers a client until the last operation of the plan, which each request asks for. Returns whether that came.
 fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std::io::Result<bool> {
@@ -83,7 +92,7 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
         let plan = plan();
         let (entry, applied) = (plan.entry, APPLIED.max(plan.entry));
         let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
-        let (kind, answer) = match (kind, body[0]) {
+        let (kind, mut answer) = match (kind, body[0]) {
             (0, _) => {
                 let mut name = address.as_bytes().to_vec();
                 name.resize((name.len() + 1).next_multiple_of(8), 0);
@@ -95,6 +104,8 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
             (66, operation) if plan.refused.is_some_and(|(refused, _)| operation == refused) => {
                 (0, words(&[plan.refused.unwrap().1, 0]))
             }
+            (66, RELEASE) if plan.digest.is_some() => continue,
+            (66, RELEASE) => (0, words(&[1005, 0])),
             (66, READ) => {
                 let head = words(&[1, 2, entry, applied, 1 | 4096 << 32, 1 << 32, 1]);
                 (66, [head, vec![7; 4096]].concat())
@@ -110,6 +121,9 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
             // A database of one page; any may have changed, and none comes along.
             _ => (66, words(&[1, 2, entry, applied, 1 | 4096 << 32, u64::from(u32::MAX)])),
         };
+        answer.extend(
+            plan.digest.filter(|_| kind == 66).map(|digest| words(&[digest, 2, 3])).unwrap_or_default(),
+        );
         let mut message = u32::try_from(answer.len() / 8).unwrap().to_le_bytes().to_vec();
         message.extend([kind, 0, 0, 0]);
         message.extend(answer);
@@ -152,6 +166,36 @@ fn a_transaction_goes_on_with_the_next_leader_unless_another_program_has_written
 }
 
 #[test]
+fn a_transaction_does_not_go_on_with_a_cluster_that_has_other_pages_at_the_same_entries() {
+    // The leader is lost when the transaction reads, begins to write, or commits.
+    for (last, digest) in [READ, BEGIN, COMMIT].into_iter().flat_map(|last| [(last, 5), (last, 6)]) {
+        let has_begun = Arc::new(AtomicBool::new(false));
+        let is_lost = Arc::clone(&has_begun);
+        let (target, _) = leader(move |number| match number {
+            0 => Plan { last: is_lost.load(Ordering::Relaxed).then_some(last), ..PLAN },
+            _ => Plan { last: None, digest: Some(digest), ..PLAN },
+        });
+        let mut link = Link::open(&target).unwrap();
+        link.begin(Access::Read, Duration::ZERO).unwrap();
+        has_begun.store(true, Ordering::Relaxed);
+        let outcome = link.page(1).map(drop).and_then(|()| link.begin(Access::Upgrade, Duration::ZERO));
+        let outcome = outcome.and_then(|()| link.commit(1, BTreeMap::from([(1, vec![7; 4096].into())])));
+        assert_eq!(outcome.is_ok(), digest == 5, "{last}: {}", link.trouble);
+    }
+}
+
+#[test]
+fn a_leader_is_told_to_release_a_version_if_it_knows_how_and_no_later_read_needs_that() {
+    for (digest, stale, is_told) in [(Some(5), 0, true), (None, 0, false), (Some(5), 100, false)] {
+        let (mut target, told) = leader(move |_| Plan { last: Some(RELEASE), digest, ..PLAN });
+        target.stale = Duration::from_millis(stale);
+        let mut link = Link::open(&target).unwrap();
+        link.begin(Access::Read, Duration::ZERO).unwrap();
+        assert_eq!(told.load(Ordering::Relaxed), usize::from(is_told));
+    }
+}
+
+#[test]
 fn what_a_write_without_a_change_found_is_true_or_the_write_fails() {
     // The version that it began with was not committed, or was the newest one.
     for (entry, is_true) in [(0, false), (7, true)] {
@@ -163,22 +207,6 @@ fn what_a_write_without_a_change_found_is_true_or_the_write_fails() {
         link.begin(Access::Write { shows_no_row: true }, Duration::ZERO).unwrap();
         assert_eq!(link.end().is_ok(), is_true, "{}", link.trouble);
         assert_eq!(lost.load(Ordering::Relaxed), 1);
-    }
-}
-
-#[test]
-fn a_cluster_that_was_restored_from_a_backup_is_not_taken_for_the_next_leader() {
-    let version = |(entry, applied)| Version { id: (1, 2), entry, applied, n_pages: 1, page_size: 4096 };
-    let last = version((40, 5000));
-    for (next, same) in [
-        ((40, 5000), true),
-        ((4000, 5001), true),
-        ((5001, 5001), false),
-        ((0, 5001), false),
-        // A log that began anew.
-        ((1, 45), false),
-    ] {
-        assert_eq!(version(next).is_same_as(&last), same, "{next:?}");
     }
 }
 

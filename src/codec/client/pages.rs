@@ -1,12 +1,15 @@
 //! Pages: requests and responses of clients that run SQLite themselves, over pages of this node.
 //!
 //! A transaction is `begin`, any number of `read`, and at most one `commit` or `end`. The response to all but
-//! `end` and `outcome` is a [`PageSet`].
+//! `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
+//!
+//! Fields that earlier releases lack stand at the end of a message, where these ignore them.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
-use super::Schema;
 use super::frame::{begin, finish_head};
+use super::{Failure, Schema};
 use crate::base::{CommitId, DecodeError, PageNo, Reader, Writer, memory};
 
 /// The type of the request, and of its response. No other release knows it.
@@ -18,6 +21,9 @@ pub const READ_PAGES_MAX: u64 = 4096;
 /// Page images that `begin` sends along, at most.
 pub const BEGIN_IMAGES_MAX: u64 = 1024;
 
+/// The failure of a commit that is not there, and never will be: `SQLITE_ABORT`.
+pub const COMMIT_LOST: Failure = Failure { code: 4, text: Cow::Borrowed(b"this commit is lost") };
+
 /// Stands for a version that the client does not have, and for "every page" in a list of changes.
 const NONE: u64 = u64::MAX;
 
@@ -26,10 +32,32 @@ const READ: u64 = 1;
 const COMMIT: u64 = 2;
 const END: u64 = 3;
 const OUTCOME: u64 = 4;
+const RELEASE: u64 = 5;
 
 const WRITES: u64 = 1;
 const SHOWS_NO_ROW: u64 = 2;
 const UPGRADES: u64 = 4;
+
+/// The option of `begin` with which a client promises `release`.
+const RELEASES: u64 = 1;
+
+/// The body of `release`: the client is outside a transaction, and needs its version no longer.
+pub const RELEASE_BODY: [u8; 8] = RELEASE.to_le_bytes();
+
+/// One run of a leader in one term. A recovery or a restore may use a term again, but never with the same run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The term of the last log entry that the node has applied.
+    pub term: u64,
+    /// Random number of this run of the node.
+    pub run: u64,
+}
+
+impl Leadership {
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { term: r.u64("term")?, run: r.u64("run")? })
+    }
+}
 
 /// How a transaction begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +84,8 @@ pub enum PagesRequest {
         wait: Duration,
         /// Number of page images to send along, at most.
         images_max: u64,
+        /// The client sends `release` when this transaction is over.
+        releases: bool,
     },
     /// Sends pages of the version that the transaction began with.
     Read { pages: Vec<PageNo> },
@@ -76,6 +106,8 @@ pub enum PagesRequest {
         id: CommitId,
         /// The log entry that the commit's transaction began after.
         entry: u64,
+        /// The leader that had applied that entry, if the client knows it.
+        leader: Option<Leadership>,
     },
 }
 
@@ -110,7 +142,7 @@ impl std::fmt::Display for PagesError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Body(error) => error.fmt(f),
-            Self::Operation(found) => write!(f, "operation: 0 to 4 expected, found {found}"),
+            Self::Operation(found) => write!(f, "operation: 0 to 5 expected, found {found}"),
             Self::Flags(found) => write!(f, "flags: 0, 1, 3 or 4 expected, found {found}"),
             Self::NoMemory => f.write_str("out of memory"),
         }
@@ -137,7 +169,8 @@ impl PagesRequest {
                 let known = (version != NONE).then_some((instance, version));
                 let wait = Duration::from_millis(r.u64("wait")?);
                 let images_max = r.u64("images")?.min(BEGIN_IMAGES_MAX);
-                Self::Begin { access, known, wait, images_max }
+                let releases = !r.rest().is_empty() && r.u64("options")? & RELEASES != 0;
+                Self::Begin { access, known, wait, images_max, releases }
             }
             READ => {
                 let count = r.count("pages", READ_PAGES_MAX, 4)?;
@@ -156,7 +189,11 @@ impl PagesRequest {
                 Self::Commit { id, n_pages, pages, images }
             }
             END => Self::End,
-            OUTCOME => Self::Outcome { id: decode_id(&mut r)?, entry: r.u64("entry")? },
+            OUTCOME => {
+                let (id, entry) = (decode_id(&mut r)?, r.u64("entry")?);
+                let leader = (!r.rest().is_empty()).then(|| Leadership::decode(&mut r)).transpose()?;
+                Self::Outcome { id, entry, leader }
+            }
             operation => return Err(PagesError::Operation(operation)),
         })
     }
@@ -166,7 +203,7 @@ impl PagesRequest {
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
         match self {
-            Self::Begin { access, known, wait, images_max } => {
+            Self::Begin { access, known, wait, images_max, releases } => {
                 let (instance, version) = known.unwrap_or((0, NONE));
                 let flags = match access {
                     Access::Read => 0,
@@ -176,6 +213,9 @@ impl PagesRequest {
                 };
                 let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
                 w.u64(BEGIN).u64(instance).u64(version).u64(flags).u64(wait).u64(*images_max);
+                if *releases {
+                    w.u64(RELEASES);
+                }
             }
             Self::Read { pages } => encode_numbers(w.u64(READ).u64(pages.len() as u64), pages),
             Self::Commit { id, n_pages, pages, images } => {
@@ -186,8 +226,11 @@ impl PagesRequest {
             Self::End => {
                 w.u64(END);
             }
-            Self::Outcome { id, entry } => {
+            Self::Outcome { id, entry, leader } => {
                 w.u64(OUTCOME).bytes(id).u64(*entry);
+                if let Some(leader) = leader {
+                    w.u64(leader.term).u64(leader.run);
+                }
             }
         }
         w.into_bytes()
@@ -215,7 +258,7 @@ fn encode_numbers(w: &mut Writer, pages: &[PageNo]) {
     w.pad();
 }
 
-/// The head of a response: a version of the database, and which pages follow.
+/// A response without its images: a version of the database, and which pages are sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageSet {
     /// Random number of the database in this run of the node: versions of another instance are other ones.
@@ -232,7 +275,13 @@ pub struct PageSet {
     pub changed: Option<Vec<PageNo>>,
     /// Pages whose images follow.
     pub images: Vec<PageNo>,
+    /// Stands for the content of the version, on any node of any cluster.
+    pub digest: u64,
+    pub leader: Leadership,
 }
+
+/// Bytes of a response behind its images.
+const TAIL_BYTES: u64 = 24;
 
 impl PageSet {
     /// The message up to the images, of which each must have `page_size` bytes.
@@ -246,7 +295,13 @@ impl PageSet {
         encode_numbers(&mut w, self.changed.as_deref().unwrap_or_default());
         encode_numbers(&mut w, &self.images);
         let images = self.images.len() as u64 * u64::from(self.page_size);
-        finish_head(w, PAGES, Schema::V0.code(), images).unwrap_or_default()
+        finish_head(w, PAGES, Schema::V0.code(), images + TAIL_BYTES).unwrap_or_default()
+    }
+
+    /// The message behind the images.
+    #[must_use]
+    pub fn encode_tail(&self) -> Vec<u8> {
+        [self.digest, self.leader.term, self.leader.run].map(u64::to_le_bytes).concat()
     }
 
     /// Decodes the body of a response, and returns the images with it.
@@ -277,7 +332,10 @@ impl PageSet {
         let images = fits(images, &r)?;
         let images = decode_numbers(&mut r, images)?;
         let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?;
-        Ok((Self { instance, version, entry, applied, n_pages, page_size, changed, images }, bytes))
+        let (digest, leader) = (r.u64("digest")?, Leadership::decode(&mut r)?);
+        let set =
+            Self { instance, version, entry, applied, n_pages, page_size, changed, images, digest, leader };
+        Ok((set, bytes))
     }
 }
 
@@ -289,7 +347,7 @@ fn count(pages: &[PageNo]) -> u32 {
 mod tests {
     use std::time::Duration;
 
-    use super::{Access, PageSet, PagesError, PagesRequest};
+    use super::{Access, Leadership, PageSet, PagesError, PagesRequest};
     use crate::base::{DecodeError, PageNo, Prng};
 
     fn samples() -> Vec<PagesRequest> {
@@ -298,6 +356,7 @@ mod tests {
             known,
             wait: Duration::from_millis(50),
             images_max: 16,
+            releases: false,
         };
         vec![
             begin(Access::Read, None),
@@ -310,7 +369,7 @@ mod tests {
             PagesRequest::Commit { id: [5; 16], n_pages: 2, pages: vec![PageNo(1)], images: vec![8; 512] },
             PagesRequest::Commit { id: [5; 16], n_pages: 2, pages: Vec::new(), images: Vec::new() },
             PagesRequest::End,
-            PagesRequest::Outcome { id: [6; 16], entry: 77 },
+            PagesRequest::Outcome { id: [6; 16], entry: 77, leader: None },
         ]
     }
 
@@ -343,11 +402,31 @@ mod tests {
             page_size: 512,
             changed: Some(vec![PageNo(9)]),
             images: Vec::new(),
+            digest: 6,
+            leader: Leadership { term: 7, run: 8 },
         };
         let head = set.encode_head();
-        assert_eq!(head[..8], [7, 0, 0, 0, 66, 0, 0, 0]);
+        assert_eq!(head[..8], [10, 0, 0, 0, 66, 0, 0, 0]);
         assert_eq!(head[40..64], [4, 0, 0, 0, 0, 2, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(PageSet::decode(&head[8..]), Ok((set, &[][..])));
+        let tail = set.encode_tail();
+        assert_eq!(tail, [6, 7, 8].map(u64::to_le_bytes).concat());
+        assert_eq!(PageSet::decode(&[&head[8..], &tail].concat()), Ok((set, &[][..])));
+    }
+
+    #[test]
+    fn fields_that_earlier_releases_lack_follow_all_that_those_know() {
+        let (access, wait, id) = (Access::Read, Duration::ZERO, [6; 16]);
+        let begin = |releases| PagesRequest::Begin { access, known: None, wait, images_max: 1, releases };
+        let outcome = |leader| PagesRequest::Outcome { id, entry: 77, leader };
+        for (short, long, words) in [
+            (begin(false), begin(true), &[1_u64][..]),
+            (outcome(None), outcome(Some(Leadership { term: 2, run: 3 })), &[2, 3]),
+        ] {
+            let mut bytes = short.encode();
+            bytes.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+            assert_eq!(long.encode(), bytes);
+            assert_eq!(PagesRequest::decode(&bytes), Ok(long));
+        }
     }
 
     #[test]

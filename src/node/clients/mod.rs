@@ -7,6 +7,7 @@
 
 pub(in crate::node) mod dump;
 pub(in crate::node) mod follower_reads;
+mod idle_programs;
 pub(in crate::node) mod linearizable_reads;
 mod output;
 pub mod pages;
@@ -47,6 +48,8 @@ pub(super) struct Client {
     transaction: Transaction,
     /// What replies need to be linearizable.
     confirmation: Confirmation,
+    /// Known of a client that runs SQLite itself.
+    program: pages::Program,
     /// The rest of a dump that the client requested.
     pub(super) dump: Option<Box<Dump>>,
     /// The client reads an old version that takes too much memory, and is being stopped.
@@ -369,6 +372,7 @@ impl Core {
             SessionEvent::MoreRows if self.resume_dump(conn, now) => {}
             SessionEvent::MoreRows => self.resume(conn),
             SessionEvent::RowsAbandoned => self.clean_up(conn, SqlRequest::Abandon),
+            SessionEvent::PagesReleased => self.release_version(conn),
             SessionEvent::PeerUpgrade { id, address, rest } => {
                 // The connection stays open, but belongs to a peer now.
                 self.remove_client(conn, now);

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::StatementInfo;
-use crate::base::Time;
-use crate::codec::client::pages::{Access, PagesRequest};
+use crate::base::{Index, Prng, Time};
+use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PagesRequest};
 use crate::codec::client::{Failure, failure};
 use crate::engine::ConnectionId;
 use crate::engine::jobs::SqlRequest;
@@ -32,6 +32,39 @@ impl PagesAccess {
             "write" => Some(Self::Write),
             _ => None,
         }
+    }
+}
+
+/// What the node knows of a client that runs SQLite itself.
+#[derive(Debug, Default)]
+pub(super) struct Program {
+    last: Option<LastRequest>,
+    /// The current request asks for the outcome of a commit that was made on another log than this node's.
+    asks_of_other_log: bool,
+}
+
+/// A client's last request for pages.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastRequest {
+    pub(super) at: Time,
+    /// The client has promised to release the version of this transaction.
+    pub(super) releases: bool,
+}
+
+impl Program {
+    pub(super) fn last_request(&self) -> Option<LastRequest> {
+        self.last
+    }
+
+    fn handle_request(&mut self, request: &PagesRequest, asks_of_other_log: bool, now: Time) {
+        let releases = match request {
+            PagesRequest::Begin { releases, .. } => *releases,
+            PagesRequest::Read { .. }
+            | PagesRequest::Commit { .. }
+            | PagesRequest::End
+            | PagesRequest::Outcome { .. } => self.last.is_some_and(|last| last.releases),
+        };
+        *self = Self { last: Some(LastRequest { at: now, releases }), asks_of_other_log };
     }
 }
 
@@ -85,11 +118,36 @@ impl Core {
 
     /// Notes in a reply with pages at which log entries the database had this content. Another leader may have the
     /// same version under another number.
+    ///
+    /// A commit on another log is not called lost: it may have come here within a backup, without its id.
     pub(in crate::node) fn complete_pages(&self, conn: ConnectionId, reply: &mut Reply) {
-        let Reply::Pages { set, .. } = reply else { return };
-        let db = self.clients.get(&conn).and_then(|client| client.database);
-        let Some(state) = db.and_then(|db| self.databases.get(db)) else { return };
-        (set.entry, set.applied) = (state.database.entry_of(set.version), self.applied_index().0);
+        let Some(client) = self.clients.get(&conn) else { return };
+        if let Reply::Pages { set, .. } = reply
+            && let Some(state) = client.database.and_then(|db| self.databases.get(db))
+        {
+            (set.entry, set.applied) = (state.database.entry_of(set.version), self.applied_index().0);
+            set.leader = self.leadership();
+        } else if client.program.asks_of_other_log && *reply == Reply::Failure(COMMIT_LOST) {
+            let text =
+                "the outcome of this commit is not known here: the cluster was recovered or restored since";
+            *reply = Reply::Failure(Failure::new(failure::BAD_ID.code, text));
+        }
+    }
+
+    fn leadership(&self) -> Leadership {
+        Leadership { term: self.applied.1.0, run: Prng::new(!self.config.consensus.seed).next_u64() }
+    }
+
+    /// Whether a leader that had applied `entry` had another log than this node, which leads and has applied all that
+    /// its predecessors committed.
+    fn is_of_other_log(&self, entry: u64, leader: Option<Leadership>) -> bool {
+        let own = self.leadership();
+        let differs = |leader: Leadership| {
+            leader.term > own.term
+                || (leader.term == own.term && leader.run != own.run)
+                || self.consensus.term_at(Index(entry)).is_some_and(|term| term.0 != leader.term)
+        };
+        entry > self.applied_index().0 || leader.is_some_and(differs)
     }
 
     /// A request for pages starts: the version that it begins with must be the newest one of the cluster. A
@@ -103,7 +161,9 @@ impl Core {
             PagesRequest::Read { .. } | PagesRequest::Commit { .. } => false,
         };
         self.begin_read(conn, shown, now);
+        let asks_of_other_log = matches!(request, PagesRequest::Outcome { entry, leader, .. } if self.is_of_other_log(*entry, *leader));
         if let Some(client) = self.clients.get_mut(&conn) {
+            client.program.handle_request(request, asks_of_other_log, now);
             client.lost_transaction &= request.continues_transaction();
         }
     }

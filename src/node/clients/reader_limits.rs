@@ -100,6 +100,7 @@ impl Core {
         if self.readers.next.is_none_or(|next| now < next) {
             return;
         }
+        self.check_idle_programs(self.readers.limits, now);
         let mut since = BTreeMap::new();
         for (db, state) in self.databases.iter() {
             for (who, seq, pin) in state.database.pins() {

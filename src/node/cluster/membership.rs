@@ -101,6 +101,7 @@ impl Core {
             | SessionEvent::Interrupt
             | SessionEvent::MoreRows
             | SessionEvent::RowsAbandoned
+            | SessionEvent::PagesReleased
             | SessionEvent::PeerUpgrade { .. }
             | SessionEvent::Close(_) => {}
         }

@@ -118,7 +118,10 @@ fn only_a_confirmed_leader_says_that_a_commit_is_lost() {
     let mut world = World::with_two_voters();
     world.core.set_pages_access(PagesAccess::Write);
     world.open(A);
-    world.send(A, &Request::Pages { body: &PagesRequest::Outcome { id: [1; 16], entry: 9 }.encode() });
+    world.send(
+        A,
+        &Request::Pages { body: &PagesRequest::Outcome { id: [1; 16], entry: 9, leader: None }.encode() },
+    );
     let lost = Reply::Failure(failure::LEADERSHIP_LOST);
     world.end_job(Outcome { reply: Some(lost), ..Outcome::default() });
     // Another node may lead by now, and have the commit.

@@ -1,7 +1,9 @@
 //! The readers of a database: which versions they have pinned, and the memory that this takes.
 
+use std::sync::Arc;
+
 use super::Database;
-use crate::pages::pins::Pinned;
+use crate::pages::pins::{Pin, Pinned};
 use crate::pages::{View, WriterId};
 
 impl Database {
@@ -14,6 +16,12 @@ impl Database {
     /// The connection is closed.
     pub fn forget_pins_of(&self, pinned: &Pinned) {
         self.pins.remove(pinned);
+    }
+
+    /// The pin of a client that runs SQLite itself, while a version is kept for it.
+    #[must_use]
+    pub fn kept_pin(&self, who: WriterId) -> Option<Arc<Pin>> {
+        self.pins.keeping(who)
     }
 
     /// All connections that have pinned a version now, with the version and a number that changes with each new

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Job, SqlConn, Turn};
 use crate::base::PageNo;
-use crate::codec::client::pages::{Access, PageSet, PagesRequest};
+use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PageSet, PagesRequest};
 use crate::codec::client::{Failure, failure};
 use crate::pages::{CommitDenied, CommitOutcome, Page, Version, View, WriteLockError};
 use crate::session::Reply;
@@ -19,16 +19,11 @@ fn denied(denied: CommitDenied) -> Failure {
     }
 }
 
-/// The failure of a commit that is not there, and never will be: `SQLITE_ABORT`.
-fn lost() -> Failure {
-    Failure::new(4, "this commit is lost")
-}
-
 fn commit_failure(error: CommitError) -> Failure {
     match error {
         CommitError::NoWriteLock => Failure::new(failure::EXEC_FAILED.code, "no write transaction is open"),
         CommitError::Denied(reason) => denied(reason),
-        CommitError::Lost => lost(),
+        CommitError::Lost => COMMIT_LOST,
         CommitError::NoMemory => failure::NO_MEMORY,
         CommitError::Invalid(text) => Failure::new(failure::REQUEST_TYPE.code, format!("pages: {text}")),
     }
@@ -72,18 +67,18 @@ impl SqlConn {
                 .and_then(|()| read(file, &[])),
             PagesRequest::End => {
                 // The client may tell what it found in this version: that it had nothing to change, for example.
-                self.read = file.version().map(|version| version.seq());
+                self.read = file.current().map(|(_, seq)| seq);
                 file.end();
                 Ok(Reply::Empty)
             }
-            PagesRequest::Outcome { id, entry } => match database.commit_outcome(*id, *entry) {
+            PagesRequest::Outcome { id, entry, .. } => match database.commit_outcome(*id, *entry) {
                 CommitOutcome::Committed => Ok(Reply::Empty),
                 // The reply waits for that version.
                 CommitOutcome::UnderWay(version) => {
                     self.read = Some(version);
                     Ok(Reply::Empty)
                 }
-                CommitOutcome::Lost => Err(lost()),
+                CommitOutcome::Lost => Err(COMMIT_LOST),
                 CommitOutcome::Unknown => {
                     let text = "the outcome of this commit is not known here: the node got a snapshot since";
                     Err(Failure::new(failure::BAD_ID.code, text))
@@ -106,7 +101,7 @@ fn begin(file: &mut ClientFile, access: Access) -> Result<(), WriteLockError> {
 }
 
 /// Whether the current version has the schema of the newest committed one.
-fn has_committed_schema(file: &ClientFile) -> bool {
+fn has_committed_schema(file: &mut ClientFile) -> bool {
     let committed = file.control().database().pin(View::Committed);
     file.version().is_some_and(|version| version.schema_cookie() == committed.schema_cookie())
 }
@@ -116,7 +111,7 @@ fn no_version() -> Failure {
 }
 
 /// The response to a begun transaction: what has changed since the client's version, with some images.
-fn begun(file: &ClientFile, known: Option<(u64, u64)>, images_max: u64) -> Result<Reply, Failure> {
+fn begun(file: &mut ClientFile, known: Option<(u64, u64)>, images_max: u64) -> Result<Reply, Failure> {
     let version = file.version().ok_or_else(no_version)?;
     let database = file.control().database();
     let known = known.filter(|(instance, _)| *instance == database.instance());
@@ -132,18 +127,18 @@ fn begun(file: &ClientFile, known: Option<(u64, u64)>, images_max: u64) -> Resul
         // Each commit changes page 1, and each transaction reads it.
         _ => Vec::from_iter((images_max > 0).then_some(PageNo(1))),
     };
-    send(file, version, changed, images)
+    send(file, &version, changed, images)
 }
 
 /// Pages of the current version.
-fn read(file: &ClientFile, pages: &[PageNo]) -> Result<Reply, Failure> {
+fn read(file: &mut ClientFile, pages: &[PageNo]) -> Result<Reply, Failure> {
     let version = file.version().ok_or_else(no_version)?;
     let exists = |no: &PageNo| (1..=version.n_pages()).contains(&no.0);
     if let Some(missing) = pages.iter().find(|no| !exists(no)) {
         let text = format!("pages: a page from 1 to {} expected, found {}", version.n_pages(), missing.0);
         return Err(Failure::new(failure::REQUEST_TYPE.code, text));
     }
-    send(file, version, Some(Vec::new()), pages.to_vec())
+    send(file, &version, Some(Vec::new()), pages.to_vec())
 }
 
 fn send(
@@ -158,6 +153,8 @@ fn send(
         // The node fills these in when the reply is sent: only then is the version committed.
         entry: 0,
         applied: 0,
+        leader: Leadership::default(),
+        digest: version.digest(),
         n_pages: version.n_pages(),
         page_size: version.page_size(),
         changed,

@@ -61,6 +61,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         SessionEvent::Describe => Reply::Metadata { failure_domain: 1, weight: 2 },
         SessionEvent::Interrupt
         | SessionEvent::RowsAbandoned
+        | SessionEvent::PagesReleased
         | SessionEvent::PeerUpgrade { .. }
         | SessionEvent::Close(_) => return None,
         SessionEvent::Add { .. }

@@ -10,7 +10,8 @@ use crate::pages::MemoryFile;
 const HIDDEN: Access = Access::Write { shows_no_row: true };
 
 fn begin(conn: &mut SqlConn, access: Access) -> Outcome {
-    let begin = PagesRequest::Begin { access, known: None, wait: Duration::ZERO, images_max: 0 };
+    let begin =
+        PagesRequest::Begin { access, known: None, wait: Duration::ZERO, images_max: 0, releases: false };
     done(start(conn, Sql::Pages(begin)))
 }
 
@@ -50,7 +51,7 @@ fn a_write_that_cannot_begin_since_a_page_is_unreadable_keeps_no_lock() {
     assert!(store.spill().unwrap() > 0);
     lock(&file.bytes).clear();
     let (access, wait) = (HIDDEN, Duration::ZERO);
-    let begin = PagesRequest::Begin { access, known: None, wait, images_max: 100 };
+    let begin = PagesRequest::Begin { access, known: None, wait, images_max: 100, releases: false };
     let outcome = done(start(&mut conn, Sql::Pages(begin)));
     assert!(!outcome.holds_lock);
     assert_eq!(failure_of(outcome), failure::UNREADABLE);
@@ -70,7 +71,7 @@ fn page_1_comes_along_with_a_transaction_even_if_too_many_pages_have_changed() {
     let (database, mut conn) = with_table();
     let mut images = |known, images_max| {
         let (access, wait) = (Access::Read, Duration::ZERO);
-        let begin = PagesRequest::Begin { access, known, wait, images_max };
+        let begin = PagesRequest::Begin { access, known, wait, images_max, releases: false };
         let reply = done(start(&mut conn, Sql::Pages(begin))).reply;
         let Some(Reply::Pages { images, .. }) = reply else { panic!("{reply:?}") };
         images.iter().map(|image| image.starts_with(b"SQLite format 3")).collect::<Vec<_>>()

@@ -1,0 +1,88 @@
+//! Version: one state of a database as a leader has named it, and whether another leader has the same state.
+
+use dqlite_wire::{Identity, PageSet};
+
+/// A version of the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The database's number in one run of the leader, and that of the version.
+    pub id: (u64, u64),
+    /// The last log entry that may have changed the database; 0 if it is not known.
+    entry: u64,
+    /// The last log entry that the leader had applied.
+    applied: u64,
+    /// `None` from leaders of earlier releases.
+    identity: Option<Identity>,
+    pub n_pages: u32,
+    pub page_size: u32,
+}
+
+impl From<&PageSet> for Version {
+    fn from(set: &PageSet) -> Self {
+        let PageSet { version: id, entry, applied, identity, n_pages, page_size, .. } = *set;
+        Self { id, entry, applied, identity, n_pages, page_size }
+    }
+}
+
+impl Version {
+    /// Where the leader's log stood, for questions about later entries.
+    pub fn position(&self) -> (u64, Option<Identity>) {
+        (self.applied, self.identity)
+    }
+
+    /// Whether it is known to have been committed.
+    pub fn is_committed(&self) -> bool {
+        self.entry != 0
+    }
+
+    /// Whether both have the same digest; `None` if a leader gave none.
+    pub fn has_content_of(&self, other: &Self) -> Option<bool> {
+        Some(self.identity?.digest == other.identity?.digest)
+    }
+
+    /// Whether a transaction on the last leader's version can go on with this one of the next leader.
+    ///
+    /// Log entries show that nothing has changed the database since what the last leader had applied, if the next one has
+    /// the same log. After a recovery or a restore it has another one with the same numbers, and only the digests differ.
+    pub fn is_same_as(&self, last: &Self) -> bool {
+        self.is_committed()
+            && last.is_committed()
+            && (self.entry..=self.applied).contains(&last.applied)
+            && (self.n_pages, self.page_size) == (last.n_pages, last.page_size)
+            && self.has_content_of(last) != Some(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Identity, Version};
+
+    fn version((entry, applied): (u64, u64), digest: Option<u64>) -> Version {
+        let identity = digest.map(|digest| Identity { digest, term: 2, run: 3 });
+        Version { id: (1, 2), entry, applied, identity, n_pages: 1, page_size: 4096 }
+    }
+
+    #[test]
+    fn a_cluster_that_was_restored_from_a_backup_is_not_taken_for_the_next_leader() {
+        for (last, digest) in [(None, None), (None, Some(7)), (Some(7), None), (Some(7), Some(7))] {
+            let last = version((40, 5000), last);
+            for (next, same) in [
+                ((40, 5000), true),
+                ((4000, 5001), true),
+                ((5001, 5001), false),
+                ((0, 5001), false),
+                // A log that began anew.
+                ((1, 45), false),
+            ] {
+                assert_eq!(version(next, digest).is_same_as(&last), same, "{next:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn equal_entries_and_terms_do_not_make_another_content_the_same() {
+        assert!(!version((40, 5000), Some(8)).is_same_as(&version((40, 5000), Some(7))));
+        let without_digest = version((40, 5000), None);
+        assert!(!Version { n_pages: 2, ..without_digest }.is_same_as(&without_digest));
+    }
+}
