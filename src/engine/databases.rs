@@ -43,7 +43,8 @@ pub enum Hold {
 /// All databases of the node.
 #[derive(Debug)]
 pub struct Databases {
-    list: BTreeMap<DatabaseId, DatabaseState>,
+    /// Boxed, since half of the places in a map are empty.
+    list: BTreeMap<DatabaseId, Box<DatabaseState>>,
     next: u64,
     by_name: BTreeMap<Vec<u8>, DatabaseId>,
     timeouts: Timeouts,
@@ -116,6 +117,7 @@ impl Databases {
     pub fn insert(&mut self, database: Arc<Database>) -> DatabaseId {
         database.set_instance(self.instances.next_u64());
         database.set_takes_pages(self.takes_pages);
+        database.allow_idling();
         database.note_snapshot(self.unknown_to);
         database.set_writable(self.writable);
         database.limit_transactions(self.transaction_max);
@@ -125,7 +127,7 @@ impl Databases {
         let db = DatabaseId(self.next);
         self.next += 1;
         self.by_name.insert(database.name().to_vec(), db);
-        self.list.insert(db, DatabaseState::new(database, self.timeouts));
+        self.list.insert(db, Box::new(DatabaseState::new(database, self.timeouts)));
         self.note_size(db);
         db
     }
@@ -211,7 +213,7 @@ impl Databases {
     /// The state of the database at `db`.
     #[must_use]
     pub fn get(&self, db: DatabaseId) -> Option<&DatabaseState> {
-        self.list.get(&db)
+        self.list.get(&db).map(Box::as_ref)
     }
 
     /// The state of the database at `db`.
@@ -223,7 +225,7 @@ impl Databases {
 
     /// All databases, in the order in which the node learned of them.
     pub fn iter(&self) -> impl Iterator<Item = (DatabaseId, &DatabaseState)> {
-        self.list.iter().map(|(db, state)| (*db, state))
+        self.list.iter().map(|(db, state)| (*db, &**state))
     }
 
     /// The size of all committed databases.
@@ -397,7 +399,9 @@ impl Databases {
     pub fn forget(&mut self, db: DatabaseId, conn: ConnectionId, now: Time) {
         if let Some(state) = self.get_mut(db) {
             state.held.retain(|&(_, held)| held != conn);
+            state.held.shrink_to_fit();
             state.queue.handle_gone(conn);
+            state.queue.shrink();
             state.forecasts.handle_gone(conn, now);
         }
     }

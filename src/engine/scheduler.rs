@@ -377,6 +377,14 @@ impl WriteQueue {
         Some(idle.map_or(deadline, |idle| idle.min(deadline)))
     }
 
+    /// Frees the memory of an empty queue: a node may have thousands of idle databases.
+    pub fn shrink(&mut self) {
+        if self.holder == Holder::Nobody && self.waiting() == 0 && self.granted.is_empty() {
+            (self.granted, self.waiting) = Default::default();
+            self.effects.shrink_to_fit();
+        }
+    }
+
     /// The next effect, if any.
     pub fn poll_effect(&mut self) -> Option<QueueEffect> {
         self.effects.pop_front()

@@ -3,6 +3,8 @@
 //!
 //! Plain data behind the mutex of [`super::Database`].
 
+mod first_page;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use super::{
 };
 use crate::base::limits::TRANSACTION_BYTES_MAX;
 use crate::base::{CommitId, PageNo};
+use first_page::FirstPage;
 
 /// Remembered ranges of discarded versions: one for each loss of leadership with writes in flight. A reply
 /// would have to be held across this many losses to be taken for a committed one.
@@ -60,6 +63,7 @@ pub(super) struct Chain {
     pages_held: usize,
     recent: Recent,
     ids: CommitIds,
+    first_page: FirstPage,
 }
 
 impl Chain {
@@ -80,6 +84,7 @@ impl Chain {
             pages_held: 0,
             recent: Recent::default(),
             ids: CommitIds::default(),
+            first_page: FirstPage::default(),
         }
     }
 
@@ -311,6 +316,15 @@ impl Chain {
 
     /// Replaces committed pages by their addresses in the page file, in all versions that have them.
     pub(super) fn evict(&mut self, written: &[Written], lease: &Arc<Lease>) {
+        let written = match written {
+            [(PageNo(1), ..), rest @ ..] if !self.is_idle() => rest,
+            [(PageNo(1), ..), ..] => {
+                // There are many databases.
+                (self.versions, self.records) = Default::default();
+                written
+            }
+            _ => written,
+        };
         for version in self.all_mut() {
             version.tree.evict(written);
             version.lease = Some(Arc::clone(lease));

@@ -1,6 +1,7 @@
 //! One database and its users: SQL threads pin, reserve and publish; the core commits, discards and applies.
 
 mod evict;
+mod first_page;
 mod readers;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use super::{
 };
 use crate::base::limits::{GROUP_PAGES_MAX, SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
 use crate::base::{CommitId, PageNo, lock};
+pub use first_page::FirstPageUse;
 
 /// Limit for changes that are applied while the mutex is held, which may reuse the nodes of an unpinned
 /// version. Larger ones are prepared before, so that no other thread waits for them.

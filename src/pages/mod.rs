@@ -33,7 +33,7 @@ mod version;
 mod tests;
 
 pub use commit_ids::CommitOutcome;
-pub use database::Database;
+pub use database::{Database, FirstPageUse};
 pub use garbage::Garbage;
 pub use group::Group;
 pub use page::Page;

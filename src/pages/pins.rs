@@ -152,7 +152,12 @@ impl Pins {
     }
 
     pub(super) fn remove(&self, pinned: &Pinned) {
-        lock(&self.0).all.remove(&pinned.key);
+        let mut places = lock(&self.0);
+        places.all.remove(&pinned.key);
+        if places.all.is_empty() {
+            // An empty map keeps a node.
+            places.all = BTreeMap::new();
+        }
     }
 
     /// The connection's place that keeps a version.

@@ -240,7 +240,7 @@ impl Tree {
     /// This tree, with the pages of `other` in the place of leaves that were dropped.
     pub(super) fn with_front_of(&self, other: &Self) -> Self {
         let (mut tree, mut other) = (self.clone(), other.clone());
-        if tree.held(PageNo(1)).is_none() {
+        if tree.get(PageNo(1)).is_none() {
             while tree.level < other.level {
                 tree.raise();
             }

@@ -152,7 +152,7 @@ impl Version {
         leaf.may_lend(at, &page).then_some(page)
     }
 
-    /// The stored image of a page that is in memory, as page 1 always is.
+    /// The stored image of a page that is in memory, as page 1 is for a connection.
     #[must_use]
     pub fn held(&self, no: PageNo) -> Option<&Page> {
         if no.0 > self.n_pages { None } else { self.tree.held(no) }
@@ -204,7 +204,7 @@ impl Version {
         self.tree.digest(self.page_size).wrapping_add(self.n_pages.into()).max(2)
     }
 
-    /// The stored image of page 1.
+    /// The stored image of page 1; empty if the database was idle, and it is evicted.
     pub(super) fn first(&self) -> &[u8] {
         self.tree.held(PageNo(1)).map(Page::as_slice).unwrap_or_default()
     }

@@ -23,7 +23,7 @@ use crate::disk::{Disk, SharedDisk};
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::format::page_file::PageFileHeader;
 use crate::format::page_table::{PageTable, TableDatabase};
-use crate::pages::{MemoryBudget, Page, PageEvent, PageIo, PageStore, Reservation, Version};
+use crate::pages::{MemoryBudget, Page, PageError, PageEvent, PageIo, PageStore, Reservation, Version};
 use access::Access;
 pub use access::PageThreads;
 pub use convert::delete_unused;
@@ -151,7 +151,8 @@ impl PageFile {
         self.access.write(0, &tables.header.encode()).map_err(in_words)?;
         // Before the table exists: else a crash can leave it with slots that have other pages.
         self.sync(&tables)?;
-        let databases = databases.iter().map(|(name, version)| table_of(name, version)).collect();
+        let databases = databases.iter().map(|(name, version)| table_of(name, version));
+        let databases = databases.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         let table = PageTable { file_id: tables.header.id, generation, databases };
         let files = snapshots::write_table(disk, header, table).map_err(|error| error.to_string())?;
         tables.kept.push(Table { name: files.name, generation, slots });
@@ -288,10 +289,12 @@ fn is_deleted<D: Disk>(disk: &mut D, snapshot: SnapshotName) -> bool {
 fn table_of(
     name: &[u8],
     version: &Version,
-) -> TableDatabase<impl ExactSizeIterator<Item = Option<PageAddress>>> {
+) -> Result<TableDatabase<impl ExactSizeIterator<Item = Option<PageAddress>>>, PageError> {
     let (page_size, n_pages) = (version.page_size(), version.n_pages());
     let held = if version.has_store() { 1 } else { n_pages };
-    let image = |no| version.held(PageNo(no)).map_or_else(|| Page::zeroed(page_size).shared(), Page::shared);
+    let image =
+        |no| Ok(version.scan(PageNo(no))?.map_or_else(|| Page::zeroed(page_size).shared(), |it| it.shared()));
+    let images = (1..=held).map(image).collect::<Result<_, _>>()?;
     let addresses = (held..n_pages).map(|before| version.address(PageNo(before + 1)));
-    TableDatabase { name: name.to_vec(), page_size, images: (1..=held).map(image).collect(), addresses }
+    Ok(TableDatabase { name: name.to_vec(), page_size, images, addresses })
 }

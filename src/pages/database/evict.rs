@@ -52,6 +52,7 @@ impl Database {
         let mut chain = self.chain();
         let before = chain.committed().n_pages();
         let changed = change(&mut chain);
+        chain.restore_first_page();
         let has_shrunk = chain.committed().n_pages() < before / 2;
         drop(chain);
         if let Some(store) = self.store.get().filter(|_| has_shrunk) {

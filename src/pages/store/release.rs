@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use super::{PageStore, PageUsage};
 use crate::base::limits::BUDGET_EXCESS_BYTES_MAX;
-use crate::base::{SLOT_BYTES, lock};
+use crate::base::{PageNo, SLOT_BYTES, lock};
+use crate::pages::{Version, View};
 
 impl PageStore {
     /// Asks for a call of [`Self::release`].
@@ -24,8 +25,11 @@ impl PageStore {
         space.reclaim();
         let holes = space.take_all_holes();
         self.punch(&holes, &space);
-        // The first page of each database is never written to the file.
-        let unwritten = self.count_held().saturating_sub(self.databases().len());
+        // A page table has the first page of each database itself.
+        let held = |version: Arc<Version>| {
+            version.tree.count_held() - usize::from(version.held(PageNo(1)).is_some())
+        };
+        let unwritten = self.databases().iter().map(|database| held(database.pin(View::Committed))).sum();
         let bytes = |pages: usize| (pages * SLOT_BYTES) as u64;
         Some(PageUsage { for_tables: bytes(for_tables), unwritten: bytes(unwritten) })
     }

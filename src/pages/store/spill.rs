@@ -181,11 +181,12 @@ impl PageStore {
         if sizes.sum::<usize>() + self.cache.len() <= cache_pages(self.budget) {
             return Ok(0);
         }
-        let mut count = 0;
+        let (mut count, are_many) = (0, databases.len() > self.spill_at());
         for database in &databases {
-            // Page 1 stays: each transaction reads it.
+            // Page 1 stays as a rule: each transaction reads it.
+            let after = PageNo(if are_many && database.is_idle() { 0 } else { 1 });
             // One pass: pages before it that are committed meanwhile are left for the next call.
-            let (mut after, last) = (PageNo(1), database.pin(View::Committed).n_pages());
+            let (mut after, last) = (after, database.pin(View::Committed).n_pages());
             while after.0 < last {
                 let pages = database.pin(View::Committed).tree.pages_in_memory(after, PAGES_PER_WRITE);
                 let Some((no, _)) = pages.last() else { break };

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
-use crate::pages::{Database, View, WriterId};
+use crate::pages::{Database, FirstPageUse, View, WriterId};
 use crate::session::{Reply, Sql};
-use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, threads};
+use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, codes, threads};
 use crate::vfs::{ClientFile, Control};
 
 pub use crate::engine::jobs::Progress;
@@ -61,6 +61,7 @@ pub struct SqlConn {
     changed_from: Option<u64>,
     /// The file of a client that runs SQLite itself.
     pages: Option<ClientFile>,
+    _first_page: FirstPageUse,
 }
 
 /// A request that is not finished.
@@ -111,6 +112,8 @@ impl SqlConn {
     /// # Errors
     /// [`SqlError`] from SQLite.
     pub fn open(database: &Arc<Database>, who: u64) -> Result<Self, SqlError> {
+        let first_page =
+            database.use_first_page().map_err(|error| SqlError::new(codes::IOERR_READ, error.0))?;
         let control = Control::new(Arc::clone(database), WriterId(who));
         let (untrusted, schema_epoch) = (database.takes_pages(), database.schema_epoch());
         let conn = Conn::open(&control, &ConnOptions { untrusted, ..ConnOptions::default() })?;
@@ -130,6 +133,7 @@ impl SqlConn {
             read: None,
             changed_from: None,
             pages: None,
+            _first_page: first_page,
         })
     }
 

@@ -1,0 +1,54 @@
+//! Whether page 1 may leave the memory. Invariant: while it is in use, each version of the chain holds it.
+
+use super::Chain;
+use crate::base::{PageAddress, PageNo};
+use crate::pages::Page;
+
+/// Who needs page 1.
+#[derive(Default)]
+pub(in crate::pages) struct FirstPage {
+    is_evictable: bool,
+    users: u32,
+    /// What was read for them. A version that was built meanwhile may still have its address.
+    read: Option<(PageAddress, Page)>,
+}
+
+impl FirstPage {
+    pub(in crate::pages) fn allow_eviction(&mut self) {
+        self.is_evictable = true;
+    }
+
+    pub(in crate::pages) fn begin_use(&mut self) {
+        self.users += 1;
+    }
+
+    pub(in crate::pages) fn end_use(&mut self) {
+        self.users -= 1;
+        self.read.take_if(|_| self.users == 0);
+    }
+
+    pub(in crate::pages) fn note_read(&mut self, address: PageAddress, page: Page) {
+        self.read = Some((address, page));
+    }
+}
+
+impl Chain {
+    pub(in crate::pages) fn first_page(&mut self) -> &mut FirstPage {
+        &mut self.first_page
+    }
+
+    /// Whether page 1 may be evicted. That of an empty or deleted database stays: it tells which of the two it is.
+    pub(in crate::pages) fn is_idle(&self) -> bool {
+        let FirstPage { is_evictable, users, .. } = self.first_page;
+        is_evictable && users == 0 && self.records.is_empty() && self.committed.n_pages > 1
+    }
+
+    /// Puts page 1 back into the committed version, if that has the address of the one that was read.
+    pub(in crate::pages) fn restore_first_page(&mut self) {
+        if let Some((address, page)) = &self.first_page.read
+            && self.committed.address(PageNo(1)) == Some(*address)
+        {
+            std::sync::Arc::make_mut(&mut self.committed).keep(PageNo(1), page.clone());
+        }
+    }
+}
