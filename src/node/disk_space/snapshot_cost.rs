@@ -64,11 +64,12 @@ impl Holdings {
     /// tried last, in vain. `is_blind`: the refusal may have had another cause.
     pub(super) fn last_resort(&self, failed: Option<SnapshotForm>, is_blind: bool) -> Option<SnapshotForm> {
         let has_choice = self.budget.is_some_and(|budget| !budget.wants_table(self.data.bytes));
-        let form = match failed.filter(|form| has_choice && (*form == self.form() || !self.fits(self.form())))
-        {
+        // An attempt in vain with a page table leaves its pages in the file, and the other form less space.
+        let first = if has_choice && !self.fits(self.form()) { SnapshotForm::Pages } else { self.form() };
+        let form = match failed.filter(|form| has_choice && *form == first) {
             Some(SnapshotForm::Pages) => SnapshotForm::Table,
             Some(SnapshotForm::Table) => SnapshotForm::Pages,
-            None => self.form(),
+            None => first,
         };
         let worthwhile = if is_blind { self.cost(form) / GAIN_DIVISOR } else { 0 };
         // A page table frees the whole snapshot before it, which the other form would replace by one as large.

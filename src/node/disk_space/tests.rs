@@ -142,7 +142,7 @@ fn after_a_refusal_each_form_is_tried_and_then_readers_end() {
     let mut node = Fixed::new(100, 0, true);
     node.space.handle_applied(50 * MIB);
     assert_eq!(node.run(), None, "nothing seems to fit");
-    for (form, ends_readers) in [(Table, false), (Pages, true), (Table, true)] {
+    for (form, ends_readers) in [(Pages, false), (Table, true), (Pages, true)] {
         assert_eq!(node.refuse(), Some(form));
         assert!(node.requests.last().unwrap().unreserves && node.space.holds_writers());
         assert_eq!(node.space.take_ends_readers(), ends_readers);
