@@ -72,6 +72,17 @@ pub fn newer(first: Option<Metadata>, second: Option<Metadata>) -> Result<Option
     Ok(Some(if a.version > b.version { a } else { b }))
 }
 
+/// As [`newer`], with the term and vote that were stored last whatever the versions say: a term never goes
+/// back, and a vote is never taken back within its term. So a damaged version forgets neither.
+///
+/// # Errors
+/// As [`newer`].
+pub fn latest(first: Option<Metadata>, second: Option<Metadata>) -> Result<Option<Metadata>, FormatError> {
+    let order = |it: &Metadata| (it.term, it.voted_for != NodeId(0), it.version);
+    let latest = first.into_iter().chain(second).max_by_key(order);
+    Ok(newer(first, second)?.zip(latest).map(|(newer, latest)| Metadata { version: newer.version, ..latest }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Metadata, decode, newer};

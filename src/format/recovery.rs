@@ -2,9 +2,9 @@
 //! changed here: the result is a plan, or an error before any change.
 //!
 //! A start succeeds wherever every entry that can have been acknowledged is still there, also where C
-//! refuses. With auto-recovery it also succeeds where C starts although entries are lost. Files with unknown
-//! content are renamed to `corrupt-...`, never deleted. Error texts begin with C's; the expected and the
-//! found value follow.
+//! refuses. With auto-recovery it also succeeds where C starts although entries are lost. Bytes of a segment
+//! that do not become part of the log stay in a file `corrupt-...`, unless they are all zero. Error texts begin
+//! with C's; the expected and the found value follow.
 
 mod closed;
 mod loss;
@@ -15,7 +15,7 @@ mod tests;
 pub use loss::Loss;
 
 use super::names::{self, FileName, SnapshotName};
-use super::segment::{BatchInfo, Behind, SEGMENT_HEADER, Segment, behind};
+use super::segment::{BatchInfo, Behind, Segment, behind};
 use super::{Class, FormatError};
 use crate::base::{Entry, EntryKind, Index, Payload, Term};
 use crate::codec::command;
@@ -125,7 +125,7 @@ pub struct SegmentFile {
     pub tail_zero: bool,
     /// Whether it begins as a segment does.
     pub format_good: bool,
-    /// Batches behind the defect, as far as they can be found.
+    /// Batches from the defect on, as far as they can be found.
     pub behind: Vec<Behind>,
 }
 
@@ -156,7 +156,7 @@ impl SegmentFile {
             format_good: segment.format_good,
             behind: match segment.end {
                 Ok(()) => Vec::new(),
-                Err(_) => behind(bytes, segment.used.max(SEGMENT_HEADER.len() as u64)),
+                Err(_) => behind(bytes, segment.used),
             },
         }
     }
@@ -229,6 +229,14 @@ pub enum RecoveryStep {
         from: String,
         /// The name of the copy.
         to: String,
+    },
+    /// As [`RecoveryStep::Copy`], for the last write, which is torn as by a power failure. A full disk does not
+    /// prevent a start for the sake of these bytes.
+    CopyTorn {
+        from: String,
+        to: String,
+        /// Where the last good batch ends.
+        used: u64,
     },
     /// Cuts a segment behind its last good batch and renames it accordingly.
     Cut {
@@ -352,10 +360,13 @@ impl Planner<'_> {
         self.plan.steps.push(RecoveryStep::Rename { from: name.to_owned(), to });
     }
 
-    fn copy_aside(&mut self, name: &str, why: &str) {
-        let to = self.aside_name(name);
-        self.plan.notes.push(format!("{name} copied to {to} and cut behind its last good batch: {why}"));
-        self.plan.steps.push(RecoveryStep::Copy { from: name.to_owned(), to });
+    fn copy_aside(&mut self, file: &SegmentFile, why: &str, is_torn: bool) {
+        let (from, to) = (file.name.clone(), self.aside_name(&file.name));
+        self.plan.notes.push(format!("{from} copied to {to} and cut behind its last good batch: {why}"));
+        self.plan.steps.push(match is_torn {
+            true => RecoveryStep::CopyTorn { from, to, used: file.used },
+            false => RecoveryStep::Copy { from, to },
+        });
     }
 
     fn unlink(&mut self, name: &str) {
@@ -364,9 +375,6 @@ impl Planner<'_> {
 
     fn finish(self) -> Result<LogPlan, FormatError> {
         let last = self.plan.last_index();
-        if let Some(loss) = self.plan.loss.as_ref().filter(|_| last == Index(0)) {
-            return Err(FormatError::new(Class::Corrupt, loss.to_string()));
-        }
         if last < self.snapshot_index() {
             return Err(self.behind_snapshot(last));
         }

@@ -9,6 +9,7 @@ mod payload;
 mod tests;
 
 use std::io::Read;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Class, FormatError, lz4};
@@ -21,6 +22,7 @@ pub(super) use payload::valid_page_size;
 const FORMAT: u64 = 1;
 /// Format, checksum, configuration index, configuration length.
 const META_HEADER_BYTES: usize = 32;
+const DATA_CHECKSUM: Range<usize> = 12..16;
 
 /// One database of a snapshot. `P` is what became of a page: its image, unless the reader puts it elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +83,20 @@ pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), F
     let configuration = Configuration::decode(encoded)
         .map_err(|error| FormatError::new(Class::Malformed, format!("read {name}: {error}")))?;
     Ok((configuration, Index(configuration_index)))
+}
+
+/// Adds the checksum of an uncompressed data file, which has none of its own, to the content of its `.meta`
+/// file. Its place is the upper half of the word with the checksum of that file, which C ignores.
+pub fn set_data_checksum(meta: &mut [u8], sum: u32) {
+    if let Some(place) = meta.get_mut(DATA_CHECKSUM) {
+        place.copy_from_slice(&sum.to_le_bytes());
+    }
+}
+
+/// The checksum of the data file, if the content of its `.meta` file has one.
+#[must_use]
+pub fn data_checksum(meta: &[u8]) -> Option<u32> {
+    Reader::new(meta.get(DATA_CHECKSUM)?).u32("").ok().filter(|sum| *sum != 0)
 }
 
 /// The first bytes of a payload of `databases` databases.

@@ -10,6 +10,7 @@ mod read;
 mod repair;
 #[cfg(test)]
 mod tests;
+mod vote;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -128,7 +129,8 @@ pub struct Loaded<P = Arc<[u8]>> {
     pub last_index: Index,
     /// The term of the entry there.
     pub last_term: Term,
-    /// The newest configuration of log and snapshot; without nodes when there is none.
+    /// The newest configuration of log and snapshot; without nodes when there is none. If that makes this node
+    /// the only voter and lost entries have added others, theirs stands in its place.
     pub configuration: Configuration,
     /// Its index; 0 when there is none.
     pub configuration_index: Index,
@@ -285,7 +287,7 @@ fn load_for<D: Disk, P: LoadedPage>(
     let purpose = loading.purpose;
     let files = disk.list().map_err(|error| LoadError::disk("list", "the directory", &error))?;
     let listing = Listing::new(&files);
-    let metadata = read::metadata(disk, &files)?;
+    let metadata = vote::read(disk, &files)?;
     let log = read::log(disk, &listing, &files)?;
     let settings = RecoverySettings {
         auto_recovery: options.auto_recovery,
@@ -294,28 +296,41 @@ fn load_for<D: Disk, P: LoadedPage>(
     let start = choose(disk, &listing, &log, settings, loading);
     let Start { snapshot, mut plan, damaged } =
         loading.not_kept.take().map_or(start, |text| Err(LoadError::new(text)))?;
-    let (configuration, configuration_index) = effective_configuration(snapshot.as_ref(), &plan)?;
+    let (mut configuration, configuration_index) = effective_configuration(snapshot.as_ref(), &plan)?;
     let snapshot_index = snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index);
     let none = Metadata { version: 0, term: Term(0), voted_for: NodeId(0) };
     let stored = metadata.unwrap_or(none);
-    if metadata.is_none() && purpose.is_start() {
-        check_lost_vote(options.id, &configuration, &plan, snapshot_index)?;
-    }
-
     let last = plan.entries.last().map(|entry| entry.term);
     let last_term = last.or(snapshot.as_ref().map(|snapshot| snapshot.meta.term)).unwrap_or_default();
-    let lacks = loss::check(&listing, &mut plan, last_term, &configuration, options, purpose)?;
+    let remains = loss::Remains {
+        listing: &listing,
+        configuration: &configuration,
+        last_term,
+        stored_term: stored.term,
+    };
+    let lack = loss::check(disk, &remains, &mut plan, options, purpose)?;
+    if let Some(lack) = lack.as_ref().filter(|_| configuration_index > Index(0))
+        && !loss::has_other_voters(&configuration, options.id)
+    {
+        // By the rest of its log it would lead at once, beside the leader of the others.
+        configuration = lack.configuration.clone();
+    }
+    if metadata.is_none() && purpose.is_start() {
+        let newest = lack.as_ref().map_or(&configuration, |lack| &lack.configuration);
+        let last = lack.as_ref().map_or(plan.last_index(), |lack| lack.last.1);
+        vote::check_lost(options.id, newest, last, snapshot_index)?;
+    }
 
     let terms = plan.entries.iter().map(|entry| entry.term);
     let highest = terms.chain(snapshot.as_ref().map(|snapshot| snapshot.meta.term)).max().unwrap_or_default();
     let raised = Metadata { version: stored.version.saturating_add(1), term: highest, voted_for: NodeId(0) };
     let current = if highest > stored.term && purpose.is_start() { raised } else { stored };
 
-    if let Some(lost) = lacks {
-        loss::record(disk, &listing, lost)?;
+    if let Some(lack) = lack.as_ref().filter(|_| plan.loss.is_some()) {
+        loss::record(disk, &listing, lack)?;
     }
     repair::put_snapshots_aside(&damaged, settings, &mut plan);
-    repair::carry_out(disk, &listing, &files, &plan.steps)?;
+    plan.notes.extend(repair::carry_out(disk, &listing, &files, &plan.steps)?);
     if purpose.is_start() {
         repair::sync_metadata(disk, &files)?;
     }
@@ -338,7 +353,7 @@ fn load_for<D: Disk, P: LoadedPage>(
         closed_segments: plan.closed,
         newest_snapshot_time: listing.newest_time,
         notes: plan.notes,
-        lacks,
+        lacks: lack.map(|lack| lack.last),
         entries: plan.entries,
         snapshot,
     })
@@ -434,25 +449,4 @@ fn effective_configuration<P>(
     let found =
         found.map_err(|error| LoadError::new(format_args!("entry {}: {error}; {ADVICE}", entry.index)))?;
     Ok((found, entry.index))
-}
-
-/// Without metadata a vote may be forgotten: that is harmless only where no other node's vote counts, or
-/// where no vote was ever asked for.
-fn check_lost_vote(
-    id: NodeId,
-    configuration: &Configuration,
-    plan: &LogPlan,
-    snapshot_index: Index,
-) -> Result<(), LoadError> {
-    let last = plan.last_index();
-    let only_voter = configuration.voters().all(|server| server.id == id) && configuration.get(id).is_some();
-    let entry_one_alone = snapshot_index == Index(0) && last == Index(1);
-    if last == Index(0) || only_voter || entry_one_alone {
-        return Ok(());
-    }
-    let voters = configuration.voters().count();
-    Err(LoadError::new(format_args!(
-        "neither metadata1 nor metadata2 is there, but a log up to index {last} of a cluster with {voters} \
-         voters: a vote of this node may be forgotten; {ADVICE}"
-    )))
 }

@@ -2,7 +2,10 @@
 
 use std::fs;
 
+use dqlite::format::segment::decode;
+
 use crate::NAME;
+use crate::support::client::Answer;
 use crate::support::cluster::{Cluster, wait_for};
 
 #[test]
@@ -40,4 +43,31 @@ fn a_member_with_a_damaged_log_gets_everything_again_from_the_others() {
     });
     cluster.node(other).restart();
     assert!(!lacks(cluster.node(other).directory()));
+}
+
+#[test]
+fn the_first_node_does_not_lead_alone_when_it_has_lost_the_entries_that_added_the_others() {
+    // The first entry, which names this node alone, and the one after it.
+    for damaged in 0..2 {
+        let mut cluster = Cluster::of(3);
+        let (_, mut client) = cluster.leader_client(NAME);
+        client.exec("CREATE TABLE t(n)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        let dump = cluster.equal_dumps(NAME);
+        (1..=3).for_each(|number| cluster.node(number).stop());
+        let files = fs::read_dir(cluster.node(1).directory()).unwrap().map(|item| item.unwrap().path());
+        let mut segments: Vec<_> =
+            files.filter(|path| path.file_name().unwrap().as_encoded_bytes()[0].is_ascii_digit()).collect();
+        segments.sort();
+        let mut bytes = fs::read(&segments[damaged]).unwrap();
+        let count = usize::try_from(decode(&bytes).batches[0].offset).unwrap() + 12;
+        bytes[count] ^= 1;
+        fs::write(&segments[damaged], bytes).unwrap();
+
+        cluster.node(1).start_again();
+        cluster.node(1).restart();
+        assert!(matches!(cluster.connect(1).open(NAME), Answer::Failure { .. }), "it leads");
+        (2..=3).for_each(|number| cluster.node(number).start_again());
+        assert!(cluster.equal_dumps(NAME) == dump);
+    }
 }

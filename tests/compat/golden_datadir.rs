@@ -340,6 +340,12 @@ const fn older(name: &'static str, added: &'static [(&'static str, u64)]) -> Bet
     Better { removed, added, ..better(name, BOTH, (24, 24)) }
 }
 
+/// A torn last write: C deletes its bytes.
+const fn torn(name: &'static str) -> Better {
+    let added = &[("0000000000000002-0000000000000007", 29168), ("corrupt-TIME-open-1", 8 << 20)];
+    Better { removed: OPEN, added, ..better(name, BOTH, (5, 5)) }
+}
+
 const fn aside(data: u64, meta: u64) -> [(&'static str, u64); 3] {
     [CLOSED, ("corrupt-TIME-snapshot-1-24-2425680", data), ("corrupt-TIME-snapshot-1-24-2425680.meta", meta)]
 }
@@ -401,9 +407,11 @@ const BETTER: &[Better] = &[
     // C crashes.
     Better {
         removed: OPEN,
-        added: &[("0000000000000002-0000000000000007", 29168)],
+        added: &[("0000000000000002-0000000000000007", 29168), ("corrupt-TIME-open-1", 31272)],
         ..better("corrupt-open-short", BOTH, (5, 5))
     },
+    torn("corrupt-torn-header"),
+    torn("corrupt-torn-last-batch"),
     // C makes a closed segment of it that is never read.
     Better {
         removed: OPEN_LATER,

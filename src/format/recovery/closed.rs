@@ -166,8 +166,10 @@ impl<'a> Planner<'a> {
             self.restart_at(segment.last.next());
             return Ok(());
         }
-        // It was whole and durable when it got its name: for a segment of ours that is certain.
-        let damaged = usable < segment.promised() && segment.is_marked();
+        // It was whole and durable when it got its name. Only a segment of C is loaded by C's rule, which
+        // drops the end of the log without a word.
+        let is_of_c = segment.is_of_c() || segment.file.size == 0 && !self.has_marks();
+        let damaged = usable < segment.promised() && !is_of_c;
         if !(newest || damaged) || !self.settings.auto_recovery || segment.file.malformed() {
             return Err(defect);
         }
@@ -182,7 +184,7 @@ impl<'a> Planner<'a> {
         }
         if damaged {
             self.lose(defect.text, false);
-            self.went_on(&segment.file, segment.last);
+            self.went_on_in_closed(segment);
         } else {
             self.cut_off = Some(defect);
         }
@@ -192,7 +194,7 @@ impl<'a> Planner<'a> {
     /// Renames a segment whose entries follow lost ones, unless the snapshot has them.
     fn leave_behind(&mut self, segment: &ClosedSegment) {
         if segment.last > self.snapshot_index() {
-            self.went_on(&segment.file, segment.last);
+            self.went_on_in_closed(segment);
             self.put_aside(&segment.file.name, "it follows entries that are lost");
         }
     }
@@ -207,7 +209,7 @@ impl<'a> Planner<'a> {
                 let zeros = file.size.saturating_sub(end);
                 self.plan.notes.push(format!("{} cut to {end} bytes: {zeros} zeros behind it", file.name));
             } else {
-                self.copy_aside(&file.name, &segment.defect().text);
+                self.copy_aside(file, &segment.defect().text, false);
             }
             self.plan.steps.push(RecoveryStep::Cut { name: file.name.clone(), len: end, to });
         } else if file.name != to {

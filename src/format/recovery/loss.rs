@@ -2,14 +2,20 @@
 //! failure loses no synced entry.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use super::{ClosedSegment, Planner, SegmentFile};
-use crate::base::{Index, Term};
+use crate::base::limits::SEGMENT_BYTES;
+use crate::base::{EntryKind, Index, Term};
+use crate::codec::membership::Configuration;
 use crate::format::names::FileName;
-use crate::format::segment::{BatchInfo, Mark};
+use crate::format::segment::{BatchInfo, Behind, Change, Mark, SEGMENT_HEADER};
 
 /// Entries by which a segment with a single mark may be misplaced.
 const NEAR: u64 = 16_384;
+
+/// No entry takes less of a segment: its header and one word.
+const ENTRY_BYTES_MIN: u64 = 24;
 
 /// Entries that were durable and are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,11 +24,52 @@ pub struct Loss {
     pub first: Index,
     /// The last known one.
     pub last: Index,
-    pub term: Term,
     /// The defect in their place.
     pub why: String,
     /// Whether files are missing or belong to another log, rather than damaged.
     pub misplaced: bool,
+    /// The last entry whose head was read, and the highest term up to it.
+    read_to: (Index, Term),
+    configuration: Option<Configuration>,
+    /// Whether an entry behind that configuration may be a newer one.
+    may_hide_change: bool,
+}
+
+impl Loss {
+    /// The term of the last one; `None` if its head cannot be read.
+    #[must_use]
+    pub fn term(&self) -> Option<Term> {
+        let (index, term) = self.read_to;
+        (index == self.last).then_some(term)
+    }
+
+    /// The newest configuration among them that can be read.
+    #[must_use]
+    pub fn configuration(&self) -> Option<&Configuration> {
+        self.configuration.as_ref()
+    }
+
+    /// Whether one of them may be a configuration that is newer than all that can be read.
+    #[must_use]
+    pub fn may_hide_change(&self) -> bool {
+        self.may_hide_change || self.term().is_none()
+    }
+
+    /// Records entries that were found behind the end of the log, in the order of their indexes.
+    fn note(&mut self, indexes: RangeInclusive<Index>, term: Term, change: &Change) {
+        let (read_to, highest) = self.read_to;
+        if *indexes.end() < self.first {
+            return;
+        }
+        self.may_hide_change |= *indexes.start() > read_to.next();
+        match change {
+            Change::None => {}
+            Change::Unreadable => self.may_hide_change = true,
+            Change::To(found) => (self.configuration, self.may_hide_change) = (Some(found.clone()), false),
+        }
+        self.read_to = (read_to.max(*indexes.end()), highest.max(term));
+        self.last = self.last.max(*indexes.end());
+    }
 }
 
 impl fmt::Display for Loss {
@@ -31,9 +78,13 @@ impl fmt::Display for Loss {
     }
 }
 
+fn after(index: Index, count: u64) -> Index {
+    Index(index.0.saturating_add(count))
+}
+
 impl SegmentFile {
-    /// Forgets marks that this library did not write: see [`Mark`]. A single one counts only in a closed
-    /// segment whose name confirms it, or where its place in the log does.
+    /// Forgets marks of good batches that this library did not write: see [`Mark`]. A single one counts only in
+    /// a closed segment whose name confirms it, or where its place in the log does.
     pub(super) fn forget_foreign_marks(&mut self) {
         let named = match FileName::parse(&self.name) {
             FileName::Closed(first, _) => Some(first),
@@ -43,33 +94,16 @@ impl SegmentFile {
             [before, batch] => before
                 .mark
                 .zip(batch.mark)
-                .is_some_and(|(before_mark, mark)| mark.follows(before_mark, before.count, true)),
+                .is_some_and(|(before_mark, mark)| mark.follows(before_mark, before.count)),
             _ => false,
         };
-        let first = self.batches.first().and_then(|batch| batch.mark);
-        let is_named = first.zip(named).is_some_and(|(mark, named)| mark.first(named) == named);
-        let confirmed = match self.batches.len() {
-            // Its place in the log decides: `Planner::believes`.
-            1 if named.is_none() => true,
-            0 | 1 => is_named,
+        let confirmed = match (self.batches.len(), named) {
+            (1, Some(named)) => self.first(named) == Some(named),
+            // The place of a single one in the log decides: `Planner::believes`.
             _ => self.batches.windows(2).all(follow),
         };
-        let mut last = self.batches.last().and_then(|batch| Some((batch.mark?, batch.count)));
-        let mut behind_follow = 0;
-        for batch in &mut self.behind {
-            let follows = |(before, count)| batch.mark.is_some_and(|mark| mark.follows(before, count, false));
-            if last.is_none_or(follows) {
-                behind_follow += usize::from(last.is_some() && batch.mark.is_some());
-                last = batch.mark.map(|mark| (mark, batch.count)).or(last);
-            } else {
-                batch.mark = None;
-            }
-        }
-        // Those behind the defect confirm each other, and a single one before it.
-        let confirmed = confirmed || self.batches.len() < 2 && behind_follow > 0;
         if !confirmed {
             self.batches.iter_mut().for_each(|batch| batch.mark = None);
-            self.behind.iter_mut().for_each(|batch| batch.mark = None);
         }
     }
 
@@ -78,25 +112,28 @@ impl SegmentFile {
         Some(self.batches.first()?.mark?.first(expected))
     }
 
-    /// Whether bytes behind its last good batch prove that the next one was synced.
-    pub(super) fn is_damaged(&self) -> bool {
-        self.behind.iter().any(|batch| batch.mark.is_some_and(|mark| mark.follows_durable()))
-    }
-
-    /// Whether good batches follow the last valid one, other than those of a torn write: of such a write
-    /// nothing was acknowledged.
-    pub(super) fn is_worth_keeping(&self) -> bool {
-        let torn = |mark: Option<Mark>| mark.is_some_and(|mark| !mark.follows_durable());
-        self.behind.iter().any(|batch| batch.good && !torn(batch.mark))
-    }
-
-    /// Index and term of the last entry that can be found, good or not.
-    fn end(&self, expected: Index) -> Option<(Index, Term)> {
-        let good = self.batches.last().and_then(|batch| Some((batch.mark?, batch.count)));
-        let good = good.zip(self.entries.last()).map(|((mark, count), entry)| (mark, count, entry.term));
-        let behind = self.behind.iter().rev().find_map(|batch| Some((batch.mark?, batch.count, batch.term)));
-        let (mark, count, term) = behind.or(good)?;
-        Some((Index(mark.first(expected).0.saturating_add(count)).prev(), term))
+    /// The batches behind the defect that belong to this log, each with its first index. `firsts`: where the
+    /// segment can begin. A mark counts if the bytes before its batch can hold the entries before its index.
+    /// Bytes that C has left there, and segments that a client has stored, name other places.
+    fn own_behind(&self, firsts: &RangeInclusive<Index>) -> Vec<(Index, &Behind)> {
+        let (least, most) = match self.first(*firsts.start()) {
+            Some(first) => (after(first, self.entries.len() as u64), after(first, self.entries.len() as u64)),
+            None if self.batches.is_empty() => (*firsts.start(), *firsts.end()),
+            None => return Vec::new(),
+        };
+        let defect = self.used.max(SEGMENT_HEADER.len() as u64);
+        let mut before: Option<(Mark, u64)> = None;
+        let own = self.behind.iter().filter_map(|batch| {
+            let mark = batch.mark?;
+            let (first, distance) = (mark.first(least), batch.offset.saturating_sub(defect));
+            let fits = first <= after(most, distance / ENTRY_BYTES_MIN);
+            // Two in a row confirm each other, also where an earlier segment is missing.
+            let follows =
+                before.replace((mark, batch.count)).is_some_and(|(it, count)| mark.follows(it, count));
+            let is_later = first >= after(least, (distance > 0).into());
+            (is_later && (fits || follows && batch.spans_a_page())).then_some((first, batch))
+        });
+        own.collect()
     }
 }
 
@@ -107,26 +144,78 @@ impl Planner<'_> {
             self.restart_at(self.snapshot_index().next());
         }
         let first = self.next();
-        let term = self.plan.entries.last().map_or(Term(0), |entry| entry.term);
-        self.plan.loss = Some(Loss { first, last: first, term, why, misplaced });
+        self.plan.loss = Some(Loss {
+            first,
+            last: first,
+            why,
+            misplaced,
+            read_to: (first.prev(), Term(0)),
+            configuration: None,
+            may_hide_change: false,
+        });
     }
 
-    /// Records the length that the log had: to the end of this segment, which is `last` if its name has it.
-    pub(super) fn went_on(&mut self, file: &SegmentFile, last: Index) {
+    /// Where the next open segment can begin.
+    fn open_firsts(&self) -> RangeInclusive<Index> {
+        let (next, covered) = (self.next(), self.snapshot_index().next());
+        // A snapshot may have been taken in the middle of it.
+        let behind_closed = self.log.closed.iter().map(|segment| segment.last.next()).max();
+        let least = behind_closed.filter(|_| self.plan.entries.is_empty()).map_or(next, |it| it.min(next));
+        let known = self.plan.loss.as_ref().map_or(next, |loss| loss.last.next()).max(covered);
+        let is_after_gap =
+            self.plan.loss.is_some() || self.cut_off.is_some() && !self.plan.entries.is_empty();
+        least..=after(known, if is_after_gap { SEGMENT_BYTES / ENTRY_BYTES_MIN } else { 0 })
+    }
+
+    /// Whether a batch of the next open segment proves that its defect is in bytes that were synced.
+    pub(super) fn is_damaged(&self, file: &SegmentFile) -> bool {
+        let proves =
+            |batch: &Behind| batch.offset > file.used && batch.mark.is_some_and(Mark::follows_durable);
+        file.own_behind(&self.open_firsts()).into_iter().any(|(_, batch)| proves(batch))
+    }
+
+    /// Records what the log had in an open segment, behind its end.
+    pub(super) fn went_on_in_open(&mut self, file: &SegmentFile) {
+        let Some(loss) = &self.plan.loss else { return };
+        let next = loss.read_to.0.next();
+        self.went_on(file, file.first(next).unwrap_or(next), &self.open_firsts());
+    }
+
+    /// Records what the log had in a closed segment, behind its end.
+    pub(super) fn went_on_in_closed(&mut self, segment: &ClosedSegment) {
+        self.went_on(&segment.file, segment.first, &(segment.first..=segment.first));
         if let Some(loss) = &mut self.plan.loss {
-            let (found, term) = file.end(loss.last).unwrap_or_default();
-            (loss.last, loss.term) = (loss.last.max(last).max(found), loss.term.max(term));
+            loss.last = loss.last.max(segment.last);
         }
     }
 
-    /// Whether the only mark of an open segment is this library's: others are there, and the place that it names
-    /// is near. Bytes that C has left there name any place.
+    fn went_on(&mut self, file: &SegmentFile, mut index: Index, firsts: &RangeInclusive<Index>) {
+        let Some(loss) = &mut self.plan.loss else { return };
+        for entry in &file.entries {
+            let change = match entry.kind {
+                EntryKind::Change => Change::decode(&entry.payload.contiguous()),
+                EntryKind::Command | EntryKind::Barrier => Change::None,
+            };
+            loss.note(index..=index, entry.term, &change);
+            index = index.next();
+        }
+        for (first, batch) in file.own_behind(firsts) {
+            loss.note(first..=after(first, batch.count).prev(), batch.term, &batch.change);
+        }
+    }
+
+    /// Whether the only mark of an open segment is this library's: the place that it names is near, and others
+    /// are there, or the segment before it has a defect. Bytes that C has left there name any place.
     fn believes(&self, file: &SegmentFile, first: Index) -> bool {
-        let others = || {
-            self.log.closed.iter().any(ClosedSegment::is_marked)
-                || self.log.open.iter().any(|other| other.batches.len() > 1 && other.first(first).is_some())
-        };
-        file.batches.len() > 1 || first.0.abs_diff(self.next().0) <= NEAR && others()
+        let is_behind_defect = self.cut_off.is_some() && first >= self.next();
+        file.batches.len() > 1
+            || first.0.abs_diff(self.next().0) <= NEAR && (is_behind_defect || self.has_marks())
+    }
+
+    /// Whether any segment is certainly this library's.
+    pub(super) fn has_marks(&self) -> bool {
+        self.log.closed.iter().any(ClosedSegment::is_marked)
+            || self.log.open.iter().any(|file| file.batches.len() > 1 && file.first(self.next()).is_some())
     }
 
     /// Finds the place of an open segment. False if it is not at the end of the log so far: the entries
@@ -160,8 +249,13 @@ impl Planner<'_> {
 impl ClosedSegment {
     /// Whether it has batches of ours.
     pub(super) fn is_marked(&self) -> bool {
-        let marks = self.file.batches.iter().map(|batch| batch.mark);
-        marks.chain(self.file.behind.iter().map(|batch| batch.mark)).any(|mark| mark.is_some())
+        self.file.first(self.first).is_some() || !self.file.own_behind(&(self.first..=self.first)).is_empty()
+    }
+
+    /// Whether its first head can be read, and is not ours.
+    pub(super) fn is_of_c(&self) -> bool {
+        let is_first = |batch: &Behind| batch.offset == SEGMENT_HEADER.len() as u64;
+        (!self.file.batches.is_empty() || self.file.behind.iter().any(is_first)) && !self.is_marked()
     }
 
     /// The defect, if a batch in it has a mark for another place.
@@ -175,7 +269,7 @@ impl ClosedSegment {
                     "load closed segment {name}: entry {index} expected, entry {found} found"
                 ));
             }
-            index = Index(index.0.saturating_add(batch.count));
+            index = after(index, batch.count);
         }
         None
     }

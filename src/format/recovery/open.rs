@@ -13,7 +13,7 @@ impl Planner<'_> {
             } else if self.plan.loss.is_some() || !self.place(file) {
                 self.leave_open(file);
             } else if let Some(why) = self.cut_off.clone() {
-                if file.is_damaged() {
+                if self.is_damaged(file) {
                     self.lose(why.text, false);
                     self.leave_open(file);
                     continue;
@@ -32,16 +32,17 @@ impl Planner<'_> {
     }
 
     fn leave_open(&mut self, file: &SegmentFile) {
-        self.went_on(file, Index(0));
+        self.went_on_in_open(file);
         self.put_aside(&file.name, "it follows entries that are lost");
     }
 
     fn take_open(&mut self, file: &SegmentFile) -> Result<(), FormatError> {
         let defect =
             file.end.clone().err().map(|error| error.within(&format!("load open segment {}: ", file.name)));
+        let is_damaged = self.is_damaged(file);
         if !file.format_good {
             let defect = defect.unwrap_or_else(|| FormatError::new(Class::Corrupt, String::new()));
-            if file.is_damaged() {
+            if is_damaged {
                 self.lose(defect.text, false);
                 self.leave_open(file);
                 return Ok(());
@@ -59,17 +60,13 @@ impl Planner<'_> {
         }
         let why = defect.as_ref().map_or("", |defect| &defect.text).to_owned();
         if file.entries.is_empty() {
-            if file.is_worth_keeping() {
-                self.put_aside(&file.name, &why);
-            } else {
-                self.unlink(&file.name);
-            }
+            self.put_aside(&file.name, &why);
         } else {
-            self.close(file, &why)?;
+            self.close(file, &why, is_damaged)?;
         }
-        if file.is_damaged() {
+        if is_damaged {
             self.lose(why, false);
-            self.went_on(file, Index(0));
+            self.went_on_in_open(file);
         } else if !file.tail_zero {
             let defect = defect.unwrap_or_else(|| FormatError::new(Class::Corrupt, why.clone()));
             self.plan.notes.push(format!("the log ends within {}: {}", file.name, file.defect()));
@@ -78,7 +75,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn close(&mut self, file: &SegmentFile, why: &str) -> Result<(), FormatError> {
+    fn close(&mut self, file: &SegmentFile, why: &str, is_damaged: bool) -> Result<(), FormatError> {
         let first = self.next();
         let last = Index(self.plan.last_index().0.saturating_add(file.entries.len() as u64));
         let to = names::closed_name(first, last);
@@ -87,8 +84,13 @@ impl Planner<'_> {
                 format!("load open segment {}: it would become {to}, which is there already", file.name);
             return Err(FormatError::new(Class::Corrupt, text));
         }
-        if file.is_worth_keeping() {
-            self.copy_aside(&file.name, why);
+        if !file.tail_zero {
+            let is_last =
+                self.log.open.iter().rfind(|other| !other.unused()).is_some_and(|it| it.name == file.name);
+            // Good batches of C behind the defect may have been acknowledged.
+            let is_torn =
+                is_last && !is_damaged && !file.behind.iter().any(|it| it.good && it.mark.is_none());
+            self.copy_aside(file, why, is_torn);
         }
         self.plan.steps.push(RecoveryStep::Cut { name: file.name.clone(), len: file.used, to });
         self.take(file, file.entries.len());

@@ -153,8 +153,8 @@ fn what_follows_a_torn_end_is_put_aside_or_refused_but_never_moved_up() {
     let found = plan(&log, None, RECOVER).unwrap();
     assert_eq!(range(&found), (1, 5));
     assert_eq!(
-        found.steps[1],
-        RecoveryStep::Rename { from: "open-2".to_owned(), to: "corrupt-9-open-2".to_owned() }
+        found.steps[2],
+        RecoveryStep::Rename { from: "open-2".to_owned(), to: "corrupt-10-open-2".to_owned() }
     );
     let text = refusal(&log, None, STRICT);
     assert!(

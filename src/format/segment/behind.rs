@@ -1,10 +1,15 @@
 //! Batches behind a bad one. They show whether a power failure has torn a write, of which nothing was
 //! acknowledged, or synced bytes are damaged.
+//!
+//! Good heads lead from one batch to the next. Behind a bad head the rest of the file is always searched. The
+//! search also passes over the data of clients, so it is for the caller to check the marks of what it finds.
 
-use super::{BatchHead, Mark, all_zero, decode_head};
+use super::{BatchHead, Mark, SEGMENT_HEADER, all_zero, decode_head};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
-use crate::base::{Reader, Term};
+use crate::base::{EntryKind, Reader, SLOT_BYTES, Term};
+use crate::codec::command::Command;
+use crate::codec::membership::Configuration;
 
 /// A power failure leaves each of these in its old or in its new state.
 const SECTOR_BYTES: usize = 512;
@@ -12,13 +17,17 @@ const SECTOR_BYTES: usize = 512;
 /// No head is shorter: checksums, count, one entry header.
 const HEAD_BYTES_MIN: usize = 32;
 
-/// Larger batches are not searched for where no mark shows their beginning. Else data could be made so that
-/// each of its words looks like the beginning of one.
-const SOUGHT_ENTRIES_MAX: u64 = 16;
+/// How many times the length of the file is checked against checksums, at most. Data can be made so that it
+/// is full of heads which all claim the rest of the file.
+const CHECKED_LENGTHS_MAX: usize = 4;
 
 /// A batch whose head is good.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Behind {
+    /// From the start of the file.
+    pub offset: u64,
+    /// Checksums, headers and data.
+    pub len: u64,
     /// The index of its first entry, if it has a mark.
     pub mark: Option<Mark>,
     /// How many entries it has.
@@ -27,61 +36,198 @@ pub struct Behind {
     pub term: Term,
     /// Whether its data is good too.
     pub good: bool,
+    pub change: Change,
 }
 
-/// The batches behind the one at `begin`, which is not good.
+/// The last configuration among some entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// None of them is a configuration.
+    None,
+    /// There is one, or there may be one, and it cannot be read.
+    Unreadable,
+    To(Configuration),
+}
+
+impl Change {
+    /// The configuration in this payload.
+    #[must_use]
+    pub fn decode(payload: &[u8]) -> Self {
+        Configuration::decode(payload).map_or(Self::Unreadable, Self::To)
+    }
+}
+
+impl Behind {
+    /// Whether it is good and longer than a page. A client's value of that length is split over several pages.
+    #[must_use]
+    pub fn spans_a_page(&self) -> bool {
+        self.good && self.len > SLOT_BYTES as u64
+    }
+}
+
+/// The batches from `begin` on, where reading has ended; also the one at `begin`, if its head is good.
 #[must_use]
 pub fn behind(bytes: &[u8], begin: u64) -> Vec<Behind> {
+    let mut search = Search { bytes, unchecked: bytes.len().saturating_mul(CHECKED_LENGTHS_MAX) };
     let mut found = Vec::new();
-    let begin = usize::try_from(begin).unwrap_or(usize::MAX);
-    let mut at = begin;
-    while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
-        let len = match decode_head(&mut Reader::new(rest)) {
-            Ok(head) => {
-                let (batch, len) = look(rest, &head);
-                found.extend((at > begin).then_some(batch));
-                len
-            }
-            Err(_) if is_unwritten(rest, at) => break,
-            Err(_) => match next_durable(rest) {
-                Some(len) => len,
-                None => break,
-            },
-        };
-        at = at.saturating_add(len);
+    let mut at = usize::try_from(begin).unwrap_or(usize::MAX).max(SEGMENT_HEADER.len());
+    while let Some(head) = head_at(bytes, at) {
+        found.push(search.look(at, &head).0);
+        at = end_of(at, &head);
+    }
+    let may_be_torn = is_unwritten(bytes, at);
+    let end = content_end(bytes);
+    while let Some(next) = (at.saturating_add(8)..end).step_by(8).find(|at| is_marked_head(bytes, *at)) {
+        let run = search.run(next);
+        at = run.searched_to;
+        if !may_be_torn || run.is_log {
+            found.extend(run.batches);
+        }
     }
     found
 }
 
-fn look(rest: &[u8], head: &BatchHead) -> (Behind, usize) {
-    let begin = usize::try_from(head.head_bytes).unwrap_or(usize::MAX);
-    let end = usize::try_from(head.head_bytes.saturating_add(head.data_bytes)).unwrap_or(usize::MAX);
-    let good = rest.get(begin..end).is_some_and(|data| checksum(0, data) == head.data_crc);
-    let term = head.entries.last().map_or(Term(0), |(term, ..)| *term);
-    (Behind { mark: head.mark, count: head.entries.len() as u64, term, good }, end)
+/// Whether the search could take something in this data for a head. A power failure must not leave such data
+/// behind a head that was not written. All parts are multiples of 8 bytes.
+pub fn imitates_head<'a>(data: impl Iterator<Item = &'a [u8]>) -> bool {
+    let mut before = [0u64; 2];
+    for part in data {
+        for word in part.as_chunks::<8>().0 {
+            let word = u64::from_le_bytes(*word);
+            let [count, term] = before;
+            if count.wrapping_sub(1) < BATCH_ENTRIES_MAX && entry_mark(word).is_some_and(|it| it.is_some()) {
+                return true;
+            }
+            before = [term, word];
+        }
+    }
+    false
 }
 
-/// Whether the write of a batch here, at `at`, may not have reached the disk. Then its head, in which no word
-/// is zero, has only the segment's original zeros in one of its sectors. The search must end there: bytes
-/// that look like a batch may be the data of a client, in the same write.
-fn is_unwritten(rest: &[u8], at: usize) -> bool {
-    let more = usize::try_from(count(rest).min(BATCH_ENTRIES_MAX)).unwrap_or(0).saturating_sub(1);
+/// The length of `bytes` without the zeros at their end.
+#[must_use]
+pub fn content_end(bytes: &[u8]) -> usize {
+    let blank: usize = bytes.rchunks(4096).take_while(|block| all_zero(block)).map(<[u8]>::len).sum();
+    let (rest, _) = bytes.split_at(bytes.len() - blank);
+    rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
+struct Search<'a> {
+    bytes: &'a [u8],
+    /// Bytes of data that may still be checked.
+    unchecked: usize,
+}
+
+/// Batches in a row that the search has found. Only the last one may be bad.
+struct Run {
+    batches: Vec<Behind>,
+    /// No batch begins between the last of them and this place.
+    searched_to: usize,
+    /// Whether they are more than a client can store in a page, or end as a log ends.
+    is_log: bool,
+}
+
+impl Search<'_> {
+    fn run(&mut self, mut at: usize) -> Run {
+        let mut run = Run { batches: Vec::new(), searched_to: at, is_log: false };
+        let mut has_entries = false;
+        while let Some(head) = head_at(self.bytes, at) {
+            let (batch, is_applicable) = self.look(at, &head);
+            let (good, end) = (batch.good, end_of(at, &head));
+            has_entries |= is_applicable;
+            run.is_log |= is_applicable && batch.spans_a_page();
+            run.batches.push(batch);
+            // The length of a bad one may be a client's invention, and hide real batches.
+            run.searched_to = if good { end - 8 } else { at };
+            at = end;
+            if !good {
+                break;
+            }
+        }
+        // In doubt a start is refused: that loses nothing.
+        run.is_log |= has_entries && is_unwritten(self.bytes, at) || self.unchecked == 0;
+        run
+    }
+
+    /// The batch with this head, and whether it is good and all its entries can be applied.
+    fn look(&mut self, at: usize, head: &BatchHead) -> (Behind, bool) {
+        let begin = at.saturating_add(usize::try_from(head.head_bytes).unwrap_or(usize::MAX));
+        let data = self.bytes.get(begin..end_of(at, head)).filter(|data| {
+            self.unchecked = self.unchecked.saturating_sub(data.len());
+            self.unchecked > 0 && checksum(0, data) == head.data_crc
+        });
+        let mut reader = Reader::new(data.unwrap_or_default());
+        let (mut change, mut is_applicable) = (Change::None, data.is_some());
+        for (_, kind, len) in &head.entries {
+            let payload = reader.take("", *len).unwrap_or_default();
+            is_applicable &= match kind {
+                EntryKind::Command => Command::decode(payload).is_ok(),
+                EntryKind::Barrier => true,
+                EntryKind::Change => {
+                    change = Change::decode(payload);
+                    change != Change::Unreadable
+                }
+            };
+        }
+        let batch = Behind {
+            offset: at as u64,
+            len: head.head_bytes.saturating_add(head.data_bytes),
+            mark: head.mark,
+            count: head.entries.len() as u64,
+            term: head.entries.last().map_or(Term(0), |(term, ..)| *term),
+            good: data.is_some(),
+            change,
+        };
+        (batch, is_applicable)
+    }
+}
+
+fn head_at(bytes: &[u8], at: usize) -> Option<BatchHead> {
+    decode_head(&mut Reader::new(bytes.get(at..)?)).ok()
+}
+
+fn end_of(at: usize, head: &BatchHead) -> usize {
+    let len = head.head_bytes.saturating_add(head.data_bytes);
+    at.saturating_add(usize::try_from(len).unwrap_or(usize::MAX))
+}
+
+/// Whether a good head of ours is at `at`. Only its first entry header has a mark. So the entry headers of two
+/// such heads never coincide, and a search reads each word a few times at most.
+fn is_marked_head(bytes: &[u8], at: usize) -> bool {
+    let count = count(bytes, at);
+    if !(1..=BATCH_ENTRIES_MAX).contains(&count) {
+        return false;
+    }
+    let mut headers = (at + 24..).step_by(16).zip(0..count);
+    headers.all(|(at, number)| entry_mark(word(bytes, at)).is_some_and(|it| it.is_some() == (number == 0)))
+        && head_at(bytes, at).is_some()
+}
+
+/// The mark in the second word of an entry header; `None` if the word cannot be one.
+#[expect(clippy::option_option, reason = "no header, and a header without a mark")]
+fn entry_mark(word: u64) -> Option<Option<Mark>> {
+    let [kind, low, middle, high, size, ..] = word.to_le_bytes();
+    EntryKind::from_code(kind).filter(|_| size.is_multiple_of(8))?;
+    Some(Mark::decode(&[low, middle, high]))
+}
+
+/// Whether the write of a head at `at` may not have reached the disk. Then the head, in which no word is zero,
+/// is good up to a sector in which it has only the segment's original zeros.
+fn is_unwritten(bytes: &[u8], at: usize) -> bool {
+    let Some(rest) = bytes.get(at..) else { return false };
+    // The count is not verified: it only counts as far as entry headers bear it out.
+    let headers = (at + 24..).step_by(16).zip(1..count(bytes, at).min(BATCH_ENTRIES_MAX));
+    let more = headers.take_while(|(at, _)| entry_mark(word(bytes, *at)).is_some()).count();
     let head = rest.get(..HEAD_BYTES_MIN + 16 * more).unwrap_or(rest);
-    let first = head.len().min(SECTOR_BYTES - at % SECTOR_BYTES);
-    let (first, others) = head.split_at(first);
+    let (first, others) = head.split_at(head.len().min(SECTOR_BYTES - at % SECTOR_BYTES));
     all_zero(first) || others.chunks(SECTOR_BYTES).any(all_zero)
 }
 
-/// The distance to the next batch that stands behind synced bytes.
-fn next_durable(rest: &[u8]) -> Option<usize> {
-    let follows = |at: &usize| {
-        let rest = rest.get(*at..).filter(|rest| count(rest) <= SOUGHT_ENTRIES_MAX).unwrap_or_default();
-        decode_head(&mut Reader::new(rest)).is_ok_and(|head| head.mark.is_some_and(Mark::follows_durable))
-    };
-    (8..rest.len()).step_by(8).find(follows)
+/// The number of entries in the batch that begins at `at`, if one does.
+fn count(bytes: &[u8], at: usize) -> u64 {
+    word(bytes, at.saturating_add(8))
 }
 
-/// The number of entries in the batch that begins here, if one does.
-fn count(rest: &[u8]) -> u64 {
-    rest.get(8..16).and_then(|count| Reader::new(count).u64("").ok()).unwrap_or(0)
+fn word(bytes: &[u8], at: usize) -> u64 {
+    bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |word| u64::from_le_bytes(*word))
 }

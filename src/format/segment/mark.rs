@@ -4,7 +4,6 @@
 //! confirm it ([`Mark::follows`]), or the name of the file.
 
 use crate::base::Index;
-use crate::base::limits::SEGMENT_BYTES;
 
 /// Set in every mark, so that none is zero.
 const MARKED: u32 = 1 << 23;
@@ -12,9 +11,6 @@ const MARKED: u32 = 1 << 23;
 const DURABLE: u32 = 1 << 22;
 /// The bits for the index: a segment that is taken for another one is never this far away.
 const INDEX: u32 = DURABLE - 1;
-
-/// Entries of one segment, at most: each takes 32 bytes at least.
-const SEGMENT_ENTRIES_MAX: u64 = SEGMENT_BYTES / 32;
 
 /// The state of all bytes before a batch, in its segment and in earlier ones, when the batch was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +40,12 @@ impl Mark {
         (mark & MARKED != 0).then_some(Self(mark))
     }
 
-    /// Whether the batch can stand behind `count` entries that begin with the mark `before`. `adjacent`: right
-    /// behind them. Bytes that were left in memory do not count entries.
+    /// Whether the batch can stand right behind `count` entries that begin with the mark `before`. Bytes that
+    /// were left in memory do not count entries.
     #[must_use]
-    pub fn follows(self, before: Self, count: u64, adjacent: bool) -> bool {
+    pub fn follows(self, before: Self, count: u64) -> bool {
         let passed = (self.0 & INDEX).wrapping_sub(before.0 & INDEX) & INDEX;
-        let between = u64::from(passed).checked_sub(count & u64::from(INDEX));
-        between.is_some_and(|between| if adjacent { between == 0 } else { between < SEGMENT_ENTRIES_MAX })
+        u64::from(passed) == count & u64::from(INDEX)
     }
 
     /// Whether all bytes before the batch were durable when it was written.
@@ -97,10 +92,9 @@ mod tests {
     fn marks_that_count_the_entries_follow_each_other_and_leftovers_do_not() {
         let mark = |index: u64| Mark::decode(&Mark::encode(Index(index), Before::Durable)).unwrap();
         for first in [1, 4_194_300, 1 << 40] {
-            assert!(mark(first + 7).follows(mark(first), 7, true));
-            assert!(!mark(first + 8).follows(mark(first), 7, true));
-            assert!(mark(first + 8).follows(mark(first), 7, false));
-            assert!(!mark(first).follows(mark(first), 1, false), "the same bytes in each batch");
+            assert!(mark(first + 7).follows(mark(first), 7));
+            assert!(!mark(first + 8).follows(mark(first), 7));
+            assert!(!mark(first).follows(mark(first), 1), "the same bytes in each batch");
         }
     }
 

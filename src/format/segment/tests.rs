@@ -1,5 +1,8 @@
 use super::super::{Class, FormatError};
-use super::{BatchInfo, Before, Mark, SEGMENT_HEADER, Segment, batch_bytes, behind, decode, encode_batch};
+use super::{
+    BatchInfo, Before, Mark, SEGMENT_HEADER, Segment, batch_bytes, behind, decode, encode_batch,
+    imitates_head,
+};
 use crate::base::{Entry, EntryKind, Index, Payload, Prng, Term};
 
 fn entry(index: u64, len: usize) -> Entry {
@@ -104,7 +107,7 @@ fn no_bytes_make_decoding_panic_and_what_is_used_is_good() {
 
 /// Whether the batches behind the one at `at` are good.
 fn goods(bytes: &[u8], at: u64) -> Vec<bool> {
-    behind(bytes, at).iter().map(|batch| batch.good).collect()
+    behind(bytes, at).iter().filter(|batch| batch.offset > at).map(|batch| batch.good).collect()
 }
 
 #[test]
@@ -130,17 +133,54 @@ fn behind_a_damaged_head_batches_are_looked_for() {
 }
 
 #[test]
-fn behind_a_head_that_was_never_written_nothing_is_looked_for() {
-    let mut whole = SEGMENT_HEADER.to_vec();
-    encode_batch(&[entry(1, 456)], Before::Durable, &mut whole);
-    for index in [2, 3] {
-        encode_batch(&[entry(index, 8)], Before::Durable, &mut whole);
+fn behind_a_head_that_may_be_unwritten_only_entries_that_can_be_applied_count() {
+    for (kind, found_behind_unwritten) in [(EntryKind::Command, 0), (EntryKind::Barrier, 1)] {
+        let mut whole = SEGMENT_HEADER.to_vec();
+        encode_batch(&[entry(1, 456)], Before::Durable, &mut whole);
+        encode_batch(&[entry(2, 512)], Before::Durable, &mut whole);
+        encode_batch(&[Entry { kind, ..entry(3, 8) }], Before::Durable, &mut whole);
+        // The second batch begins in one sector and goes on in the next.
+        for (zeros, found) in [
+            (496..512, found_behind_unwritten),
+            (512..1024, found_behind_unwritten),
+            (496..504, 1),
+            (520..528, 1),
+        ] {
+            let mut bytes = whole.clone();
+            bytes[zeros.clone()].fill(0);
+            assert_eq!(goods(&bytes, 496).len(), found, "{zeros:?}");
+        }
     }
-    // The second batch begins in one sector and goes on in the next; the power went, and one of them kept its
-    // zeros.
-    for (unwritten, found) in [(496..512, 0), (512..528, 0), (496..504, 1), (520..528, 1)] {
-        let mut bytes = whole.clone();
-        bytes[unwritten.clone()].fill(0);
-        assert_eq!(goods(&bytes, 496).len(), found, "{unwritten:?}");
+}
+
+/// Heads in a row, each of which claims `len` bytes of data.
+fn heads(count: usize, len: usize) -> Vec<u8> {
+    let mut batch = Vec::new();
+    encode_batch(&[entry(2, len)], Before::Durable, &mut batch);
+    batch[..32].repeat(count)
+}
+
+#[test]
+fn heads_in_the_data_hide_no_batch_and_a_flood_of_them_is_checked_once() {
+    for count in [1, 30_000] {
+        let mut bytes = SEGMENT_HEADER.to_vec();
+        let payload = Payload::from_bytes(&heads(count, 1 << 20));
+        encode_batch(&[Entry { payload, ..entry(1, 0) }], Before::Durable, &mut bytes);
+        let offset = bytes.len() as u64;
+        encode_batch(&[Entry { kind: EntryKind::Barrier, ..entry(2, 8) }], Before::Durable, &mut bytes);
+        bytes.resize(2 << 20, 0);
+        bytes[8..40].fill(1);
+        assert_eq!(behind(&bytes, 8).last().map(|batch| batch.offset), Some(offset));
     }
+}
+
+#[test]
+fn data_imitates_a_head_wherever_its_parts_end() {
+    let data = [&[0xa5; 16], &heads(1, 8)[..], &[0xa5; 16]].concat();
+    for at in (0..=data.len()).step_by(8) {
+        assert!(imitates_head([&data[..at], &data[at..]].into_iter()), "{at}");
+    }
+    let mut prng = Prng::new(1);
+    let noise: Vec<u8> = (0..50_000).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
+    assert!(!imitates_head([&noise[..], &[0; 4096]].into_iter()));
 }

@@ -1,8 +1,8 @@
 //! Before a start: checks a directory, and creates the log of a new cluster.
 
 use super::LoadError;
-use super::read;
 use super::repair::{delete, store_metadata, write_whole};
+use super::vote;
 use crate::base::ids::BOOTSTRAP_IDS;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term};
 use crate::codec::membership::{Configuration, Server};
@@ -19,7 +19,7 @@ use crate::storage::snapshots::FinishedSnapshot;
 /// When a metadata file is damaged.
 pub fn check<D: Disk>(disk: &mut D) -> Result<(), LoadError> {
     let files = list(disk)?;
-    read::metadata(disk, &files).map(drop)
+    vote::read(disk, &files).map(drop)
 }
 
 /// [`check`], then deletes files that were never finished.
@@ -47,7 +47,7 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
     }
     let files = list(disk)?;
     let first = Metadata { version: 1, term: Term(1), voted_for: NodeId(0) };
-    let found = read::metadata(disk, &files)?;
+    let found = vote::read(disk, &files)?;
     let unfinished = found == Some(first);
     if found.is_some_and(|found| found.term != Term(0)) && !unfinished {
         return Ok(false);

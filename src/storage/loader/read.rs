@@ -1,13 +1,14 @@
 //! Reads the files of the directory, for `format` to decode.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read};
 
 use super::{KeepPage, LoadError, LoadedPage, LoadedSnapshot};
+use crate::base::crc::checksum;
 use crate::base::{SLOT_BYTES, limits, page_pool};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
-use crate::format::metadata::{self, Metadata};
+use crate::format::metadata;
 use crate::format::names::{self, FileName};
 use crate::format::page_table::TableDatabase;
 use crate::format::recovery::{ClosedSegment, Listing, Log, SegmentFile, SnapshotFiles};
@@ -21,21 +22,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) fn whole<D: Disk>(disk: &mut D, name: &str) -> Result<Vec<u8>, LoadError> {
     disk.read_all(name).map_err(|error| LoadError::disk("read", name, &error))
-}
-
-/// The newer metadata. A file that is too short counts as none.
-pub(super) fn metadata<D: Disk>(
-    disk: &mut D,
-    files: &[(String, u64)],
-) -> Result<Option<Metadata>, LoadError> {
-    let mut read = |name: &str| {
-        if !files.iter().any(|(file, _)| file == name) {
-            return Ok(None);
-        }
-        Ok::<_, LoadError>(metadata::decode(name, &whole(disk, name)?)?)
-    };
-    let [first, second] = names::METADATA;
-    Ok(metadata::newer(read(first)?, read(second)?)?)
 }
 
 /// Whether a metadata file is too short to be one.
@@ -136,13 +122,13 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
     let mut magic = lz4::MAGIC.map(|byte| !byte);
     disk.read_at(&file, 0, &mut magic).map_err(|error| failed(&files.data, error))?;
     let is_table = is_table(disk, &file).map_err(|error| failed(&files.data, error))?;
+    let expected = snapshot::data_checksum(&bytes).filter(|_| magic != lz4::MAGIC);
     let databases = if is_table {
         let databases = checked_table(disk, &files.data)?.databases.into_iter().map(from_table);
         let text = format!("{}: pages expected, found a page table", files.data);
         databases.collect::<Option<_>>().ok_or_else(|| FormatError::new(Class::Malformed, text))?
     } else {
-        let reader = BufReader::with_capacity(CHUNK_BYTES, FileReader::new(disk, file));
-        snapshot::decode_data_with(reader, files.size, keep).map_err(|mut error| {
+        decode_data(FileReader::new(disk, file), files.size, expected, keep).map_err(|mut error| {
             error.text.push_str(&format!(" in {}", files.data));
             error
         })?
@@ -156,10 +142,43 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
         },
         time: files.name.time,
         file: files.data.clone(),
-        has_checksum: magic == lz4::MAGIC || is_table,
+        has_checksum: magic == lz4::MAGIC || is_table || expected.is_some(),
         is_table,
         databases,
     })
+}
+
+/// Decodes a data file of `len` bytes, and compares it with the checksum from its `.meta` file, if there is one.
+fn decode_data<P>(
+    file: impl Read,
+    len: u64,
+    expected: Option<u32>,
+    keep: &KeepPage<'_, P>,
+) -> Result<Vec<SnapshotDatabase<P>>, FormatError> {
+    let mut reader = BufReader::with_capacity(CHUNK_BYTES, Summing { file, sum: expected.map(|_| 0) });
+    let databases = snapshot::decode_data_with(&mut reader, len, keep)?;
+    io::copy(&mut reader, &mut io::sink()).map_err(|error| FormatError::new(Class::Io, error.to_string()))?;
+    match expected.zip(reader.get_ref().sum) {
+        Some((expected, found)) if expected != found => {
+            let text = format!("checksum mismatch: {expected:08x} expected, {found:08x} found");
+            Err(FormatError::new(Class::Corrupt, text))
+        }
+        _ => Ok(databases),
+    }
+}
+
+/// A reader that keeps the checksum of what it has read, if `sum` is set.
+struct Summing<R> {
+    file: R,
+    sum: Option<u32>,
+}
+
+impl<R: Read> Read for Summing<R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let len = self.file.read(buf)?;
+        self.sum = self.sum.map(|sum| checksum(sum, buf.get(..len).unwrap_or_default()));
+        Ok(len)
+    }
 }
 
 fn from_table<P: LoadedPage>(database: TableDatabase) -> Option<SnapshotDatabase<P>> {

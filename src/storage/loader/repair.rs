@@ -5,11 +5,12 @@ use std::io;
 
 use super::LoadError;
 use super::read::{is_short_metadata, whole};
-use crate::disk::Disk;
+use crate::disk::{Disk, is_no_space};
 use crate::format::FormatError;
 use crate::format::metadata::Metadata;
 use crate::format::names::{self, FileName};
 use crate::format::recovery::{Listing, LogPlan, RecoverySettings, RecoveryStep, SnapshotFiles};
+use crate::format::segment::content_end;
 
 /// Bytes that are rewritten at a time.
 const REWRITE_BYTES: usize = 1 << 20;
@@ -32,17 +33,22 @@ pub(super) fn put_snapshots_aside(
     }
 }
 
-/// Carries out the steps, then deletes needless files.
+/// Carries out the steps, then deletes needless files. Returns notes about what a full disk prevented.
 pub(super) fn carry_out<D: Disk>(
     disk: &mut D,
     listing: &Listing,
     files: &[(String, u64)],
     steps: &[RecoveryStep],
-) -> Result<(), LoadError> {
+) -> Result<Vec<String>, LoadError> {
+    let mut notes = Vec::new();
     let mut useless: Vec<&str> = Vec::new();
     for step in steps {
         match step {
-            RecoveryStep::Copy { from, to } => copy(disk, from, to)?,
+            RecoveryStep::Copy { from, to } => {
+                let bytes = whole(disk, from)?;
+                keep(disk, to, &bytes).map_err(|error| LoadError::disk("write", to, &error))?;
+            }
+            RecoveryStep::CopyTorn { from, to, used } => notes.extend(copy_torn(disk, from, to, *used)?),
             RecoveryStep::Cut { name, len, to } => {
                 cut(disk, name, *len)?;
                 rename(disk, name, to)?;
@@ -56,7 +62,8 @@ pub(super) fn carry_out<D: Disk>(
     unlink(disk, &useless)?;
     // Even if nothing was changed: the loader has read names that an earlier process changed and did not
     // sync, and a crash can bring the old ones back.
-    sync_dir(disk)
+    sync_dir(disk)?;
+    Ok(notes)
 }
 
 /// Makes the metadata durable as it was read: a process of C may have been killed between write and sync.
@@ -130,34 +137,54 @@ fn rename<D: Disk>(disk: &mut D, from: &str, to: &str) -> Result<(), LoadError> 
     sync_dir(disk)
 }
 
-fn copy<D: Disk>(disk: &mut D, from: &str, to: &str) -> Result<(), LoadError> {
+/// Copies a segment whose last write is torn. On a full disk only the bytes behind `used` are kept, in the space
+/// of the segment's unused end; the result says so.
+fn copy_torn<D: Disk>(disk: &mut D, from: &str, to: &str, used: u64) -> Result<Option<String>, LoadError> {
+    let failed = |error| LoadError::disk("write", to, &error);
     let bytes = whole(disk, from)?;
+    match keep(disk, to, &bytes) {
+        Err(error) if is_no_space(&error) => {}
+        kept => return kept.map(|()| None).map_err(failed),
+    }
+    let end = content_end(&bytes);
+    let torn = usize::try_from(used).ok().and_then(|used| bytes.get(used..end)).unwrap_or_default();
+    let shortened = disk.open(from).and_then(|mut file| disk.set_len(&mut file, used.max(end as u64)));
+    let kept = match shortened.and_then(|()| keep(disk, to, torn)) {
+        Ok(()) => "only",
+        Err(error) if is_no_space(&error) => "none of",
+        Err(error) => return Err(failed(error)),
+    };
+    Ok(Some(format!("the disk is full: {to} has {kept} the {} bytes of the torn write", torn.len())))
+}
+
+/// Writes the copy of a file, durably.
+fn keep<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
     // The zeros at its end are a hole in the copy: there may be no room for megabytes of them.
-    let (content, _) = bytes.split_at(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
-    write_new(disk, to, content, bytes.len() as u64).inspect_err(|_| {
+    let (content, _) = bytes.split_at(content_end(bytes));
+    write_new(disk, name, content, bytes.len() as u64).inspect_err(|_| {
         // Else each start that fails here leaves another one. If the deletion fails, it does no other harm.
-        let _ = disk.unlink(to);
+        let _ = disk.unlink(name);
     })?;
     // Before the original is cut: else a crash can lose the only copy.
-    sync_dir(disk)
+    disk.sync_dir()
 }
 
 /// Writes a file that was not there, with zeros up to `len`, and makes its content durable, not its name.
-fn write_new<D: Disk>(disk: &mut D, name: &str, bytes: &[u8], len: u64) -> Result<(), LoadError> {
-    let failed = |error| LoadError::disk("write", name, &error);
-    let mut file = disk.create(name).map_err(failed)?;
-    disk.write_at(&mut file, 0, bytes).map_err(failed)?;
+fn write_new<D: Disk>(disk: &mut D, name: &str, bytes: &[u8], len: u64) -> io::Result<()> {
+    let mut file = disk.create(name)?;
+    disk.write_at(&mut file, 0, bytes)?;
     if len > bytes.len() as u64 {
-        disk.set_len(&mut file, len).map_err(failed)?;
+        disk.set_len(&mut file, len)?;
     }
-    disk.sync(&mut file).map_err(failed)
+    disk.sync(&mut file)
 }
 
 /// Writes a file under a temporary name first; durable with its name when this returns.
 pub(super) fn write_whole<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> Result<(), LoadError> {
     let temporary = names::temporary_name(name);
     // Before the rename: else a crash can leave the final name with old or no bytes.
-    write_new(disk, &temporary, bytes, bytes.len() as u64)?;
+    write_new(disk, &temporary, bytes, bytes.len() as u64)
+        .map_err(|error| LoadError::disk("write", &temporary, &error))?;
     rename(disk, &temporary, name)
 }
 

@@ -149,6 +149,23 @@ fn a_damaged_snapshot_whose_entries_are_not_in_the_log_is_refused_with_both_reas
 }
 
 #[test]
+fn an_uncompressed_snapshot_is_compared_with_the_checksum_in_its_metadata() {
+    let sum = crate::base::crc::checksum(0, &encode_payload_header(0));
+    for (stored, has_checksum) in [(0, Some(false)), (sum, Some(true)), (sum ^ 1, None)] {
+        let mut disk = SimulatedDisk::new(1);
+        put_metadata(&disk, 1);
+        put_snapshot(&disk, 1, 5);
+        let mut meta = disk.content("snapshot-1-5-5.meta").unwrap();
+        crate::format::snapshot::set_data_checksum(&mut meta, stored);
+        disk.put("snapshot-1-5-5.meta", &meta);
+        assert_eq!(
+            start(&mut disk, 2).ok().map(|loaded| loaded.snapshot.unwrap().has_checksum),
+            has_checksum
+        );
+    }
+}
+
+#[test]
 fn the_newest_change_counts_and_is_not_known_to_be_committed() {
     let mut disk = SimulatedDisk::new(1);
     put_metadata(&disk, 1);

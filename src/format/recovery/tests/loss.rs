@@ -93,7 +93,7 @@ fn a_segment_that_follows_proves_what_was_in_the_one_before() {
 }
 
 #[test]
-fn of_a_write_that_was_torn_nothing_is_kept_and_nothing_is_missed() {
+fn of_a_write_that_was_torn_the_bytes_are_kept_and_nothing_is_missed() {
     let entry = |index| Entry {
         index: Index(index),
         term: Term(1),
@@ -109,7 +109,11 @@ fn of_a_write_that_was_torn_nothing_is_kept_and_nothing_is_missed() {
     for settings in [RECOVER, STRICT] {
         let found = plan(&log, None, settings).unwrap();
         assert_eq!((range(&found), &found.loss), ((1, 5), &None));
-        assert!(matches!(&found.steps[..], [RecoveryStep::Cut { .. }]), "{:?}", found.steps);
+        assert!(
+            matches!(&found.steps[..], [RecoveryStep::CopyTorn { .. }, RecoveryStep::Cut { .. }]),
+            "{:?}",
+            found.steps
+        );
     }
 }
 
