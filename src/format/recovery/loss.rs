@@ -9,7 +9,7 @@ use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{EntryKind, Index, Term};
 use crate::codec::membership::Configuration;
 use crate::format::names::FileName;
-use crate::format::segment::{BatchInfo, Behind, Change, Mark, SEGMENT_HEADER};
+use crate::format::segment::{BatchInfo, Behind, LastChange, Mark, SEGMENT_HEADER};
 
 /// Entries by which a segment with a single mark may be misplaced.
 const NEAR: u64 = 16_384;
@@ -56,16 +56,18 @@ impl Loss {
     }
 
     /// Records entries that were found behind the end of the log, in the order of their indexes.
-    fn note(&mut self, indexes: RangeInclusive<Index>, term: Term, change: &Change) {
+    fn note(&mut self, indexes: RangeInclusive<Index>, term: Term, change: &LastChange) {
         let (read_to, highest) = self.read_to;
         if *indexes.end() < self.first {
             return;
         }
         self.may_hide_change |= *indexes.start() > read_to.next();
         match change {
-            Change::None => {}
-            Change::Unreadable => self.may_hide_change = true,
-            Change::To(found) => (self.configuration, self.may_hide_change) = (Some(found.clone()), false),
+            LastChange::None => {}
+            LastChange::Unreadable => self.may_hide_change = true,
+            LastChange::To(found) => {
+                (self.configuration, self.may_hide_change) = (Some(found.clone()), false)
+            }
         }
         self.read_to = (read_to.max(*indexes.end()), highest.max(term));
         self.last = self.last.max(*indexes.end());
@@ -193,8 +195,8 @@ impl Planner<'_> {
         let Some(loss) = &mut self.plan.loss else { return };
         for entry in &file.entries {
             let change = match entry.kind {
-                EntryKind::Change => Change::decode(&entry.payload.contiguous()),
-                EntryKind::Command | EntryKind::Barrier => Change::None,
+                EntryKind::Change => LastChange::decode(&entry.payload.contiguous()),
+                EntryKind::Command | EntryKind::Barrier => LastChange::None,
             };
             loss.note(index..=index, entry.term, &change);
             index = index.next();

@@ -36,12 +36,12 @@ pub struct Behind {
     pub term: Term,
     /// Whether its data is good too.
     pub good: bool,
-    pub change: Change,
+    pub change: LastChange,
 }
 
 /// The last configuration among some entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum LastChange {
     /// None of them is a configuration.
     None,
     /// There is one, or there may be one, and it cannot be read.
@@ -49,7 +49,7 @@ pub enum Change {
     To(Configuration),
 }
 
-impl Change {
+impl LastChange {
     /// The configuration in this payload.
     #[must_use]
     pub fn decode(payload: &[u8]) -> Self {
@@ -157,15 +157,15 @@ impl Search<'_> {
             self.unchecked > 0 && checksum(0, data) == head.data_crc
         });
         let mut reader = Reader::new(data.unwrap_or_default());
-        let (mut change, mut is_applicable) = (Change::None, data.is_some());
+        let (mut change, mut is_applicable) = (LastChange::None, data.is_some());
         for (_, kind, len) in &head.entries {
             let payload = reader.take("", *len).unwrap_or_default();
             is_applicable &= match kind {
                 EntryKind::Command => Command::decode(payload).is_ok(),
                 EntryKind::Barrier => true,
                 EntryKind::Change => {
-                    change = Change::decode(payload);
-                    change != Change::Unreadable
+                    change = LastChange::decode(payload);
+                    change != LastChange::Unreadable
                 }
             };
         }

@@ -47,8 +47,14 @@ pub(super) fn carry_out<D: Disk>(
             RecoveryStep::Copy { from, to } => {
                 let bytes = whole(disk, from)?;
                 keep(disk, to, &bytes).map_err(|error| LoadError::disk("write", to, &error))?;
+                // Before the original is cut: else a crash can lose the only copy.
+                sync_dir(disk)?;
             }
-            RecoveryStep::CopyTorn { from, to, used } => notes.extend(copy_torn(disk, from, to, *used)?),
+            RecoveryStep::CopyTorn { from, to, used } => {
+                notes.extend(copy_torn(disk, from, to, *used)?);
+                // As for any copy.
+                sync_dir(disk)?;
+            }
             RecoveryStep::Cut { name, len, to } => {
                 cut(disk, name, *len)?;
                 rename(disk, name, to)?;
@@ -157,16 +163,14 @@ fn copy_torn<D: Disk>(disk: &mut D, from: &str, to: &str, used: u64) -> Result<O
     Ok(Some(format!("the disk is full: {to} has {kept} the {} bytes of the torn write", torn.len())))
 }
 
-/// Writes the copy of a file, durably.
+/// Writes the copy of a file, and makes its content durable, not its name.
 fn keep<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
     // The zeros at its end are a hole in the copy: there may be no room for megabytes of them.
     let (content, _) = bytes.split_at(content_end(bytes));
     write_new(disk, name, content, bytes.len() as u64).inspect_err(|_| {
         // Else each start that fails here leaves another one. If the deletion fails, it does no other harm.
         let _ = disk.unlink(name);
-    })?;
-    // Before the original is cut: else a crash can lose the only copy.
-    disk.sync_dir()
+    })
 }
 
 /// Writes a file that was not there, with zeros up to `len`, and makes its content durable, not its name.
