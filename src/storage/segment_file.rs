@@ -5,10 +5,10 @@
 //! batch is never found behind a format word that a crash has lost, which the C library refuses.
 
 use super::io::{Io, StorageError};
-use crate::base::Index;
+use crate::base::{Entry, Index};
 use crate::disk::Disk;
 use crate::format::names;
-use crate::format::segment::SEGMENT_HEADER;
+use crate::format::segment::{Before, SEGMENT_HEADER, batch_bytes, encode_batch_head};
 
 /// Bytes that are zeroed in one step: so few that a commit which meets it hardly waits longer than for
 /// another.
@@ -187,6 +187,23 @@ impl<F> OpenSegment<F> {
     /// Whether no batch was written.
     pub fn is_empty(&self) -> bool {
         self.used == SEGMENT_HEADER.len() as u64
+    }
+
+    /// Makes the heads of the next batches durable before their data, some of which looks like a head.
+    pub fn write_heads<'a, D: Disk<File = F>>(
+        &mut self,
+        io: &mut Io<D>,
+        batches: impl Iterator<Item = &'a [Entry]>,
+    ) -> Result<(), StorageError> {
+        let (mut at, mut before) = (self.used, Before::Durable);
+        for batch in batches {
+            let mut head = Vec::new();
+            encode_batch_head(batch, before, &mut head);
+            io.write_at(&self.name, &mut self.file, at, &head)?;
+            (at, before) = (at + batch_bytes(batch), Before::SameWrite);
+        }
+        // Before the data: else a crash can leave it without a head, and a start takes it for a later write.
+        io.sync(&self.name, &mut self.file)
     }
 
     /// Zeroes the rest of a failed write behind the last good batch, or cuts it off.

@@ -148,15 +148,20 @@ fn write_files<D: Disk, T>(
         bytes: 0,
         is_table: false,
     };
-    let written = write_data(&mut io, &snap.temporary_data, stream, check).and_then(|done| {
-        let meta = snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
-        io.write_temporary(&snap.temporary_meta, &meta)?;
-        if io.read_all(&snap.temporary_meta)? == meta {
-            Ok(done)
-        } else {
-            Err(io.fail(format!("read back {}: not what was written", snap.temporary_meta)))
-        }
-    });
+    let written =
+        write_data(&mut io, &snap.temporary_data, stream, check).and_then(|(done, raw_sum)| {
+            let mut meta =
+                snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
+            if let Some(sum) = raw_sum {
+                snapshot::set_data_checksum(&mut meta, sum);
+            }
+            io.write_temporary(&snap.temporary_meta, &meta)?;
+            if io.read_all(&snap.temporary_meta)? == meta {
+                Ok(done)
+            } else {
+                Err(io.fail(format!("read back {}: not what was written", snap.temporary_meta)))
+            }
+        });
     match written {
         Ok((bytes, found)) => Ok((FinishedSnapshot { bytes, ..snap }, found)),
         Err(error) => {
@@ -184,13 +189,14 @@ fn free_name(header: &SnapshotHeader, listing: &[(String, u64)]) -> SnapshotName
     SnapshotName { term, index, time }
 }
 
-/// Streams the data file out, syncs it, and reads it back; returns its size and the findings.
+/// Streams the data file out, syncs it, and reads it back; returns its size and the findings, and its
+/// checksum if it has none of its own.
 fn write_data<D: Disk, T>(
     io: &mut Io<D>,
     name: &str,
     stream: impl FnOnce(&mut DataWriter<'_, D>) -> io::Result<()>,
     check: impl FnOnce(&mut dyn Read, u64) -> io::Result<T>,
-) -> Result<(u64, T), StorageError> {
+) -> Result<((u64, T), Option<u32>), StorageError> {
     let mut file = io.create(name)?;
     let mut writer =
         DataWriter { io, name, file: &mut file, chunk: Vec::new(), len: 0, synced: 0, sum: 0, failed: None };
@@ -202,7 +208,10 @@ fn write_data<D: Disk, T>(
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
     // Before it takes its final name: else a crash can leave that name with old or no bytes.
     io.sync(name, &mut file)?;
-    read_back(io, name, &file, (len, sum), check).map(|found| (len, found))
+    let mut format = [0; 8];
+    let is_raw = io.disk().read_at(&file, 0, &mut format).is_ok()
+        && snapshot::encode_payload_header(0).starts_with(&format);
+    read_back(io, name, &file, (len, sum), check).map(|found| ((len, found), is_raw.then_some(sum)))
 }
 
 /// Reads the whole file again: its bytes are those that were written, and `check` accepts them.

@@ -31,7 +31,7 @@ use crate::base::{Entry, Index, NodeId, Term};
 use crate::disk::Disk;
 use crate::format::metadata::Metadata;
 use crate::format::names;
-use crate::format::segment::{Before, batch_bytes, batch_data, encode_batch_head};
+use crate::format::segment::{Before, batch_bytes, batch_data, encode_batch_head, imitates_head};
 
 /// How large the buffer of encoded batches stays between appends.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -316,6 +316,9 @@ fn write_in_pieces<D: Disk>(
     batches: &[Vec<Entry>],
     buffer: &mut Vec<u8>,
 ) -> Result<(), StorageError> {
+    if in_parts(batches).any(|batch| imitates_head(batch_data(batch))) {
+        segment.write_heads(io, in_parts(batches))?;
+    }
     let mut at = segment.used;
     let mut flush = |buffer: &mut Vec<u8>| {
         let written = io.write_at(&segment.name, &mut segment.file, at, buffer);

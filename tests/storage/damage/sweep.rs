@@ -300,6 +300,11 @@ fn snapshots() {
 }
 
 #[test]
+fn uncompressed_snapshots() {
+    sweep("uncompressed snapshots", |voters| with_snapshots(Directory::new(Unset), voters, false), KILLED);
+}
+
+#[test]
 fn page_tables_and_their_page_file() {
     let expected =
         [Outcome::Whole, Outcome::Refused, Outcome::ReadRefused, Outcome::Lacking, Outcome::LastWrite];

@@ -2,6 +2,7 @@
 
 use dqlite::base::{Entry, EntryKind, Index, Payload, Term};
 use dqlite::disk::SimulatedDisk;
+use dqlite::disk::simulated::{Fault, Survival};
 use dqlite::format::segment::{Before, encode_batch};
 use dqlite::runtime::settings::MemorySetting::Unset;
 
@@ -72,6 +73,24 @@ fn values_that_look_like_batches_cause_no_refusal() {
         // Those in which the sectors of the value were written: the others have nothing to mistake.
         for files in torn(&[&[page_with(&value)]]).take(31) {
             check_start(&disk_of(&files));
+        }
+    }
+}
+
+#[test]
+fn a_value_that_is_exactly_the_next_batch_causes_no_refusal_after_any_power_failure() {
+    for number in 0.. {
+        let mut node = Directory::new(Unset);
+        node.write(&[Rows(512)]);
+        node.disk.fail_at(number, Fault::PowerOff);
+        let is_done = node.try_write(&[&[Rows(512)], &[page_with(&batches(5, &[Barrier]))]]).is_ok();
+        for seed in 0..100 {
+            let disk = node.disk.fork(seed);
+            disk.crash(Survival::Torn);
+            check_start(&disk);
+        }
+        if is_done {
+            return;
         }
     }
 }

@@ -293,9 +293,10 @@ fn check_cut(run: &Run, left: &SimulatedDisk, goes_on: bool) -> Result<(), Strin
     for auto_recovery in [true, false] {
         let left = left.fork(1);
         let loaded = run.check_loaded(&left, auto_recovery)?;
-        // The remains of a power failure are never taken for damage, and nothing that it tore was
-        // acknowledged.
-        let kept = |name: &String| name.starts_with("corrupt-") || name.starts_with("lacking-");
+        // The remains of a power failure are never taken for damage. Only the bytes of a torn write are kept.
+        let kept = |name: &String| {
+            name.starts_with("corrupt-") && !name.contains("-open-") || name.starts_with("lacking-")
+        };
         if let Some(kept) = names(&left).into_iter().find(kept) {
             return Err(format!("{kept}: no damage expected"));
         }

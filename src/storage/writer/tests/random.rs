@@ -169,7 +169,8 @@ impl World {
 
     fn set_metadata(&mut self) -> Result<(), StorageError> {
         self.term += self.below(2);
-        let (term, vote) = (self.term, self.below(3));
+        // A vote is never taken back within its term.
+        let (term, vote) = (self.term, self.below(3).max((self.term <= self.metadata.1).into()));
         self.told.push(format!("metadata {term} {vote}"));
         let done = self.writer.set_metadata(Term(term), NodeId(vote));
         let after = (self.metadata.0 + 1, term, vote);
