@@ -13,9 +13,6 @@ use crate::pages::{Database, Version, View};
 /// Limit for counted failure codes; further ones count as code 0. There are far fewer.
 const CODES_MAX: usize = 128;
 
-/// Limit for databases in the metrics: clients choose the names, and thousands would bury the rest.
-pub const DATABASES_MAX: usize = 256;
-
 /// Counters of the core.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
@@ -166,7 +163,7 @@ impl Core {
         let (consensus, counters) = (&self.consensus, &self.counters);
         let configuration = consensus.configuration();
         let (commits, commit_latency) = self.proposer.committed();
-        let databases = self.databases.iter().take(DATABASES_MAX);
+        let databases = self.databases.iter();
         let pinned = databases.map(|(_, it)| (Arc::clone(&it.database), it.database.pin(View::Committed)));
         NodeStats {
             id: self.config.consensus.id,

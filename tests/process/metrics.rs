@@ -219,6 +219,20 @@ fn the_checksum_of_a_database_changes_with_it_and_only_then() {
 }
 
 #[test]
+fn each_of_many_databases_has_its_checksum() {
+    let node = node(&own_address());
+    for number in 0..300 {
+        Client::with_database(node.address(), &format!("model-{number}")).exec("CREATE TABLE t(a)", &[]).ok();
+    }
+    let count = |path: &str, metric: &str| {
+        let page = ask(TcpStream::connect(address(&node)).unwrap(), path);
+        page.lines().filter(|line| line.starts_with(metric)).count()
+    };
+    assert_eq!(count("/checksums", "dqlite_database_checksum{"), 300);
+    assert_eq!(count("/metrics", "dqlite_database_bytes{"), 256);
+}
+
+#[test]
 fn the_checksum_of_one_node_is_never_told_for_another_of_the_same_id() {
     // Each the first of its own cluster, and both with as many versions.
     let name = format!("dqlite-checksums-{}", std::process::id());

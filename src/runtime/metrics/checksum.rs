@@ -3,7 +3,7 @@
 //! A checksum reads the whole database. It is computed only on request, never on the loop thread, and again
 //! only after the database has changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -44,8 +44,8 @@ impl Checksums {
             };
             found.push((database.name(), sum));
         }
-        self.known
-            .retain(|instance, _| databases.iter().any(|(database, _)| database.instance() == *instance));
+        let present: BTreeSet<u64> = databases.iter().map(|(database, _)| database.instance()).collect();
+        self.known.retain(|instance, _| present.contains(instance));
         Some(found)
     }
 

@@ -29,6 +29,9 @@ use text::Exposition;
 /// Time limit for the event loop's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Databases whose size is in the metrics: clients choose the names, and thousands would bury the rest.
+const DATABASE_SIZES_MAX: usize = 256;
+
 /// Counters and histograms of one node that do not need the event loop.
 #[derive(Debug)]
 pub struct Meters {
@@ -152,7 +155,7 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
     ] {
         page.add(name, node, value);
     }
-    for (database, version) in &stats.databases {
+    for (database, version) in stats.databases.iter().take(DATABASE_SIZES_MAX) {
         let name = String::from_utf8_lossy(database.name());
         let labels: &[(&str, &str)] = &[("node", id), ("database", &name)];
         page.add("dqlite_database_bytes", labels, version.bytes());
