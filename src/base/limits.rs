@@ -124,13 +124,21 @@ pub const STATEMENT_CACHE_BYTES_MAX: usize = 64 << 10;
 /// Statements kept per connection for reuse.
 pub const STATEMENT_CACHE_COUNT_MAX: usize = 32;
 
-/// The stack of threads that run SQL, in bytes: the usual one of C programs, on which SQLite's limits for
-/// recursion rely. A pattern of 25,000 wildcards takes 3.1 MiB.
-pub const SQL_STACK_BYTES: usize = 8 << 20;
+/// The stack of threads that run SQL, in bytes. Only the part that was used takes memory. Beside
+/// [`SQL_STACK_COMPILING_MAX`] it holds four times [`SQL_NESTING_MAX`] levels of up to 500 bytes: a statement on a
+/// temporary view of a view of a table with generated columns. A pattern of 25,000 wildcards takes 3.1 MiB.
+pub const SQL_STACK_BYTES: usize = 32 << 20;
 
-/// The used part of it up to which SQLite may begin to compile another trigger, cascade or subquery; beyond,
-/// the statement is refused. The rest is for recursion without a check.
+/// The used part of it up to which SQLite may begin to compile another trigger, cascade or subquery, or to run
+/// a statement of a virtual table; beyond, the statement is refused. The rest is for recursion without a check.
 pub const SQL_STACK_COMPILING_MAX: usize = 4 << 20;
+
+/// The nesting depth of a statement, a trigger, a table's generated columns, or a view with the views that it
+/// reads; more is refused with code 18. An operator counts 1 and a query 9, so 1,000 chained queries fit.
+pub const SQL_NESTING_MAX: usize = 10_000;
+
+/// The depth of one expression: SQLite's usual limit, whatever it was built with.
+pub const SQL_EXPRESSION_DEPTH_MAX: u16 = 1000;
 
 /// Texts of statements whose usual duration the node remembers; with more it begins anew.
 pub const STATEMENT_COSTS_MAX: usize = 4096;

@@ -14,6 +14,7 @@ use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
 use super::hooks::{self, Shared};
+use super::recursion::Guard;
 use super::rules;
 use super::stmt::{Statements, StmtId};
 use super::{ValueRef, threads};
@@ -46,6 +47,7 @@ impl Default for ConnOptions {
 pub struct Conn {
     pub(super) db: NonNull<ffi::sqlite3>,
     pub(super) statements: Statements,
+    pub(super) guard: Guard,
     /// The callbacks point to it: dropped after the connection is closed.
     shared: Arc<Shared>,
 }
@@ -128,13 +130,15 @@ impl Conn {
         };
         // From here on dropping `conn` closes the handle.
         let shared = Arc::new(Shared::new(db.as_ptr()));
-        let mut conn = Self { db, statements: Statements::default(), shared };
+        let mut conn = Self { db, statements: Statements::default(), guard: Guard::default(), shared };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());
         }
         // SAFETY: the handle is open.
         unsafe { ffi::sqlite3_extended_result_codes(conn.db.as_ptr(), 1) };
+        conn.install_guard()?;
         conn.configure(options)?;
+        conn.guard_against_clients();
         // SAFETY: the connection is open, and `shared` is dropped after it is closed.
         unsafe { hooks::install(conn.db.as_ptr(), Arc::as_ptr(&conn.shared)) }?;
         // SAFETY: the connection is open.

@@ -5,6 +5,8 @@ use std::ffi::c_int;
 
 use libsqlite3_sys as ffi;
 
+use super::nesting::Dropped;
+
 /// The reported effects of one statement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Heard {
@@ -13,6 +15,8 @@ pub(super) struct Heard {
     pub(super) indexes: bool,
     /// It is a VACUUM. SQLite does not report that: the text tells.
     pub(super) vacuums: bool,
+    /// What it drops. The text tells that too, since it must be known before SQLite reads the schema.
+    pub(super) dropped: Option<Dropped>,
     /// It goes back to a savepoint.
     pub(super) goes_back: bool,
 }

@@ -9,6 +9,8 @@ mod heard;
 mod hooks;
 pub mod lock;
 pub mod memory;
+mod nesting;
+mod recursion;
 mod rules;
 mod stmt;
 pub mod threads;
@@ -17,7 +19,7 @@ mod value;
 pub use codes::SqlError;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
 pub use heard::Boundary;
-pub use rules::set_stack;
+pub use recursion::set_stack;
 pub use stmt::{Prepared, Step, StmtId};
 pub use value::{Value, ValueRef};
 

@@ -4,15 +4,14 @@
 //! without any protection: a client that writes the schema may call the same functions directly.
 #![expect(unsafe_code, reason = "configures SQLite, which calls the authorizer")]
 
-use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
-use std::ptr::{self, null_mut};
+use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 use libsqlite3_sys as ffi;
 
 use super::codes::SqlError;
-use super::heard;
+use super::{heard, recursion};
 use crate::base::limits;
 
 /// Switches of a connection. `DEFENSIVE` keeps the schema table, shadow tables of virtual tables and raw
@@ -26,7 +25,7 @@ const SWITCHES: [(c_int, c_int); 3] = [
 /// SQLite's usual limits for recursion, whatever it was built with, and no threads of its own: files of the
 /// VFS are used by one thread at a time.
 const LIMITS: [(c_int, c_int); 5] = [
-    (ffi::SQLITE_LIMIT_EXPR_DEPTH, 1000),
+    (ffi::SQLITE_LIMIT_EXPR_DEPTH, limits::SQL_EXPRESSION_DEPTH_MAX as c_int),
     (ffi::SQLITE_LIMIT_COMPOUND_SELECT, 500),
     (ffi::SQLITE_LIMIT_TRIGGER_DEPTH, 1000),
     (ffi::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 50_000),
@@ -161,29 +160,6 @@ pub(super) unsafe fn impose(db: *mut ffi::sqlite3) -> Result<(), SqlError> {
     }
 }
 
-thread_local! {
-    /// The address below which SQLite must not begin to compile anything more; 0 where the stack is unknown.
-    static STACK_FLOOR: Cell<usize> = const { Cell::new(0) };
-}
-
-/// Sets the stack size of the calling thread, which has hardly begun. SQLite compiles a trigger within the
-/// statement that fires it, and so on, without a limit. It calls the authorizer for each.
-pub fn set_stack(bytes: usize) {
-    let usable = bytes.min(limits::SQL_STACK_COMPILING_MAX);
-    STACK_FLOOR.set(stack_address().saturating_sub(usable));
-}
-
-/// Stacks grow downwards on all systems that this library supports.
-fn is_deep() -> bool {
-    stack_address() < STACK_FLOOR.get()
-}
-
-#[inline(never)]
-fn stack_address() -> usize {
-    let here = 0_u8;
-    ptr::from_ref(std::hint::black_box(&here)).addr()
-}
-
 fn pragma_verdict(name: &[u8], sets: bool) -> c_int {
     let is = |other: &[u8]| name.eq_ignore_ascii_case(other);
     let rule = PRAGMAS.iter().find(|(_, names)| names.iter().any(|other| is(other.as_bytes())));
@@ -204,7 +180,7 @@ pub(super) fn is_known_pragma(name: &[u8], known: &[Vec<u8>]) -> bool {
 }
 
 fn verdict(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) -> c_int {
-    if is_deep() {
+    if recursion::refuses(action) {
         return ffi::SQLITE_DENY;
     }
     let refused = match action {

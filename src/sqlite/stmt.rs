@@ -10,7 +10,7 @@ use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
 use super::heard::{self, Boundary, Heard};
-use super::{Conn, ValueRef, threads};
+use super::{Conn, ValueRef, nesting, threads};
 use crate::base::{limits, memory};
 
 /// A statement of one connection, valid until it is finalized.
@@ -98,7 +98,7 @@ impl Conn {
     /// of a long text one by one puts one there.
     ///
     /// # Errors
-    /// [`SqlError`] when the text does not compile, or the authorizer refuses it.
+    /// [`SqlError`] when the text does not compile, is nested too deeply, or the authorizer refuses it.
     pub fn prepare(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         let text = sql.strip_suffix(b"\0").unwrap_or(sql);
         if cached && let Some((statement, tail)) = self.statements.take_cached(text) {
@@ -108,30 +108,22 @@ impl Conn {
         let Ok(length) = c_int::try_from(sql.len()) else {
             return Err(SqlError::new(codes::TOOBIG, "string or blob too big"));
         };
-        let _of_an_earlier_one = heard::take();
+        nesting::check(sql, || "the statement".to_owned()).map_err(|refused| refused.error)?;
+        let (dropped, _of_an_earlier_one) = (nesting::dropped(sql), heard::take());
         let (mut raw, mut end) = (ptr::null_mut(), ptr::null());
-        let start = sql.as_ptr().cast::<c_char>();
-        let mut compile = || {
+        let (start, flags) = (sql.as_ptr().cast::<c_char>(), ffi::SQLITE_PREPARE_PERSISTENT);
+        let mut compile = |conn: &Self| {
+            let db = conn.db.as_ptr();
             // SAFETY: the handle is open, the text has this length, and both results have a place.
-            unsafe {
-                ffi::sqlite3_prepare_v3(
-                    self.db.as_ptr(),
-                    start,
-                    length,
-                    ffi::SQLITE_PREPARE_PERSISTENT,
-                    &raw mut raw,
-                    &raw mut end,
-                )
-            }
+            let code =
+                unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
+            if code == ffi::SQLITE_OK { Ok(()) } else { Err(conn.last_error()) }
         };
-        let mut code = compile();
-        if code == ffi::SQLITE_INTERRUPT {
+        match self.guarded(dropped, &mut compile) {
             // An interrupt stops running statements. Perhaps there is no statement at all, but a long comment
             // after the last one.
-            code = compile();
-        }
-        if code != ffi::SQLITE_OK {
-            return Err(self.last_error());
+            Err(error) if error.code == codes::INTERRUPT => self.guarded(dropped, compile)?,
+            compiled => compiled?,
         }
         // The end lies within the text, or is null when there was none to look at.
         let tail = if end.is_null() { text.len() } else { end.addr().saturating_sub(start.addr()) };
@@ -141,7 +133,8 @@ impl Conn {
         let followed = text.get(tail).is_some_and(|next| *next != 0);
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
-        let heard = Heard { vacuums: first_word(sql).eq_ignore_ascii_case(b"VACUUM"), ..heard::take() };
+        let heard =
+            Heard { vacuums: first_word(sql).eq_ignore_ascii_case(b"VACUUM"), dropped, ..heard::take() };
         let text = text.map(Box::from);
         Ok(Prepared { id: Some(self.statements.insert(Statement { raw, text, followed, heard })), tail })
     }
@@ -325,12 +318,13 @@ impl Conn {
     pub fn step(&mut self, id: StmtId) -> Result<Step, SqlError> {
         let _guard = threads::enter();
         let raw = self.raw(id).ok_or_else(no_statement)?;
+        let dropped = self.heard(id).and_then(|heard| heard.dropped);
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
-        match unsafe { ffi::sqlite3_step(raw) } {
+        self.guarded(dropped, |conn| match unsafe { ffi::sqlite3_step(raw) } {
             ffi::SQLITE_ROW => Ok(Step::Row),
             ffi::SQLITE_DONE => Ok(Step::Done),
-            _ => Err(self.last_error()),
-        }
+            _ => Err(conn.last_error()),
+        })
     }
 
     /// A value of the current row; NULL when there is no row or no such column.

@@ -1,5 +1,7 @@
 //! Connections on a private database in memory: tests that need no replication.
 
+mod recursion;
+
 use libsqlite3_sys as ffi;
 
 use super::{Conn, ConnOptions, SqlError, Step, StmtId, Value, ValueRef, rules};

@@ -11,6 +11,7 @@ mod flood;
 mod garbage;
 mod host;
 mod memory;
+mod nesting;
 mod peers;
 mod shortage;
 mod sql;

@@ -16,7 +16,7 @@ use crate::codec::client::{Failure, OwnedParams, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
 use crate::pages::{Database, View, WriterId};
 use crate::session::{Reply, Sql};
-use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, threads};
+use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, codes, threads};
 use crate::vfs::{ClientFile, Control};
 
 pub use crate::engine::jobs::Progress;
@@ -290,8 +290,12 @@ impl SqlConn {
         self.set_prepare_view(View::Committed);
         // Tables in the text may have been dropped since it was compiled. Within a transaction the
         // compilation would be the first read; there the error shows when the statement runs.
-        if !self.conn.in_transaction() {
-            self.check_schema().map_err(statement::failure_of)?;
+        if !self.conn.in_transaction()
+            && let Err(error) = self.check_schema()
+            // A schema that is too deep still lets a DROP compile; other statements get this error again.
+            && error.code != codes::TOOBIG
+        {
+            return Err(statement::failure_of(error));
         }
         let prepared = self.compile(sql, false).map_err(statement::failure_of)?;
         let Some(id) = prepared.id else { return Err(failure::EMPTY_STATEMENT) };
