@@ -1,5 +1,7 @@
 //! Inspection: what a node would start with in a data directory. Repairs happen in memory, so nothing changes there.
 
+mod scratch;
+
 use std::ffi::CStr;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +13,10 @@ use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
 use crate::format::names::{LOCK, PAGES};
 use crate::pages::{Database, PageError, StoredPage, View};
 use crate::runtime::os::clock;
-use crate::runtime::snapshot::pages::SnapshotPages;
+use crate::runtime::snapshot::check;
 use crate::runtime::snapshot::replay::replay;
 use crate::storage::loader::{self, LoadOptions, Loaded};
+use scratch::{Scratch, discarding_store};
 
 /// Damaged pages that are named one by one.
 const DAMAGED_PAGES_MAX: usize = 20;
@@ -64,20 +67,38 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
         return Err(format!("{held}: a node that runs tells its state itself"));
     }
     let id = if id == NodeId(0) { only_voter(&disk).unwrap_or(id) } else { id };
-    let mut disk = Overlay::new(disk);
-    let pages = SnapshotPages::new(None);
+    let (mut disk, mut loaded) = load(&disk, id, Scratch::default())?;
+    let has_table = loaded.snapshot.as_ref().is_some_and(|snapshot| snapshot.is_table);
+    let (before, found) =
+        loaded.snapshot.take().map_or((Index(0), Vec::new()), |it| (it.meta.index, it.databases));
+    let slot = |page: &StoredPage| if let StoredPage::Evicted(address) = page { address.slot() } else { 0 };
+    let last_slot = found.iter().flat_map(|database| &database.pages).map(slot).max().unwrap_or(0);
+    let store = discarding_store();
+    // So a later slot has a page of the log.
+    let _of_the_snapshot = store.reserve(1..=last_slot);
+    let databases = found.into_iter().map(|found| check::database(&found)).collect::<Result<Vec<_>, _>>()?;
+    databases.iter().for_each(|database| store.attach(database));
+    let entries = (before.next(), loaded.last_index);
+    let databases = replay(&mut disk, databases, entries, Some(&store), &AtomicBool::new(false))?;
+    describe(&loaded, &databases, report);
+    if has_table { check_pages(&mut disk, &databases, last_slot, report) } else { Ok(()) }
+}
+
+/// Loads the directory as a start does. Returns it with its repairs.
+fn load(
+    below: &RealDisk,
+    id: NodeId,
+    pages: Scratch,
+) -> Result<(Overlay<RealDisk>, Loaded<StoredPage>), String> {
+    let mut disk = Overlay::new(below.clone());
     let loaded =
         loader::load_with(&mut disk, &options(id), &|image| pages.add(image), &|found| pages.check(found));
-    let mut loaded = loaded.map_err(|error| error.to_string())?;
-    let has_table = loaded.snapshot.as_ref().is_some_and(|snapshot| snapshot.is_table);
-    let (before, databases) = match loaded.snapshot.take() {
-        Some(snapshot) => (snapshot.meta.index, pages.databases(&snapshot.databases)?),
-        None => (Index(0), Vec::new()),
-    };
-    let databases =
-        replay(&mut disk, databases, (before.next(), loaded.last_index), None, &AtomicBool::new(false))?;
-    describe(&loaded, &databases, report);
-    if has_table { check_pages(&mut disk, &databases, report) } else { Ok(()) }
+    if pages.missed_pages() {
+        drop((disk, loaded));
+        return load(below, id, Scratch::with_file()?);
+    }
+    pages.finish()?;
+    Ok((disk, loaded.map_err(|error| error.to_string())?))
 }
 
 fn options(id: NodeId) -> LoadOptions {
@@ -90,10 +111,11 @@ fn only_voter(disk: &RealDisk) -> Option<NodeId> {
     voters.next().filter(|_| voters.next().is_none()).map(|voter| voter.id)
 }
 
-/// Reads all pages that the databases have in the page file, which a start does not.
+/// Reads all pages that the databases have in the page file, up to `last_slot`, which a start does not.
 fn check_pages<D: Disk>(
     disk: &mut D,
     databases: &[Arc<Database>],
+    last_slot: u32,
     report: &mut impl FnMut(Subject, String),
 ) -> Result<(), String> {
     let file = disk.open(PAGES).map_err(|error| format!("open {PAGES}: {error}"))?;
@@ -101,7 +123,7 @@ fn check_pages<D: Disk>(
     for database in databases {
         let version = database.pin(View::Committed);
         let evicted = (1..=version.n_pages()).map(PageNo).filter_map(|no| Some((no, version.address(no)?)));
-        let mut evicted: Vec<_> = evicted.collect();
+        let mut evicted: Vec<_> = evicted.filter(|(_, address)| address.slot() <= last_slot).collect();
         evicted.sort_unstable_by_key(|(_, address)| address.slot());
         for (no, address) in evicted {
             let read = disk.read_at(&file, slot_offset(address.slot()), &mut image);

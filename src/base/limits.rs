@@ -118,6 +118,9 @@ pub const WRITE_BYTES_MAX: usize = 4 << 20;
 /// The length of an encoded configuration in a snapshot's metadata, in bytes.
 pub const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
 
+/// Bytes of pages that an inspection of a data directory keeps in memory, once for the snapshot and once for the log.
+pub const INSPECTION_BYTES: usize = 8 << 20;
+
 /// Bytes of prepared statements' text kept per connection for reuse, and how many statements.
 pub const STATEMENT_CACHE_BYTES_MAX: usize = 64 << 10;
 

@@ -22,3 +22,4 @@ mod tests;
 pub use client_file::{ClientFile, CommitError};
 pub use control::{Control, Staged, set_yield_hook, while_staging, with_binding};
 pub use register::{VFS_NAME, register};
+pub use temp::unlinked_file;

@@ -304,7 +304,10 @@ fn free_beside(file: &File) -> io::Result<u64> {
 }
 
 /// A file without a name, in the first of SQLite's usual directories that takes one.
-fn unlinked_file() -> io::Result<File> {
+///
+/// # Errors
+/// None of them does.
+pub fn unlinked_file() -> io::Result<File> {
     let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
     let usual = ["/var/tmp", "/tmp", "."].into_iter().map(PathBuf::from);
     let mut outcome = Err(io::ErrorKind::NotFound.into());

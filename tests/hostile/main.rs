@@ -10,6 +10,7 @@ mod support;
 mod flood;
 mod garbage;
 mod host;
+mod inspection;
 mod memory;
 mod nesting;
 mod peers;

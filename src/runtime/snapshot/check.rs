@@ -33,7 +33,11 @@ pub fn check(snapshot: &LoadedSnapshot) -> Result<(), String> {
     check_with(snapshot, &|image| Ok(Arc::clone(image)))
 }
 
-pub(super) fn check_with<P>(snapshot: &LoadedSnapshot<P>, read: &ReadPage<'_, P>) -> Result<(), String> {
+/// As [`check`], for pages that `read` fetches.
+///
+/// # Errors
+/// The name of the database, and the damage.
+pub fn check_with<P>(snapshot: &LoadedSnapshot<P>, read: &ReadPage<'_, P>) -> Result<(), String> {
     if snapshot.has_checksum {
         return Ok(());
     }
