@@ -20,6 +20,20 @@ pub const ROWS_MESSAGE_BYTES: usize = 4096;
 /// the answer is sent. Room for an interrupt behind any usual pipeline.
 pub const CLIENT_PIPELINE_BYTES_MAX: usize = 1 << 20;
 
+/// Connections of a node on which a database may be opened; on further ones OPEN fails with code 14. Each takes 50 KiB.
+pub const CONNECTIONS_MAX: usize = 65_536;
+
+/// File descriptors below the limit of the process that such connections leave free, or a quarter of the limit where
+/// that is less. They are for the log, snapshots, other nodes and the program itself.
+pub const RESERVED_DESCRIPTORS: u64 = 128;
+
+/// Connections beyond these two limits, which may be those of other nodes or ask about the cluster. With more, the
+/// oldest is closed. Under a low limit for descriptors they get an eighth of the reserve.
+pub const OVERFLOW_CONNECTIONS_MAX: usize = 16;
+
+/// Prepared statements of one connection; one more fails with code 18 until the client finalizes some.
+pub const PREPARED_STATEMENTS_MAX: u32 = 65_536;
+
 /// Silence after which a connection is probed. It costs a packet a minute. Without it, machines that vanished
 /// would keep their descriptors, and transactions, for ever.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@
 use crate::base::{NodeId, Role, memory};
 use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
-    NOT_LEADER, REQUEST_TYPE,
+    NOT_LEADER, REQUEST_TYPE, too_many_statements,
 };
 use crate::codec::client::pages::{PagesError, PagesRequest};
 use crate::codec::client::request::{OPEN_FOLLOWER_READS, asks_for_nulls};
@@ -27,6 +27,8 @@ pub(super) struct Client {
     pub(super) database: Option<Statements>,
     /// The client's OPEN requested follower reads.
     pub(super) follower_reads: bool,
+    /// The answer to each OPEN, if the connection is beyond the limit for clients.
+    pub(super) refusal: Option<Failure>,
 }
 
 /// The request that the node is processing, as far as its reply depends on it.
@@ -160,6 +162,7 @@ impl Client {
         if self.database.is_some() {
             return Err(ALREADY_OPEN);
         }
+        self.refusal.clone().map_or(Ok(()), Err)?;
         Ok(Next::Ask(
             RequestKind::Open { follower_reads },
             SessionEvent::Open { name: name.to_vec(), follower_reads, nulls },
@@ -167,7 +170,7 @@ impl Client {
     }
 
     fn prepare(&mut self, schema: Schema, db: u64, sql: &[u8]) -> Result<Next, Failure> {
-        let stmt = self.statements(db)?.next_id();
+        let stmt = self.statements(db)?.next_id().ok_or_else(too_many_statements)?;
         let event = SessionEvent::Sql(Sql::Prepare { schema, stmt, sql: copied(sql)? });
         Ok(Next::Ask(RequestKind::Prepare { schema, stmt }, event))
     }

@@ -1,7 +1,7 @@
 //! Session: the state machine of one client connection.
 
 use crate::base::limits::{CLIENT_PIPELINE_BYTES_MAX, CLIENT_REQUEST_BYTES_MAX};
-use crate::codec::client::failure::NO_MEMORY;
+use crate::codec::client::failure::{self, NO_MEMORY};
 use crate::codec::client::{
     FrameReader, PROTOCOL_LEGACY, PROTOCOL_VERSION, Request, RequestError, Response, request,
 };
@@ -127,6 +127,11 @@ impl Session {
     /// statements are gone. The current request still needs its reply.
     pub fn handle_database_closed(&mut self) {
         (self.client.database, self.client.follower_reads) = (None, false);
+    }
+
+    /// The node has too many connections: OPEN fails with this text from now on.
+    pub fn refuse_open(&mut self, reason: String) {
+        self.client.refusal = Some(failure::too_many_connections(reason));
     }
 
     /// Whether to read from the socket. False only if the client sent many bytes before its replies.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::limits::PREPARED_STATEMENTS_MAX;
+
 /// The ids in use.
 #[derive(Debug, Default)]
 pub(super) struct Statements {
@@ -12,9 +14,9 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    /// The id of the next statement.
-    pub(super) fn next_id(&self) -> u32 {
-        self.holes.first().copied().unwrap_or(self.end)
+    /// The id of the next statement; `None` while the most statements are in use.
+    pub(super) fn next_id(&self) -> Option<u32> {
+        self.holes.first().copied().or((self.end < PREPARED_STATEMENTS_MAX).then_some(self.end))
     }
 
     /// Marks `id`, which [`Statements::next_id`] returned, as used.

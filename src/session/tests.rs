@@ -257,6 +257,25 @@ fn a_statement_gets_the_lowest_free_id_and_only_when_it_is_prepared() {
 }
 
 #[test]
+fn a_statement_beyond_the_limit_is_refused_until_one_is_finalized() {
+    let mut client = Client::with_database();
+    let prepared = |client: &mut Client| {
+        client.send(&[prepare(Schema::V0)]);
+        assert_eq!(client.events().len(), 1);
+        client.session.handle_reply(Reply::Prepared { params: 0, tail: 8 });
+        client.written();
+    };
+    (0..crate::base::limits::PREPARED_STATEMENTS_MAX).for_each(|_| prepared(&mut client));
+    assert_eq!(client.answer(prepare(Schema::V0)), refusal(&failure::too_many_statements()));
+    client.send(&[Request::Finalize { db: 0, stmt: 7 }]);
+    client.events();
+    client.session.handle_reply(Reply::Empty);
+    client.written();
+    prepared(&mut client);
+    assert_eq!(client.answer(prepare(Schema::V0)), refusal(&failure::too_many_statements()));
+}
+
+#[test]
 fn the_next_request_is_read_only_when_the_last_byte_of_the_answer_is_written() {
     let mut client = Client::new();
     client.send(&[Request::Leader, INTERRUPT, Request::Describe { format: 0 }]);

@@ -54,6 +54,16 @@ impl Host {
         client
     }
 
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Sets the limit of the process for descriptors.
+    pub fn limit_descriptors(&self, count: u64) {
+        let limit = Rlimit { current: Some(count), maximum: Some(count) };
+        prlimit(Pid::from_raw(self.process.id().cast_signed()), Resource::Nofile, limit).unwrap();
+    }
+
     /// A path outside of the data directory.
     pub fn elsewhere(&self, name: &str) -> String {
         self.place.path().join("elsewhere").join(name).to_str().unwrap().to_owned()

@@ -7,6 +7,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod connections;
 mod flood;
 mod garbage;
 mod host;

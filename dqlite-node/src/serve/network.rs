@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::pin::pin;
 use std::sync::mpsc::sync_channel;
@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use dqlite_wire::tls::{Identity, explained};
 use dqlite_wire::{prepare, with_port};
+use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, copy, split};
 use tokio::net::unix::OwnedReadHalf;
@@ -37,6 +38,12 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Clients in their handshake. One more replaces the oldest: a real one needs milliseconds.
 const HANDSHAKES_MAX: usize = 512;
+
+/// The file descriptors below the limit of the process that the library reserves for its log and for other nodes.
+const RESERVED_DESCRIPTORS: u64 = 128;
+
+/// Clients in their handshake once new ones get such descriptors.
+const RESERVED_HANDSHAKES_MAX: usize = 16;
 
 /// How long the other side may take to receive the rest of a connection that the library has closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -201,7 +208,8 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
     loop {
         let accepted = listener.accept().await;
         handshakes.retain(|handshake| !handshake.is_finished());
-        if (accepted.is_err() || handshakes.len() >= HANDSHAKES_MAX)
+        let most = |tcp: &TcpStream| handshakes_max(tcp.as_raw_fd(), getrlimit(Resource::Nofile).current);
+        if !accepted.as_ref().is_ok_and(|(tcp, _)| handshakes.len() < most(tcp))
             && let Some(oldest) = handshakes.pop_front()
         {
             oldest.abort();
@@ -227,6 +235,16 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             });
         });
         handshakes.push_back(handshake.abort_handle());
+    }
+}
+
+/// How many handshakes may be under way when a client has got this descriptor, which was the lowest free one.
+fn handshakes_max(descriptor: i32, limit: Option<u64>) -> usize {
+    let first_reserved = limit.map_or(u64::MAX, |limit| limit - RESERVED_DESCRIPTORS.min(limit / 4));
+    if u64::from(descriptor.unsigned_abs()) < first_reserved {
+        HANDSHAKES_MAX
+    } else {
+        RESERVED_HANDSHAKES_MAX
     }
 }
 
@@ -321,6 +339,12 @@ mod tests {
     use tokio::time::timeout;
 
     use super::{CONNECT_TIMEOUT, FAILURES_MAX, Inside, Network, SockRef, TcpListener, connect_any, relay};
+
+    #[test]
+    fn silent_clients_do_not_take_the_descriptors_that_the_library_reserves() {
+        let most = |descriptor, limit| super::handshakes_max(descriptor, limit);
+        assert_eq!([most(895, Some(1024)), most(896, Some(1024)), most(896, None)], [512, 16, 512]);
+    }
 
     #[test]
     fn a_silent_address_does_not_hide_the_next_one() {

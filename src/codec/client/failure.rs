@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::base::limits::PREPARED_STATEMENTS_MAX;
+
 /// A failure answer: a SQLite result code (extended) or one of the protocol's own, and a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
@@ -97,6 +99,21 @@ table! {
     NO_MEMORY = 7 "out of memory";
     /// An answer longer than a message can be.
     TOO_BIG = 18 "string or blob too big";
+}
+
+/// The error for an OPEN on a connection beyond the limit that `reason` names.
+#[must_use]
+pub fn too_many_connections(reason: String) -> Failure {
+    Failure::new(14, reason)
+}
+
+/// The error for one prepared statement too many.
+#[must_use]
+pub fn too_many_statements() -> Failure {
+    let text = format!(
+        "too many prepared statements: a connection has at most {PREPARED_STATEMENTS_MAX}; finalize some"
+    );
+    Failure::new(18, text)
 }
 
 /// The error for a database name that is not created: C nodes that met it in the log would die for good.

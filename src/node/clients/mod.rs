@@ -9,6 +9,7 @@ pub(in crate::node) mod dump;
 pub(in crate::node) mod follower_reads;
 pub(in crate::node) mod linearizable_reads;
 mod output;
+mod overflow;
 pub mod pages;
 pub mod reader_limits;
 pub mod report;

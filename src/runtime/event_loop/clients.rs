@@ -1,6 +1,6 @@
 //! Client sockets, and where each client's SQL connection is.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use crate::base::limits::FLUSH_PER_TURN_BYTES;
 use crate::engine::ConnectionId;
 use crate::node::Core;
 use crate::node::logged::Logged;
+use crate::runtime::net::admission::Overflow;
 use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, Stream, WriteOutcome};
 use crate::runtime::peers::Peers;
 use crate::runtime::sql::SqlConn;
@@ -31,6 +32,9 @@ const PARTS_PER_WRITE: usize = 64;
 
 /// Fewer bytes than this are not counted until the end of the iteration.
 const MUCH_BYTES: usize = 16 << 10;
+
+/// Bytes per read of an overflow connection: a peer's first request is shorter.
+const FIRST_REQUEST_BYTES: usize = 8 << 10;
 
 /// Where a client's SQL connection is.
 pub(super) enum SqlOwner {
@@ -55,6 +59,8 @@ pub struct Sockets {
     pub(super) flushed: BTreeMap<ConnectionId, usize>,
     /// Sockets that may hold bytes which their sessions did not want yet.
     unread: BTreeSet<ConnectionId>,
+    /// Connections beyond the limit for clients, oldest first. Some may be closed, or those of peers by now.
+    overflow: VecDeque<ConnectionId>,
     /// When to retry after `accept` failed.
     pub(super) accept_again: Option<Time>,
     pub(super) space_requests: SpaceRequests,
@@ -133,18 +139,36 @@ impl EventLoop {
     }
 
     pub(super) fn accept(&mut self) {
-        let Some(acceptor) = &self.acceptor else { return };
         let now = self.clock.now();
-        loop {
+        while let Some(acceptor) = &self.acceptor {
             match acceptor.accept() {
-                Ok(Some(stream)) => {
-                    let place = self.sockets.next_place(&self.peers);
-                    if let Err(error) = self.sockets.add(stream, place, &self.registry, &mut self.core) {
-                        self.sockets.logged.warn(&format!("a client could not be accepted: {error}"), now);
-                    }
-                }
+                Ok(Some(stream)) => self.admit(stream, now),
                 Ok(None) => return,
                 Err(error) => return self.sockets.handle_accept_failed(&error, now),
+            }
+        }
+    }
+
+    fn admit(&mut self, stream: Stream, now: Time) {
+        let overflow = Overflow::of(&stream, self.sockets.connections.len());
+        let place @ (conn, _) = self.sockets.next_place(&self.peers);
+        if let Err(error) = self.sockets.add(stream, place, &self.registry, &mut self.core) {
+            return self.sockets.logged.warn(&format!("a client could not be accepted: {error}"), now);
+        }
+        let Some(Overflow { reason, kept_max }) = overflow else { return };
+        self.sockets.logged.warn(&format!("new clients are refused: {reason}"), now);
+        self.core.handle_overflow(conn, reason);
+        let Sockets { overflow, connections, .. } = &mut self.sockets;
+        overflow.retain(|conn| connections.contains_key(conn) && !self.core.is_peer(*conn));
+        overflow.push_back(conn);
+        while self.sockets.overflow.len() > kept_max
+            && let Some(oldest) = self.sockets.overflow.pop_front()
+        {
+            // Many connections may have been accepted since the last poll: a peer's request may be waiting.
+            self.read(oldest, &mut [0; FIRST_REQUEST_BYTES], false, now);
+            if !self.core.is_peer(oldest) {
+                self.flush(oldest, now);
+                self.drop_socket(oldest, now);
             }
         }
     }

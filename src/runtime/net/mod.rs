@@ -1,6 +1,7 @@
 //! Client sockets: non-blocking reads and writes, never with SIGPIPE.
 
 pub mod address;
+pub mod admission;
 pub mod connector;
 pub mod listener;
 

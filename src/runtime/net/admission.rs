@@ -1,0 +1,64 @@
+//! Admission of connections: clients must not take the file descriptors that the log and other nodes need.
+//!
+//! The system gives a new socket the lowest free descriptor. So its number tells whether it comes from the reserve at
+//! the top, whatever else in the process has the lower ones: the program, its proxies, or further nodes.
+//!
+//! A connection beyond the limits is not closed at once, since only its first request tells a client from another
+//! node. It is an overflow connection: it opens no database, and newer ones replace it.
+
+use std::os::fd::AsRawFd;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::Stream;
+use crate::base::limits::{CONNECTIONS_MAX, OVERFLOW_CONNECTIONS_MAX, RESERVED_DESCRIPTORS};
+
+/// A new connection is beyond the limits.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Overflow {
+    /// The limit, for the client and the log.
+    pub reason: String,
+    /// How many such connections may be open.
+    pub kept_max: usize,
+}
+
+impl Overflow {
+    /// Judges a new connection of a node that has `open` others. The program may change its limit at any time.
+    #[must_use]
+    pub fn of(stream: &Stream, open: usize) -> Option<Self> {
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        Self::at(stream.fd().as_raw_fd().unsigned_abs().into(), limit, open)
+    }
+
+    fn at(descriptor: u64, limit: u64, open: usize) -> Option<Self> {
+        let reserved = RESERVED_DESCRIPTORS.min(limit / 4);
+        let reason = if descriptor >= limit - reserved {
+            format!(
+                "too many connections: the process may have {limit} file descriptors (RLIMIT_NOFILE), and the last \
+                 {reserved} are reserved for the log and other nodes"
+            )
+        } else if open >= CONNECTIONS_MAX {
+            format!("too many connections: a node serves at most {CONNECTIONS_MAX}")
+        } else {
+            return None;
+        };
+        let kept_max = usize::try_from(reserved / 8).unwrap_or(usize::MAX).clamp(1, OVERFLOW_CONNECTIONS_MAX);
+        Some(Self { reason, kept_max })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CONNECTIONS_MAX, Overflow};
+
+    #[test]
+    fn clients_get_neither_the_last_descriptors_nor_more_than_the_most_connections() {
+        for (limit, first_reserved, kept_max) in [(1024, 896, 16), (256, 192, 8), (16, 12, 1)] {
+            assert_eq!(Overflow::at(first_reserved - 1, limit, 0), None);
+            assert_eq!(Overflow::at(first_reserved, limit, 0).unwrap().kept_max, kept_max);
+        }
+        assert_eq!(Overflow::at(70_000, u64::MAX, CONNECTIONS_MAX - 1), None);
+        let refused = Overflow::at(70_000, u64::MAX, CONNECTIONS_MAX).unwrap();
+        assert_eq!(refused.reason, "too many connections: a node serves at most 65536");
+    }
+}
