@@ -30,6 +30,7 @@ use super::cluster::roles::Roles;
 use super::effect::{Discarded, Effect};
 use super::logged::Logged;
 use super::memory_budget::Backpressure;
+use super::shortage::Shortage;
 use super::snapshots::install::SnapshotIntake;
 use super::snapshots::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::stats::Counters;
@@ -90,6 +91,7 @@ pub struct Core {
     /// Lines about other servers, which must not keep out those about a full disk.
     pub(super) logged: Logged,
     pub(super) logged_full: Logged,
+    pub(super) shortage: Shortage,
     /// Servers that use the id of a member, by id and address.
     pub(super) impostors: BTreeMap<(NodeId, String), Impostor>,
     pub(super) counters: Counters,
@@ -105,7 +107,7 @@ pub struct Core {
     leading: bool,
     ready: bool,
     /// The disk is full: this node serves reads only.
-    full: bool,
+    pub(super) full: bool,
     failed: Option<String>,
 }
 
@@ -143,6 +145,7 @@ impl Core {
             leader_monitor: LeaderMonitor::default(),
             logged: Logged::default(),
             logged_full: Logged::default(),
+            shortage: Shortage::default(),
             impostors: BTreeMap::new(),
             counters: Counters::default(),
             recorder: FlightRecorder::default(),
@@ -230,13 +233,11 @@ impl Core {
     /// The work of this ticket is not durable.
     pub fn handle_persist_failed(&mut self, ticket: u64, no_space: bool, text: &str, now: Time) {
         self.recorder.note(now, Event::NotPersisted, [ticket, u64::from(no_space)]);
-        if !no_space {
-            log::error!("the log could not be written: {text}");
-        } else if self.logged_full.is_news("", now) {
-            log::error!("the disk is full, the node tries again: {text}");
-        }
         if no_space {
+            self.shortage.handle_refused(text, now);
             self.schedule.handle_full();
+        } else {
+            log::error!("the log could not be written: {text}");
         }
         self.consensus.handle_persist_failed(ticket, no_space);
         self.run_until_idle(now);
@@ -470,7 +471,7 @@ impl Core {
     /// The disk is full. Proposals that are not durable are lost, and their writers get an error. Reads go
     /// on; writes are refused until there is room again.
     fn run_out_of_space(&mut self, lost_from: Index, now: Time) {
-        log::error!("the disk is full: log entries from {lost_from} on are lost, writes are refused");
+        log::error!("{}: log entries from {lost_from} on are lost, writes are refused", self.shortage);
         self.recorder.note(now, Event::Full, [lost_from.0, 0]);
         self.full = true;
         self.proposer.clear();

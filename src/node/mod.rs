@@ -7,6 +7,7 @@ pub mod core;
 pub mod effect;
 pub mod logged;
 mod memory_budget;
+mod shortage;
 pub mod snapshots;
 pub mod stats;
 #[cfg(test)]

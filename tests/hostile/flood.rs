@@ -100,7 +100,7 @@ fn a_node_without_descriptors_refuses_writes_at_worst_and_takes_them_again() {
     for _ in 0..32 {
         match client.exec("INSERT INTO t VALUES(zeroblob(2000000))", &[]) {
             Answer::Failure { code, text } => {
-                assert_eq!((code, text.as_str()), (13, "database or disk is full"))
+                assert_eq!((code, text.as_str()), (13, "the node's process has no free file descriptors"))
             }
             _ => stored += 1,
         }

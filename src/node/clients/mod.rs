@@ -308,7 +308,10 @@ impl Core {
         self.serve(conn, now);
     }
 
-    fn end_request(&mut self, conn: ConnectionId, reply: Reply) {
+    fn end_request(&mut self, conn: ConnectionId, mut reply: Reply) {
+        if let Reply::Failure(failure) = &mut reply {
+            self.explain_refusal(failure);
+        }
         let Some(client) = self.clients.get_mut(&conn) else { return };
         client.queued = None;
         client.confirmation.handle_replied();
