@@ -20,6 +20,20 @@ pub const ROWS_MESSAGE_BYTES: usize = 4096;
 /// the answer is sent. Room for an interrupt behind any usual pipeline.
 pub const CLIENT_PIPELINE_BYTES_MAX: usize = 1 << 20;
 
+/// Connections of a node on which a database may be opened; on further ones OPEN fails with code 14. Each takes 50 KiB.
+pub const CONNECTIONS_MAX: usize = 65_536;
+
+/// File descriptors below the limit of the process that such connections leave free, or a quarter of the limit where
+/// that is less. They are for the log, snapshots, other nodes and the program itself.
+pub const RESERVED_DESCRIPTORS: u64 = 128;
+
+/// Connections beyond these two limits, which may be those of other nodes or ask about the cluster. With more, the
+/// oldest is closed. Under a low limit for descriptors they get an eighth of the reserve.
+pub const OVERFLOW_CONNECTIONS_MAX: usize = 16;
+
+/// Prepared statements of one connection; one more fails with code 18 until the client finalizes some.
+pub const PREPARED_STATEMENTS_MAX: u32 = 65_536;
+
 /// Silence after which a connection is probed. It costs a packet a minute. Without it, machines that vanished
 /// would keep their descriptors, and transactions, for ever.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -120,19 +134,30 @@ pub const WRITE_BYTES_MAX: usize = 4 << 20;
 /// The length of an encoded configuration in a snapshot's metadata, in bytes.
 pub const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
 
+/// Bytes of pages that an inspection of a data directory keeps in memory, once for the snapshot and once for the log.
+pub const INSPECTION_BYTES: usize = 8 << 20;
+
 /// Bytes of prepared statements' text kept per connection for reuse, and how many statements.
 pub const STATEMENT_CACHE_BYTES_MAX: usize = 64 << 10;
 
 /// Statements kept per connection for reuse.
 pub const STATEMENT_CACHE_COUNT_MAX: usize = 32;
 
-/// The stack of threads that run SQL, in bytes: the usual one of C programs, on which SQLite's limits for
-/// recursion rely. A pattern of 25,000 wildcards takes 3.1 MiB.
-pub const SQL_STACK_BYTES: usize = 8 << 20;
+/// The stack of threads that run SQL, in bytes. Only the part that was used takes memory. Beside
+/// [`SQL_STACK_COMPILING_MAX`] it holds four times [`SQL_NESTING_MAX`] levels of up to 500 bytes: a statement on a
+/// temporary view of a view of a table with generated columns. A pattern of 25,000 wildcards takes 3.1 MiB.
+pub const SQL_STACK_BYTES: usize = 32 << 20;
 
-/// The used part of it up to which SQLite may begin to compile another trigger, cascade or subquery; beyond,
-/// the statement is refused. The rest is for recursion without a check.
+/// The used part of it up to which SQLite may begin to compile another trigger, cascade or subquery, or to run
+/// a statement of a virtual table; beyond, the statement is refused. The rest is for recursion without a check.
 pub const SQL_STACK_COMPILING_MAX: usize = 4 << 20;
+
+/// The nesting depth of a statement, a trigger, a table's generated columns, or a view with the views that it
+/// reads; more is refused with code 18. An operator counts 1 and a query 9, so 1,000 chained queries fit.
+pub const SQL_NESTING_MAX: usize = 10_000;
+
+/// The depth of one expression: SQLite's usual limit, whatever it was built with.
+pub const SQL_EXPRESSION_DEPTH_MAX: u16 = 1000;
 
 /// Texts of statements whose usual duration the node remembers; with more it begins anew.
 pub const STATEMENT_COSTS_MAX: usize = 4096;

@@ -8,6 +8,7 @@ mod disk_space;
 pub mod effect;
 pub mod logged;
 mod memory_budget;
+mod shortage;
 pub mod snapshots;
 pub mod stats;
 #[cfg(test)]

@@ -148,20 +148,18 @@ fn write_files<D: Disk, T>(
         bytes: 0,
         is_table: false,
     };
-    let written =
-        write_data(&mut io, &snap.temporary_data, stream, check).and_then(|(done, raw_sum)| {
-            let mut meta =
-                snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
-            if let Some(sum) = raw_sum {
-                snapshot::set_data_checksum(&mut meta, sum);
-            }
-            io.write_temporary(&snap.temporary_meta, &meta)?;
-            if io.read_all(&snap.temporary_meta)? == meta {
-                Ok(done)
-            } else {
-                Err(io.fail(format!("read back {}: not what was written", snap.temporary_meta)))
-            }
-        });
+    let written = write_data(&mut io, &snap.temporary_data, stream, check).and_then(|(done, raw_sum)| {
+        let mut meta = snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
+        if let Some(sum) = raw_sum {
+            snapshot::set_data_checksum(&mut meta, sum);
+        }
+        io.write_temporary(&snap.temporary_meta, &meta)?;
+        if io.read_all(&snap.temporary_meta)? == meta {
+            Ok(done)
+        } else {
+            Err(io.fail(format!("read back {}: not what was written", snap.temporary_meta)))
+        }
+    });
     match written {
         Ok((bytes, found)) => Ok((FinishedSnapshot { bytes, ..snap }, found)),
         Err(error) => {

@@ -7,10 +7,13 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod connections;
 mod flood;
 mod garbage;
 mod host;
+mod inspection;
 mod memory;
+mod nesting;
 mod peers;
 mod shortage;
 mod sql;

@@ -10,6 +10,7 @@ pub(in crate::node) mod follower_reads;
 mod idle_programs;
 pub(in crate::node) mod linearizable_reads;
 mod output;
+mod overflow;
 pub mod pages;
 pub mod reader_limits;
 pub mod report;
@@ -310,7 +311,10 @@ impl Core {
         self.serve(conn, now);
     }
 
-    fn end_request(&mut self, conn: ConnectionId, reply: Reply) {
+    fn end_request(&mut self, conn: ConnectionId, mut reply: Reply) {
+        if let Reply::Failure(failure) = &mut reply {
+            self.explain_refusal(failure);
+        }
         let Some(client) = self.clients.get_mut(&conn) else { return };
         client.queued = None;
         client.confirmation.handle_replied();

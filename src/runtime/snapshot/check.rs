@@ -1,7 +1,7 @@
 //! Check of a snapshot's databases, before a node starts with them.
 //!
-//! A compressed snapshot has a checksum over its content, which shows every change. An uncompressed one has
-//! none: there the structure of the pages shows damage. The content of tables is not checked, even where
+//! A compressed snapshot has a checksum over its content, which shows every change. An uncompressed one of the C
+//! library or of an earlier release has none: there the structure of the pages shows damage. The content of tables is not checked, even where
 //! SQLite's own checks complain or another release of SQLite does not understand the schema.
 
 use std::sync::Arc;
@@ -33,7 +33,11 @@ pub fn check(snapshot: &LoadedSnapshot) -> Result<(), String> {
     check_with(snapshot, &|image| Ok(Arc::clone(image)))
 }
 
-pub(super) fn check_with<P>(snapshot: &LoadedSnapshot<P>, read: &ReadPage<'_, P>) -> Result<(), String> {
+/// As [`check`], for pages that `read` fetches.
+///
+/// # Errors
+/// The name of the database, and the damage.
+pub fn check_with<P>(snapshot: &LoadedSnapshot<P>, read: &ReadPage<'_, P>) -> Result<(), String> {
     if snapshot.has_checksum {
         return Ok(());
     }

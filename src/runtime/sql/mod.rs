@@ -294,8 +294,12 @@ impl SqlConn {
         self.set_prepare_view(View::Committed);
         // Tables in the text may have been dropped since it was compiled. Within a transaction the
         // compilation would be the first read; there the error shows when the statement runs.
-        if !self.conn.in_transaction() {
-            self.check_schema().map_err(statement::failure_of)?;
+        if !self.conn.in_transaction()
+            && let Err(error) = self.check_schema()
+            // A schema that is too deep still lets a DROP compile; other statements get this error again.
+            && error.code != codes::TOOBIG
+        {
+            return Err(statement::failure_of(error));
         }
         let prepared = self.compile(sql, false).map_err(statement::failure_of)?;
         let Some(id) = prepared.id else { return Err(failure::EMPTY_STATEMENT) };
