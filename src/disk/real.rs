@@ -252,6 +252,10 @@ impl SharedFile for Shared {
         Ok(self.disk.pending.run(|| retry_on_intr(punch))?)
     }
 
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.disk.clone().free_bytes()
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.disk.pending.run(|| self.file.set_len(len))
     }

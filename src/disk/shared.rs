@@ -39,6 +39,12 @@ pub trait SharedFile: fmt::Debug + Send + Sync {
     /// The file system's error: not all have holes.
     fn punch_hole(&self, bytes: Range<u64>) -> io::Result<()>;
 
+    /// As [`Disk::free_bytes`].
+    ///
+    /// # Errors
+    /// The file system's error.
+    fn free_bytes(&self) -> io::Result<u64>;
+
     /// As [`Disk::set_len`].
     ///
     /// # Errors

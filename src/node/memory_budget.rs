@@ -61,10 +61,7 @@ impl Core {
         match event {
             PageEvent::Spilled => {
                 self.databases.resume_writers();
-                self.backpressure.is_replay_stalled = false;
-                for (first, last) in std::mem::take(&mut self.backpressure.reads) {
-                    self.read_entries(first, last, now);
-                }
+                self.resume_replay(now);
             }
             PageEvent::Released(usage) => self.space.handle_pages(usage),
             PageEvent::Full(text) => {
@@ -93,11 +90,19 @@ impl Core {
         }
     }
 
+    /// Requests the entries that had to wait, unless they still must.
+    pub(super) fn resume_replay(&mut self, now: Time) {
+        self.backpressure.is_replay_stalled = false;
+        for (first, last) in std::mem::take(&mut self.backpressure.reads) {
+            self.read_entries(first, last, now);
+        }
+    }
+
     /// Requests entries from the disk, once there is memory for their pages.
     pub(super) fn read_entries(&mut self, first: Index, last: Index, now: Time) {
         let store = self.databases.page_store().filter(|_| first > self.applied_index());
         let is_stalled = store.is_some_and(|store| store.is_overflowing());
-        if !is_stalled && !store.is_some_and(|store| store.is_behind()) {
+        if !is_stalled && !store.is_some_and(|store| store.is_behind() || self.space.holds_writers()) {
             return self.effects.push_back(Effect::ReadEntries { first, last });
         }
         self.backpressure.reads.push((first, last));

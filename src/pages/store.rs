@@ -79,6 +79,11 @@ pub trait PageIo: fmt::Debug + Send + Sync {
     /// The file system's error.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// The free space of the disk, if that is known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the room of these bytes to the file system, if it can take it back.
     fn punch_hole(&self, bytes: Range<u64>);
 

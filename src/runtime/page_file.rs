@@ -10,6 +10,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::os::clock::{self, Clock};
 use super::os::threads;
+use crate::base::Time;
 use crate::base::counters::PageCounters;
 use crate::base::limits::DISK_SPACE_RETRY;
 use crate::disk::{DirectoryLock, Disk, RealDisk};
@@ -111,18 +112,33 @@ impl Drop for PageFileHandle {
 }
 
 fn serve(file: &PageFile, disk: &mut impl Disk, requested: &Receiver<()>, report: &dyn Fn(PageEvent)) {
-    let clock = Clock::start();
+    let (clock, store) = (Clock::start(), file.store());
+    // The size of the file when it was last reported as full, and the time for the next report of that.
+    let mut reported: Option<(u64, Time)> = None;
     while !file.has_ended() {
-        let events = file.maintain(disk);
-        let is_full = events.iter().any(|event| matches!(event, PageEvent::Full(_)));
-        events.into_iter().for_each(report);
-        if is_full {
-            // Each attempt causes requests itself.
-            let until = clock.now().after(DISK_SPACE_RETRY);
-            while !file.has_ended() && requested.recv_timeout(until.since(clock.now())).is_ok() {}
-        } else if requested.recv().is_err() {
-            return;
+        let (full, others): (Vec<_>, Vec<_>) =
+            file.maintain(disk).into_iter().partition(|event| matches!(event, PageEvent::Full(_)));
+        if full.is_empty() {
+            others.into_iter().for_each(report);
+            if requested.recv().is_err() {
+                return;
+            }
+            continue;
         }
+        // Each report causes a release, and each attempt causes requests itself.
+        let (bytes, now) = (store.file_bytes(), clock.now());
+        let until = match reported.filter(|(before, until)| bytes <= *before && now < *until) {
+            Some((_, until)) => until,
+            None => {
+                full.into_iter().for_each(report);
+                reported.insert((bytes, now.after(DISK_SPACE_RETRY))).1
+            }
+        };
+        others.into_iter().for_each(report);
+        while !file.has_ended()
+            && !store.is_release_wanted()
+            && requested.recv_timeout(until.since(clock.now())).is_ok()
+        {}
     }
 }
 

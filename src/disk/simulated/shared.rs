@@ -45,6 +45,10 @@ impl SharedFile for Shared {
         fault.map_or(Ok(()), |fault| Err(refusal(fault)))
     }
 
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.disk.clone().free_bytes()
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.disk.clone().set_len(&mut self.file.clone(), len)
     }

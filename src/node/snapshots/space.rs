@@ -14,6 +14,7 @@ impl Core {
         self.space.handle_files(files, Situation { data, may_snapshot, is_resting });
         // At once: a snapshot may begin now, but perhaps not after the next entry.
         self.follow_disk_space();
+        self.resume_replay(now);
         self.run_until_idle(now);
     }
 

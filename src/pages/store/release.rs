@@ -15,6 +15,17 @@ impl PageStore {
         self.file.request_spill();
     }
 
+    #[must_use]
+    pub fn is_release_wanted(&self) -> bool {
+        self.release_wanted.load(Ordering::SeqCst)
+    }
+
+    /// The disk space that the file took after the last spill.
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        (lock(&self.usage).on_disk * SLOT_BYTES) as u64
+    }
+
     /// If that was requested, returns each free slot to the file system, and reports what is left.
     pub fn release(self: &Arc<Self>) -> Option<PageUsage> {
         if !self.release_wanted.swap(false, Ordering::SeqCst) {

@@ -141,6 +141,7 @@ impl Import {
         }
         let Reservation { store, claim } = &self.slots;
         let mut space = lock(&store.space);
+        store.check_space(1, &space)?;
         let Some(address) = store.write([&page].into_iter(), &mut space)?.pop() else {
             return Ok(page.into());
         };

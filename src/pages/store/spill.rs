@@ -12,6 +12,7 @@ use super::seeded_bugs::SeededBug;
 use super::slot_set::SlotSet;
 use super::space::{Claim, FreeSpace};
 use super::{Lease, PageStore, cache_pages};
+use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock, slot_offset};
 use crate::pages::tree::Written;
 use crate::pages::{Database, Page, View};
@@ -191,10 +192,21 @@ impl PageStore {
                 let pages = database.pin(View::Committed).tree.pages_in_memory(after, PAGES_PER_WRITE);
                 let Some((no, _)) = pages.last() else { break };
                 after = *no;
+                self.check_space(pages.len(), space)?;
                 count += self.evict(Some(database), pages, space)?.len();
             }
         }
         Ok(count)
+    }
+
+    /// Spills and imports leave the last bytes of the disk to votes, and to the snapshot that frees more.
+    pub(super) fn check_space(&self, pages: usize, space: &FreeSpace) -> io::Result<()> {
+        let left = self.unspilled_bytes_max().min(SEGMENT_BYTES);
+        let is_short = |free: u64| free < left + (pages * SLOT_BYTES) as u64;
+        if self.file.free_bytes().is_some_and(is_short) && space.usage().free < pages {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
+        }
+        Ok(())
     }
 
     pub(super) fn databases(&self) -> Vec<Arc<Database>> {

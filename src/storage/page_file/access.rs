@@ -78,6 +78,11 @@ impl PageIo for Access {
         self.file.write(offset, bytes)
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        // Zero may be true for other users only.
+        self.file.free_bytes().ok().filter(|free| *free > 0)
+    }
+
     fn punch_hole(&self, bytes: Range<u64>) {
         self.release_room(|| self.file.punch_hole(bytes));
     }
