@@ -8,6 +8,7 @@
 //! tell, the estimate is too high.
 
 mod graph;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -122,7 +123,7 @@ impl Views {
         // The last word before the columns or the query. Others are IF NOT EXISTS, and the name of a database.
         let head = tokens.by_ref().take_while(|token| *token != Token::Symbol(b'(') && !token.is(&["AS"]));
         let name = words(head).last().unwrap_or_default();
-        let mut mentions: Vec<Name> = words(tokens).map(Name::of).collect();
+        let mut mentions: Vec<Name> = tables::named(tokens).map(Name::of).collect();
         mentions.sort_unstable();
         mentions.dedup();
         self.definitions.push(Definition { names: vec![Name::of(name)], depth, mentions });
@@ -177,6 +178,9 @@ struct Group<'a> {
     /// Operators of the current item of a list, and of the item with the most.
     operators: usize,
     operators_max: usize,
+    /// The arms of a CASE stand side by side: operators since the current one began, and of the largest one.
+    arm: Option<usize>,
+    arm_max: usize,
     /// ON CONFLICT clauses, which SQLite chains.
     upserts: usize,
     is_query: bool,
@@ -196,9 +200,19 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
+    /// WHEN, THEN or ELSE begins an arm. The one before it counts alone, unless it has another CASE.
+    fn begin_arm(&mut self) {
+        if let Some(began) = self.arm {
+            self.arm_max = self.arm_max.max(self.operators.saturating_sub(began));
+            self.operators = began;
+        }
+        self.arm = Some(self.operators);
+    }
+
     fn depth(&self) -> usize {
-        // SQLite refuses a deeper expression. More operators stand side by side, as in the arms of a CASE.
-        let operators = self.operators.max(self.operators_max).min(SQL_EXPRESSION_DEPTH_MAX.into());
+        // SQLite refuses a deeper expression. More operators stand side by side.
+        let operators = self.operators.max(self.operators_max).saturating_add(self.arm_max);
+        let operators = operators.min(SQL_EXPRESSION_DEPTH_MAX.into());
         let own = 1 + operators + if self.is_query { QUERY } else { 0 };
         [self.upserts, self.expression].into_iter().chain(self.queries).fold(own, usize::saturating_add)
     }
@@ -218,7 +232,7 @@ impl<'a> Scan<'a> {
                 Token::Symbol(b')') => scan.close(),
                 Token::Symbol(b',') => {
                     scan.group.operators_max = scan.group.operators_max.max(scan.group.operators);
-                    (scan.group.operators, scan.group.first) = (0, None);
+                    (scan.group.operators, scan.group.first, scan.group.arm) = (0, None, None);
                 }
                 Token::Symbol(b'.') => {}
                 Token::Symbol(_) => scan.group.operators += 1,
@@ -233,6 +247,11 @@ impl<'a> Scan<'a> {
         let (token, group) = (Token::Word(word), &mut self.group);
         let first = *group.first.get_or_insert(word);
         group.operators += usize::from(token.is(OPERATORS));
+        if token.is(&["WHEN", "THEN", "ELSE"]) {
+            group.begin_arm();
+        } else if token.is(&["CASE", "END"]) {
+            group.arm = None;
+        }
         group.upserts += usize::from(token.is(&["CONFLICT"]));
         group.is_query |= token.is(&["SELECT", "VALUES"]);
         if token.is(&["AS"]) {

@@ -106,3 +106,30 @@ fn views_count_with_those_that_they_read_and_cycles_with_all_their_members() {
     assert!(check(5000, |at| at - 1).unwrap_err().starts_with("view v1001 is nested too deeply"));
     assert!(check(5000, |at| at % 5000 + 1).is_err());
 }
+
+#[test]
+fn the_arms_of_a_case_stand_side_by_side_and_one_within_another_does_not() {
+    let arms = "WHEN v >= 1 AND v < 2 THEN -1 ".repeat(250);
+    assert_eq!(depth_of(&format!("SELECT CASE {arms} END")), 15);
+    assert!(
+        depth_of(&format!("SELECT {} 1 {}", "CASE WHEN 1 THEN 1 + ".repeat(99), "END ".repeat(99))) > 198
+    );
+    assert!(depth_of(&format!("SELECT CASE WHEN {} 1 THEN 1 END", "end + ".repeat(99))) > 99);
+}
+
+#[test]
+fn a_view_reads_another_only_where_a_table_can_stand() {
+    for (query, reads) in [
+        ("SELECT v, f(a, v), t.v FROM t WHERE v IN (v, 1) GROUP BY a, v", false),
+        ("SELECT * FROM (SELECT a, v FROM t) JOIN u ON u.v = v ORDER BY a, v", false),
+        ("SELECT * FROM 'v'", true),
+        ("SELECT * FROM t AS window, main.v", true),
+        ("SELECT * FROM (SELECT 1 WHERE 1), ((v))", true),
+        ("SELECT * FROM t LEFT JOIN u ON (SELECT 1 LIMIT 1), [v]", true),
+        ("SELECT 1 WHERE 1 NOT IN main . v", true),
+        ("WITH x AS (VALUES((SELECT 1 FROM t CROSS JOIN v))) SELECT 1", true),
+    ] {
+        let mut named = super::tables::named(Tokens::new(query.as_bytes()));
+        assert_eq!(named.any(|word| super::Name::of(word) == super::Name::of(b"v")), reads, "{query}");
+    }
+}
