@@ -261,7 +261,7 @@ impl SharedFile for Shared {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // No pending operation: it may take minutes on a sound disk, and no client waits for it.
+        // No pending operation: it may take minutes on a sound disk. Writers that wait for it have a deadline.
         self.disk.timed(|| self.file.sync_data())
     }
 }

@@ -1,6 +1,6 @@
 //! The owner of disk space: knows what the log, the snapshots and the page file hold, and decides what to free next.
 //!
-//! It works in rounds. One begins at the start, after each snapshot, whenever the disk has refused a write, and when
+//! It works in rounds. One begins at the start, after each snapshot or deletion, whenever the disk has refused a write, and when
 //! the log has grown by a part of what is left. A round takes these steps in order, and ends once enough is free:
 //!
 //! 1. Measure.
@@ -80,8 +80,9 @@ struct Writing {
     form: SnapshotForm,
     /// Bytes of the entries that it covers, and the newest snapshot does not.
     covers: u64,
-    /// The space that it could use.
+    /// The space that it could use, and the estimate of what it takes.
     usable: u64,
+    cost: u64,
 }
 
 /// See the module's description.
@@ -107,6 +108,8 @@ pub struct DiskSpace {
     failed: Option<Writing>,
     /// The last round found too little space.
     is_short: bool,
+    /// The size of the databases in the last report.
+    data_bytes: u64,
     /// A write was refused, no step could help, and nothing was applied since.
     is_exhausted: bool,
     ends_readers: bool,
@@ -161,6 +164,17 @@ impl DiskSpace {
         }
     }
 
+    /// The size of the databases after some entries. A deletion is a small entry, but lets a snapshot fit that the next
+    /// writes would crowd out.
+    pub fn handle_size(&mut self, data: DataSize) {
+        if self.is_short
+            && self.data_bytes.saturating_sub(data.bytes) >= self.holdings(data).gain_min().max(1)
+        {
+            (self.data_bytes, self.allowance) = (data.bytes, 0);
+            self.want_round(Cause::Growth);
+        }
+    }
+
     /// The disk has refused a write of the log or of the page file.
     pub fn handle_refused(&mut self) {
         self.want_round(Cause::Refusal);
@@ -176,7 +190,12 @@ impl DiskSpace {
     pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
         let holdings = self.holdings(data);
         self.allowance = holdings.allowance(form);
-        self.writing = Some(Writing { form, covers: self.uncovered, usable: holdings.usable() });
+        self.writing = Some(Writing {
+            form,
+            covers: self.uncovered,
+            usable: holdings.usable(),
+            cost: holdings.cost(form),
+        });
     }
 
     /// That snapshot is installed, or it is not.
@@ -213,7 +232,7 @@ impl DiskSpace {
     /// The log writer has done what it was asked, and measured.
     pub fn handle_files(&mut self, files: FileUsage, situation: Situation) {
         let Some(mut round) = self.round else { return };
-        (self.files, self.unmeasured) = (Some(files), 0);
+        (self.files, self.unmeasured, self.data_bytes) = (Some(files), 0, situation.data.bytes);
         let wanted = self.holdings(situation.data).wanted().saturating_add(self.incoming);
         let is_enough = files.free >= wanted;
         round.is_blind |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
@@ -250,7 +269,7 @@ impl DiskSpace {
         };
         // Writers would use up the space during the pause.
         let is_promising =
-            |form| failed.is_some_and(|it| it.form != form || holdings.has_more_than(it.usable));
+            |form| failed.is_some_and(|it| it.form != form || holdings.fits_better(form, it.usable, it.cost));
         let is_allowed = |form: &_| !situation.is_resting || (holdings.fits(*form) && is_promising(*form));
         self.is_exhausted |= round.cause == Cause::Refusal && (form.is_none() || failed.is_some());
         self.ends_readers |= self.is_exhausted;

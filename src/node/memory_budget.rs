@@ -80,7 +80,7 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    fn hand_over_for_pages(&mut self, why: &str, now: Time) {
+    pub(super) fn hand_over_for_pages(&mut self, why: &str, now: Time) {
         let (last, pause) = self.backpressure.handover;
         if now >= last.after(pause)
             && let Ok(target) = self.consensus.transfer(NodeId(0))

@@ -6,6 +6,7 @@ use super::page_file;
 use super::settings::MemorySetting;
 use super::snapshot::check;
 use super::snapshot::pages::{SnapshotPages, committed, total_bytes};
+use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{Index, SpaceRequest, Term};
 use crate::consensus;
 use crate::disk::SharedDisk;
@@ -135,7 +136,8 @@ fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &P
     let Some(snapshot) = loaded.snapshot.as_ref().filter(|it| it.has_checksum) else { return false };
     let bytes: u64 =
         snapshot.databases.iter().map(|it| u64::from(it.n_pages) * u64::from(it.page_size)).sum();
-    let needed = bytes.saturating_sub(file.store().overflow_bytes_max());
+    // The page file leaves up to a segment free.
+    let needed = (bytes + SEGMENT_BYTES).saturating_sub(file.store().overflow_bytes_max());
     let mut writer = DirectoryWriter::new(disk, WriterState::from(&loaded), WriterConfig::default());
     let usage = writer.free_space(SpaceRequest::default());
     usage.is_ok_and(|usage| usage.obsolete > 0 && usage.free.saturating_add(usage.obsolete) >= needed)

@@ -301,7 +301,10 @@ impl Core {
                 QueueEffect::Lapsed(conn) => self.note_lapsed(conn, db, now),
                 QueueEffect::Reserved(conn) => self.start_reserved(conn, db, now),
                 QueueEffect::Busy(conn) => self.fail_waiting(conn, failure::LOCKED, now),
-                QueueEffect::Stalled(conn) => self.fail_waiting(conn, failure::STALLED, now),
+                QueueEffect::Stalled(conn) => {
+                    self.fail_waiting(conn, failure::STALLED, now);
+                    self.hand_over_for_pages("writers have waited too long", now);
+                }
                 QueueEffect::RollBack(conn) => self.roll_back_idle(conn, db, now),
             }
         }

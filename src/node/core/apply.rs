@@ -22,6 +22,7 @@ impl Core {
         if let Some(last) = entries.last() {
             self.consensus.handle_applied(last.index);
         }
+        self.space.handle_size(self.databases.size());
         self.start_snapshot_if_due();
     }
 

@@ -23,10 +23,17 @@ pub(super) struct Holdings {
 }
 
 impl Holdings {
-    /// The form of the C library where that is possible and fits. Else a page table, where that takes less.
+    /// The form of the C library where that fits, and leaves space for a page table afterwards. Else a page table, where
+    /// that fits or takes less.
     pub(super) fn form(&self) -> SnapshotForm {
-        let pages = self.cost(SnapshotForm::Pages);
-        let is_too_large = pages > self.usable() && self.cost(SnapshotForm::Table) < pages;
+        let (pages, table) = (self.cost(SnapshotForm::Pages), self.cost(SnapshotForm::Table));
+        let freed = self.files.snapshot.saturating_add(self.uncovered);
+        let left = self.usable().checked_sub(pages).map(|left| left.saturating_add(freed));
+        let is_too_large = if self.fits(SnapshotForm::Table) {
+            left.is_none_or(|left| left < table)
+        } else {
+            left.is_none() && table < pages
+        };
         match self.budget {
             Some(budget) if budget.wants_table(self.data.bytes) || is_too_large => SnapshotForm::Table,
             _ => SnapshotForm::Pages,
@@ -97,9 +104,10 @@ impl Holdings {
         self.cost(form) <= self.usable()
     }
 
-    /// Whether a snapshot can use noticeably more than so many bytes.
-    pub(super) fn has_more_than(&self, bytes: u64) -> bool {
-        self.usable().saturating_sub(bytes) >= self.gain_min()
+    /// Whether noticeably more is left beside a snapshot than beside one of this cost in so much space.
+    pub(super) fn fits_better(&self, form: SnapshotForm, usable: u64, cost: u64) -> bool {
+        let (now, then) = (self.usable().saturating_add(cost), usable.saturating_add(self.cost(form)));
+        now.saturating_sub(then) >= self.gain_min()
     }
 
     /// The space that a snapshot can use.
@@ -114,7 +122,7 @@ impl Holdings {
     }
 
     /// Upper estimate of the space that a snapshot takes before it frees any.
-    fn cost(&self, form: SnapshotForm) -> u64 {
+    pub(super) fn cost(&self, form: SnapshotForm) -> u64 {
         match (form, self.files.snapshot) {
             (SnapshotForm::Table, _) => table_bytes(self.data).saturating_add(self.unwritten()),
             (SnapshotForm::Pages, 0) => self.data.bytes,
@@ -140,7 +148,7 @@ impl Holdings {
             .fold(0, u64::saturating_add)
     }
 
-    fn gain_min(&self) -> u64 {
+    pub(super) fn gain_min(&self) -> u64 {
         self.files.segment / GAIN_DIVISOR
     }
 }

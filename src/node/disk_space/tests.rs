@@ -89,8 +89,10 @@ fn a_compressed_snapshot_is_the_estimate_for_the_next_one() {
 }
 
 #[test]
-fn a_page_table_is_written_only_where_the_pages_do_not_fit() {
-    for (free, has_budget, form) in [(101, true, Pages), (99, true, Table), (99, false, Pages)] {
+fn a_page_table_is_written_only_where_the_pages_do_not_fit_or_leave_no_space_for_one() {
+    for (free, has_budget, form) in
+        [(120, true, Pages), (110, true, Table), (99, true, Table), (99, false, Pages)]
+    {
         let node = Fixed::new(100, free, has_budget);
         assert_eq!(node.space.form(node.data), form);
     }
@@ -158,4 +160,18 @@ fn a_quota_frees_everything_although_the_disk_seems_empty() {
     assert_eq!((node.apply(MIB), node.refuse()), (None, None), "too little log to write 100 MiB for");
     assert!(node.requests.iter().any(|request| request.wanted == u64::MAX));
     assert_eq!((node.apply(20 * MIB), node.refuse()), (None, Some(Pages)));
+}
+
+#[test]
+fn a_deletion_on_a_full_disk_is_followed_by_a_snapshot_before_any_other_write() {
+    let mut node = Fixed::new(100, 1, true);
+    node.pages.unwritten = 8 * MIB;
+    assert_eq!((node.apply(8 * MIB), node.refuse()), (None, Some(Pages)));
+    node.space.handle_snapshot_ended(false);
+    node.is_resting = true;
+    assert_eq!(node.run(), None);
+    (node.data.bytes, node.pages) = (4096, PageUsage::default());
+    node.space.handle_size(node.data);
+    assert!(node.space.holds_writers());
+    assert_eq!(node.run(), Some(Pages));
 }

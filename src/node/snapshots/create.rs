@@ -1,13 +1,15 @@
 //! Snapshots of this node's databases: starts them, and handles their results. Another thread writes the
 //! files.
 
+use std::sync::Arc;
+
 use crate::base::{Event, Index, NodeId, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::membership::Placed;
 use crate::engine::DatabaseId;
 use crate::node::core::Core;
 use crate::node::effect::{Effect, SnapshotForm, SnapshotJob};
-use crate::pages::View;
+use crate::pages::{PageStore, View};
 
 impl Core {
     /// The requested snapshot is installed, or failed.
@@ -109,6 +111,12 @@ impl Core {
     pub(super) fn start_snapshot(&mut self, form: SnapshotForm) {
         self.forget_all_empty();
         let (index, term) = self.applied;
+        let is_required = |store: &Arc<PageStore>| store.budget().wants_table(self.databases.size().bytes);
+        if form == SnapshotForm::Table && !self.databases.page_store().is_some_and(is_required) {
+            log::warn!(
+                "disk space is short: the snapshot at {index} is a page table, which the C library cannot read"
+            );
+        }
         let databases = self
             .databases
             .iter()

@@ -123,7 +123,12 @@ fn receive<D: Disk>(
     cancelled: &AtomicBool,
 ) -> Result<Arrived, String> {
     let (file, len) = (job.page_file.as_deref(), job.data_bytes);
-    let (files, databases) = if let Some(file) = file.filter(|_| job.form == SnapshotForm::Table) {
+    // A node that applies nothing does not measure: the disk may have been short of space long ago.
+    let is_short = disk.free_bytes().is_ok_and(|free| free / 2 < len);
+    let needs_table = |file: &&PageFile| is_short || file.store().budget().wants_table(len);
+    let (files, databases) = if let Some(file) =
+        file.filter(|_| job.form == SnapshotForm::Table).filter(needs_table)
+    {
         let (pages, mut source) = (SnapshotPages::for_table(file), Exactly::new(source, len));
         let found =
             decode_data_with(&mut source, len, |image| pages.add(image)).map_err(|error| error.text)?;

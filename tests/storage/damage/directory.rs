@@ -10,7 +10,7 @@ use dqlite::codec::command::encode_frames;
 use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
 use dqlite::disk::{Disk, SimulatedDisk};
 use dqlite::format::segment::decode;
-use dqlite::node::effect::SnapshotJob;
+use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::pages::{Database, MemoryBudget, Page, View};
 use dqlite::runtime::load::{LoadedNode, StartOptions, load};
 use dqlite::runtime::page_file::offline;
@@ -183,6 +183,7 @@ impl Directory {
         self.database.apply_pages(pages.collect()).unwrap();
         let (configuration, configuration_index) = (voters(self.voters), self.configuration_index);
         let job = SnapshotJob {
+            form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             meta: SnapshotMeta { index, term: self.term, configuration, configuration_index },
             databases: vec![(b"test".to_vec(), self.database.pin(View::Committed))],
         };
