@@ -27,6 +27,12 @@ pub const CONNECTIONS_MAX: usize = 65_536;
 /// that is less. They are for the log, snapshots, other nodes and the program itself.
 pub const RESERVED_DESCRIPTORS: u64 = 128;
 
+/// How many of its descriptors are reserved in a process that may have so many.
+#[must_use]
+pub fn reserved_descriptors(limit: u64) -> u64 {
+    RESERVED_DESCRIPTORS.min(limit / 4)
+}
+
 /// Connections beyond these two limits, which may be those of other nodes or ask about the cluster. With more, the
 /// oldest is closed. Under a low limit for descriptors they get an eighth of the reserve.
 pub const OVERFLOW_CONNECTIONS_MAX: usize = 16;

@@ -72,6 +72,9 @@ pub fn newer(first: Option<Metadata>, second: Option<Metadata>) -> Result<Option
     Ok(Some(if a.version > b.version { a } else { b }))
 }
 
+/// An older file whose term is further ahead has a damaged term. It would spread to all nodes, and may leave no next one.
+const TERMS_APART_MAX: u64 = 1 << 32;
+
 /// As [`newer`], with the term and vote that were stored last whatever the versions say: a term never goes
 /// back, and a vote is never taken back within its term. So a damaged version forgets neither.
 ///
@@ -79,8 +82,10 @@ pub fn newer(first: Option<Metadata>, second: Option<Metadata>) -> Result<Option
 /// As [`newer`].
 pub fn latest(first: Option<Metadata>, second: Option<Metadata>) -> Result<Option<Metadata>, FormatError> {
     let order = |it: &Metadata| (it.term, it.voted_for != NodeId(0), it.version);
-    let latest = first.into_iter().chain(second).max_by_key(order);
-    Ok(newer(first, second)?.zip(latest).map(|(newer, latest)| Metadata { version: newer.version, ..latest }))
+    let Some(newer) = newer(first, second)? else { return Ok(None) };
+    let is_plausible = |it: &Metadata| it.term.0.saturating_sub(newer.term.0) <= TERMS_APART_MAX;
+    let latest = first.into_iter().chain(second).filter(is_plausible).max_by_key(order);
+    Ok(latest.map(|latest| Metadata { version: newer.version, ..latest }))
 }
 
 #[cfg(test)]
@@ -90,6 +95,14 @@ mod tests {
 
     fn sample(version: u64) -> Metadata {
         Metadata { version, term: Term(2), voted_for: NodeId(9) }
+    }
+
+    #[test]
+    fn the_term_of_the_older_file_counts_unless_it_is_far_ahead() {
+        for (older, expected) in [(3, 3), (u64::MAX, 2)] {
+            let older = Metadata { term: Term(older), ..sample(1) };
+            assert_eq!(super::latest(Some(older), Some(sample(2))).unwrap().unwrap().term, Term(expected));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Only one thread at a time uses a connection. Nothing here touches SQLite before the first node of the
 //! process is created: a Go program configures SQLite at its start, and could not any more.
 
+mod cache_limit;
 pub mod codes;
 mod conn;
 mod heard;

@@ -184,6 +184,11 @@ fn verdict(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) -> c_int 
         return ffi::SQLITE_DENY;
     }
     let refused = match action {
+        ffi::SQLITE_PRAGMA
+            if first.zip(second).is_some_and(|(name, to)| super::cache_limit::exceeds(name, to)) =>
+        {
+            return ffi::SQLITE_IGNORE;
+        }
         ffi::SQLITE_PRAGMA => return pragma_verdict(first.unwrap_or_default(), second.is_some()),
         // An expression instead of a literal arrives without a name. VACUUM attaches the empty name itself.
         ffi::SQLITE_ATTACH => first != Some(b""),

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use libsqlite3_sys as ffi;
 
-use super::cache_limit;
 use super::control::Control;
 use super::write_set::{fill, grow, has_equal_header, locate, untouched};
 use crate::base::{PageNo, memory};
@@ -422,8 +421,6 @@ impl MainFile {
                     c"PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.",
                 )
             }
-        } else if value.is_some_and(|value| cache_limit::exceeds(name, value, self.page_size())) {
-            Answer::Done
         } else {
             Answer::NotOurs
         }

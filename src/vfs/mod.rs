@@ -8,7 +8,6 @@
 //! `raw` and `register` hold the C side: pointers become references there and panics stop there. The other
 //! files are safe code. Nothing here touches SQLite before `register` is called.
 
-mod cache_limit;
 mod client_file;
 mod control;
 mod main_file;

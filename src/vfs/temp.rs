@@ -6,16 +6,18 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use libsqlite3_sys as ffi;
+use rustix::process::{Resource, getrlimit};
 
 use super::control::Control;
 use super::main_file::Code;
-use crate::base::limits::TEMPORARY_BYTES_MAX;
+use crate::base::limits::{TEMPORARY_BYTES_MAX, reserved_descriptors};
 use crate::base::memory;
 
 const CHUNK: usize = 8 << 10;
@@ -88,7 +90,14 @@ struct OnDisk {
 
 impl OnDisk {
     fn new(budget: &'static Budget) -> Result<Self, Code> {
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let is_reserved =
+            |file: &File| u64::from(file.as_raw_fd().unsigned_abs()) >= limit - reserved_descriptors(limit);
         let file = (budget.make)().map_err(|error| write_code(&error))?;
+        if is_reserved(&file) {
+            log::warn!("no file descriptor is free for a temporary file: a statement fails");
+            return Err(ffi::SQLITE_CANTOPEN);
+        }
         Ok(Self { budget, file, counted: 0 })
     }
 

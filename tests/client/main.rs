@@ -8,6 +8,7 @@
 mod support;
 
 mod bytes;
+mod cache_limit;
 mod damage;
 mod extension;
 mod interrupts;

@@ -65,3 +65,16 @@ fn another_node_connects_beside_too_many_clients_and_is_not_replaced_by_them() {
     assert_eq!(peer.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     host.end();
 }
+
+#[test]
+fn temporary_files_take_no_reserved_descriptor() {
+    let _alone = Alone::new();
+    let host = Host::start();
+    host.limit_descriptors(256);
+    let mut client = host.client("test");
+    let _idle = crowd(&host);
+    // More than temporary files may keep in memory.
+    let sql = "CREATE TEMP TABLE large AS SELECT zeroblob(80000000)";
+    assert_eq!(client.exec(sql, &[]).failure().0, 14);
+    host.end();
+}

@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use rustix::process::{Resource, getrlimit};
 
 use super::Stream;
-use crate::base::limits::{CONNECTIONS_MAX, OVERFLOW_CONNECTIONS_MAX, RESERVED_DESCRIPTORS};
+use crate::base::limits::{CONNECTIONS_MAX, OVERFLOW_CONNECTIONS_MAX, reserved_descriptors};
 
 /// A new connection is beyond the limits.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Overflow {
     }
 
     fn at(descriptor: u64, limit: u64, open: usize) -> Option<Self> {
-        let reserved = RESERVED_DESCRIPTORS.min(limit / 4);
+        let reserved = reserved_descriptors(limit);
         let reason = if descriptor >= limit - reserved {
             format!(
                 "too many connections: the process may have {limit} file descriptors (RLIMIT_NOFILE), and the last \

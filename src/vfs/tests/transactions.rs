@@ -152,31 +152,6 @@ fn a_large_transaction_spills_and_can_be_rolled_back_or_committed() {
 }
 
 #[test]
-fn a_transaction_that_is_too_large_is_refused_early_whatever_cache_is_asked_for() {
-    // 20 MB: more than is written before the first check of the size.
-    const FILL: &str = "WITH n(i) AS (SELECT 3 UNION ALL SELECT i+1 FROM n WHERE i<5000) \
-                        INSERT INTO t SELECT i, zeroblob(4000) FROM n";
-    for pragma in [
-        "cache_size=-2000000",
-        "main.CACHE_SIZE=16385",
-        "cache_size=0x100000",
-        "default_cache_size=-20000",
-        "cache_spill=OFF",
-        "cache_spill=256",
-        "cache_spill=1000001",
-    ] {
-        let (db, _, sql) = table(true);
-        db.limit_transactions(1 << 20);
-        assert_eq!(sql.run(&format!("PRAGMA {pragma}; PRAGMA cache_size; PRAGMA cache_spill")), "8;64");
-        assert_eq!(sql.rows(&format!("BEGIN; {FILL}")), Err(13), "{pragma}");
-    }
-    let (_, _, sql) = table(true);
-    for size in ["-65536", "16384", "0"] {
-        assert_eq!(sql.run(&format!("PRAGMA cache_size={size}; PRAGMA cache_size")), size);
-    }
-}
-
-#[test]
 fn a_vacuum_shrinks_the_committed_view_only_after_the_watermark() {
     both(|fetch| {
         let (db, follower, sql) = table(fetch);

@@ -4,18 +4,19 @@
 //! is full. With a large cache, or without spills, a transaction that can never be committed would take any amount of
 //! memory before it is refused. Pages are read in place, so reads gain nothing from a large cache.
 
+use crate::base::SLOT_BYTES;
+
 /// The largest cache that a client may set, in bytes.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 
-/// Whether this PRAGMA would let SQLite keep more changed pages than that. Then it succeeds without effect.
-pub(super) fn exceeds(name: &[u8], value: &[u8], page_size: u32) -> bool {
+/// Whether this PRAGMA would let SQLite keep more changed pages than that, in any schema. Then it succeeds without effect.
+pub(super) fn exceeds(name: &[u8], value: &[u8]) -> bool {
     let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
-    let page_size = u64::from(page_size);
     let is_allowed = |number: i64| match number {
         // SQLite also takes the lowest byte of this number for a switch: 256 turns spills off, as 0 does.
         _ if is("cache_spill") => (1..=255).contains(&number),
         ..0 if is("cache_size") => number.unsigned_abs() <= CACHE_BYTES_MAX / 1024,
-        _ => number.unsigned_abs() <= CACHE_BYTES_MAX / page_size,
+        _ => number.unsigned_abs() <= CACHE_BYTES_MAX / SLOT_BYTES as u64,
     };
     // SQLite reads words and further forms of numbers, too. None of them is allowed.
     let number = || str::from_utf8(value).ok()?.parse().ok();
