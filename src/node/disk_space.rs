@@ -268,8 +268,7 @@ impl DiskSpace {
             Cause::Refusal => holdings.last_resort(failed.map(|it| it.form), round.is_blind),
         };
         // Writers would use up the space during the pause.
-        let is_promising =
-            |form| failed.is_some_and(|it| it.form != form || holdings.fits_better(form, it.usable, it.cost));
+        let is_promising = |form| failed.is_some_and(|it| holdings.fits_better(form, it.usable, it.cost));
         let is_allowed = |form: &_| !situation.is_resting || (holdings.fits(*form) && is_promising(*form));
         self.is_exhausted |= round.cause == Cause::Refusal && (form.is_none() || failed.is_some());
         self.ends_readers |= self.is_exhausted;
