@@ -89,7 +89,7 @@ struct Writing {
 #[derive(Debug, Default)]
 pub struct DiskSpace {
     budget: Option<MemoryBudget>,
-    /// The last reports. That of the page file is only known within a round.
+    /// The last reports. That of the page file only holds for its round, and the snapshot that this begins.
     files: Option<FileUsage>,
     pages: Option<PageUsage>,
     /// Bytes of entries that were applied since the newest snapshot, and since the last report.
@@ -189,7 +189,7 @@ impl DiskSpace {
     /// A snapshot of this node's databases begins.
     pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
         let holdings = self.holdings(data);
-        self.allowance = holdings.allowance(form);
+        (self.allowance, self.pages) = (holdings.allowance(form), None);
         self.writing = Some(Writing {
             form,
             covers: self.uncovered,
@@ -292,7 +292,8 @@ impl DiskSpace {
         if self.writing.is_none() {
             self.allowance = holdings.share();
         }
-        (self.round, self.pages) = (None, None);
+        self.round = None;
+        self.pages.take_if(|_| snapshot.is_none());
         if let Some(form) = snapshot {
             // Another round would let the log reserve space again. One follows the snapshot.
             self.next_round = None;

@@ -175,3 +175,12 @@ fn a_deletion_on_a_full_disk_is_followed_by_a_snapshot_before_any_other_write() 
     assert!(node.space.holds_writers());
     assert_eq!(node.run(), Some(Pages));
 }
+
+#[test]
+fn a_snapshot_that_seems_to_fit_and_fails_is_not_repeated_before_its_pause_has_ended() {
+    let mut node = Fixed::new(100, 2, true);
+    assert_eq!(node.apply(8 * MIB), Some(Table));
+    node.space.handle_snapshot_ended(false);
+    node.is_resting = true;
+    assert_eq!((node.run(), node.refuse(), node.space.holds_writers()), (None, None, false));
+}
