@@ -74,9 +74,12 @@ endif
 DIST  ?= dist$(if $(filter-out release,$(PROFILE)),/$(PROFILE))
 BUILT := $(BUILT)/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 
-# The workspaces of dqlite-node and of libdqlitevfs.so share what they have built: both have TLS.
-PROGRAMS_TARGET := dqlite-node/target
-PROGRAMS_BUILT  := $(PROGRAMS_TARGET)/$(if $(CROSS),$(CARGO_BUILD_TARGET)/)$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
+# dqlite-node and libdqlitevfs.so are built in a folder of their own: cargo locks it, and the library compiles meanwhile.
+PROGRAMS_TARGET  := $(TARGET)/crates
+PROGRAMS_PROFILE := $(patsubst release,program,$(PROFILE))
+PROGRAMS_BUILT   := $(PROGRAMS_TARGET)/$(if $(CROSS),$(CARGO_BUILD_TARGET)/)$(patsubst dev,debug,$(PROGRAMS_PROFILE))
+PROGRAM_CARGO     = CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' DQLITE_LIBDIR='$(abspath $(DIST))' LD_LIBRARY_PATH='$(abspath $(DIST))' $(CARGO)
+VFS_CARGO         = cd crates/dqlite-vfs && CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' $(CARGO)
 
 SQLITE_LIBS = $(shell $(if $(CROSS),PKG_CONFIG_LIBDIR=$(PKG_CONFIG_LIBDIR)) $(PKG_CONFIG) --libs sqlite3)
 ifeq ($(SQLITE),bundled)
@@ -120,7 +123,7 @@ $(DIST)/.flavour: FORCE
 # As rustc writes it, the archive shows thousands of Rust symbols and clashes with a second Rust library in one
 # program. One relocatable object with everything but the API made local cures both.
 $(DIST)/libdqlite.a: $(SOURCES) $(DIST)/.flavour
-	@command -v $(CARGO) >/dev/null || { echo "make: cargo not found: install Rust 1.88 or newer (https://rustup.rs)" >&2; exit 1; }
+	@command -v $(CARGO) >/dev/null || { echo "make: cargo not found: install Rust 1.89 or newer (https://rustup.rs)" >&2; exit 1; }
 	$(CARGO) rustc --locked --lib --crate-type staticlib --profile $(PROFILE) $(FEATURES)
 	@mkdir -p $(DIST)/static
 	$(LD) -r -o $(DIST)/static/all.o --whole-archive $(BUILT)/libdqlite.a
@@ -150,14 +153,14 @@ $(DIST)/$(COWSQL_REALNAME): $(DIST)/libcowsql.a $(DIST)/$(REALNAME)
 	ln -sf $(COWSQL_REALNAME) $(DIST)/$(COWSQL_SONAME)
 	ln -sf $(COWSQL_REALNAME) $(DIST)/libcowsql.so
 
-# With it programs that use SQLite run on a cluster: a workspace of its own, and nothing of the libraries above.
+# With it programs that use SQLite run on a cluster. It needs none of the libraries above.
 $(DIST)/libdqlitevfs.so: FORCE
 	@mkdir -p $(DIST)
-	$(CARGO) build --locked --manifest-path client/Cargo.toml --target-dir $(PROGRAMS_TARGET) --profile $(PROFILE)
+	$(VFS_CARGO) build --locked --profile $(PROGRAMS_PROFILE)
 	@cmp -s $(PROGRAMS_BUILT)/libdqlitevfs.so $@ || $(INSTALL) -m 644 $(PROGRAMS_BUILT)/libdqlitevfs.so $@
 
 # Runs from here, too.
-$(DIST)/dqlite-run: client/dqlite-run
+$(DIST)/dqlite-run: crates/dqlite-vfs/dqlite-run
 	@mkdir -p $(DIST)
 	sed -e 's|@LIBDIR@|$(abspath $(DIST))|' $< > $@
 	chmod 755 $@
@@ -182,7 +185,7 @@ install-libraries: $(if $(shell command -v $(CARGO) 2>/dev/null),shared static)
 install-vfs: $(if $(shell command -v $(CARGO) 2>/dev/null),vfs)
 	$(INSTALL) -d '$(DESTDIR)$(LIBDIR)' '$(DESTDIR)$(PREFIX)/bin'
 	$(INSTALL) -m 644 $(DIST)/libdqlitevfs.so '$(DESTDIR)$(LIBDIR)'
-	sed -e 's|@LIBDIR@|$(LIBDIR)|' client/dqlite-run > '$(DESTDIR)$(PREFIX)/bin/dqlite-run'
+	sed -e 's|@LIBDIR@|$(LIBDIR)|' crates/dqlite-vfs/dqlite-run > '$(DESTDIR)$(PREFIX)/bin/dqlite-run'
 	chmod 755 '$(DESTDIR)$(PREFIX)/bin/dqlite-run'
 
 uninstall:
@@ -243,33 +246,31 @@ install-test: all
 
 # Packages of the libraries in dist/, in the place of Debian's. Says so where they cannot be made or installed.
 package-test: shared static vfs
-	$(PROGRAM_CARGO) build --locked
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
 	tests/system/packages/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node '$(DIST)/libdqlitevfs.so'
 
-# The program dqlite-node, a workspace of its own, on the library that was just built.
-PROGRAM_CARGO := cd dqlite-node && DQLITE_LIBDIR='$(abspath $(DIST))' LD_LIBRARY_PATH='$(abspath $(DIST))' $(CARGO)
-VFS_CARGO := cd client && CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' $(CARGO)
+# The program dqlite-node and libdqlitevfs.so, on the library that was just built.
 program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
 program-test: shared vfs
-	$(PROGRAM_CARGO) fmt --all --check
-	$(PROGRAM_CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	$(PROGRAM_CARGO) test --locked --workspace
-	LD_LIBRARY_PATH='$(abspath $(DIST))' dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
-	dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
+	$(PROGRAM_CARGO) fmt -p dqlite-node -p dqlite-wire --check
+	$(PROGRAM_CARGO) clippy --locked -p dqlite-node -p dqlite-wire --all-targets -- -D warnings
+	$(PROGRAM_CARGO) test --locked -p dqlite-node -p dqlite-wire
+	LD_LIBRARY_PATH='$(abspath $(DIST))' crates/dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
+	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) fmt --check
 	$(VFS_CARGO) clippy --locked --all-targets -- -D warnings
 	$(VFS_CARGO) test --locked
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
 
-# The program dqlite-node, a workspace of its own. install-programs takes it as it lies in dist/ where there is no cargo.
+# The program dqlite-node. install-programs takes it as it lies in dist/ where there is no cargo.
 programs: shared
-	$(PROGRAM_CARGO) build --locked --profile $(PROFILE)
+	$(PROGRAM_CARGO) build --locked -p dqlite-node --profile $(PROGRAMS_PROFILE)
 	$(INSTALL) -m 755 $(PROGRAMS_BUILT)/dqlite-node $(DIST)
 
 # All of it but the link with the library, for a build beside that one.
 program-crates:
-	$(PROGRAM_CARGO) build --locked --lib --profile $(PROFILE)
+	$(PROGRAM_CARGO) build --locked -p dqlite-node --lib --profile $(PROGRAMS_PROFILE)
 
 UNITS := dqlite-node.service dqlite-node-backup.service dqlite-node-backup.timer
 
@@ -280,10 +281,10 @@ install-node: $(if $(shell command -v $(CARGO) 2>/dev/null),programs)
 		'$(DESTDIR)$(PREFIX)/lib/tmpfiles.d' '$(SHARE)/man/man1' \
 		'$(SHARE)/bash-completion/completions' '$(SHARE)/zsh/site-functions' '$(SHARE)/fish/vendor_completions.d'
 	$(INSTALL) -m 755 $(DIST)/dqlite-node '$(DESTDIR)$(PREFIX)/bin'
-	$(INSTALL) -m 644 dqlite-node/systemd/dqlite-node.sysusers '$(DESTDIR)$(PREFIX)/lib/sysusers.d/dqlite-node.conf'
-	$(INSTALL) -m 644 dqlite-node/systemd/dqlite-node.tmpfiles '$(DESTDIR)$(PREFIX)/lib/tmpfiles.d/dqlite-node.conf'
+	$(INSTALL) -m 644 crates/dqlite-node/systemd/dqlite-node.sysusers '$(DESTDIR)$(PREFIX)/lib/sysusers.d/dqlite-node.conf'
+	$(INSTALL) -m 644 crates/dqlite-node/systemd/dqlite-node.tmpfiles '$(DESTDIR)$(PREFIX)/lib/tmpfiles.d/dqlite-node.conf'
 	for unit in $(UNITS); do \
-		sed 's|/usr/bin/|$(PREFIX)/bin/|' dqlite-node/systemd/$$unit > '$(DESTDIR)$(PREFIX)/lib/systemd/system/'$$unit || exit; done
+		sed 's|/usr/bin/|$(PREFIX)/bin/|' crates/dqlite-node/systemd/$$unit > '$(DESTDIR)$(PREFIX)/lib/systemd/system/'$$unit || exit; done
 	export LD_LIBRARY_PATH='$(abspath $(DIST))'; program='$(DQLITE_TEST_RUN) $(DIST)/dqlite-node'; \
 		$$program manual '$(SHARE)/man/man1' && \
 		$$program completion bash > '$(SHARE)/bash-completion/completions/dqlite-node' && \
@@ -296,10 +297,10 @@ install-programs: install-node install-vfs
 # Trac, and leaders killed under them; the same for a minute under small programs; Debian's programs beside dqlite-node.
 soak-vfs: shared vfs
 	@tools/deps languages
-	$(VFS_CARGO) build --locked --features divert --target-dir target/divert
-	$(PROGRAM_CARGO) build --locked
+	$(VFS_CARGO) build --locked --features divert --target-dir '$(abspath $(TARGET))/divert'
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node --seconds 60 \
-		--divert client/target/divert/debug/libdqlitevfs.so --languages
+		--divert $(TARGET)/divert/debug/libdqlitevfs.so --languages
 	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # Says so where there is no Go toolchain.

@@ -5,6 +5,9 @@
 //!
 //! It is a library with a program around it, so that it can be compiled while `libdqlite` is: only the program is linked with that.
 
+// They panic where nobody reads: see `stdio`.
+#![deny(clippy::print_stderr, clippy::print_stdout)]
+
 mod backup;
 mod cancel;
 mod certificate;

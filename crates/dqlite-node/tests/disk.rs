@@ -19,7 +19,7 @@ struct Disk {
 
 impl Disk {
     fn new(place: &Path) -> Self {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/system/crash/shim.c");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/system/crash/shim.c");
         let disk = Self { shim: place.join("shim.so"), fault: place.join("fault") };
         compile(&source, &disk.shim);
         disk.refuse(b'-');

@@ -7,6 +7,8 @@
 //! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
 //! and each wait ends when the server answers nobody any more.
 
+#![forbid(unsafe_code)]
+
 mod cluster;
 mod codec;
 mod connection;
