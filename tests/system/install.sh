@@ -43,11 +43,32 @@ case " $(ask --static --libs) " in *' -ldqlite '*' -lsqlite3 '*) ;; *) fail "pkg
 $make uninstall "${stage[@]}" >/dev/null
 same "what uninstall leaves" "" "$(tree "$scratch/stage")"
 
+# A cowsql that was installed over ours stays.
+$make install "${stage[@]}" >/dev/null
+(
+    cd "$scratch/stage/usr/lib/$triplet"
+    echo 'int cowsql_node_create(void);' >../../include/cowsql.h
+    echo 'int cowsql_node_create(void) { return 0; }' | ${CC:-gcc} -fPIC -c -x c -o "$scratch/cowsql.o" -
+    rm libcowsql.a
+    ar rc libcowsql.a "$scratch/cowsql.o"
+    ${CC:-gcc} -shared -o libcowsql.so.0.0.1 "$scratch/cowsql.o"
+    printf 'Name: cowsql\nLibs: -lcowsql\n' >pkgconfig/cowsql.pc
+)
+theirs=$(tree "$scratch/stage" | grep cowsql)
+$make uninstall "${stage[@]}" >/dev/null
+same "what uninstall leaves of another cowsql" "$theirs" "$(tree "$scratch/stage")"
+
+# ARCH as other build systems set it, and an earlier name of a target.
+for arch in "$(uname -m)" x86 ''; do
+    same "the build with ARCH=$arch in the environment" "$($make -n install 2>/dev/null)" "$(ARCH=$arch $make -n install 2>/dev/null)"
+done
+same "make bundled-test" "$($make -n newest-sqlite-test)" "$($make -n bundled-test)"
+
 # The units start the program where it is.
 node=$scratch/node
 $make install-node PREFIX="$node" >/dev/null
 same "what the units start" "$node/bin/dqlite-node" "$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$node"/lib/systemd/system/*.service | sort -u)"
-$make uninstall PREFIX="$node" "LIBDIR=$scratch/stage/usr/lib/$triplet" >/dev/null
+$make uninstall PREFIX="$node" >/dev/null
 same "what uninstall leaves of dqlite-node" "" "$(tree "$node")"
 
 # A program of one node on the archive.

@@ -1,0 +1,257 @@
+# Tests, benchmarks and demos. The Makefile includes this file and defines the variables.
+#
+#   make check              everything that has to pass before a change goes in; ends with each part's result and time
+#   make test               of it the Rust tests; newest-sqlite-test, ffi-test, install-test, package-test, program-test, release-test,
+#                           go-test, crash-test, interop-test are the rest
+#   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
+#   make large-test         databases that are larger than memory: ten minutes
+#   make header             write dqlite.h and cowsql.h in include/ anew from src/ffi and cbindgen.toml
+#   make demo               three nodes, clients, the leader killed again and again: to look at
+#   make demo-programs      the same under a Python program and the sqlite3 shell, which know SQLite alone
+#   make failover           how long clients wait for another leader, in 1,000 tries, and 1,000 restarts: an hour
+#   make soak               what takes hours: mixed clusters and Debian's programs in every assignment, go-dqlite's suites in full and with
+#                           the race detector, histories of clusters under faults, random sessions beside the C library; in parts: soak-programs,
+#                           soak-incus, soak-go, soak-race, soak-cluster (ROWS=4 for some of its rows), soak-histories (EPISODES=240), soak-sessions,
+#                           soak-packages, soak-arm64, soak-vfs, soak-large
+#   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
+#                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
+
+.PHONY: header check fmt clippy library-clippy program-clippy fuzz-clippy doc library-doc program-doc deny lint \
+	test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test go-test crash-test interop-test \
+	large-test format-test message-test arm64-test soak soak-programs soak-incus soak-go soak-race soak-cluster soak-histories \
+	soak-sessions soak-packages soak-arm64 soak-vfs soak-large bench failover program-crates demo demo-programs
+
+header:
+	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked --test header
+
+# The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
+# builds in a fifth of the time, and finds overflows. .ci/run repeats what matters most on the library as it is shipped.
+check: deps
+	@PROFILE=dev MAKE='$(MAKE)' tools/check shared vfs \
+		then 'fmt library-clippy library-doc test' \
+		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
+		'deny lint go-test interop-test'
+
+PROGRAM_CRATES := -p dqlite-node -p dqlite-wire
+
+fmt:
+	$(CARGO) fmt --all --check
+	$(VFS_CARGO) fmt --check
+	cd fuzz && $(CARGO) fmt --check
+
+CLIPPY := clippy --locked --all-targets
+clippy: library-clippy program-clippy fuzz-clippy
+
+library-clippy:
+	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-protocol -- -D warnings
+
+program-clippy:
+	$(PROGRAM_CARGO) $(CLIPPY) $(PROGRAM_CRATES) -- -D warnings
+	$(VFS_CARGO) $(CLIPPY) -- -D warnings
+
+# CI runs this, `make check` does not: it checks all dependencies of the library once more. Nothing is linked, so libFuzzer is not built.
+fuzz-clippy:
+	CUSTOM_LIBFUZZER_PATH=/libunused.a $(CARGO) $(CLIPPY) --manifest-path fuzz/Cargo.toml --target-dir '$(TARGET)' -- -D warnings
+
+# For contributors: with private items, and with the library's modules, which `cargo doc` hides.
+DOC := doc --locked --no-deps --lib --document-private-items
+library-doc program-doc: export RUSTDOCFLAGS := -D warnings -A rustdoc::private_intra_doc_links --cfg internal_docs
+doc: library-doc program-doc
+
+library-doc:
+	$(CARGO) $(DOC) -p dqlite -p dqlite-protocol
+	tools/check-links
+
+program-doc:
+	$(PROGRAM_CARGO) $(DOC) $(PROGRAM_CRATES)
+	$(VFS_CARGO) $(DOC)
+
+# Licences, sources and security advisories of the dependencies of all crates.
+deny:
+	@tools/deny
+
+# Scripts and Go files, except those in tools/unlinted.txt.
+lint:
+	@tools/lint
+
+# The second run takes turns in SQLite, as in a Go program that put it into single-thread mode.
+test: shared
+	DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) test --locked --no-fail-fast
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) test --locked --test client -- --skip latency:: --skip takeover::
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) test --locked --test compat transcripts::
+
+newest-sqlite-test:
+	tests/system/newest-sqlite
+
+# An earlier name.
+bundled-test: newest-sqlite-test
+
+ffi-test: all
+	ffi-tests/run
+
+install-test: all
+	@MAKE='$(MAKE)' tests/system/install.sh
+	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/consumers.sh
+
+# Packages of the libraries in dist/, in the place of Debian's. Says so where they cannot be made or installed.
+package-test: shared static vfs
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
+	tests/system/packages/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node '$(DIST)/libdqlitevfs.so'
+
+# The program dqlite-node and libdqlitevfs.so, on the library that was just built.
+program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
+program-test: shared vfs
+	$(PROGRAM_CARGO) test --locked $(PROGRAM_CRATES)
+	LD_LIBRARY_PATH='$(abspath $(DIST))' crates/dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
+	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
+	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
+	$(VFS_CARGO) test --locked
+	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
+
+# The data directories and the interfaces of earlier releases.
+release-test: shared vfs
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
+	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
+
+# Python's own tests of its sqlite3 module, and SQLAlchemy's of its dialect, each database in a cluster; programs of other languages; PowerDNS and
+# Trac, and leaders killed under them; the same for a minute under small programs; Debian's programs beside dqlite-node.
+soak-vfs: shared vfs
+	@tools/deps languages
+	$(VFS_CARGO) build --locked --features divert --target-dir '$(abspath $(TARGET))/divert'
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
+	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node --seconds 60 \
+		--divert $(TARGET)/divert/debug/libdqlitevfs.so --languages
+	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
+
+# Says so where there is no Go toolchain.
+go-test: shared
+	go-dqlite-compat/run '$(abspath $(DIST))'
+
+# A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
+# stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
+# (tests/system/crash/identities without --short for all cases). Last whole histories: random transactions on a cluster under all kinds of faults,
+# checked for strict serialisability; with planted stale reads first, and in the end with delay between the nodes, in both modes of reading.
+PAUSES ?= 6
+crash-test: shared
+	tests/system/crash/faults '$(abspath $(DIST))'
+	tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 200
+	tests/system/crash/paused '$(abspath $(DIST))' --rounds $(PAUSES)
+	tests/system/crash/deaf '$(abspath $(DIST))'
+	tests/system/crash/identities '$(abspath $(DIST))' --short
+	tests/system/histories/checker_test.py
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 5 --nodes 3 --plant
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --delay 4 --reads lease
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --delay 4 --reads quorum
+
+# Says so where Debian's packages of the C library cannot be fetched.
+interop-test: shared
+	tests/system/interop/run '$(abspath $(DIST))'
+
+# Databases beyond a memory budget. Then other tests once more, with hardly a page in memory.
+LARGE ?= --mib 640 --memory 16 --seconds 20
+WITH_PROGRAMS = PATH='$(abspath $(DIST))':"$$PATH" LD_LIBRARY_PATH='$(abspath $(DIST))'
+large-test: programs
+	$(WITH_PROGRAMS) tests/system/large/cluster $(LARGE)
+	tests/system/large/c-library '$(abspath $(DIST))'
+	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 100
+	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
+	LIBDQLITE_TEST_CACHE_PAGES=16 go-dqlite-compat/run '$(abspath $(DIST))' v3
+
+soak-large:
+	@$(MAKE) --no-print-directory large-test LARGE=
+	LIBDQLITE_MEMORY_MIB=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 50 --ballast 1024
+
+# Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
+format-test: message-test
+	$(CARGO) test --locked --lib -- codec:: format::
+	$(CARGO) test --locked --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
+
+# The recorded messages of clients and nodes.
+message-test:
+	$(CARGO) test --locked --test compat -- golden_client:: golden_peer:: peer_vectors::
+
+# The library for arm64 under qemu: recorded messages, and nodes on the recorded data directories. Says so where a tool for it cannot be had.
+arm64-test:
+	@MAKE='$(MAKE)' tests/system/arm64 --short
+
+soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large
+
+# The packages as they are given out, in three releases of Debian.
+soak-packages: deb
+	tests/system/packages/upgrade '$(DIST)/deb'
+	tests/system/packages/cowsql '$(DIST)/deb'
+	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' DQLITE_TEST_CINSTALL=yes tests/system/consumers.sh
+
+soak-arm64: shared
+	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/arm64 '$(DIST)'
+
+soak-programs: shared
+	tests/system/interop/programs '$(abspath $(DIST))' --long
+	tests/system/interop/programs '$(abspath $(DIST))' --cowsql --long
+
+# As root: it makes namespaces.
+soak-incus: shared
+	tests/system/interop/incus '$(abspath $(DIST))'
+
+# GO=v2 for one release, GO='v2 v1' for some; GO=cowsql for go-cowsql.
+soak-go: shared
+	DQLITE_TEST_FULL=1 go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
+
+soak-race: shared
+	DQLITE_TEST_FULL=1 DQLITE_TEST_RACE=1 go-dqlite-compat/run '$(abspath $(DIST))' v3
+
+soak-cluster: shared
+	tests/system/interop/cluster '$(abspath $(DIST))' --long $(if $(ROWS),--rows $(ROWS))
+
+# An episode takes a minute; each run has a sixth of them. The last two are rolling upgrades and back: from the C library, and from the last
+# commit without leases. Says so where git does not have that one.
+EPISODES ?= 240
+BEFORE_LEASES := bd4d8c1
+HISTORIES = tests/system/histories/run '$(abspath $(DIST))' --episodes $$((($(EPISODES) + 5) / 6))
+soak-histories: shared
+	$(HISTORIES)
+	$(HISTORIES) --delay 10
+	$(HISTORIES) --delay 4 --reads quorum
+	$(HISTORIES) --delay 2 --reads mixed
+	$(HISTORIES) --delay 2 --other sid
+	older=$$(PROFILE='$(PROFILE)' tools/build-commit $(BEFORE_LEASES)) && { [ -z "$$older" ] || $(HISTORIES) --delay 2 --other "$$older"; }
+
+soak-sessions: shared
+	tests/system/sessions/run '$(abspath $(DIST))' --seconds 3600 --steps 100
+
+BENCH ?= --runs 1 --seconds 1
+DEBIAN_BENCH ?= --runs 1 --seconds 2
+PROGRAMS_BENCH ?= --runs 1 --seconds 0.2
+CLUSTER_BENCH ?= --rtt 10 --runs 1 --seconds 1 --tries 2 --lag 20 --size 64 --commits 20000
+bench: deps
+	@$(MAKE) --no-print-directory shared vfs
+	benches/compare '$(abspath $(DIST))' sid $(BENCH)
+	benches/cluster '$(abspath $(DIST))' sid $(CLUSTER_BENCH)
+	benches/debian '$(abspath $(DIST))' $(DEBIAN_BENCH)
+	benches/programs '$(abspath $(DIST))' $(PROGRAMS_BENCH)
+
+FAILOVERS ?= 1000
+failover: deps
+	DQLITE_TEST_FAILOVERS=$(FAILOVERS) $(CARGO) test --locked --test cluster -- --nocapture --test-threads 1 liveness links::a_leader
+
+# dqlite-node without the link with the library, for a build beside that one.
+program-crates:
+	$(PROGRAM_CARGO) build --locked -p dqlite-node --lib --profile $(PROGRAMS_PROFILE)
+
+# Without optimisation, and nothing kept for the next change: enough for a look, and built soonest.
+DEMO_BUILD = CARGO_INCREMENTAL=0 CARGO_TERM_PROGRESS_WHEN=never $(MAKE) --no-print-directory PROFILE=dev DIST=dist/dev
+DEMO_RUN   = PATH='$(abspath dist/dev)':"$$PATH" LD_LIBRARY_PATH='$(abspath dist/dev)'
+demo:
+	@tools/deps demo
+	@echo 'Building the library and dqlite-node without optimisation. The first time takes minutes: their dependencies are built too.'
+	@$(DEMO_BUILD) -j2 shared program-crates
+	@$(DEMO_BUILD) programs
+	@$(DEMO_RUN) examples/demo
+
+demo-programs:
+	@tools/deps demo demo-programs
+	@echo 'Building the libraries and dqlite-node without optimisation. The first time takes minutes: their dependencies are built too.'
+	@$(DEMO_BUILD) -j2 shared program-crates vfs
+	@$(DEMO_BUILD) programs
+	@$(DEMO_RUN) examples/demo-programs
