@@ -1,7 +1,8 @@
 //! A drop-in replacement for libdqlite: SQLite, replicated with Raft, embedded in the user's process.
 //!
 //! The C API of `include/dqlite.h` is the only stable interface. The modules are public so that tests,
-//! benches, fuzzers and the simulations reach them.
+//! benches, fuzzers and the simulations reach them. They are hidden from the documentation, except from that of
+//! `make doc`.
 //!
 //! Each module may import only the modules that `MODULES` in `tests/architecture.rs` lists for it, and that test
 //! fails on any other import. So the modules can be read from the bottom to the top:
@@ -23,19 +24,35 @@
 //! 15. [`admin`]: what the C API does: create, start, recover and manage nodes
 //! 16. [`ffi`]: the C API
 
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod admin;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod base;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod codec;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod consensus;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod disk;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod engine;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod ffi;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod format;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod node;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod pages;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod roles;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod runtime;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod session;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod sqlite;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod storage;
+#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod vfs;
