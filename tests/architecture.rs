@@ -55,6 +55,7 @@ const MODULES: &[(&str, &[&str])] = &[
 const CRATES: &[(&str, &[&str])] = &[
     ("crc32fast", &["base"]),
     ("crossbeam_channel", &["runtime"]),
+    ("dqlite_protocol", &["codec"]),
     ("getrandom", &["vfs", "sqlite", "runtime", "admin"]),
     ("libc", &["ffi", "vfs", "sqlite"]),
     ("libsqlite3_sys", &["vfs", "sqlite"]),

@@ -7,9 +7,9 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=DQLITE_LIBDIR");
     let built = ["dist", "dist/dev"].map(|folder| format!("{}/../../{folder}", env!("CARGO_MANIFEST_DIR")));
-    let folder = std::env::var("DQLITE_LIBDIR").ok().or_else(|| {
-        built.into_iter().find(|folder| Path::new(folder).join("libdqlite.so").exists())
-    });
+    let folder = std::env::var("DQLITE_LIBDIR")
+        .ok()
+        .or_else(|| built.into_iter().find(|folder| Path::new(folder).join("libdqlite.so").exists()));
     if let Some(folder) = folder {
         println!("cargo::rustc-link-search=native={folder}");
     }

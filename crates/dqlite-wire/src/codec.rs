@@ -1,47 +1,10 @@
 //! The bytes of requests and answers. All numbers are little-endian, all fields whole words but pairs of `u32`.
 
+use dqlite_protocol::{Header, role, value};
+pub use dqlite_protocol::{request, response as answer};
+
 /// The bytes of a word, and of a message's header.
 pub const WORD: usize = 8;
-
-/// Types of requests.
-pub mod request {
-    pub const LEADER: u8 = 0;
-    pub const CLIENT: u8 = 1;
-    pub const OPEN: u8 = 3;
-    pub const PREPARE: u8 = 4;
-    pub const EXEC: u8 = 5;
-    pub const QUERY: u8 = 6;
-    pub const FINALIZE: u8 = 7;
-    pub const EXEC_SQL: u8 = 8;
-    pub const QUERY_SQL: u8 = 9;
-    pub const INTERRUPT: u8 = 10;
-    pub const ADD: u8 = 12;
-    pub const ASSIGN: u8 = 13;
-    pub const REMOVE: u8 = 14;
-    pub const DUMP: u8 = 15;
-    pub const CLUSTER: u8 = 16;
-    pub const TRANSFER: u8 = 17;
-    pub const REPORT: u8 = 64;
-    pub const DUMP_PARTS: u8 = 65;
-    pub const PAGES: u8 = 66;
-}
-
-/// Types of answers.
-pub mod answer {
-    pub const FAILURE: u8 = 0;
-    pub const SERVER: u8 = 1;
-    pub const WELCOME: u8 = 2;
-    pub const SERVERS: u8 = 3;
-    pub const DB: u8 = 4;
-    pub const STMT: u8 = 5;
-    pub const RESULT: u8 = 6;
-    pub const ROWS: u8 = 7;
-    pub const EMPTY: u8 = 8;
-    pub const FILES: u8 = 9;
-    pub const REPORT: u8 = 64;
-    pub const PART: u8 = 65;
-    pub const PAGES: u8 = 66;
-}
 
 /// What a member does for the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,18 +17,18 @@ pub enum Role {
 impl Role {
     pub(crate) fn from_code(code: u64) -> Option<Self> {
         match code {
-            0 => Some(Self::Voter),
-            1 => Some(Self::StandBy),
-            2 => Some(Self::Spare),
+            role::VOTER => Some(Self::Voter),
+            role::STAND_BY => Some(Self::StandBy),
+            role::SPARE => Some(Self::Spare),
             _ => None,
         }
     }
 
     pub(crate) fn code(self) -> u64 {
         match self {
-            Self::Voter => 0,
-            Self::StandBy => 1,
-            Self::Spare => 2,
+            Self::Voter => role::VOTER,
+            Self::StandBy => role::STAND_BY,
+            Self::Spare => role::SPARE,
         }
     }
 
@@ -148,9 +111,7 @@ impl Encoder {
     /// The message; `None` if it is longer than a header can say.
     pub fn finish(mut self) -> Option<Vec<u8>> {
         let words = u32::try_from(self.bytes.len().saturating_sub(WORD) / WORD).ok()?;
-        let [a, b, c, d] = words.to_le_bytes();
-        let header = [a, b, c, d, self.kind, self.schema, 0, 0];
-        self.bytes.splice(..WORD, header);
+        self.bytes.splice(..WORD, Header { words, kind: self.kind, schema: self.schema, extra: 0 }.encode());
         Some(self.bytes)
     }
 }
@@ -215,21 +176,22 @@ impl<'a> Decoder<'a> {
     pub fn value(&mut self, kind: u8) -> Decoded<Value> {
         const WHAT: &str = "value";
         Ok(match kind {
-            // 9 is a date in seconds, 11 a boolean.
-            1 | 9 | 11 => Value::Integer(self.u64(WHAT)?.cast_signed()),
-            2 => Value::Float(f64::from_bits(self.u64(WHAT)?)),
-            3 => Value::Text(self.text(WHAT)?.to_vec()),
-            4 => {
+            value::INTEGER | value::UNIXTIME | value::BOOLEAN => {
+                Value::Integer(self.u64(WHAT)?.cast_signed())
+            }
+            value::FLOAT => Value::Float(f64::from_bits(self.u64(WHAT)?)),
+            value::TEXT => Value::Text(self.text(WHAT)?.to_vec()),
+            value::BLOB => {
                 let length = self.count(WHAT, 1)?;
                 let padded = self.take(WHAT, length.next_multiple_of(WORD))?;
                 Value::Blob(padded.get(..length).unwrap_or_default().to_vec())
             }
-            5 => {
+            value::NULL => {
                 self.u64(WHAT)?;
                 Value::Null
             }
             // A date as text. The C library sends NULL as an empty one.
-            10 => match self.text(WHAT)? {
+            value::ISO8601 => match self.text(WHAT)? {
                 b"" => Value::Null,
                 text => Value::Text(text.to_vec()),
             },

@@ -4,26 +4,21 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Instant;
 
+use dqlite_protocol::{Header, VERSION, extension, open};
+
 use crate::codec::{Decoded, Decoder, Encoder, Role, Server, WORD, answer, request};
 use crate::error::Error;
 use crate::files::Files;
 use crate::parts::Parts;
 use crate::rows::Rows;
 use crate::transport::Connector;
-use crate::waiting::{Patience, SHORT, VERSION, WaitingStream};
+use crate::waiting::{Patience, SHORT, WaitingStream};
 
 /// The longest answer that is read into memory. SQLite's largest value has less.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
 
 /// What is read at once of a longer answer, before the memory for more.
 const ANSWER_BYTES_FIRST: usize = 1 << 20;
-
-/// The client id that asks for extensions: a server of this library appends them to its welcome, the C library stores
-/// the id and does not.
-const ASK_EXTENSIONS: u64 = u64::from_le_bytes(*b"extends?");
-
-/// The flag of open that has NULL sent as NULL in columns of dates and booleans. The C library ignores it.
-const OPEN_NULLS: u64 = 2;
 
 /// What a statement changed, as SQLite counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +101,7 @@ impl Connection {
 
     /// Opens the connection's database. One that does not exist is made by the first write.
     pub fn open(&mut self, database: &str) -> Result<(), Error> {
-        let request = Encoder::new(request::OPEN).text(checked(database)?).u64(OPEN_NULLS).text("volatile");
+        let request = Encoder::new(request::OPEN).text(checked(database)?).u64(open::NULLS).text("volatile");
         self.ask(request, answer::DB).map(drop)
     }
 
@@ -192,10 +187,10 @@ impl Connection {
     /// Whether the server is one of this library, with [`Self::report`] and [`Self::dump_parts`]. Servers of the C
     /// library must not be sent these: those of 1.11 never answer an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
-        let answer = self.ask_shortly(Encoder::new(request::CLIENT).u64(ASK_EXTENSIONS), answer::WELCOME)?;
+        let answer = self.ask_shortly(Encoder::new(request::CLIENT).u64(extension::ASK), answer::WELCOME)?;
         self.decode(&answer, |body| {
             body.u64("heartbeat timeout")?;
-            Ok(!body.rest().is_empty() && body.u64("extensions")? & 1 != 0)
+            Ok(!body.rest().is_empty() && body.u64("extensions")? & extension::REPORT_AND_PARTS != 0)
         })
     }
 
@@ -317,8 +312,8 @@ impl Connection {
             return Err(self.ended(header.get(..count).unwrap_or_default()));
         }
         self.answered = true;
-        let [a, b, c, d, kind, schema, _, _] = header;
-        Ok((kind, schema, u64::from(u32::from_le_bytes([a, b, c, d])) * WORD as u64))
+        let header = Header::decode(header);
+        Ok((header.kind, header.schema, header.body_bytes()))
     }
 
     pub(crate) fn word(&mut self) -> Result<[u8; WORD], Error> {

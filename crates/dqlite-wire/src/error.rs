@@ -2,19 +2,7 @@
 
 use std::{fmt, io};
 
-/// Codes of failures that clients act on.
-pub mod code {
-    /// Others keep the server from it, and go on for longer than it waits.
-    pub const BUSY: u64 = 5;
-    /// The node does not lead; nothing was written.
-    pub const NOT_LEADER: u64 = 10250;
-    /// The node ceased to lead before the commit was certain.
-    pub const LEADERSHIP_LOST: u64 = 10506;
-    /// No database of this name, to a dump.
-    pub const NOT_FOUND: u64 = 1002;
-    /// The request's type, schema or format is not known.
-    pub const PARSE: u64 = 1005;
-}
+pub use dqlite_protocol::code;
 
 /// Why a request has no result.
 #[derive(Debug)]

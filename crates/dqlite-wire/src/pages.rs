@@ -2,29 +2,15 @@
 
 use std::time::Duration;
 
+use dqlite_protocol::pages::{
+    ALL_CHANGED, BEGIN, COMMIT, END, LOST, NO_VERSION, OUTCOME, READ, RELEASE, RELEASES,
+};
+
 use crate::codec::{Decoded, Decoder, Encoder, answer, request};
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// Number that a program gives to a commit, so that it can ask for its outcome: random, never used again.
-pub type CommitId = [u8; 16];
-
-/// Stands for a version that the program does not have, and for "every page".
-const NONE: u64 = u64::MAX;
-
-/// How a transaction begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    /// It reads the newest version that is committed.
-    Read,
-    /// It takes the write lock, and starts from the newest version.
-    Write {
-        /// The program shows nothing before the answer to its commit or end, so that the version may be uncommitted.
-        shows_no_row: bool,
-    },
-    /// The reader of the current version wants to write: refused with 517 if another program wrote since.
-    Upgrade,
-}
+pub use dqlite_protocol::pages::{Access, CommitId};
 
 /// What tells a version apart from those of a cluster that was recovered or restored, where log entries have the same
 /// numbers.
@@ -75,7 +61,7 @@ impl PageSet {
             return Err(format!("page size: a power of two from 512 to 65536 expected, found {page_size}"));
         }
         let (changed, images) = (r.u32("changed")?, r.u32("images")?);
-        let changed = if changed == u32::MAX { None } else { Some(numbers(&mut r, changed)?) };
+        let changed = if changed == ALL_CHANGED { None } else { Some(numbers(&mut r, changed)?) };
         let images = numbers(&mut r, images)?;
         let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?.len();
         let at = body.len() - r.rest().len() - bytes;
@@ -111,21 +97,15 @@ impl Connection {
         images: u64,
         releases: bool,
     ) -> Result<PageSet, Error> {
-        let (instance, version) = known.unwrap_or((0, NONE));
-        let flags = match access {
-            Access::Read => 0,
-            Access::Write { shows_no_row: false } => 1,
-            Access::Write { shows_no_row: true } => 3,
-            Access::Upgrade => 4,
-        };
+        let (instance, version) = known.unwrap_or((0, NO_VERSION));
         let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let request = Encoder::new(request::PAGES).u64(0).u64(instance).u64(version).u64(flags).u64(wait);
-        self.ask_pages(request.u64(images).u64(releases.into()))
+        let request = Encoder::new(request::PAGES).u64(BEGIN).u64(instance).u64(version).u64(access.flags());
+        self.ask_pages(request.u64(wait).u64(images).u64(if releases { RELEASES } else { 0 }))
     }
 
     /// Pages of the version that the transaction began with.
     pub fn read_pages(&mut self, pages: &[u32]) -> Result<PageSet, Error> {
-        let request = Encoder::new(request::PAGES).u64(1).u64(pages.len() as u64);
+        let request = Encoder::new(request::PAGES).u64(READ).u64(pages.len() as u64);
         self.ask_pages(pages.iter().fold(request, |request, page| request.u32(*page)).pad())
     }
 
@@ -138,20 +118,20 @@ impl Connection {
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
     ) -> Result<PageSet, Error> {
         let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
-        let request = Encoder::new(request::PAGES).u64(2).bytes(&id).u32(n_pages).u32(count);
+        let request = Encoder::new(request::PAGES).u64(COMMIT).bytes(&id).u32(n_pages).u32(count);
         let request = pages.clone().fold(request, |request, (page, _)| request.u32(page)).pad();
         self.ask_pages(pages.fold(request, |request, (_, image)| request.bytes(image)))
     }
 
     /// Gives the write lock back. The answer comes when the version that the transaction began with is committed.
     pub fn end_pages(&mut self) -> Result<(), Error> {
-        self.ask(Encoder::new(request::PAGES).u64(3), answer::EMPTY).map(drop)
+        self.ask(Encoder::new(request::PAGES).u64(END), answer::EMPTY).map(drop)
     }
 
     /// Tells the server that it need not keep the version any longer, and waits for nothing. Only for a server whose
     /// answers have an [`Identity`].
     pub fn release_pages(&mut self) -> Result<(), Error> {
-        self.tell(Encoder::new(request::PAGES).u64(5))
+        self.tell(Encoder::new(request::PAGES).u64(RELEASE))
     }
 
     /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after, with the
@@ -162,13 +142,13 @@ impl Connection {
         entry: u64,
         identity: Option<Identity>,
     ) -> Result<bool, Error> {
-        let mut request = Encoder::new(request::PAGES).u64(4).bytes(&id).u64(entry);
+        let mut request = Encoder::new(request::PAGES).u64(OUTCOME).bytes(&id).u64(entry);
         if let Some(identity) = identity {
             request = request.u64(identity.term).u64(identity.run);
         }
         match self.ask(request, answer::EMPTY) {
             Ok(_) => Ok(true),
-            Err(Error::Refused { code: 4, .. }) => Ok(false),
+            Err(Error::Refused { code: LOST, .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }

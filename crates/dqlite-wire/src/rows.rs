@@ -1,12 +1,10 @@
 //! The rows of a result, read as they come.
 
+use dqlite_protocol::rows::{DONE, PART};
+
 use crate::codec::{Decoded, Decoder, Value, WORD, answer};
 use crate::connection::{Connection, Message};
 use crate::error::Error;
-
-/// The word behind the last row of a message: whether another message follows.
-const PART: u64 = 0xeeee_eeee_eeee_eeee;
-const DONE: u64 = u64::MAX;
 
 /// Limit for columns: SQLite can be built with as many.
 const COLUMNS_MAX: usize = 32767;

@@ -5,6 +5,8 @@ use std::io::{self, BufReader, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dqlite_protocol::VERSION;
+
 use crate::codec::{Encoder, WORD, request};
 use crate::transport::{Connector, Stream};
 
@@ -13,9 +15,6 @@ const SILENCE: Duration = if cfg!(test) { Duration::from_millis(20) } else { Dur
 
 /// How long connecting and a short answer may take.
 pub const SHORT: Duration = Duration::from_secs(5);
-
-/// The protocol version that each connection begins with.
-pub const VERSION: u64 = 1;
 
 /// How long to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

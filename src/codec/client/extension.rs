@@ -1,27 +1,20 @@
 //! What the C library's protocol does not have: two requests that a client may send once a welcome has offered them.
 //! An older server of the C library never answers an unknown request, so a client must not just try.
 
+use dqlite_protocol::extension::REPORT_AND_PARTS;
+
 use super::frame::{begin, finish, finish_head};
 use super::{HEARTBEAT_TIMEOUT_MS, response};
 use crate::base::Writer;
 
-/// The client id that asks for extensions. Released clients send 0, and the C library only stores it.
-pub const ASK: u64 = u64::from_le_bytes(*b"extends?");
-
-/// The extensions of this release, as the welcome has them: bit 0 is REPORT and DUMP_PARTS.
-const OFFERED: u64 = 1;
-
-/// The type of REPORT, and of its answer.
-pub const REPORT: u8 = 64;
-
-/// The type of DUMP_PARTS, and of the parts that answer it.
-pub const DUMP_PARTS: u8 = 65;
+pub use dqlite_protocol::extension::ASK;
+pub use dqlite_protocol::request::{DUMP_PARTS, REPORT};
 
 /// The welcome for a client that asked: one word longer than others.
 #[must_use]
 pub fn encode_welcome() -> Vec<u8> {
     let mut message = begin();
-    message.u64(HEARTBEAT_TIMEOUT_MS).u64(OFFERED);
+    message.u64(HEARTBEAT_TIMEOUT_MS).u64(REPORT_AND_PARTS);
     finish(message, response::kind::WELCOME, 0).unwrap_or_default()
 }
 

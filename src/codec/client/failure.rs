@@ -2,6 +2,10 @@
 
 use std::borrow::Cow;
 
+use dqlite_protocol::code::{
+    LEADERSHIP_LOST as LEADERSHIP_LOST_CODE, NOT_FOUND, NOT_LEADER as NOT_LEADER_CODE, PARSE,
+};
+
 use crate::base::limits::PREPARED_STATEMENTS_MAX;
 
 /// A failure answer: a SQLite result code (extended) or one of the protocol's own, and a text.
@@ -26,7 +30,7 @@ impl Failure {
 }
 
 macro_rules! table {
-    ($($(#[$doc:meta])* $name:ident = $code:literal $text:literal;)*) => {
+    ($($(#[$doc:meta])* $name:ident = $code:tt $text:literal;)*) => {
         $($(#[$doc])* pub const $name: Failure = Failure::fixed($code, $text);)*
 
         /// Every failure of this file.
@@ -46,11 +50,11 @@ table! {
     /// The schema byte of prepare, exec, query, `exec_sql` or `query_sql`.
     STATEMENT_SCHEMA = 1 "unrecognized schema version";
     /// The schema byte of any other request.
-    REQUEST_SCHEMA = 1005 "unrecognized schema version";
+    REQUEST_SCHEMA = PARSE "unrecognized schema version";
     /// No request has this type.
-    REQUEST_TYPE = 1005 "unrecognized request type";
+    REQUEST_TYPE = PARSE "unrecognized request type";
     /// The format field of cluster.
-    CLUSTER_FORMAT = 1005 "unrecognized cluster format";
+    CLUSTER_FORMAT = PARSE "unrecognized cluster format";
     /// The format field of describe.
     DESCRIBE_FORMAT = 15 "bad format version";
     /// The transfer did not end in time.
@@ -72,19 +76,19 @@ table! {
     /// Any other failure of a statement, such as bad parameters of a query.
     EXEC_FAILED = 10 "leader exec failed";
     /// This node does not lead.
-    NOT_LEADER = 10250 "not leader";
+    NOT_LEADER = NOT_LEADER_CODE "not leader";
     /// This node stopped leading; the fate of the write is unknown.
-    LEADERSHIP_LOST = 10506 "leadership lost";
+    LEADERSHIP_LOST = LEADERSHIP_LOST_CODE "leadership lost";
     /// This node stopped leading between the check and the submission of a membership change.
-    MEMBERSHIP_NOT_LEADER = 10250 "server is not the leader";
+    MEMBERSHIP_NOT_LEADER = NOT_LEADER_CODE "server is not the leader";
     /// This node stopped leading during a membership change.
-    MEMBERSHIP_LEADERSHIP_LOST = 10506 "server has lost leadership";
+    MEMBERSHIP_LEADERSHIP_LOST = LEADERSHIP_LOST_CODE "server has lost leadership";
     /// No database is open on this connection, or the id is not its.
     NO_DATABASE = 12 "no database opened";
     /// No prepared statement has this id.
     NO_STATEMENT = 12 "no statement with the given id";
     /// Dump of a database that does not exist (the grammar is C's).
-    DATABASE_MISSING = 1002 "database does not exists";
+    DATABASE_MISSING = NOT_FOUND "database does not exists";
     /// Add: the id is taken.
     ID_IN_USE = 1 "server ID already in use";
     /// Add: the address is taken.

@@ -8,12 +8,16 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use dqlite_protocol::pages::{
+    ALL_CHANGED, BEGIN, COMMIT, CommitId, END, LOST, NO_VERSION, OUTCOME, READ, RELEASE, RELEASES,
+};
+
 use super::frame::{begin, finish_head};
 use super::{Failure, Schema};
-use crate::base::{CommitId, DecodeError, PageNo, Reader, Writer, memory};
+use crate::base::{DecodeError, PageNo, Reader, Writer, memory};
 
-/// The type of the request, and of its response. No other release knows it.
-pub const PAGES: u8 = 66;
+pub use dqlite_protocol::pages::Access;
+pub use dqlite_protocol::request::PAGES;
 
 /// Pages of one `read`, at most.
 pub const READ_PAGES_MAX: u64 = 4096;
@@ -21,25 +25,8 @@ pub const READ_PAGES_MAX: u64 = 4096;
 /// Page images that `begin` sends along, at most.
 pub const BEGIN_IMAGES_MAX: u64 = 1024;
 
-/// The failure of a commit that is not there, and never will be: `SQLITE_ABORT`.
-pub const COMMIT_LOST: Failure = Failure { code: 4, text: Cow::Borrowed(b"this commit is lost") };
-
-/// Stands for a version that the client does not have, and for "every page" in a list of changes.
-const NONE: u64 = u64::MAX;
-
-const BEGIN: u64 = 0;
-const READ: u64 = 1;
-const COMMIT: u64 = 2;
-const END: u64 = 3;
-const OUTCOME: u64 = 4;
-const RELEASE: u64 = 5;
-
-const WRITES: u64 = 1;
-const SHOWS_NO_ROW: u64 = 2;
-const UPGRADES: u64 = 4;
-
-/// The option of `begin` with which a client promises `release`.
-const RELEASES: u64 = 1;
+/// The failure of a commit that is not there, and never will be.
+pub const COMMIT_LOST: Failure = Failure { code: LOST, text: Cow::Borrowed(b"this commit is lost") };
 
 /// The body of `release`: the client is outside a transaction, and needs its version no longer.
 pub const RELEASE_BODY: [u8; 8] = RELEASE.to_le_bytes();
@@ -57,20 +44,6 @@ impl Leadership {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { term: r.u64("term")?, run: r.u64("run")? })
     }
-}
-
-/// How a transaction begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    /// It reads the newest committed version.
-    Read,
-    /// It takes the write lock and starts from the newest version.
-    Write {
-        /// The client shows nothing before the response to its commit or end, so the version may be uncommitted.
-        shows_no_row: bool,
-    },
-    /// The reader of the current version wants to write. It fails with 517 if that is not the newest version.
-    Upgrade,
 }
 
 /// A request of a client that runs SQLite itself.
@@ -159,14 +132,9 @@ impl PagesRequest {
         Ok(match r.u64("operation")? {
             BEGIN => {
                 let (instance, version) = (r.u64("instance")?, r.u64("version")?);
-                let access = match r.u64("flags")? {
-                    0 => Access::Read,
-                    WRITES => Access::Write { shows_no_row: false },
-                    flags if flags == WRITES | SHOWS_NO_ROW => Access::Write { shows_no_row: true },
-                    UPGRADES => Access::Upgrade,
-                    flags => return Err(PagesError::Flags(flags)),
-                };
-                let known = (version != NONE).then_some((instance, version));
+                let flags = r.u64("flags")?;
+                let access = Access::from_flags(flags).ok_or(PagesError::Flags(flags))?;
+                let known = (version != NO_VERSION).then_some((instance, version));
                 let wait = Duration::from_millis(r.u64("wait")?);
                 let images_max = r.u64("images")?.min(BEGIN_IMAGES_MAX);
                 let releases = !r.rest().is_empty() && r.u64("options")? & RELEASES != 0;
@@ -204,15 +172,9 @@ impl PagesRequest {
         let mut w = Writer::new();
         match self {
             Self::Begin { access, known, wait, images_max, releases } => {
-                let (instance, version) = known.unwrap_or((0, NONE));
-                let flags = match access {
-                    Access::Read => 0,
-                    Access::Write { shows_no_row: false } => WRITES,
-                    Access::Write { shows_no_row: true } => WRITES | SHOWS_NO_ROW,
-                    Access::Upgrade => UPGRADES,
-                };
+                let (instance, version) = known.unwrap_or((0, NO_VERSION));
                 let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-                w.u64(BEGIN).u64(instance).u64(version).u64(flags).u64(wait).u64(*images_max);
+                w.u64(BEGIN).u64(instance).u64(version).u64(access.flags()).u64(wait).u64(*images_max);
                 if *releases {
                     w.u64(RELEASES);
                 }
@@ -290,7 +252,7 @@ impl PageSet {
         let mut w = begin();
         w.u64(self.instance).u64(self.version).u64(self.entry).u64(self.applied);
         w.u32(self.n_pages).u32(self.page_size);
-        let changed = self.changed.as_ref().map_or(u32::MAX, |changed| count(changed));
+        let changed = self.changed.as_ref().map_or(ALL_CHANGED, |changed| count(changed));
         w.u32(changed).u32(count(&self.images));
         encode_numbers(&mut w, self.changed.as_deref().unwrap_or_default());
         encode_numbers(&mut w, &self.images);
@@ -323,7 +285,7 @@ impl PageSet {
             }
         };
         let changed = match changed {
-            u32::MAX => None,
+            ALL_CHANGED => None,
             changed => {
                 let changed = fits(changed, &r)?;
                 Some(decode_numbers(&mut r, changed)?)

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use dqlite_protocol::role;
+
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::base::{DecodeError, NodeId, Reader, Role, Writer};
 
@@ -12,38 +14,11 @@ use super::pages::PAGES;
 use super::value::append_text;
 use super::{Failure, Frame, Params, Schema};
 
-pub(super) mod kind {
-    pub const LEADER: u8 = 0;
-    pub const CLIENT: u8 = 1;
-    pub const OPEN: u8 = 3;
-    pub const PREPARE: u8 = 4;
-    pub const EXEC: u8 = 5;
-    pub const QUERY: u8 = 6;
-    pub const FINALIZE: u8 = 7;
-    pub const EXEC_SQL: u8 = 8;
-    pub const QUERY_SQL: u8 = 9;
-    pub const INTERRUPT: u8 = 10;
-    pub const CONNECT: u8 = 11;
-    pub const ADD: u8 = 12;
-    pub const ASSIGN: u8 = 13;
-    pub const REMOVE: u8 = 14;
-    pub const DUMP: u8 = 15;
-    pub const CLUSTER: u8 = 16;
-    pub const TRANSFER: u8 = 17;
-    pub const DESCRIBE: u8 = 18;
-    pub const WEIGHT: u8 = 19;
-}
+pub use dqlite_protocol::open::{FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS};
+pub(super) use dqlite_protocol::request as kind;
 
 /// The type of an interrupt, for callers that read headers alone.
 pub const INTERRUPT: u8 = kind::INTERRUPT;
-
-/// Flag of OPEN: follower reads. The client may only read, and may get the data of a node that does not lead.
-/// Every released client sends 0.
-pub const OPEN_FOLLOWER_READS: u64 = 1;
-
-/// Flag of OPEN: NULL is sent as NULL in columns of dates and booleans too. Not together with the bit above
-/// it: old releases sent SQLite's own flags, 6.
-pub const OPEN_NULLS: u64 = 2;
 
 /// Whether OPEN's flags ask for [`OPEN_NULLS`].
 #[must_use]
@@ -368,18 +343,18 @@ fn id(r: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
 #[must_use]
 pub fn role_code(role: Role) -> u64 {
     match role {
-        Role::Voter => 0,
-        Role::StandBy => 1,
-        Role::Spare => 2,
+        Role::Voter => role::VOTER,
+        Role::StandBy => role::STAND_BY,
+        Role::Spare => role::SPARE,
     }
 }
 
 /// The role with this number in this protocol.
 pub(super) fn role_from_code(code: u64) -> Option<Role> {
     match code {
-        0 => Some(Role::Voter),
-        1 => Some(Role::StandBy),
-        2 => Some(Role::Spare),
+        role::VOTER => Some(Role::Voter),
+        role::STAND_BY => Some(Role::StandBy),
+        role::SPARE => Some(Role::Spare),
         _ => None,
     }
 }

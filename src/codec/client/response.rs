@@ -8,19 +8,7 @@ use super::request::{role_code, role_from_code};
 use super::value::append_text;
 use super::{Failure, Frame, Rows, Schema};
 
-pub(super) mod kind {
-    pub const FAILURE: u8 = 0;
-    pub const SERVER: u8 = 1;
-    pub const WELCOME: u8 = 2;
-    pub const SERVERS: u8 = 3;
-    pub const DB: u8 = 4;
-    pub const STMT: u8 = 5;
-    pub const RESULT: u8 = 6;
-    pub const ROWS: u8 = 7;
-    pub const EMPTY: u8 = 8;
-    pub const FILES: u8 = 9;
-    pub const METADATA: u8 = 10;
-}
+pub(super) use dqlite_protocol::response as kind;
 
 /// Whether a list of nodes contains their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

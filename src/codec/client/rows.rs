@@ -1,14 +1,13 @@
 //! Rows messages: column names, rows, and a marker which shows whether more messages follow.
 
+use dqlite_protocol::rows::{DONE, PART};
+
 use crate::base::limits::ROWS_MESSAGE_BYTES;
 use crate::base::{DecodeError, Reader, Writer};
 
 use super::frame::finish;
 use super::response::{kind, too_big};
 use super::value::{Cell, append_text, decode_cell};
-
-const MARK_DONE: u64 = u64::MAX;
-const MARK_PART: u64 = 0xeeee_eeee_eeee_eeee;
 
 /// Cells whose type codes share one word of a row's header.
 const CELLS_PER_WORD: usize = 16;
@@ -25,8 +24,8 @@ pub enum RowsEnd {
 impl RowsEnd {
     fn mark(self) -> u64 {
         match self {
-            Self::Part => MARK_PART,
-            Self::Done => MARK_DONE,
+            Self::Part => PART,
+            Self::Done => DONE,
         }
     }
 }
@@ -173,8 +172,8 @@ impl<'a> Rows<'a> {
         loop {
             let word = Reader::new(r.rest()).u64("rows marker")?;
             let end = match word {
-                MARK_DONE => RowsEnd::Done,
-                MARK_PART => RowsEnd::Part,
+                DONE => RowsEnd::Done,
+                PART => RowsEnd::Part,
                 found if column_count == 0 => {
                     let (field, expected) = ("rows marker", "done or part");
                     return Err(DecodeError::Value { field, expected, found });

@@ -3,20 +3,11 @@
 //! A parameter tuple whose header fits is valid as a message. A bad value in it is found when it is bound, so
 //! [`Params`] is decoded one value at a time.
 
+use dqlite_protocol::value as code;
+
 use crate::base::{DecodeError, Reader, Writer, memory};
 
 use super::Schema;
-
-mod code {
-    pub const INTEGER: u8 = 1;
-    pub const FLOAT: u8 = 2;
-    pub const TEXT: u8 = 3;
-    pub const BLOB: u8 = 4;
-    pub const NULL: u8 = 5;
-    pub const UNIXTIME: u8 = 9;
-    pub const ISO8601: u8 = 10;
-    pub const BOOLEAN: u8 = 11;
-}
 
 /// A parameter of a statement.
 #[derive(Clone, Copy, Debug, PartialEq)]
