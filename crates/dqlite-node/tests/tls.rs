@@ -108,6 +108,18 @@ fn other_certificates_are_refused_with_the_reason() {
 }
 
 #[test]
+fn a_refused_client_gets_the_alert_and_no_reset() {
+    let place = TempDir::new().unwrap();
+    let first = start(place.path(), "1", &self_signed(place.path(), "cluster", |_| {}), &["--new-cluster"]);
+    let mut client = TcpStream::connect(&first.address).unwrap();
+    // More than the node reads for a handshake, and more than the sockets' buffers hold.
+    client.write_all(&vec![1; 16 << 20]).unwrap();
+    let mut answer = Vec::new();
+    client.read_to_end(&mut answer).unwrap();
+    assert!(answer.starts_with(&[21, 3]), "an alert expected: {answer:?}");
+}
+
+#[test]
 fn with_an_expired_certificate_status_does_not_say_that_the_cluster_serves() {
     let place = TempDir::new().unwrap();
     let expired =

@@ -1,6 +1,6 @@
 //! A connection to one server: requests and their answers, one after the other.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::files::Files;
 use crate::parts::Parts;
 use crate::rows::Rows;
-use crate::transport::Connector;
+use crate::transport::{Connector, is_reset};
 use crate::waiting::{Patience, SHORT, WaitingStream};
 
 /// The longest answer that is read into memory. SQLite's largest value has less.
@@ -55,9 +55,11 @@ impl Connection {
     /// Connects to `address`. Fails after `deadline`.
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> Result<Self, Error> {
         let failed = |error| Error::Io { address: address.to_owned(), error };
-        let mut stream = WaitingStream::connect(connector, address, deadline).map_err(failed)?;
-        stream.write_all(&VERSION.to_le_bytes()).map_err(failed)?;
-        Ok(Self { stream, answered: false, unread: false })
+        let stream = WaitingStream::connect(connector, address, deadline).map_err(failed)?;
+        let mut connection = Self { stream, answered: false, unread: false };
+        let written = connection.stream.write_all(&VERSION.to_le_bytes());
+        written.map_err(|error| connection.write_failed(error))?;
+        Ok(connection)
     }
 
     /// Limits how long the next answers may take.
@@ -255,7 +257,22 @@ impl Connection {
     fn write(&mut self, request: Encoder) -> Result<(), Error> {
         let message = request.finish().ok_or_else(|| Error::Invalid("the request is too long".to_owned()))?;
         let written = self.stream.write_all(&message).and_then(|()| self.stream.flush());
-        written.map_err(|error| self.io(error))
+        written.map_err(|error| self.write_failed(error))
+    }
+
+    /// The error for a failed write. What the server sent before a reset can still be read, and may say why.
+    fn write_failed(&mut self, error: std::io::Error) -> Error {
+        match self.may_expect_tls(&error).then(|| self.header()) {
+            Some(Err(refusal @ Error::WithoutTls { .. })) => refusal,
+            _ => self.io(error),
+        }
+    }
+
+    /// Whether the server has ended a connection without TLS before its first answer, as one that expects TLS does.
+    /// Go's servers send no alert then.
+    fn may_expect_tls(&self, error: &std::io::Error) -> bool {
+        let ended = is_reset(error) || error.kind() == ErrorKind::UnexpectedEof;
+        ended && !self.answered && self.stream.to_secure().is_some()
     }
 
     /// Has the server stop a result that is not needed any more, and drops what is on its way.
@@ -328,6 +345,8 @@ impl Connection {
             match self.stream.read(rest) {
                 Ok(0) => break,
                 Ok(read) => count += read,
+                // The bytes before the reset may be an alert.
+                Err(error) if count > 0 && self.may_expect_tls(&error) => break,
                 Err(error) => return Err(self.io(error)),
             }
         }
@@ -340,11 +359,6 @@ impl Connection {
             // An alert of TLS has seven bytes. No dqlite server ends within a header.
             Some(to_secure) if bytes.len() == 7 && bytes.starts_with(&[21, 3]) => {
                 Error::WithoutTls { address: self.address().to_owned(), to_secure: to_secure.to_owned() }
-            }
-            // Go's servers send no alert.
-            Some(to_secure) if bytes.is_empty() && !self.answered => {
-                let text = format!("the server closed the connection: if it expects TLS, {to_secure}");
-                self.io(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, text))
             }
             _ => self.closed(),
         }
@@ -376,11 +390,19 @@ impl Connection {
     }
 
     pub(crate) fn io(&self, error: std::io::Error) -> Error {
+        let error = match self.stream.to_secure() {
+            // The kind stays: after a reset callers try again, since the server may just be starting.
+            Some(to_secure) if self.may_expect_tls(&error) => std::io::Error::new(
+                error.kind(),
+                format!("the server closed the connection: if it expects TLS, {to_secure}"),
+            ),
+            _ => error,
+        };
         Error::Io { address: self.address().to_owned(), error }
     }
 
     pub(crate) fn closed(&self) -> Error {
-        self.io(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the server closed the connection"))
+        self.io(std::io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection"))
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::transport::{Connector, Stream, connect_tcp};
+use crate::transport::{Connector, Stream, connect_tcp, is_reset};
 use crate::waiting::left;
 
 pub use explain::explained;
@@ -84,8 +84,8 @@ impl SecuredStream {
     /// With TLS 1.3 the handshake ends here before the server has looked at the certificate. Its refusal may be lost
     /// with the connection.
     fn explained(&self, error: io::Error) -> io::Error {
-        let broke = matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
-        match broke && !self.answered {
+        match is_reset(&error) {
+            true if self.answered => error,
             true => io::Error::new(
                 error.kind(),
                 "it refuses this certificate, or has just ended: both need one of the same authority",
@@ -129,6 +129,14 @@ mod tests {
 
     use super::*;
     use crate::waiting::tests::Frozen;
+
+    #[test]
+    fn a_reset_during_the_handshake_names_the_likely_cause() {
+        for kind in [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe]
+        {
+            assert!(explained(kind.into()).to_string().contains("a node without TLS"), "{kind}");
+        }
+    }
 
     #[test]
     fn signals_do_not_put_off_the_end_of_a_handshake() {

@@ -170,6 +170,11 @@ pub fn prepare<'s>(tcp: impl Into<SockRef<'s>>) -> io::Result<()> {
     tcp.set_tcp_keepalive(&keepalive)
 }
 
+/// Whether the other side has reset the connection. Its system does that when it closes a socket with unread bytes.
+pub(crate) fn is_reset(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+}
+
 /// The address with its port, the default one if it names none.
 #[must_use]
 pub fn with_port(address: &str) -> String {

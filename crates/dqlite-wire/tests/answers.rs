@@ -287,3 +287,59 @@ fn a_cluster_that_expects_tls_is_told_at_once_from_one_without_a_leader() {
     };
     assert_eq!(error.to_string(), "a:1 expects TLS: give a certificate");
 }
+
+/// A server that has closed its socket with a request unread, so that the system resets the connection.
+#[derive(Clone)]
+struct Resetting {
+    sent: Cursor<Vec<u8>>,
+    /// Writes that succeed before the reset arrives.
+    writes: usize,
+}
+
+impl Read for Resetting {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        Some(self.sent.read(buffer)?).filter(|count| *count > 0).ok_or(io::ErrorKind::ConnectionReset.into())
+    }
+}
+
+impl Write for Resetting {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.writes = self.writes.checked_sub(1).ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Stream for Resetting {
+    fn set_timeout(&mut self, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Connector for Resetting {
+    fn connect(&self, _: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+        Ok(Box::new(self.clone()))
+    }
+
+    fn to_secure(&self) -> Option<&str> {
+        Some("give a certificate")
+    }
+}
+
+#[test]
+fn a_reset_does_not_hide_that_a_server_expects_tls() {
+    for (sent, expected) in [
+        (vec![21, 3, 3, 0, 2, 2, 50], "a:1 expects TLS: give a certificate"),
+        (vec![], "a:1: the server closed the connection: if it expects TLS, give a certificate"),
+    ] {
+        for writes in 0..=2 {
+            let server: Arc<dyn Connector> = Arc::new(Resetting { sent: Cursor::new(sent.clone()), writes });
+            let connected = Connection::connect(&server, "a:1", Instant::now() + Duration::from_secs(60));
+            let error = connected.and_then(|mut connection| connection.leader()).unwrap_err();
+            assert_eq!(error.to_string(), expected, "after {writes} writes");
+        }
+    }
+}

@@ -16,13 +16,14 @@ use dqlite_wire::tls::{Identity, explained};
 use dqlite_wire::{prepare, with_port};
 use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, copy, split};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, copy, sink, split};
 use tokio::net::unix::OwnedReadHalf;
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
+use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::stdio::print_error;
@@ -225,8 +226,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             if prepare(&tcp).is_err() {
                 return;
             }
-            // Noise, a client without a certificate or with a wrong one: rustls has told it.
-            let Ok(Ok(tls)) = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await else { return };
+            let Ok(Some(tls)) = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp)).await else { return };
             // A task of its own: the handshake may be aborted, the connection not.
             tokio::spawn(async move {
                 if let Ok(library) = reach(&inside).await {
@@ -235,6 +235,21 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             });
         });
         handshakes.push_back(handshake.abort_handle());
+    }
+}
+
+/// The server's side of a handshake; `None` for noise, or a client without a certificate or with a wrong one.
+///
+/// rustls sends such a client an alert. The socket then stays open until the client closes it: closing it with unread
+/// bytes would reset the connection, and the client could see the reset in place of the alert.
+async fn shake_hands(acceptor: TlsAcceptor, tcp: TcpStream) -> Option<TlsStream<TcpStream>> {
+    match acceptor.accept(tcp).into_fallible().await {
+        Ok(tls) => Some(tls),
+        Err((_, mut tcp)) => {
+            tcp.shutdown().await.ok()?;
+            copy(&mut tcp, &mut sink()).await.ok()?;
+            None
+        }
     }
 }
 

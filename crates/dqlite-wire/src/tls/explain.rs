@@ -4,12 +4,14 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
+use crate::transport::is_reset;
+
 /// An error of a connection, in words where it is one of TLS.
 pub fn explained(error: io::Error) -> io::Error {
     let text = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()).map(explain);
     match text {
         Some(text) => io::Error::new(error.kind(), text),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+        None if error.kind() == io::ErrorKind::UnexpectedEof || is_reset(&error) => {
             io::Error::new(error.kind(), "it closed the connection: a node without TLS does that")
         }
         None => error,
