@@ -452,7 +452,8 @@ fn has_function(file: &str, function: &str) -> bool {
 
 /// Files and functions that the page names and that do not exist.
 fn wrong_signposts(page: &str) -> Vec<String> {
-    let files = quoted(page).filter(|code| code.starts_with("src/") || code.starts_with("tests/"));
+    let files =
+        quoted(page).filter(|code| ["src/", "tests/", "crates/"].iter().any(|top| code.starts_with(top)));
     let missing = files
         .filter(|file| !Path::new(file).exists())
         .map(|file| format!("{ARCHITECTURE}: there is no '{file}'"));
@@ -463,11 +464,17 @@ fn wrong_signposts(page: &str) -> Vec<String> {
     missing.chain(unknown).collect()
 }
 
-/// Every source file but the ones that hold unit tests only.
+/// The library's source files.
 fn sources() -> Vec<Source> {
+    let sources = sources_in(Path::new("src"));
+    assert!(sources.len() > 10, "the tests run in the folder of the package");
+    sources
+}
+
+/// Every source file but the ones that hold unit tests only.
+fn sources_in(folder: &Path) -> Vec<Source> {
     let mut paths = Vec::new();
-    rust_files(Path::new("src"), &mut paths);
-    assert!(paths.len() > 10, "the tests run in the folder of the package");
+    rust_files(folder, &mut paths);
     paths
         .iter()
         .filter(|path| {
@@ -564,7 +571,10 @@ fn a_file_is_one_concept() {
     let tested = format!("fn a() {{}}\n#[cfg(test)]\nmod tests {{\n{long}}}\n");
     assert_eq!(too_long(&Source::new(Path::new("src/base/a.rs"), &tested)), None);
 
-    assert_none(&sources().iter().filter_map(too_long).collect::<Vec<_>>());
+    let crates = fs::read_dir("crates").unwrap().map(|entry| entry.unwrap().path().join("src"));
+    let others = crates.filter(|folder| folder.is_dir()).flat_map(|folder| sources_in(&folder));
+    let all: Vec<_> = sources().into_iter().chain(others).collect();
+    assert_none(&all.iter().filter_map(too_long).collect::<Vec<_>>());
 }
 
 #[test]

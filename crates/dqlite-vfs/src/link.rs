@@ -4,8 +4,9 @@
 //! a word; within one, too, if nobody has written since the transaction began. Else its loss is an error. The leader is
 //! told when a transaction is over, unless the next one may begin without asking it.
 
+mod commit;
+
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,9 +27,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
 const TRY_AGAIN: Duration = Duration::from_secs(2);
-
-/// How often a transaction that was lost with its leader is offered to the next one: it may be the reason.
-const OFFERS_MAX: u32 = 3;
 
 /// Images that come along with the start of a transaction.
 const BEGIN_IMAGES: u64 = 16;
@@ -307,100 +305,6 @@ impl Link {
                 }
                 // The transaction cannot go on, whatever the leader's code: after others SQLite would keep it open.
                 Err(self.failed(Trouble::new(code::IOERR, error.to_string())))
-            }
-        }
-    }
-
-    /// Replaces pages. Afterwards the new version is in hand.
-    pub fn commit(&mut self, n_pages: u32, pages: BTreeMap<u32, Box<[u8]>>) -> Result<(), Trouble> {
-        self.check_own()?;
-        self.offer(n_pages, pages, OFFERS_MAX)
-    }
-
-    /// Commits, with so many further offers if the leader is lost meanwhile.
-    fn offer(&mut self, n_pages: u32, pages: BTreeMap<u32, Box<[u8]>>, offers: u32) -> Result<(), Trouble> {
-        let mut id = [0; 16];
-        let Ok(()) = getrandom::fill(&mut id) else {
-            return Err(Trouble::new(code::IOERR, "no random numbers"));
-        };
-        let (base, asked) = (self.version, now());
-        self.access = Access::Read;
-        let Some(connection) = &mut self.connection else { return Err(self.lost()) };
-        let images = pages.iter().map(|(page, image)| (*page, &**image));
-        let error = match connection.commit_pages(id, n_pages, images) {
-            Ok(set) => {
-                self.take(&set);
-                pages.into_iter().for_each(|(page, image)| self.cache.insert(page, image));
-                self.note_commit(asked);
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        if error.is_in_doubt() {
-            let outcome = self.is_committed(id, base).map_err(|unknown| {
-                let text = format!("commit in doubt, {error}: {}", unknown.text);
-                self.failed(Trouble::new(code::IOERR, text))
-            });
-            if outcome? {
-                self.note_commit(asked);
-                return Ok(());
-            }
-        } else if is_another_leaders(&error) {
-            // It hands over: nothing of the transaction is in the log.
-            self.drop_connection();
-        } else {
-            self.forget();
-            // It may have been refused before it came to the transaction.
-            let _fails_anyway = self.end();
-            return Err(self.failed(error.into()));
-        }
-        if offers == 0 {
-            let text = format!("not committed, and each leader that got it was lost: {error}");
-            return Err(self.failed(Trouble::new(code::IOERR, text)));
-        }
-        self.offer_again(base, n_pages, pages, &error, offers - 1)
-    }
-
-    /// A commit succeeded that began at `asked`, when `COMMITS` was `before`. If another connection of this process has
-    /// committed meanwhile, its version may be newer.
-    fn note_commit(&mut self, (asked, before): (Uptime, u64)) {
-        self.counts.commits += 1;
-        let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == before;
-        self.validated = is_newest.then_some((asked, before + 1));
-    }
-
-    /// The transaction is lost with its leader. If nobody else has written since it began, the same pages are right on
-    /// the next leader, too.
-    fn offer_again(
-        &mut self,
-        base: Option<Version>,
-        n_pages: u32,
-        pages: BTreeMap<u32, Box<[u8]>>,
-        error: &Error,
-        offers: u32,
-    ) -> Result<(), Trouble> {
-        if self.begin_again(base, true)? {
-            return self.offer(n_pages, pages, offers);
-        }
-        let text = format!("not committed, and another program has written since: {error}");
-        Err(self.failed(Trouble::new(code::BUSY_SNAPSHOT, text)))
-    }
-
-    /// The answer to a commit was lost: asks the next leader what became of it. If it is there, SQLite goes on with a
-    /// version of which no page is here: what it reads before the end of the transaction fails.
-    fn is_committed(&mut self, id: [u8; 16], base: Option<Version>) -> Result<bool, Trouble> {
-        let (entry, identity) = base.as_ref().map_or((0, None), Version::position);
-        self.drop_connection();
-        let deadline = Instant::now() + LEADER_TIMEOUT;
-        loop {
-            self.connect(deadline)?;
-            let Some(connection) = &mut self.connection else { continue };
-            match connection.commit_outcome(id, entry, identity) {
-                Ok(committed) => return Ok(committed),
-                Err(again) if is_another_leaders(&again) && Instant::now() < deadline => {
-                    self.drop_connection()
-                }
-                Err(unknown) => return Err(unknown.into()),
             }
         }
     }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::Access;
 
-use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, OFFERS_MAX, Target, Uptime, code};
+use super::commit::OFFERS_MAX;
+use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, Target, Uptime, code};
 
 fn target(server: &str) -> Target {
     Target::parse(&format!("dqlite://{server}/db"), Path::new("/")).unwrap()

@@ -1,0 +1,52 @@
+//! Checks that the manifests agree where cargo cannot share their settings.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::fs;
+
+const VFS: &str = "crates/dqlite-vfs/Cargo.toml";
+
+/// The lines of one table of a manifest, without comments.
+fn table(manifest: &str, name: &str) -> BTreeSet<String> {
+    let text = fs::read_to_string(manifest).unwrap();
+    let (_, rest) = text.split_once(&format!("[{name}]\n")).unwrap();
+    let lines = rest.lines().take_while(|line| !line.starts_with('['));
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
+}
+
+#[test]
+fn the_vfs_has_the_versions_and_lints_of_the_workspace() {
+    for name in ["package", "lints.rust", "lints.clippy"] {
+        let missing = &table("Cargo.toml", &format!("workspace.{name}")) - &table(VFS, name);
+        assert!(missing.is_empty(), "[{name}] of {VFS} lacks {missing:?}");
+    }
+}
+
+#[test]
+fn all_members_inherit_versions_and_lints() {
+    let crates = fs::read_dir("crates").unwrap().map(|entry| entry.unwrap().path().join("Cargo.toml"));
+    let members = crates.filter(|path| path.exists() && !path.ends_with(VFS));
+    for manifest in members.chain(["Cargo.toml".into()]) {
+        let manifest = manifest.to_str().unwrap();
+        assert!(table(manifest, "lints").contains("workspace = true"), "{manifest}");
+        for key in ["version", "edition", "rust-version", "license"] {
+            assert!(
+                table(manifest, "package").contains(&format!("{key}.workspace = true")),
+                "{manifest}: {key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_build_asks_for_the_rust_version_of_the_workspace() {
+    let package = table("Cargo.toml", "workspace.package");
+    let version =
+        package.iter().find_map(|line| line.strip_prefix("rust-version = ")).unwrap().trim_matches('"');
+    for (file, text) in
+        [("Makefile", "Rust "), ("tools/deps", "Rust "), ("debian/control", "rustc:native (>= ")]
+    {
+        assert!(fs::read_to_string(file).unwrap().contains(&format!("{text}{version}")), "{file}");
+    }
+}
