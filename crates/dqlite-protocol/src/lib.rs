@@ -1,5 +1,5 @@
 //! The definitions of the client protocol that the server (`dqlite`) and the client (`dqlite-wire`) share: the message
-//! header, and every number with a meaning. `docs/using/protocol.md` describes the messages.
+//! header, and every number with a meaning.
 //!
 //! Each side reads and writes message bodies itself, since they differ in how they limit memory.
 
