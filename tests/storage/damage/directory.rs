@@ -10,7 +10,7 @@ use dqlite::codec::command::encode_frames;
 use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
 use dqlite::disk::{Disk, SimulatedDisk};
 use dqlite::format::segment::decode;
-use dqlite::node::effect::SnapshotJob;
+use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::pages::{Database, MemoryBudget, Page, View};
 use dqlite::runtime::load::{LoadedNode, StartOptions, load};
 use dqlite::runtime::page_file::offline;
@@ -184,6 +184,7 @@ impl Directory {
         let (configuration, configuration_index) = (voters(self.voters), self.configuration_index);
         let job = SnapshotJob {
             meta: SnapshotMeta { index, term: self.term, configuration, configuration_index },
+            form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             databases: vec![(b"test".to_vec(), self.database.pin(View::Committed))],
         };
         let files = write(self.disk.clone(), self.file.as_deref(), job, compress, 1, &AtomicBool::new(false));
