@@ -185,6 +185,7 @@ impl Directory {
         let job = SnapshotJob {
             form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             meta: SnapshotMeta { index, term: self.term, configuration, configuration_index },
+            form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             databases: vec![(b"test".to_vec(), self.database.pin(View::Committed))],
         };
         let files = write(self.disk.clone(), self.file.as_deref(), job, compress, 1, &AtomicBool::new(false));

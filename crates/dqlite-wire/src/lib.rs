@@ -1,0 +1,32 @@
+//! The client side of dqlite's client protocol, for programs in this repository.
+//!
+//! [`Cluster`] finds the leader among the servers it was told of, a [`Connection`] has one request at a time, and
+//! `transport` is what they speak over: TCP, with [`tls`], or whatever a program brings as a [`Connector`]. `codec` has
+//! the bytes.
+//!
+//! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
+//! and each wait ends when the server answers nobody any more.
+
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod codec;
+mod connection;
+mod error;
+mod files;
+mod pages;
+mod parts;
+mod rows;
+pub mod tls;
+mod transport;
+mod waiting;
+
+pub use cluster::Cluster;
+pub use codec::{Role, Server, Value};
+pub use connection::{Changes, Connection, Statement};
+pub use error::{Error, code};
+pub use files::{CopyError, Files};
+pub use pages::{Access, CommitId, Identity, PageSet};
+pub use parts::Parts;
+pub use rows::Rows;
+pub use transport::{Connector, DEFAULT_PORT, Socket, Stream, Tcp, prepare, with_port};

@@ -1,0 +1,187 @@
+//! Pages: requests of programs that run SQLite themselves, over pages of the leader.
+
+use std::time::Duration;
+
+use dqlite_protocol::pages::{
+    ALL_CHANGED, BEGIN, COMMIT, END, LOST, NO_VERSION, OUTCOME, READ, RELEASE, RELEASES,
+};
+
+use crate::codec::{Decoded, Decoder, Encoder, answer, request};
+use crate::connection::Connection;
+use crate::error::Error;
+
+pub use dqlite_protocol::pages::{Access, CommitId};
+
+/// What tells a version apart from those of a cluster that was recovered or restored, where log entries have the same
+/// numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// Stands for the content of the version, on any server.
+    pub digest: u64,
+    /// The term of the last log entry that the server has applied.
+    pub term: u64,
+    /// Random number of this run of the server.
+    pub run: u64,
+}
+
+/// A version of the database, with pages of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PageSet {
+    /// The database's number in this run of the server, and that of the version.
+    pub version: (u64, u64),
+    /// The last log entry that may have changed the database; 0 unless this version is the newest committed one.
+    pub entry: u64,
+    /// The last log entry that the server has applied.
+    pub applied: u64,
+    pub n_pages: u32,
+    pub page_size: u32,
+    /// Pages that differ from the version that the program has; `None`: any page may.
+    pub changed: Option<Vec<u32>>,
+    /// `None` from servers of earlier releases, which do not know [`Connection::release_pages`] either.
+    pub identity: Option<Identity>,
+    images: Vec<u32>,
+    /// The images stand from here on.
+    at: usize,
+    body: Vec<u8>,
+}
+
+impl PageSet {
+    /// Pages with their images.
+    pub fn images(&self) -> impl Iterator<Item = (u32, &[u8])> {
+        let bytes = self.body.get(self.at..).unwrap_or_default();
+        self.images.iter().copied().zip(bytes.chunks_exact(self.page_size.max(1) as usize))
+    }
+
+    fn decode(body: Vec<u8>) -> Decoded<Self> {
+        let mut r = Decoder::new(&body);
+        let version = (r.u64("instance")?, r.u64("version")?);
+        let (entry, applied) = (r.u64("entry")?, r.u64("applied")?);
+        let (n_pages, page_size) = (r.u32("page count")?, r.u32("page size")?);
+        if !page_size.is_power_of_two() || !(512..=65536).contains(&page_size) {
+            return Err(format!("page size: a power of two from 512 to 65536 expected, found {page_size}"));
+        }
+        let (changed, images) = (r.u32("changed")?, r.u32("images")?);
+        let changed = if changed == ALL_CHANGED { None } else { Some(numbers(&mut r, changed)?) };
+        let images = numbers(&mut r, images)?;
+        let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?.len();
+        let at = body.len() - r.rest().len() - bytes;
+        let identity = match r.rest() {
+            [] => None,
+            _ => Some(Identity { digest: r.u64("digest")?, term: r.u64("term")?, run: r.u64("run")? }),
+        };
+        Ok(Self { version, entry, applied, n_pages, page_size, changed, identity, images, at, body })
+    }
+}
+
+/// Page numbers, padded to whole words.
+fn numbers(r: &mut Decoder<'_>, count: u32) -> Decoded<Vec<u32>> {
+    let bytes = r.take("pages", (count as usize).saturating_mul(4))?;
+    let numbers =
+        bytes.chunks_exact(4).map(|number| u32::from_le_bytes(number.try_into().unwrap_or_default()));
+    let numbers = numbers.collect();
+    if count % 2 == 1 {
+        r.u32("padding")?;
+    }
+    Ok(numbers)
+}
+
+impl Connection {
+    /// Begins a transaction. `known`: the version whose pages the program has. `wait`: how long to wait for the
+    /// write lock. At most `images` pages are sent along. `releases`: [`Self::release_pages`] follows when the
+    /// transaction is over.
+    pub fn begin_pages(
+        &mut self,
+        access: Access,
+        known: Option<(u64, u64)>,
+        wait: Duration,
+        images: u64,
+        releases: bool,
+    ) -> Result<PageSet, Error> {
+        let (instance, version) = known.unwrap_or((0, NO_VERSION));
+        let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let request = Encoder::new(request::PAGES).u64(BEGIN).u64(instance).u64(version).u64(access.flags());
+        self.ask_pages(request.u64(wait).u64(images).u64(if releases { RELEASES } else { 0 }))
+    }
+
+    /// Pages of the version that the transaction began with.
+    pub fn read_pages(&mut self, pages: &[u32]) -> Result<PageSet, Error> {
+        let request = Encoder::new(request::PAGES).u64(READ).u64(pages.len() as u64);
+        self.ask_pages(pages.iter().fold(request, |request, page| request.u32(*page)).pad())
+    }
+
+    /// Replaces pages, ascending and with their images, and ends the write. `n_pages`: the page count of the
+    /// database afterwards. Returns once a majority has stored it.
+    pub fn commit_pages<'a>(
+        &mut self,
+        id: CommitId,
+        n_pages: u32,
+        pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
+    ) -> Result<PageSet, Error> {
+        let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
+        let request = Encoder::new(request::PAGES).u64(COMMIT).bytes(&id).u32(n_pages).u32(count);
+        let request = pages.clone().fold(request, |request, (page, _)| request.u32(page)).pad();
+        self.ask_pages(pages.fold(request, |request, (_, image)| request.bytes(image)))
+    }
+
+    /// Gives the write lock back. The answer comes when the version that the transaction began with is committed.
+    pub fn end_pages(&mut self) -> Result<(), Error> {
+        self.ask(Encoder::new(request::PAGES).u64(END), answer::EMPTY).map(drop)
+    }
+
+    /// Tells the server that it need not keep the version any longer, and waits for nothing. Only for a server whose
+    /// answers have an [`Identity`].
+    pub fn release_pages(&mut self) -> Result<(), Error> {
+        self.tell(Encoder::new(request::PAGES).u64(RELEASE))
+    }
+
+    /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after, with the
+    /// `identity` of that answer. From then on the answer is final. Fails with code 1 if the server cannot know.
+    pub fn commit_outcome(
+        &mut self,
+        id: CommitId,
+        entry: u64,
+        identity: Option<Identity>,
+    ) -> Result<bool, Error> {
+        let mut request = Encoder::new(request::PAGES).u64(OUTCOME).bytes(&id).u64(entry);
+        if let Some(identity) = identity {
+            request = request.u64(identity.term).u64(identity.run);
+        }
+        match self.ask(request, answer::EMPTY) {
+            Ok(_) => Ok(true),
+            Err(Error::Refused { code: LOST, .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn ask_pages(&mut self, request: Encoder) -> Result<PageSet, Error> {
+        let answer = self.ask(request, answer::PAGES)?;
+        PageSet::decode(answer.body).map_err(|text| self.malformed(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Identity, PageSet};
+
+    #[test]
+    fn a_set_is_read_back_and_never_from_fewer_bytes() {
+        let words: [u64; 8] = [1, 2, 3, 5, 4 | 512 << 32, 1 | 1 << 32, 9, 7];
+        let mut body: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        body.extend([5; 512]);
+        let set = PageSet::decode(body.clone()).unwrap();
+        assert_eq!((set.version, set.entry, set.applied), ((1, 2), 3, 5));
+        assert_eq!((set.n_pages, set.page_size), (4, 512));
+        assert_eq!(set.changed, Some(vec![9]));
+        assert_eq!(set.images().collect::<Vec<_>>(), [(7, &[5; 512][..])]);
+        for length in 0..body.len() {
+            PageSet::decode(body[..length].to_vec()).unwrap_err();
+        }
+        assert_eq!(set.identity, None);
+        body.extend([6_u64, 7, 8].map(u64::to_le_bytes).concat());
+        let longer = PageSet::decode(body.clone()).unwrap();
+        assert_eq!(longer.identity, Some(Identity { digest: 6, term: 7, run: 8 }));
+        assert!(longer.images().eq(set.images()));
+        body[44..48].copy_from_slice(&u32::MAX.to_le_bytes());
+        PageSet::decode(body).unwrap_err();
+    }
+}

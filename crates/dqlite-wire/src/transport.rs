@@ -1,0 +1,264 @@
+//! What the client speaks over: plain TCP here, TLS in `tls`.
+
+use std::io::{self, Read, Write};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::{Duration, Instant};
+
+use socket2::{SockRef, TcpKeepalive};
+
+use crate::waiting::left;
+
+/// The port of addresses that name none.
+pub const DEFAULT_PORT: u16 = 8080;
+
+/// Linux's `MSG_MORE` and `MSG_NOSIGNAL`. The system sends such bytes with the next ones, or after about 200 ms.
+const SEND_DEFERRED: i32 = 0x8000 | 0x4000;
+
+/// A connection to a server.
+pub trait Stream: Read + Write + Send {
+    /// Limits how long one `read` or `write` may wait. A call that exceeds it fails with `TimedOut` or
+    /// `WouldBlock`, and can be repeated.
+    fn set_timeout(&mut self, timeout: Duration) -> io::Result<()>;
+
+    /// Sets whether the next writes may wait a moment for later ones, and leave in one packet with those.
+    fn set_deferred(&mut self, _deferred: bool) {}
+}
+
+/// A TCP socket. Its connection ends when the process that made it drops it, though others that were forked meanwhile have
+/// copies; they only close those.
+#[derive(Debug)]
+pub struct Socket {
+    /// `None` only while this is dropped.
+    tcp: Option<TcpStream>,
+    process: u32,
+    /// The system's number for this socket, which no other one ever has.
+    cookie: Option<u64>,
+    deferred: bool,
+}
+
+impl Socket {
+    fn tcp(&self) -> io::Result<&TcpStream> {
+        self.tcp.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
+}
+
+impl From<TcpStream> for Socket {
+    fn from(tcp: TcpStream) -> Self {
+        Self {
+            cookie: SockRef::from(&tcp).cookie().ok(),
+            tcp: Some(tcp),
+            process: std::process::id(),
+            deferred: false,
+        }
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        let Some(tcp) = self.tcp.take() else { return };
+        if self.process == std::process::id() {
+            // The server may have closed the connection already.
+            let _ = tcp.shutdown(Shutdown::Both);
+        } else if SockRef::from(&tcp).cookie().ok() != self.cookie {
+            // A daemon has closed all descriptors after its fork: this number may be one of its own files now.
+            std::mem::forget(tcp);
+        }
+    }
+}
+
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.tcp()?.read(buffer)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.deferred {
+            true => SockRef::from(self.tcp()?).send_with_flags(bytes, SEND_DEFERRED),
+            false => self.tcp()?.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.tcp()?.flush()
+    }
+}
+
+impl Stream for Socket {
+    fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
+        self.tcp()?.set_read_timeout(Some(timeout))?;
+        self.tcp()?.set_write_timeout(Some(timeout))
+    }
+
+    fn set_deferred(&mut self, deferred: bool) {
+        self.deferred = deferred;
+    }
+}
+
+/// Makes connections to servers, by the addresses that the cluster's member list has.
+pub trait Connector: Send + Sync {
+    /// Connects to `address`, a `HOST:PORT`, within `timeout`, TLS handshake included.
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>>;
+
+    /// What the user does to get TLS, for connections without it.
+    fn to_secure(&self) -> Option<&str> {
+        None
+    }
+}
+
+/// Plain TCP.
+#[derive(Debug, Clone, Copy)]
+pub struct Tcp {
+    /// What the user does to get TLS. A server that expects it is refused with these words.
+    pub to_secure: &'static str,
+}
+
+impl Connector for Tcp {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        Ok(Box::new(connect_tcp(address, timeout)?))
+    }
+
+    fn to_secure(&self) -> Option<&str> {
+        Some(self.to_secure)
+    }
+}
+
+/// Connects to any address that a name stands for, within `timeout`.
+pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
+    let stream = connect_any(&with_port(address).to_socket_addrs()?.collect::<Vec<_>>(), timeout)?;
+    prepare(&stream)?;
+    // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a quarter of an
+    // hour. Not for a server's connections: a client may pause while it reads a result.
+    SockRef::from(&stream).set_tcp_user_timeout(Some(Duration::from_secs(120)))?;
+    Ok(stream.into())
+}
+
+/// Each address gets its share of the time, so that a silent one does not hide the others. Returns the last error if
+/// all fail.
+fn connect_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+    let deadline = Instant::now() + timeout;
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut slow = None;
+    for (address, untried) in
+        addresses.iter().zip((1..=u32::try_from(addresses.len()).unwrap_or(u32::MAX)).rev())
+    {
+        match TcpStream::connect_timeout(address, left(deadline)? / untried) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => {
+                slow = slow.or((error.kind() == io::ErrorKind::TimedOut).then_some(address));
+                failure = error;
+            }
+        }
+    }
+    // What those that refused have left is for one that may only be far away.
+    match (slow, left(deadline)) {
+        (Some(address), Ok(left)) => TcpStream::connect_timeout(address, left),
+        _ => Err(failure),
+    }
+}
+
+/// Small messages leave at once, and a machine that has vanished is noticed: one that is back after a power cut answers
+/// on new connections, and would never end the old one.
+pub fn prepare<'s>(tcp: impl Into<SockRef<'s>>) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(Duration::from_secs(60))
+        .with_interval(Duration::from_secs(10))
+        .with_retries(6);
+    let tcp = tcp.into();
+    tcp.set_tcp_nodelay(true)?;
+    tcp.set_tcp_keepalive(&keepalive)
+}
+
+/// Whether the other side has reset the connection. Its system does that when it closes a socket with unread bytes.
+pub(crate) fn is_reset(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+}
+
+/// The address with its port, the default one if it names none.
+#[must_use]
+pub fn with_port(address: &str) -> String {
+    let host = if address.parse::<Ipv6Addr>().is_ok() { format!("[{address}]") } else { address.to_owned() };
+    let behind_host = host.rsplit_once(']').map_or(host.as_str(), |(_, rest)| rest);
+    if behind_host.contains(':') { host } else { format!("{host}:{DEFAULT_PORT}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::time::{Duration, Instant};
+
+    use socket2::SockRef;
+
+    use super::{Stream, connect_any, connect_tcp, prepare, with_port};
+    use crate::waiting::SHORT;
+
+    #[test]
+    fn a_server_that_has_vanished_is_noticed_while_its_answer_is_awaited() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let socket = SockRef::from(stream.tcp().unwrap());
+        assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
+        assert!(socket.tcp_keepalive_time().unwrap().as_secs() <= 60);
+        assert_eq!(socket.tcp_user_timeout().unwrap().map(|silence| silence.as_secs()), Some(120));
+        let (client, _) = server.accept().unwrap();
+        prepare(&client).unwrap();
+        assert_eq!(SockRef::from(&client).tcp_user_timeout().unwrap(), None, "it may pause while it reads");
+    }
+
+    #[test]
+    fn deferred_bytes_arrive_though_no_others_follow() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut socket = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let (mut client, _) = server.accept().unwrap();
+        socket.set_deferred(true);
+        socket.write_all(&[7]).unwrap();
+        client.set_read_timeout(Some(SHORT)).unwrap();
+        client.read_exact(&mut [0]).unwrap();
+    }
+
+    #[test]
+    fn a_silent_address_leaves_time_for_the_next_one() {
+        let [silent, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = [&silent, &live].map(|listener| listener.local_addr().unwrap());
+        // With a full backlog the system answers no more.
+        SockRef::from(&silent).listen(0).unwrap();
+        let _waiting = TcpStream::connect(addresses[0]).unwrap();
+        let (began, timeout) = (Instant::now(), Duration::from_secs(4));
+        assert_eq!(connect_any(&addresses, timeout).unwrap().peer_addr().unwrap(), addresses[1]);
+        assert!(began.elapsed() < timeout, "no time is left for a request");
+    }
+
+    #[test]
+    fn a_connection_ends_with_its_process_not_with_one_that_was_forked() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        for (forked, ends) in [(0, true), (1, false)] {
+            let (mut socket, (mut client, _)) = (connect(), server.accept().unwrap());
+            let copy = socket.tcp().unwrap().try_clone().unwrap();
+            socket.process += forked;
+            drop(socket);
+            client.set_nonblocking(!ends).unwrap();
+            assert_eq!(client.read(&mut [0]).is_ok_and(|count| count == 0), ends);
+            drop(copy);
+        }
+    }
+
+    #[test]
+    fn an_address_without_a_port_gets_the_default_one() {
+        for (given, expected) in [
+            ("a", "a:8080"),
+            ("a:1", "a:1"),
+            ("10.0.0.1", "10.0.0.1:8080"),
+            ("10.0.0.1:9001", "10.0.0.1:9001"),
+            ("db-0.db", "db-0.db:8080"),
+            ("db-0.db:1", "db-0.db:1"),
+            ("::1", "[::1]:8080"),
+            ("[::1]", "[::1]:8080"),
+            ("[::1]:9", "[::1]:9"),
+        ] {
+            assert_eq!(with_port(given), expected);
+        }
+    }
+}
