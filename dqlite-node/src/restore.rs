@@ -13,7 +13,7 @@ use crate::library::offline::OfflineNode;
 use crate::serve::check_address;
 use crate::serve::directory::{Restoration, keep_only_member};
 use crate::serve::settings::Settings;
-use crate::stdio::print;
+use crate::stdio::{print, print_error};
 use crate::{database_name, library, sqlite};
 
 /// The id that go-dqlite gives the first node of each cluster.
@@ -33,6 +33,16 @@ pub struct Options {
     /// A directory that `dqlite-node backup --all` made, or databases with their SQLite files: app=app.db
     #[arg(value_name = "DIR|NAME=FILE", required = true)]
     from: Vec<String>,
+}
+
+/// A database to restore.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    name: String,
+    path: PathBuf,
+    /// It is part of a backup of all databases. A client may have damaged it in the old cluster, which must not keep the
+    /// others from being restored.
+    is_of_backup: bool,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
@@ -57,17 +67,18 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 /// The names of the databases, and their files.
-fn databases(from: &[String]) -> anyhow::Result<Vec<(String, PathBuf)>> {
+fn databases(from: &[String]) -> anyhow::Result<Vec<Source>> {
     let mut databases = Vec::new();
     for source in from {
         if Path::new(source).is_dir() {
             let before = databases.len();
             for file in fs::read_dir(source).with_context(|| source.clone())? {
-                databases.push(database_name::from_path(file?.path()).with_context(|| source.clone())?);
+                let (name, path) = database_name::from_path(file?.path()).with_context(|| source.clone())?;
+                databases.push(Source { name, path, is_of_backup: true });
             }
             ensure!(databases.len() > before, "{source}: a backup expected, found an empty directory");
         } else if let Some((name, path)) = source.split_once('=') {
-            databases.push((name.to_owned(), path.into()));
+            databases.push(Source { name: name.to_owned(), path: path.into(), is_of_backup: false });
         } else {
             bail!(
                 "{source}: a directory with a backup expected, or the name of a database and its file: app={source}"
@@ -78,13 +89,18 @@ fn databases(from: &[String]) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(databases)
 }
 
-fn restore(target: &Path, address: &str, databases: &[(String, PathBuf)]) -> anyhow::Result<()> {
+fn restore(target: &Path, address: &str, databases: &[Source]) -> anyhow::Result<()> {
     let mut node = OfflineNode::new(FIRST_ID, address, target)?;
     // On the disk that needs room for the databases anyway.
     let mode = Permissions::from_mode(0o700);
     let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
     let mut closed = Vec::new();
-    for (number, (name, path)) in databases.iter().enumerate() {
+    for (number, Source { name, path, is_of_backup }) in databases.iter().enumerate() {
+        if let Some(damage) = sqlite::find_damage(path)? {
+            let text = format!("{}: the database is damaged: {damage}", path.display());
+            ensure!(*is_of_backup, text);
+            print_error(format_args!("dqlite-node: {text}; it is restored as it is"));
+        }
         let copy = copies.path().join(number.to_string());
         sqlite::copy(path, &copy)?;
         closed.push((name.clone(), copy));

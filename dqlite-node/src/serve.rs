@@ -92,6 +92,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if let Some(reads) = plan.settings.reads {
         library::set_variable("LIBDQLITE_READS", reads.name());
     }
+    if let Some(defensive) = plan.settings.defensive {
+        library::set_variable("LIBDQLITE_DEFENSIVE", if defensive { "1" } else { "0" });
+    }
     plan.settings.memory.map(library::set_memory).transpose()?;
     let listener = TcpListener::bind(with_port(&plan.bind))
         .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))?;

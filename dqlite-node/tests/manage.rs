@@ -14,6 +14,7 @@ use support::{Node, address, program, run, wait_for};
 use tempfile::TempDir;
 
 mod backup;
+mod damaged;
 mod support;
 
 /// A subcommand on the cluster of `node`.

@@ -321,6 +321,10 @@ pub const RECLAIM_PAUSE: Duration = Duration::from_secs(3);
 /// the first one, and pages are read in place anyhow.
 pub const CONNECTION_CACHE_PAGES: u32 = 8;
 
+/// The bytes of freed pages that a transaction overwrites with zeros, unless its client sets `secure_delete`. Further
+/// ones stay unwritten, and dumps blank them.
+pub const ERASED_BYTES_MAX: u64 = 16 << 20;
+
 /// Changed pages that a connection collects before it writes the first ones to the page store.
 pub const CONNECTION_CHANGED_PAGES: u32 = 64;
 

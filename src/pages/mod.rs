@@ -19,6 +19,7 @@ mod btree;
 mod chain;
 mod commit_ids;
 mod database;
+mod freelist;
 mod garbage;
 mod group;
 mod page;
@@ -34,6 +35,7 @@ mod tests;
 
 pub use commit_ids::CommitOutcome;
 pub use database::{Database, FirstPageUse};
+pub use freelist::Freelist;
 pub use garbage::Garbage;
 pub use group::Group;
 pub use page::Page;

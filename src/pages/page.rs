@@ -40,6 +40,12 @@ impl Page {
         std::mem::take(&mut self.0)
     }
 
+    /// Whether all bytes are zero.
+    #[must_use]
+    pub fn is_zeroed(&self) -> bool {
+        self.0.iter().all(|byte| *byte == 0)
+    }
+
     /// Whether both are the same buffer.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {

@@ -17,6 +17,8 @@ const FORMATS: Range<usize> = 18..20;
 const RESERVED: usize = 20;
 const COUNTER: Range<usize> = 24..28;
 const PAGE_COUNT: Range<usize> = 28..32;
+const FIRST_TRUNK: Range<usize> = 32..36;
+const FREE_PAGES: Range<usize> = 36..40;
 const COOKIE: Range<usize> = 40..44;
 const SCHEMA_FORMAT: Range<usize> = 44..48;
 const VALID_FOR: Range<usize> = 92..96;
@@ -138,6 +140,11 @@ pub fn valid_page_count(image: &[u8]) -> Option<u32> {
     Some(page_count(image)).filter(|count| *count > 0 && get(image, COUNTER) == get(image, VALID_FOR))
 }
 
+/// The first trunk page of the freelist, and the number of all free pages.
+pub(super) fn freelist(image: &[u8]) -> (u32, u32) {
+    (get(image, FIRST_TRUNK), get(image, FREE_PAGES))
+}
+
 /// The schema cookie in the header.
 pub(super) fn schema_cookie(image: &[u8]) -> u32 {
     get(image, COOKIE)
@@ -164,11 +171,11 @@ pub fn is_sound(image: &[u8], n_pages: u32) -> bool {
         && (deleted || (counters.0 == counters.1 && page_count(image) == n_pages))
 }
 
-/// Checks an image that a client wrote, for a database of `n_pages` pages.
+/// Checks the part of a header that snapshots rely on: the magic number and the page size.
 ///
 /// # Errors
-/// A text with what was expected and found.
-pub fn check_written(image: &[u8], n_pages: u32) -> Result<(), String> {
+/// A text with what was expected.
+pub fn check_format(image: &[u8]) -> Result<(), String> {
     if image.get(MAGIC) != Some(b"SQLite format 3\0") {
         return Err("the header of a SQLite database expected in page 1".to_owned());
     }
@@ -177,6 +184,15 @@ pub fn check_written(image: &[u8], n_pages: u32) -> Result<(), String> {
     if image.get(PAGE_SIZE) != Some(&size) {
         return Err(format!("a page size of {} in page 1 expected", image.len()));
     }
+    Ok(())
+}
+
+/// Checks an image that a client wrote, for a database of `n_pages` pages.
+///
+/// # Errors
+/// A text with what was expected and found.
+pub fn check_written(image: &[u8], n_pages: u32) -> Result<(), String> {
+    check_format(image)?;
     if reserves_bytes(image) {
         return Err("pages without reserved bytes expected".to_owned());
     }

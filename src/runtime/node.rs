@@ -257,6 +257,7 @@ impl RunningNode {
             handle: handle.clone(),
             directory,
             compress: options.compression,
+            defensive: options.settings.defensive,
             page_file,
             snapshot_time,
             sockets: Sockets::default(),

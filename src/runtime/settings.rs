@@ -12,6 +12,7 @@
 //! | `LIBDQLITE_TEST_CACHE_PAGES` | for tests, in place of the one before: pages of the cache; all snapshots have page tables | none |
 //! | `LIBDQLITE_PAGES` | `off`, `read`, `write`: what programs may do that run SQLite themselves | `off` |
 //! | `LIBDQLITE_READS` | `lease`, `quorum`: how a leader confirms reads | `lease` |
+//! | `LIBDQLITE_DEFENSIVE` | `0`, `1`: whether SQL is refused that could damage its database | 0 |
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
 
@@ -87,6 +88,8 @@ pub struct Settings {
     pub pages: PagesAccess,
     /// How a leader confirms reads.
     pub reads: Reads,
+    /// Whether SQL is refused that could damage its database.
+    pub defensive: bool,
     /// Address of the metrics endpoint.
     pub metrics: Option<String>,
     /// Time between two refreshes of a managed server's list of servers.
@@ -104,6 +107,7 @@ impl Default for Settings {
             memory: MemorySetting::Unset,
             pages: PagesAccess::Off,
             reads: Reads::default(),
+            defensive: false,
             metrics: None,
             server_refresh: Duration::from_secs(30),
         }
@@ -154,6 +158,7 @@ impl Settings {
                 _ => return Err(format!("LIBDQLITE_READS: lease or quorum expected, found '{value}'")),
             };
         }
+        settings.defensive = number(&lookup, "LIBDQLITE_DEFENSIVE", 0, 1)? == Some(1);
         if let Some(value) = lookup("LIBDQLITE_METRICS").filter(|value| !value.is_empty()) {
             parse_bind(value.as_bytes()).map_err(|error| format!("LIBDQLITE_METRICS: {error}"))?;
             settings.metrics = Some(value);

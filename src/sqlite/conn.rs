@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
+use super::erasure::{self, Erasure};
 use super::hooks::{self, Shared};
 use super::recursion::Guard;
 use super::rules;
@@ -35,11 +36,18 @@ pub struct ConnOptions {
     pub foreign_keys: bool,
     /// Whether clients may have written the pages: schema and cells get more checks.
     pub untrusted: bool,
+    /// Whether SQL is refused that could damage the database: SQLite's defensive mode.
+    pub defensive: bool,
 }
 
 impl Default for ConnOptions {
     fn default() -> Self {
-        Self { cache_pages: limits::CONNECTION_CACHE_PAGES, foreign_keys: true, untrusted: false }
+        Self {
+            cache_pages: limits::CONNECTION_CACHE_PAGES,
+            foreign_keys: true,
+            untrusted: false,
+            defensive: false,
+        }
     }
 }
 
@@ -48,6 +56,7 @@ pub struct Conn {
     pub(super) db: NonNull<ffi::sqlite3>,
     pub(super) statements: Statements,
     pub(super) guard: Guard,
+    pub(super) erasure: Erasure,
     /// The callbacks point to it: dropped after the connection is closed.
     shared: Arc<Shared>,
 }
@@ -107,6 +116,7 @@ impl Conn {
         }
         let _guard = threads::enter();
         vfs::register().map_err(|code| SqlError::new(code, "cannot register the VFS"))?;
+        vfs::set_erasure_hook(erasure::suspend);
         vfs::with_binding(Arc::clone(control), |name, vfs| Self::open_file(name, Some(vfs), options))
     }
 
@@ -130,19 +140,34 @@ impl Conn {
         };
         // From here on dropping `conn` closes the handle.
         let shared = Arc::new(Shared::new(db.as_ptr()));
-        let mut conn = Self { db, statements: Statements::default(), guard: Guard::default(), shared };
+        let mut conn = Self {
+            db,
+            statements: Statements::default(),
+            guard: Guard::default(),
+            erasure: Erasure::Fixed,
+            shared,
+        };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());
         }
         // SAFETY: the handle is open.
         unsafe { ffi::sqlite3_extended_result_codes(conn.db.as_ptr(), 1) };
         conn.install_guard()?;
-        conn.configure(options)?;
+        match conn.configure(options) {
+            // Some settings need the schema. A client must be able to repair one that SQLite cannot read, or to delete
+            // its database.
+            Err(error) if matches!(error.primary(), ffi::SQLITE_CORRUPT | codes::TOOBIG) => {
+                conn.run_all(b"PRAGMA writable_schema=ON")?;
+                conn.configure(options)?;
+                conn.run_all(b"PRAGMA writable_schema=RESET")?;
+            }
+            configured => configured?,
+        }
         conn.guard_against_clients();
         // SAFETY: the connection is open, and `shared` is dropped after it is closed.
         unsafe { hooks::install(conn.db.as_ptr(), Arc::as_ptr(&conn.shared)) }?;
         // SAFETY: the connection is open.
-        unsafe { rules::impose(conn.db.as_ptr()) }?;
+        unsafe { rules::impose(conn.db.as_ptr(), options.defensive) }?;
         Ok(conn)
     }
 
@@ -151,12 +176,14 @@ impl Conn {
         let foreign_keys = u8::from(options.foreign_keys);
         let text = format!(
             "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA foreign_keys={foreign_keys}; \
-             PRAGMA secure_delete=FAST; PRAGMA mmap_size=9223372036854775807; PRAGMA cache_size={}; \
-             PRAGMA cache_spill={}",
+             PRAGMA mmap_size=9223372036854775807; PRAGMA cache_size={}; PRAGMA cache_spill={}",
             options.cache_pages,
             limits::CONNECTION_CHANGED_PAGES
         );
         self.run_all(text.as_bytes())?;
+        if self.run_all(b"PRAGMA secure_delete")? == [b"1"] {
+            self.erasure = Erasure::Limited;
+        }
         if options.untrusted {
             self.run_all(b"PRAGMA cell_size_check=ON; PRAGMA trusted_schema=OFF")?;
         }
@@ -169,7 +196,7 @@ impl Conn {
         Ok(())
     }
 
-    /// Runs all statements of a text. Returns the texts in the first column of their rows.
+    /// Runs all statements of a text. Returns the texts and integers in the first column of their rows, as texts.
     fn run_all(&mut self, text: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
         let (mut texts, mut rest) = (Vec::new(), text);
         while let prepared = self.prepare(rest, false)?
@@ -182,6 +209,10 @@ impl Conn {
                         texts.push(text.to_vec());
                         self.step(id)
                     }
+                    Ok(ValueRef::Integer(number)) => {
+                        texts.push(number.to_string().into_bytes());
+                        self.step(id)
+                    }
                     Ok(_) => self.step(id),
                     Err(error) => Err(error),
                 };
@@ -191,6 +222,12 @@ impl Conn {
             rest = rest.get(prepared.tail..).unwrap_or_default();
         }
         Ok(texts)
+    }
+
+    /// Sets whether the progress handler is called as often as SQLite can.
+    pub(super) fn set_eager_progress(&mut self, is_eager: bool) {
+        // SAFETY: the connection is open, and `shared` is dropped after it is closed.
+        unsafe { hooks::set_progress_handler(self.db.as_ptr(), Arc::as_ptr(&self.shared), is_eager) };
     }
 
     /// Whether a transaction is open: begun by the client, and not rolled back by an error.

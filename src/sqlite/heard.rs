@@ -1,4 +1,4 @@
-//! Effects of a statement on transactions and indexes, as SQLite reports them to its authorizer.
+//! Effects of a statement on transactions, indexes and settings, as SQLite reports them to its authorizer.
 
 use std::cell::RefCell;
 use std::ffi::c_int;
@@ -19,6 +19,12 @@ pub(super) struct Heard {
     pub(super) dropped: Option<Dropped>,
     /// It goes back to a savepoint.
     pub(super) goes_back: bool,
+    /// It is an ALTER TABLE.
+    pub(super) alters: bool,
+    /// It sets `PRAGMA secure_delete` for the replicated database.
+    pub(super) sets_secure_delete: bool,
+    /// It sets this PRAGMA without effect, and returns the value that stays.
+    pub(super) ignored_setting: Option<&'static str>,
 }
 
 /// A statement that begins or ends a transaction, or may.
@@ -35,7 +41,7 @@ thread_local! {
 
 /// Records an action that SQLite reports to the authorizer. ROLLBACK TO is no boundary: the transaction goes
 /// on.
-pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
+pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
     let savepoint = match action {
         ffi::SQLITE_TRANSACTION => None,
         ffi::SQLITE_SAVEPOINT if first != Some(b"ROLLBACK") => {
@@ -45,9 +51,22 @@ pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
         ffi::SQLITE_CREATE_INDEX | ffi::SQLITE_REINDEX => {
             return HEARD.with_borrow_mut(|heard| heard.indexes = true);
         }
+        ffi::SQLITE_ALTER_TABLE => return HEARD.with_borrow_mut(|heard| heard.alters = true),
+        ffi::SQLITE_PRAGMA
+            if first.is_some_and(|name| name.eq_ignore_ascii_case(b"secure_delete"))
+                && second.is_some()
+                && matches!(database, None | Some(b"main")) =>
+        {
+            return HEARD.with_borrow_mut(|heard| heard.sets_secure_delete = true);
+        }
         _ => return,
     };
     HEARD.with_borrow_mut(|heard| heard.boundary = Some(Boundary { savepoint }));
+}
+
+/// Records that the authorizer has ignored the setting of this PRAGMA, which SQLite would answer with a row.
+pub(super) fn hear_ignored_setting(name: &'static str) {
+    HEARD.with_borrow_mut(|heard| heard.ignored_setting = Some(name));
 }
 
 /// Takes the effects that were recorded since the last call.

@@ -10,7 +10,7 @@ use std::sync::{Mutex, OnceLock};
 use libsqlite3_sys as ffi;
 
 use super::codes::SqlError;
-use super::threads;
+use super::{recursion, threads};
 use crate::base::lock;
 
 /// VM instructions between two calls of the progress handler: some 30 to 50 us.
@@ -64,14 +64,23 @@ impl Shared {
 /// # Safety
 /// `db` is an open connection, and `shared` outlives it.
 pub(super) unsafe fn install(db: *mut ffi::sqlite3, shared: *const Shared) -> Result<(), SqlError> {
-    let data = shared.cast_mut().cast::<c_void>();
-    // SAFETY: the caller's contract; the handler only reads `shared`.
-    unsafe { ffi::sqlite3_progress_handler(db, PROGRESS_STEPS, Some(progress), data) };
+    // SAFETY: the caller's contract.
+    unsafe { set_progress_handler(db, shared, false) };
     if threads::mode().is_some_and(|mode| mode.single) {
         // SAFETY: the caller's contract.
         unsafe { replace_random(db) }?;
     }
     Ok(())
+}
+
+/// Installs the progress handler. An eager one is called at each jump of a statement.
+///
+/// # Safety
+/// As [`install`].
+pub(super) unsafe fn set_progress_handler(db: *mut ffi::sqlite3, shared: *const Shared, is_eager: bool) {
+    let steps = if is_eager { 1 } else { PROGRESS_STEPS };
+    // SAFETY: the caller's contract; the handler only reads `shared`.
+    unsafe { ffi::sqlite3_progress_handler(db, steps, Some(progress), shared.cast_mut().cast()) };
 }
 
 unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
@@ -80,11 +89,13 @@ unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
         if let Some(hook) = PROGRESS_HOOK.get() {
             hook();
         }
+        // SAFETY: the connection runs a statement, and keeps the data that it has.
+        recursion::handle_progress(|db| unsafe { set_progress_handler(db, data.cast(), false) })
     });
     // SAFETY: `install`'s caller promised that the data outlives the connection, which runs a statement.
     let shared = unsafe { &*data.cast::<Shared>() };
     // A panic must not get into SQLite's frames; it ends the statement instead.
-    c_int::from(outcome.is_err() || shared.interrupted.load(Ordering::Relaxed))
+    c_int::from(!outcome.unwrap_or(false) || shared.interrupted.load(Ordering::Relaxed))
 }
 
 /// Replaces `random()` and `randomblob()`: SQLite's generator has no mutex in single-thread mode, and the
@@ -117,7 +128,8 @@ unsafe fn replace_random(db: *mut ffi::sqlite3) -> Result<(), SqlError> {
     Ok(())
 }
 
-type Function = unsafe extern "C" fn(*mut ffi::sqlite3_context, c_int, *mut *mut ffi::sqlite3_value);
+pub(super) type Function =
+    unsafe extern "C" fn(*mut ffi::sqlite3_context, c_int, *mut *mut ffi::sqlite3_value);
 
 /// # Safety
 /// `context` is the one of a running function.

@@ -5,6 +5,8 @@
 
 pub mod codes;
 mod conn;
+mod erasure;
+mod first_word;
 mod heard;
 mod hooks;
 pub mod lock;
@@ -13,6 +15,7 @@ mod nesting;
 mod recursion;
 mod rules;
 mod stmt;
+mod stored_schema;
 pub mod threads;
 mod value;
 

@@ -12,6 +12,8 @@ mod graph;
 mod tests;
 mod tokens;
 
+use std::collections::BTreeSet;
+
 use super::codes::{self, SqlError};
 use crate::base::limits::{SQL_EXPRESSION_DEPTH_MAX, SQL_NESTING_MAX};
 use crate::base::memory;
@@ -30,6 +32,9 @@ const PARSED_MAX: usize = 4 * SQL_NESTING_MAX;
 
 /// The most memory that the graph takes for one token.
 const GRAPH_BYTES_PER_TOKEN: usize = 64;
+
+/// The most views that a connection remembers though they are not stored any more.
+const FORMER_VIEWS_MAX: usize = 1000;
 
 /// Keywords that add a level to an expression, or join it to another one.
 const OPERATORS: &[&str] = &[
@@ -128,6 +133,21 @@ impl Views {
         self.definitions.push(Definition { names: vec![Name::of(name)], depth, mentions });
         self.names.push(String::from_utf8_lossy(name).into_owned());
         Ok(())
+    }
+
+    /// Adds the views that are `stored` now, which are checked, to those that were stored earlier. Returns whether all
+    /// of them together are within the limit, and not too many to keep.
+    pub(super) fn merge(&mut self, stored: Self) -> bool {
+        let earlier = std::mem::replace(self, stored);
+        let kept: BTreeSet<&Definition> = self.definitions.iter().collect();
+        let all = earlier.definitions.into_iter().zip(earlier.names);
+        let gone: Vec<_> = all.filter(|(definition, _)| !kept.contains(definition)).collect();
+        let count = gone.len();
+        for (definition, name) in gone {
+            self.definitions.push(definition);
+            self.names.push(name);
+        }
+        count == 0 || (count <= FORMER_VIEWS_MAX && self.check().is_ok())
     }
 
     /// Checks each view together with those that it reads. The error names the shallowest one that is too deep:

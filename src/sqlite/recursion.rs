@@ -4,20 +4,23 @@
 //!   cascade and subquery that is compiled, the trace of each statement that a virtual table runs.
 //! - Where it does not, [`nesting`] measures the text before. The schema is measured while SQLite reads it, which
 //!   may be in the middle of any statement. So it does not matter who wrote the schema, or how.
+//! - ALTER TABLE and VACUUM parse the stored statements without reading them as a schema. Those are measured within
+//!   the same transaction.
 //!
 //! Invariant: SQLite has a schema that is too deep only within a call that expands nothing: one that opens the
 //! connection, or drops something. The next call makes it forget that schema first.
 #![expect(unsafe_code, reason = "calls SQLite, which calls the trace")]
 
 use std::cell::{Cell, RefCell};
-use std::ffi::{CStr, CString, c_int, c_uint, c_void};
+use std::ffi::{c_int, c_uint, c_void};
 use std::panic::catch_unwind;
-use std::ptr::{self, null, null_mut};
+use std::ptr::{self, NonNull, null_mut};
 
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
-use super::nesting::{self, Dropped, TooDeep, Views};
+use super::nesting::{self, Dropped, TooDeep};
+use super::stored_schema::{self, KnownViews, MAIN, text};
 use super::{Conn, threads};
 use crate::base::limits::SQL_STACK_COMPILING_MAX;
 
@@ -30,12 +33,25 @@ const SCHEMA_NAME: c_int = 1;
 const SCHEMA_SQL: c_int = 4;
 
 /// The state of a connection's guard between calls.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Guard {
     /// Clients use the connection. Before, it only runs its own PRAGMAs.
     serves_clients: bool,
     /// SQLite may have a schema that is too deep, or a part of one.
     has_deep_schema: bool,
+    views: KnownViews,
+}
+
+/// What a call into SQLite does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It compiles or starts a DROP statement.
+    Drop(Dropped),
+    /// It starts an ALTER TABLE or a VACUUM, which parse the stored statements.
+    Reparse,
+    /// It goes on to the next row of a statement.
+    Continued,
+    Other,
 }
 
 /// What the callbacks know of the call into SQLite that this thread is in.
@@ -47,12 +63,15 @@ struct Call {
     deep_schema: Option<SqlError>,
     /// The reason why it is being stopped.
     refusal: Option<SqlError>,
+    /// The connection of a [`Kind::Reparse`], until the stored statements of its main database are checked.
+    reparsing: Option<NonNull<ffi::sqlite3>>,
+    views: KnownViews,
 }
 
 thread_local! {
     /// The address below which SQLite must not begin anything more; 0 where the stack is unknown.
     static STACK_FLOOR: Cell<usize> = const { Cell::new(0) };
-    static CALL: RefCell<Call> = const { RefCell::new(Call { expands_nothing: false, deep_schema: None, refusal: None }) };
+    static CALL: RefCell<Call> = RefCell::default();
 }
 
 /// Sets the stack size of the calling thread, which has hardly begun.
@@ -76,46 +95,83 @@ impl Conn {
         self.guard.serves_clients = true;
     }
 
-    /// Makes a call that may compile: `sqlite3_prepare` or `sqlite3_step`, for a statement that drops this.
+    /// Makes a call that may compile: `sqlite3_prepare` or `sqlite3_step`.
     pub(super) fn guarded<T>(
         &mut self,
-        dropped: Option<Dropped>,
+        kind: Kind,
         call: impl FnOnce(&Self) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         CALL.set(Call::default());
-        if self.guard.has_deep_schema {
+        // Forgetting would abort a statement that runs. It is compiled already, and creates no view.
+        if self.guard.has_deep_schema || (self.guard.views.is_stale() && kind != Kind::Continued) {
             self.forget_schema()?;
         }
-        let expands_nothing = match dropped {
-            None => !self.guard.serves_clients,
+        let expands_nothing = match kind {
             // With foreign keys its rows are deleted first, which may fire triggers.
-            Some(Dropped::Table) => !self.enforces_foreign_keys(),
-            Some(Dropped::Other) => true,
+            Kind::Drop(Dropped::Table) => !self.switch(ffi::SQLITE_DBCONFIG_ENABLE_FKEY, None),
+            Kind::Drop(Dropped::Other) => true,
+            _ => !self.guard.serves_clients,
         };
-        if expands_nothing && threads::library_version() >= FORGETS_SCHEMA_SINCE {
-            CALL.with_borrow_mut(|call| call.expands_nothing = true);
-        }
-        let outcome = call(self);
-        let Call { deep_schema, refusal, .. } = CALL.take();
-        self.guard.has_deep_schema = deep_schema.is_some();
+        CALL.set(Call {
+            expands_nothing: expands_nothing && threads::library_version() >= FORGETS_SCHEMA_SINCE,
+            views: std::mem::take(&mut self.guard.views),
+            ..Call::default()
+        });
+        let outcome = if kind == Kind::Reparse { self.reparse(call) } else { call(self) };
+        let Call { deep_schema, refusal, views, .. } = CALL.take();
+        (self.guard.has_deep_schema, self.guard.views) = (deep_schema.is_some(), views);
         outcome.map_err(|error| refusal.unwrap_or(error))
     }
 
-    fn forget_schema(&mut self) -> Result<(), SqlError> {
-        let sql = c"PRAGMA writable_schema=RESET";
-        // SAFETY: the handle is open, and the text ends with a NUL.
-        match unsafe { ffi::sqlite3_exec(self.db.as_ptr(), sql.as_ptr(), None, null_mut(), null_mut()) } {
-            ffi::SQLITE_OK => Ok(()),
-            _ => Err(self.last_error()),
+    /// Starts an ALTER TABLE or a VACUUM. Other connections may write the main database until it has the write lock,
+    /// so [`handle_progress`] checks that one: SQLite jumps after it has taken the lock, and before it reads a row.
+    fn reparse<T>(&mut self, step: impl FnOnce(&Self) -> Result<T, SqlError>) -> Result<T, SqlError> {
+        let db = self.db.as_ptr();
+        // SAFETY: the handle is open, and `&mut` keeps others off the connection.
+        unsafe {
+            let mut private = stored_schema::databases(db)?.into_iter().filter(|name| **name != *MAIN);
+            private.try_for_each(|name| stored_schema::check_definitions(db, &name))?;
         }
+        CALL.with_borrow_mut(|call| call.reparsing = Some(self.db));
+        self.set_eager_progress(true);
+        let outcome = step(self);
+        self.set_eager_progress(false);
+        outcome
     }
 
-    fn enforces_foreign_keys(&self) -> bool {
-        let (option, mut is_on): (_, c_int) = (ffi::SQLITE_DBCONFIG_ENABLE_FKEY, 1);
-        // SAFETY: the handle is open; this option takes an int, of which -1 changes nothing, and a place for its value.
-        unsafe { ffi::sqlite3_db_config(self.db.as_ptr(), option, -1, &raw mut is_on) };
+    fn forget_schema(&mut self) -> Result<(), SqlError> {
+        // The PRAGMA also turns this off.
+        let is_writable = self.switch(ffi::SQLITE_DBCONFIG_WRITABLE_SCHEMA, None);
+        let sql = c"PRAGMA writable_schema=RESET";
+        // SAFETY: the handle is open, and the text ends with a NUL.
+        let code = unsafe { ffi::sqlite3_exec(self.db.as_ptr(), sql.as_ptr(), None, null_mut(), null_mut()) };
+        let outcome = if code == ffi::SQLITE_OK { Ok(()) } else { Err(self.last_error()) };
+        self.switch(ffi::SQLITE_DBCONFIG_WRITABLE_SCHEMA, Some(is_writable));
+        outcome.map(|()| self.guard.views = KnownViews::default())
+    }
+
+    /// Returns one of SQLite's switches, after setting it to `new`.
+    fn switch(&mut self, option: c_int, new: Option<bool>) -> bool {
+        let (new, mut is_on): (c_int, c_int) = (new.map_or(-1, c_int::from), 1);
+        // SAFETY: the handle is open; switches take an int, of which -1 changes nothing, and a place for their value.
+        unsafe { ffi::sqlite3_db_config(self.db.as_ptr(), option, new, &raw mut is_on) };
         is_on != 0
     }
+}
+
+/// Whether the running statement may go on. The progress handler calls this. `relax` is called with the connection
+/// once its handler need not be eager any more.
+pub(super) fn handle_progress(relax: impl FnOnce(*mut ffi::sqlite3)) -> bool {
+    // SAFETY: a connection is named only while this thread steps it; the name ends with a NUL.
+    let writes = |db: &mut NonNull<_>| unsafe {
+        ffi::sqlite3_txn_state(db.as_ptr(), MAIN.as_ptr()) == ffi::SQLITE_TXN_WRITE
+    };
+    let Some(db) = CALL.with_borrow_mut(|call| call.reparsing.take_if(writes)) else { return true };
+    relax(db.as_ptr());
+    // SAFETY: as above.
+    let Err(reason) = (unsafe { stored_schema::check_definitions(db.as_ptr(), MAIN) }) else { return true };
+    CALL.with_borrow_mut(|call| call.refusal = Some(reason));
+    false
 }
 
 /// Whether the authorizer must refuse this action.
@@ -193,81 +249,13 @@ fn tolerates(found: TooDeep) -> bool {
 unsafe fn check_schema_row(db: *mut ffi::sqlite3, row: *mut ffi::sqlite3_stmt) -> Result<(), TooDeep> {
     // SAFETY: the caller's contract; the statement is not stepped while the texts are used.
     let (name, sql) = unsafe { (text(row, SCHEMA_NAME)?, text(row, SCHEMA_SQL)?) };
-    nesting::check(sql, || format!("the definition of {}", String::from_utf8_lossy(name)))?;
+    stored_schema::check_definition(name, sql)?;
     // SAFETY: the caller's contract. The counter of runs is 1 until this resets it.
     if !nesting::is_view(sql) || unsafe { ffi::sqlite3_stmt_status(row, ffi::SQLITE_STMTSTATUS_RUN, 1) } == 0
     {
         return Ok(());
     }
-    let mut databases = Vec::new();
-    let add = |name: &[u8]| {
-        databases.extend(CString::new(name));
-        Ok(())
-    };
     // SAFETY: the caller's contract.
-    unsafe { each_text(db, b"PRAGMA database_list", 1, add) }?;
-    // SQLite does not say whose schema it reads. Only databases that are in a transaction are looked at: a read of
-    // another one would pin a version.
-    // SAFETY: the caller's contract, and a name that ends with a NUL.
-    databases.retain(|name| unsafe { ffi::sqlite3_txn_state(db, name.as_ptr()) } > ffi::SQLITE_TXN_NONE);
-    for name in databases {
-        let quoted = name.as_bytes().split(|byte| *byte == b'"').collect::<Vec<_>>().join(&b"\"\""[..]);
-        let query = [b"SELECT sql FROM \"", &quoted[..], b"\".sqlite_master"].concat();
-        let mut views = Views::default();
-        // SAFETY: the caller's contract.
-        match unsafe { each_text(db, &query, 0, |sql| views.add(sql)) } {
-            // No such table: SQLite has not begun to read this schema, and it is checked then.
-            Err(error) if error.code == codes::ERROR => {}
-            read => read.map_err(TooDeep::from).and_then(|()| views.check())?,
-        }
-    }
-    Ok(())
-}
-
-/// Runs a query, and gives `take` one column of each row.
-///
-/// # Safety
-/// `db` is an open connection that this thread uses.
-unsafe fn each_text(
-    db: *mut ffi::sqlite3,
-    query: &[u8],
-    column: c_int,
-    mut take: impl FnMut(&[u8]) -> Result<(), SqlError>,
-) -> Result<(), SqlError> {
-    let (length, mut statement) = (c_int::try_from(query.len()).unwrap_or(c_int::MAX), null_mut());
-    // SAFETY: the caller's contract, and a text of at least this length. Each row's text is used before the next
-    // step. Finalizing takes a null statement too, and the text of a code is static.
-    unsafe {
-        let mut code =
-            ffi::sqlite3_prepare_v2(db, query.as_ptr().cast(), length, &raw mut statement, &mut null());
-        let mut taken = Ok(());
-        while matches!(code, ffi::SQLITE_OK | ffi::SQLITE_ROW) && taken.is_ok() {
-            code = ffi::sqlite3_step(statement);
-            if code == ffi::SQLITE_ROW {
-                taken = text(statement, column).and_then(&mut take);
-            }
-        }
-        ffi::sqlite3_finalize(statement);
-        match code {
-            ffi::SQLITE_ROW | ffi::SQLITE_DONE => taken,
-            _ => Err(SqlError::new(code, CStr::from_ptr(ffi::sqlite3_errstr(code)).to_bytes())),
-        }
-    }
-}
-
-/// A column as SQLite reads it for the schema: a text up to its first NUL; empty for NULL.
-///
-/// # Safety
-/// `statement` has a row, and is not stepped or finalized during `'a`.
-unsafe fn text<'a>(statement: *mut ffi::sqlite3_stmt, column: c_int) -> Result<&'a [u8], SqlError> {
-    // SAFETY: the caller's contract; a text that is not null ends with a NUL.
-    unsafe {
-        if ffi::sqlite3_column_type(statement, column) == ffi::SQLITE_NULL {
-            return Ok(&[]);
-        }
-        match ffi::sqlite3_column_text(statement, column) {
-            start if start.is_null() => Err(SqlError::new(codes::NOMEM, "out of memory")),
-            start => Ok(CStr::from_ptr(start.cast()).to_bytes()),
-        }
-    }
+    let stored = unsafe { stored_schema::views(db) }?;
+    CALL.with_borrow_mut(|call| call.views.add(stored))
 }

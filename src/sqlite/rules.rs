@@ -11,16 +11,13 @@ use std::sync::OnceLock;
 use libsqlite3_sys as ffi;
 
 use super::codes::SqlError;
+use super::hooks::Function;
 use super::{heard, recursion};
 use crate::base::limits;
 
-/// Switches of a connection. `DEFENSIVE` keeps the schema table, shadow tables of virtual tables and raw
-/// pages from being written by SQL, with which a database could be damaged on purpose.
-const SWITCHES: [(c_int, c_int); 3] = [
-    (ffi::SQLITE_DBCONFIG_DEFENSIVE, 1),
-    (ffi::SQLITE_DBCONFIG_ENABLE_FTS3_TOKENIZER, 0),
-    (ffi::SQLITE_DBCONFIG_ENABLE_LOAD_EXTENSION, 0),
-];
+/// Switches that keep SQL from running code of its choice in the process.
+const SWITCHES: [(c_int, c_int); 2] =
+    [(ffi::SQLITE_DBCONFIG_ENABLE_FTS3_TOKENIZER, 0), (ffi::SQLITE_DBCONFIG_ENABLE_LOAD_EXTENSION, 0)];
 
 /// SQLite's usual limits for recursion, whatever it was built with, and no threads of its own: files of the
 /// VFS are used by one thread at a time.
@@ -41,11 +38,13 @@ enum Rule {
     Read,
     /// Read it. Setting it succeeds without effect.
     Keep,
+    /// As [`Self::Keep`], where SQLite also answers a setting with a row. That has the unchanged value.
+    KeepAndReport,
 }
 
 /// The PRAGMAs that clients may use. An existing one that is missing here is refused: it changes how the
-/// database is stored or locked, or the whole process with the program's own databases.
-const PRAGMAS: [(Rule, &[&str]); 3] = [
+/// database is stored or locked.
+const PRAGMAS: [(Rule, &[&str]); 4] = [
     (
         Rule::Free,
         &[
@@ -92,6 +91,7 @@ const PRAGMAS: [(Rule, &[&str]); 3] = [
             "quick_check",
             "recursive_triggers",
             "reverse_unordered_selects",
+            "schema_version",
             "secure_delete",
             "short_column_names",
             "shrink_memory",
@@ -100,29 +100,23 @@ const PRAGMAS: [(Rule, &[&str]); 3] = [
             "table_xinfo",
             "trusted_schema",
             "user_version",
-            // Without effect, since the connection is defensive; dumps begin with it.
             "writable_schema",
         ],
     ),
-    (
-        Rule::Read,
-        &[
-            "hard_heap_limit",
-            "journal_mode",
-            "page_size",
-            "schema_version",
-            "soft_heap_limit",
-            "synchronous",
-            "wal_autocheckpoint",
-        ],
-    ),
-    // Temporary data is in memory anyhow as long as there is room, and no longer.
-    (Rule::Keep, &["temp_store", "threads"]),
+    (Rule::Read, &["journal_mode", "page_size", "synchronous", "wal_autocheckpoint"]),
+    // Temporary data is in memory anyhow as long as it fits, and no longer. The directories, heap limits and threads
+    // belong to the whole process, with the program's own databases.
+    (Rule::Keep, &["data_store_directory", "temp_store", "temp_store_directory"]),
+    (Rule::KeepAndReport, &["hard_heap_limit", "soft_heap_limit", "threads"]),
 ];
 
-/// Functions that take and return addresses, whatever the switch says when they are bound as parameters, or
-/// that write to the program's log.
-const REFUSED_FUNCTIONS: [&str; 2] = ["fts3_tokenizer", "sqlite_log"];
+/// The function that takes and returns addresses, whatever its switch says when they are bound as parameters.
+const TOKENIZER: &CStr = c"fts3_tokenizer";
+
+/// Replacements for functions that reach the process, with their numbers of arguments. The authorizer is not enough:
+/// it does not see the expressions of a schema, such as the CHECK constraint of a temporary table.
+const REPLACED_FUNCTIONS: [(&CStr, c_int, Function); 3] =
+    [(TOKENIZER, 1, refuse_tokenizer), (TOKENIZER, 2, refuse_tokenizer), (c"sqlite_log", 2, return_null)];
 
 /// The PRAGMAs that this SQLite has. Others have no effect, and SQLite gets them, as in C.
 static KNOWN_PRAGMAS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
@@ -137,12 +131,34 @@ pub(super) fn set_known_pragmas(names: Vec<Vec<u8>>) {
     KNOWN_PRAGMAS.get_or_init(|| names);
 }
 
-/// Applies these rules to a connection from now on.
+/// Applies these rules to a connection from now on. If it is `defensive`, SQL cannot write the schema table, the schema
+/// cookie, shadow tables of virtual tables or raw pages, with which it could damage its database.
 ///
 /// # Safety
 /// `db` is an open connection.
-pub(super) unsafe fn impose(db: *mut ffi::sqlite3) -> Result<(), SqlError> {
-    for (option, value) in SWITCHES {
+pub(super) unsafe fn impose(db: *mut ffi::sqlite3, defensive: bool) -> Result<(), SqlError> {
+    for (name, arguments, function) in REPLACED_FUNCTIONS {
+        let (name, flags) =
+            (name.as_ptr(), ffi::SQLITE_UTF8 | ffi::SQLITE_DETERMINISTIC | ffi::SQLITE_INNOCUOUS);
+        // SAFETY: the caller's contract; the functions need no data and nothing to free it.
+        let code = unsafe {
+            ffi::sqlite3_create_function_v2(
+                db,
+                name,
+                arguments,
+                flags,
+                null_mut(),
+                Some(function),
+                None,
+                None,
+                None,
+            )
+        };
+        if code != ffi::SQLITE_OK {
+            return Err(SqlError::new(code, "cannot replace the functions that reach the process"));
+        }
+    }
+    for (option, value) in SWITCHES.into_iter().chain([(ffi::SQLITE_DBCONFIG_DEFENSIVE, defensive.into())]) {
         // SAFETY: the caller's contract; these options take an int and a pointer that may be null.
         let code = unsafe { ffi::sqlite3_db_config(db, option, value, null_mut::<c_int>()) };
         if code != ffi::SQLITE_OK {
@@ -153,20 +169,37 @@ pub(super) unsafe fn impose(db: *mut ffi::sqlite3) -> Result<(), SqlError> {
         // SAFETY: the caller's contract. What was built with less keeps that.
         unsafe { ffi::sqlite3_limit(db, limit, value) };
     }
+    let authorizer = if defensive { authorize::<true> } else { authorize::<false> };
     // SAFETY: the caller's contract; the authorizer takes no data.
-    match unsafe { ffi::sqlite3_set_authorizer(db, Some(authorize), null_mut()) } {
+    match unsafe { ffi::sqlite3_set_authorizer(db, Some(authorizer), null_mut()) } {
         ffi::SQLITE_OK => Ok(()),
         code => Err(SqlError::new(code, "cannot set the authorizer")),
     }
 }
 
+unsafe extern "C" fn refuse_tokenizer(
+    context: *mut ffi::sqlite3_context,
+    _: c_int,
+    _: *mut *mut ffi::sqlite3_value,
+) {
+    // SAFETY: SQLite's own context; it copies the text up to its NUL.
+    unsafe {
+        ffi::sqlite3_result_error(context, c"not authorized to use function: fts3_tokenizer".as_ptr(), -1)
+    };
+}
+
+unsafe extern "C" fn return_null(_: *mut ffi::sqlite3_context, _: c_int, _: *mut *mut ffi::sqlite3_value) {}
+
 fn pragma_verdict(name: &[u8], sets: bool) -> c_int {
-    let is = |other: &[u8]| name.eq_ignore_ascii_case(other);
-    let rule = PRAGMAS.iter().find(|(_, names)| names.iter().any(|other| is(other.as_bytes())));
-    match rule {
+    let is = |other: &&&str| name.eq_ignore_ascii_case(other.as_bytes());
+    match PRAGMAS.iter().find_map(|(rule, names)| Some((rule, *names.iter().find(is)?))) {
         Some((Rule::Free, _)) => ffi::SQLITE_OK,
-        Some((Rule::Read | Rule::Keep, _)) if !sets => ffi::SQLITE_OK,
+        Some(_) if !sets => ffi::SQLITE_OK,
         Some((Rule::Keep, _)) => ffi::SQLITE_IGNORE,
+        Some((Rule::KeepAndReport, name)) => {
+            heard::hear_ignored_setting(name);
+            ffi::SQLITE_IGNORE
+        }
         Some((Rule::Read, _)) => ffi::SQLITE_DENY,
         None if is_known_pragma(name, KNOWN_PRAGMAS.get().map_or(&[], Vec::as_slice)) => ffi::SQLITE_DENY,
         None => ffi::SQLITE_OK,
@@ -187,26 +220,29 @@ fn verdict(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) -> c_int 
         ffi::SQLITE_PRAGMA => return pragma_verdict(first.unwrap_or_default(), second.is_some()),
         // An expression instead of a literal arrives without a name. VACUUM attaches the empty name itself.
         ffi::SQLITE_ATTACH => first != Some(b""),
-        ffi::SQLITE_FUNCTION => second.is_some_and(|name| {
-            REFUSED_FUNCTIONS.iter().any(|refused| name.eq_ignore_ascii_case(refused.as_bytes()))
-        }),
+        ffi::SQLITE_FUNCTION => second.is_some_and(|name| name.eq_ignore_ascii_case(TOKENIZER.to_bytes())),
         _ => false,
     };
     if refused { ffi::SQLITE_DENY } else { ffi::SQLITE_OK }
 }
 
-unsafe extern "C" fn authorize(
+unsafe extern "C" fn authorize<const DEFENSIVE: bool>(
     _data: *mut c_void,
     action: c_int,
     first: *const c_char,
     second: *const c_char,
-    _database: *const c_char,
+    database: *const c_char,
     _trigger: *const c_char,
 ) -> c_int {
     // SAFETY: SQLite passes null or a NUL-terminated text that lives as long as this call; `bytes` copies
     // none.
     let bytes = |text: *const c_char| unsafe { (!text.is_null()).then(|| CStr::from_ptr(text).to_bytes()) };
     let (first, second) = (bytes(first), bytes(second));
-    heard::hear(action, first, second);
+    heard::hear(action, first, second, bytes(database));
+    // In defensive mode SQLite would allow this or ignore it, depending on its release.
+    let is_cookie = |name: &[u8]| name.eq_ignore_ascii_case(b"schema_version");
+    if DEFENSIVE && action == ffi::SQLITE_PRAGMA && second.is_some() && first.is_some_and(is_cookie) {
+        return ffi::SQLITE_DENY;
+    }
     verdict(action, first, second)
 }

@@ -9,7 +9,10 @@ use std::slice;
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
+use super::erasure::Erasure;
+use super::first_word::first_word;
 use super::heard::{self, Boundary, Heard};
+use super::recursion::Kind;
 use super::{Conn, ValueRef, nesting, threads};
 use crate::base::{limits, memory};
 
@@ -119,10 +122,11 @@ impl Conn {
                 unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
             if code == ffi::SQLITE_OK { Ok(()) } else { Err(conn.last_error()) }
         };
-        match self.guarded(dropped, &mut compile) {
+        let kind = dropped.map_or(Kind::Other, Kind::Drop);
+        match self.guarded(kind, &mut compile) {
             // An interrupt stops running statements. Perhaps there is no statement at all, but a long comment
             // after the last one.
-            Err(error) if error.code == codes::INTERRUPT => self.guarded(dropped, compile)?,
+            Err(error) if error.code == codes::INTERRUPT => self.guarded(kind, compile)?,
             compiled => compiled?,
         }
         // The end lies within the text, or is null when there was none to look at.
@@ -135,8 +139,27 @@ impl Conn {
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
         let heard =
             Heard { vacuums: first_word(sql).eq_ignore_ascii_case(b"VACUUM"), dropped, ..heard::take() };
-        let text = text.map(Box::from);
-        Ok(Prepared { id: Some(self.statements.insert(Statement { raw, text, followed, heard })), tail })
+        if heard.sets_secure_delete {
+            self.erasure = Erasure::Fixed;
+        }
+        let statement = Statement { raw, text: text.map(Box::from), followed, heard };
+        let id = match statement.heard.ignored_setting {
+            Some(name) => {
+                finalize_raw(&statement);
+                self.prepare_reading(name)?
+            }
+            None => Some(self.statements.insert(statement)),
+        };
+        Ok(Prepared { id, tail })
+    }
+
+    /// Compiles the statement that reads a PRAGMA, in place of one that sets it.
+    fn prepare_reading(&mut self, pragma: &'static str) -> Result<Option<StmtId>, SqlError> {
+        let id = self.prepare(format!("PRAGMA {pragma}").as_bytes(), false)?.id;
+        if let Some(Some(statement)) = id.and_then(|id| self.statements.slots.get_mut(id.0)) {
+            statement.heard.ignored_setting = Some(pragma);
+        }
+        Ok(id)
     }
 
     /// Whether `sql` holds anything but blanks, comments and semicolons; what does not compile counts.
@@ -216,6 +239,12 @@ impl Conn {
     #[must_use]
     pub fn vacuums(&self, id: StmtId) -> bool {
         self.heard(id).is_some_and(|heard| heard.vacuums)
+    }
+
+    /// Whether the statement sets a PRAGMA without effect. Its row is only for those who want one.
+    #[must_use]
+    pub fn is_ignored_setting(&self, id: StmtId) -> bool {
+        self.heard(id).is_some_and(|heard| heard.ignored_setting.is_some())
     }
 
     /// Whether SQLite has recompiled the statement since the last call, because the schema had changed.
@@ -318,13 +347,19 @@ impl Conn {
     pub fn step(&mut self, id: StmtId) -> Result<Step, SqlError> {
         let _guard = threads::enter();
         let raw = self.raw(id).ok_or_else(no_statement)?;
-        let dropped = self.heard(id).and_then(|heard| heard.dropped);
+        let kind = match self.heard(id) {
+            _ if self.is_running(id) => Kind::Continued,
+            Some(Heard { dropped: Some(dropped), .. }) => Kind::Drop(*dropped),
+            Some(Heard { alters: true, .. } | Heard { vacuums: true, .. }) => Kind::Reparse,
+            _ => Kind::Other,
+        };
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
-        self.guarded(dropped, |conn| match unsafe { ffi::sqlite3_step(raw) } {
+        let step = |conn: &Self| match unsafe { ffi::sqlite3_step(raw) } {
             ffi::SQLITE_ROW => Ok(Step::Row),
             ffi::SQLITE_DONE => Ok(Step::Done),
             _ => Err(conn.last_error()),
-        })
+        };
+        self.with_erasure_limit(|conn| conn.guarded(kind, step))
     }
 
     /// A value of the current row; NULL when there is no row or no such column.
@@ -422,26 +457,6 @@ impl Conn {
 /// Our VFS's answer to `PRAGMA journal_mode`.
 const JOURNAL_MODE: &[u8] = b"wal";
 
-/// The first word of a text, behind blanks, comments and semicolons.
-fn first_word(mut text: &[u8]) -> &[u8] {
-    loop {
-        let after = |text: &[u8], end: &[u8]| {
-            let found = text.windows(end.len()).position(|part| part == end);
-            found.map_or(text.len(), |at| at.saturating_add(end.len()))
-        };
-        let skipped = match text {
-            [b';', ..] => 1,
-            [byte, ..] if byte.is_ascii_whitespace() => 1,
-            [b'-', b'-', ..] => after(text, b"\n"),
-            [b'/', b'*', inside @ ..] => after(inside, b"*/").saturating_add(2),
-            _ => break,
-        };
-        text = text.get(skipped..).unwrap_or_default();
-    }
-    let end = text.iter().position(|byte| !byte.is_ascii_alphabetic()).unwrap_or(text.len());
-    text.get(..end).unwrap_or_default()
-}
-
 /// `SQLITE_UTF8` in the type that the call wants.
 const UTF8: u8 = 1;
 
@@ -466,20 +481,5 @@ unsafe fn bytes<'a>(start: *const u8, length: c_int) -> &'a [u8] {
         // SAFETY: the caller's contract.
         Ok(length) if length > 0 && !start.is_null() => unsafe { slice::from_raw_parts(start, length) },
         _ => &[],
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::first_word;
-
-    #[test]
-    fn the_first_word_stands_behind_blanks_and_comments() {
-        for text in ["pragma x", " ;\t\npragma", "-- a\npragma.x", "/* a */ /**/pragma(", "/* -- */pragma"] {
-            assert_eq!(first_word(text.as_bytes()), b"pragma", "{text}");
-        }
-        for text in ["", " ", "-- pragma", "/* pragma", "(pragma)", "/", "--"] {
-            assert_eq!(first_word(text.as_bytes()), b"", "{text}");
-        }
     }
 }

@@ -324,3 +324,17 @@ pub(super) fn yield_now() {
         hook();
     }
 }
+
+static ERASURE_HOOK: OnceLock<fn()> = OnceLock::new();
+
+/// Sets the function that is called after each write of a transaction that has overwritten too many pages with zeros.
+/// It may call the files again. The first one of the process stays.
+pub fn set_erasure_hook(hook: fn()) {
+    ERASURE_HOOK.get_or_init(|| hook);
+}
+
+pub(super) fn report_large_erasure() {
+    if let Some(hook) = ERASURE_HOOK.get() {
+        hook();
+    }
+}

@@ -11,6 +11,7 @@ use libsqlite3_sys as ffi;
 use super::cache_limit;
 use super::control::Control;
 use super::write_set::{fill, grow, has_equal_header, locate, untouched};
+use crate::base::limits::ERASED_BYTES_MAX;
 use crate::base::{PageNo, memory};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View, WriteLockError};
 use crate::pages::{page1, pending_page};
@@ -73,6 +74,8 @@ pub(super) struct MainFile {
     kept: Vec<Arc<Version>>,
     holds_lock: bool,
     writes: Option<Changes>,
+    /// Bytes of pages that the transaction has overwritten with zeros.
+    erased: u64,
     /// Pages that are lent now.
     lent: usize,
     /// Lent pages that no version holds.
@@ -97,6 +100,7 @@ impl MainFile {
             kept: Vec::new(),
             holds_lock: false,
             writes: None,
+            erased: 0,
             lent: 0,
             borrowed: Vec::new(),
             fetched: false,
@@ -171,7 +175,7 @@ impl MainFile {
             return;
         }
         if level <= Lock::Shared {
-            self.writes = None;
+            (self.writes, self.erased) = (None, 0);
             self.control.set_deletes(false);
             if self.holds_lock {
                 self.holds_lock = false;
@@ -334,7 +338,10 @@ impl MainFile {
             // The lock page exists in the numbering only.
             if no != pending_page(size) {
                 grow(writes, pin, no.0);
-                writes.pages.insert(no, page);
+                let is_erased = no.0 <= pin.n_pages() && page.is_zeroed();
+                if writes.pages.insert(no, page).is_none() && is_erased {
+                    self.erased += u64::from(size);
+                }
             }
             at = at.saturating_add(part_len as u64);
             rest = next;
@@ -345,6 +352,13 @@ impl MainFile {
             true => Ok(()),
             false => self.before_commit(),
         }
+    }
+
+    /// Whether the transaction has overwritten more pages with zeros than it should: also where they are a quarter of
+    /// all that it may change.
+    pub(super) fn erases_too_much(&self) -> bool {
+        let fits = |bytes| self.control.database().check_commit(self.control.who(), bytes).is_ok();
+        self.erased > ERASED_BYTES_MAX || (self.erased > 0 && !fits(4 * self.erased))
     }
 
     pub(super) fn truncate(&mut self, bytes: u64) -> Result<(), Code> {
@@ -364,6 +378,10 @@ impl MainFile {
     /// The last moment to refuse the commit.
     pub(super) fn before_commit(&self) -> Result<(), Code> {
         let (true, Some(writes)) = (self.holds_lock, &self.writes) else { return Ok(()) };
+        // SQL can write raw pages where SQLite has `sqlite_dbpage`. Without this header no snapshot could be read.
+        if writes.pages.get(&PageNo(1)).is_some_and(|first| page1::check_format(first.as_slice()).is_err()) {
+            return Err(ffi::SQLITE_CORRUPT);
+        }
         let changed = writes.pages.len();
         if changed > SMALL_PAGES && !memory::has_room(changed.saturating_mul(COMMIT_BYTES_PER_PAGE)) {
             return Err(ffi::SQLITE_IOERR_NOMEM);

@@ -9,6 +9,7 @@ mod support;
 
 mod bytes;
 mod damage;
+mod erasure;
 mod extension;
 mod interrupts;
 mod latency;
@@ -22,6 +23,7 @@ mod statements;
 mod takeover;
 mod transactions;
 mod values;
+mod writable_schema;
 mod writers;
 
 use support::client::Client;

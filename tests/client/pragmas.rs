@@ -25,9 +25,6 @@ fn pragmas_of_the_engine_may_be_read_and_not_set() {
         ("page_size", Value::Integer(4096)),
         ("wal_autocheckpoint", Value::Integer(1000)),
         ("synchronous", Value::Integer(0)),
-        ("schema_version", Value::Integer(0)),
-        ("soft_heap_limit", Value::Integer(0)),
-        ("hard_heap_limit", Value::Integer(0)),
     ] {
         for form in [format!("PRAGMA {name}"), format!("PRAGMA main.{name}")] {
             assert_eq!(client.query(&form, &[]).rows(), [[value.clone()]], "{form}");
@@ -39,8 +36,7 @@ fn pragmas_of_the_engine_may_be_read_and_not_set() {
             assert_not_authorized(&mut client, &format!("PRAGMA {form}"));
         }
     }
-    for name in ["wal_checkpoint", "busy_timeout", "read_uncommitted", "locking_mode", "temp_store_directory"]
-    {
+    for name in ["wal_checkpoint", "busy_timeout", "read_uncommitted", "locking_mode"] {
         for form in [name.to_owned(), format!("main.{name}"), format!("{name}=1")] {
             assert_not_authorized(&mut client, &format!("PRAGMA {form}"));
         }

@@ -8,6 +8,7 @@
 mod support;
 
 mod connections;
+mod damage;
 mod flood;
 mod garbage;
 mod host;

@@ -1,7 +1,9 @@
 //! SQL that SQLite would expand recursively, without any limit of its own.
 
+use dqlite::codec::client::Param;
+
 use crate::host::Host;
-use crate::support::client::Answer;
+use crate::support::client::{Answer, Client};
 
 fn links(count: usize, link: impl Fn(usize, usize) -> String) -> String {
     (1..=count).map(|at| link(at, at - 1)).collect()
@@ -93,5 +95,76 @@ fn the_stack_holds_all_that_the_limit_allows_at_once() {
     let answer = client.query(&expressions(8, &sum, "SELECT a FROM w10"), &[]);
     assert!(matches!(&answer, Answer::Rows { .. } | Answer::Failure { code: 1, .. }), "{answer:?}");
     host.assert_unharmed("all limits");
+    host.end();
+}
+
+/// Replaces the stored statement of `name`, without telling any connection.
+fn store(client: &mut Client, name: &str, sql: &str) {
+    client.exec("PRAGMA writable_schema = ON", &[]).ok();
+    let params = [Param::Text(sql.as_bytes()), Param::Text(name.as_bytes())];
+    let schema = if name.starts_with("temp") { "temp" } else { "main" };
+    client.exec(&format!("UPDATE {schema}.sqlite_master SET sql = ? WHERE name = ?"), &params).ok();
+}
+
+#[test]
+fn statements_that_parse_the_stored_schema_again_check_it_first() {
+    let mut host = Host::start();
+    let (mut writer, mut client) = (host.client("test"), host.client("test"));
+    client.exec("CREATE TABLE g(a, b); CREATE TABLE t(a, b); CREATE VIEW v AS SELECT 1", &[]).ok();
+    let chain = expressions(30_000, "", "SELECT 1");
+    let alterations = ["RENAME TO u", "RENAME a TO c", "DROP b"].map(|what| format!("ALTER TABLE t {what}"));
+    store(&mut writer, "v", &format!("CREATE VIEW v AS {chain}"));
+    for sql in &alterations {
+        assert_too_deep(client.exec(sql, &[]), "the definition of v");
+    }
+    store(&mut writer, "v", "CREATE VIEW v AS SELECT 1");
+
+    client.exec("CREATE TEMP VIEW temporary_view AS SELECT 1", &[]).ok();
+    store(&mut client, "temporary_view", &format!("CREATE VIEW temporary_view AS {chain}"));
+    assert_too_deep(client.exec(&alterations[0], &[]), "the definition of temporary_view");
+
+    let mut client = host.client("test");
+    client.exec("ALTER TABLE t ADD c; VACUUM; SELECT 1 FROM t", &[]).ok();
+    store(&mut writer, "g", &format!("CREATE TABLE g AS {chain}"));
+    assert_too_deep(client.exec("VACUUM", &[]), "the definition of g");
+    store(&mut writer, "g", "INSERT INTO sqlite_master SELECT * FROM sqlite_master");
+    assert_eq!(client.exec("VACUUM", &[]).failure(), (11, "malformed database schema (g)".to_owned()));
+    host.assert_unharmed("stored statements");
+    host.end();
+}
+
+#[test]
+fn views_whose_rows_are_deleted_do_not_lengthen_a_chain() {
+    let host = Host::start();
+    let (mut writer, mut client) = (host.client("test"), host.client("test"));
+    client.exec("CREATE TABLE v0 AS SELECT 0 AS a; PRAGMA writable_schema = ON", &[]).ok();
+    let sum = "+1".repeat(900);
+    for at in 1..=12 {
+        client.exec(&format!("CREATE VIEW v{at}(a) AS SELECT a{sum} FROM v{}", at - 1), &[]).ok();
+        if at == 6 {
+            writer
+                .exec("PRAGMA writable_schema = ON; DELETE FROM sqlite_master WHERE type = 'view'", &[])
+                .ok();
+        }
+    }
+    assert_eq!(client.query("SELECT a FROM v12", &[]).failure().1, "no such table: main.v6");
+    assert_eq!(client.query("PRAGMA writable_schema", &[]).integer(), 1);
+    host.end();
+}
+
+#[test]
+fn a_database_whose_schema_is_too_deep_to_be_parsed_can_be_opened_and_deleted() {
+    let host = Host::start();
+    let mut writer = host.client("test");
+    writer.exec("CREATE VIEW v AS SELECT 1", &[]).ok();
+    let nested = format!("SELECT {}1{}", "* FROM (SELECT ".repeat(50_000), ")".repeat(50_000));
+    store(&mut writer, "v", &format!("CREATE VIEW v AS {nested}"));
+    let mut client = host.client("test");
+    for before in ["PRAGMA writable_schema = OFF", "PRAGMA writable_schema = ON"] {
+        client.exec(before, &[]).ok();
+        assert_too_deep(client.query("SELECT * FROM v", &[]), "the definition of v");
+    }
+    client.exec("BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT", &[]).ok();
+    host.client("test").exec("CREATE VIEW v AS SELECT 1", &[]).ok();
     host.end();
 }

@@ -104,6 +104,13 @@ fn clients_can_neither_give_nor_learn_addresses_in_the_process() {
         let answer = client.exec(sql, params);
         assert!(matches!(answer, Answer::Failure { .. }), "{sql}: {answer:?}");
     }
+    // The authorizer does not see a schema that SQLite reads, and a temporary one may call any function.
+    let hidden = "CREATE TEMP TABLE t(a, b); PRAGMA writable_schema = ON; \
+                  UPDATE sqlite_temp_master SET sql = 'CREATE TABLE t(a, b, CHECK(fts3_tokenizer(a, b) NOTNULL))'; \
+                  PRAGMA writable_schema = RESET";
+    client.exec(hidden, &[]).ok();
+    let (_, text) = client.exec("INSERT INTO t VALUES(?, ?)", &[name, address]).failure();
+    assert_eq!(text, "not authorized to use function: fts3_tokenizer");
     assert!(matches!(
         client.exec("CREATE VIRTUAL TABLE v1 USING fts4(a, tokenize=mine)", &[]),
         Answer::Failure { .. }
@@ -122,14 +129,23 @@ fn clients_cannot_change_what_the_whole_process_shares() {
         "PRAGMA soft_heap_limit(1)",
         "PRAGMA temp_store_directory = ''",
         "PRAGMA temp_store_directory = '/'",
-        "PRAGMA temp_store_directory",
-        "SELECT sqlite_log(1, 'said by a client')",
+        "PRAGMA threads = 8; PRAGMA temp_store = 2",
     ] {
-        let answer = client.exec(sql, &[]);
-        assert!(matches!(answer, Answer::Failure { .. }), "{sql}: {answer:?}");
+        client.exec(sql, &[]).ok();
         host.assert_unharmed(sql);
     }
-    client.exec("PRAGMA threads = 8; PRAGMA temp_store = 2", &[]).ok();
+    assert_eq!(client.query("SELECT sqlite_log(1, 'said by a client')", &[]).rows(), [[Value::Null]]);
+    assert_eq!(client.query("PRAGMA temp_store_directory", &[]).rows().len(), 1);
+    for sql in ["PRAGMA soft_heap_limit = 9", "PRAGMA temp.hard_heap_limit = 9", "PRAGMA threads = 4"] {
+        let prepared = client.prepare(sql);
+        for answer in [
+            client.query(sql, &[]),
+            client.query_prepared(prepared, &[]),
+            client.query_prepared(prepared, &[]),
+        ] {
+            assert_eq!(answer.integer(), 0, "{sql}");
+        }
+    }
     for (sql, value) in [("PRAGMA threads", 0), ("PRAGMA temp_store", 0), ("PRAGMA hard_heap_limit", 0)] {
         assert_eq!(client.query(sql, &[]).integer(), value, "{sql}");
     }
@@ -137,13 +153,10 @@ fn clients_cannot_change_what_the_whole_process_shares() {
 }
 
 #[test]
-fn clients_reach_no_file_and_no_page_past_the_tables() {
+fn clients_reach_no_file_and_not_the_header_of_their_own() {
     let mut host = Host::start();
     let mut client = host.client("test");
-    let setup = "CREATE TABLE t(a); INSERT INTO t VALUES(1); CREATE VIRTUAL TABLE s USING fts5(a); \
-                 CREATE VIRTUAL TABLE r USING rtree(id, a, b); INSERT INTO s VALUES('a'); \
-                 INSERT INTO r VALUES(1, 2, 3); PRAGMA writable_schema = 1";
-    client.exec(setup, &[]).ok();
+    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();
     let path = host.elsewhere("file");
     for sql in [
         format!("ATTACH '{path}' AS other"),
@@ -153,20 +166,14 @@ fn clients_reach_no_file_and_no_page_past_the_tables() {
         format!("VACUUM INTO '{path}'"),
         "VACUUM INTO 'file'".to_owned(),
         format!("SELECT load_extension('{path}')"),
-        "UPDATE sqlite_master SET rootpage = 1 WHERE name = 't'".to_owned(),
-        "DELETE FROM sqlite_schema".to_owned(),
-        "PRAGMA schema_version = 1".to_owned(),
         "PRAGMA journal_mode = OFF".to_owned(),
-        "INSERT INTO sqlite_dbpage(pgno, data) VALUES(2, zeroblob(4096))".to_owned(),
-        "UPDATE s_data SET block = zeroblob(100)".to_owned(),
-        "UPDATE r_node SET data = zeroblob(1000)".to_owned(),
-        "DROP TABLE s_data".to_owned(),
+        "UPDATE sqlite_dbpage SET data = zeroblob(4096) WHERE pgno = 1".to_owned(),
     ] {
         let answer = client.exec(&sql, &[]);
         assert!(matches!(answer, Answer::Failure { .. }), "{sql}: {answer:?}");
         host.assert_unharmed(&sql);
     }
-    client.exec("VACUUM; INSERT INTO s(s) VALUES('rebuild')", &[]).ok();
+    client.exec("VACUUM", &[]).ok();
     assert_eq!(client.query("PRAGMA integrity_check", &[]).rows(), [[Value::Text("ok".to_owned())]]);
     host.end();
 }

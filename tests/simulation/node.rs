@@ -381,6 +381,7 @@ impl Node {
             form,
             compress: self.compress,
             page_file: self.page_file.clone(),
+            damage: Default::default(),
         };
         let (report, reported) = std::sync::mpsc::channel();
         let done = move |result| report.send(result).unwrap();

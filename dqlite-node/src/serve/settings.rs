@@ -64,6 +64,11 @@ pub struct Settings {
     #[arg(long, value_name = "MODE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reads: Option<Reads>,
+    /// Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of virtual tables.
+    /// For all nodes of a cluster: the leader runs the SQL
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub defensive: Option<bool>,
 }
 
 /// How a leader confirms reads.
@@ -137,6 +142,7 @@ impl Settings {
             pages: self.pages.or(other.pages),
             memory: self.memory.or(other.memory),
             reads: self.reads.or(other.reads),
+            defensive: self.defensive.or(other.defensive),
         }
     }
 
@@ -147,9 +153,10 @@ impl Settings {
 
     /// Writes the settings into the node's directory.
     pub fn keep(&self, directory: &Path) -> anyhow::Result<()> {
-        // A kept default would override LIBDQLITE_READS, and earlier releases refuse the key.
+        // A kept default would override the library's variable, and earlier releases refuse the key.
         let reads = self.reads.filter(|reads| *reads != Reads::Lease);
-        let mut kept = Self { data: None, reads, ..self.clone() };
+        let defensive = self.defensive.filter(|defensive| *defensive);
+        let mut kept = Self { data: None, reads, defensive, ..self.clone() };
         kept.tls.make_absolute()?;
         let text = format!("{HEAD}{}", toml::to_string(&kept)?);
         let path = directory.join(KEPT);

@@ -6,6 +6,8 @@
 //! hardly any. The C library's dump is one message, with all pages in order.
 //!
 //! Pages that were evicted are read by the runtime, since the event loop must not wait for the disk.
+//!
+//! Free pages are sent without the deleted data that they may hold. So the freelist is read first.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use crate::engine::databases::DatabaseState;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::core::Core;
 use crate::node::effect::{Discarded, Effect};
-use crate::pages::{Database, Garbage, Page, PageError, Pinned, Version, View, WriterId};
+use crate::pages::{Database, Freelist, Garbage, Page, PageError, Pinned, Version, View, WriterId};
 use crate::session::Reply;
 
 /// Pages per part.
@@ -49,6 +51,7 @@ pub(in crate::node) struct Image {
     done: u32,
     /// `None` where pages have to be sent in order.
     replaced: Option<Replaced>,
+    free: Freelist,
 }
 
 /// Pages that are sent before their turn, because a newer version has others in their place.
@@ -92,7 +95,7 @@ impl Image {
         let head = Some(head.into_bytes().into());
         let pin = Pin { database: Arc::clone(database), place: database.note_pins_of(WriterId(conn.0)) };
         pin.place.pin().set(&version);
-        Self { db, head, version, pin, done: 0, replaced: None }
+        Self { db, head, free: Freelist::of(&version), version, pin, done: 0, replaced: None }
     }
 
     fn in_any_order(conn: ConnectionId, db: DatabaseId, database: &Arc<Database>) -> Self {
@@ -125,6 +128,10 @@ impl Image {
     /// Takes the next pages, at most `count`, out of the version. It stops before an evicted one.
     fn next_pages(&mut self, count: usize) -> Vec<(PageNo, Arc<[u8]>)> {
         let mut pages = Vec::with_capacity(count);
+        self.free.read(&self.version);
+        if self.free.wanted().is_some() {
+            return pages;
+        }
         let version = Arc::make_mut(&mut self.version);
         if let Some(replaced) = &mut self.replaced {
             replaced.look(&self.pin.database);
@@ -135,20 +142,21 @@ impl Image {
                     && let Some(page) = version.take(no)
                 {
                     replaced.sent.insert(no);
-                    pages.push((no, page.into_shared()));
+                    pages.push((no, self.free.blank(no, page).into_shared()));
                 }
             }
         }
         while pages.len() < count && self.done < version.n_pages() {
             let no = PageNo(self.done + 1);
-            if !version.evicted(no, 1).is_empty() {
+            if !version.evicted(no, 1).is_empty() && !self.free.is_leaf(no) {
                 break;
             }
             self.done = no.0;
             if !self.replaced.as_mut().is_some_and(|replaced| replaced.sent.remove(&no)) {
                 // SQLite never writes the lock page: the store does not have it.
                 let zeros = || vec![0; version.page_size() as usize].into();
-                pages.push((no, version.held(no).map_or_else(zeros, |page| page.shared())));
+                let blank = |page: &Page| self.free.blank(no, page.clone()).into_shared();
+                pages.push((no, version.held(no).map_or_else(zeros, blank)));
             }
             version.pass(no);
         }
@@ -268,7 +276,10 @@ impl Core {
     fn read_evicted(&mut self, conn: ConnectionId, dump: Dump) {
         let Some(client) = self.clients.get_mut(&conn) else { return };
         if let Some(image) = dump.images.front() {
-            let pages = image.version.evicted(PageNo(image.done + 1), PAGES_PER_READ);
+            let pages = match image.free.wanted() {
+                Some(trunk) if trunk > PageNo(1) => vec![trunk],
+                _ => image.version.evicted(PageNo(image.done + 1), PAGES_PER_READ),
+            };
             let version = Arc::clone(&image.version);
             self.effects.push_back(Effect::ReadPages { conn, db: image.db, version, pages });
         }

@@ -175,6 +175,8 @@ pub struct EventLoop {
     pub directory: RealDisk,
     /// Whether snapshots are compressed.
     pub compress: bool,
+    /// Whether connections of clients are in SQLite's defensive mode.
+    pub defensive: bool,
     /// Takes the pages for which the memory budget leaves no room, if there is one.
     pub page_file: Option<PageFileHandle>,
     /// The greatest time in the name of a snapshot so far.
@@ -414,7 +416,7 @@ impl EventLoop {
             Effect::Close { conn } => self.drop_socket(conn, now),
             Effect::OpenSql { conn, database, nulls } => {
                 self.sockets.sql.insert(conn, SqlOwner::Opening);
-                self.pool.submit(SqlWork::Open { conn, database, nulls }, now);
+                self.pool.submit(SqlWork::Open { conn, database, nulls, defensive: self.defensive }, now);
             }
             Effect::RunSql { conn, request } => {
                 self.single_writer.handle_request(conn);

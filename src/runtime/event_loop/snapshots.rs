@@ -17,6 +17,7 @@ use crate::pages::{Database, Version};
 use crate::runtime::log_writer::DiskWork;
 use crate::runtime::os::clock;
 use crate::runtime::os::threads::{self, DroppedAside};
+use crate::runtime::snapshot::check::ReceivedDamage;
 use crate::runtime::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
 use crate::runtime::snapshot::send::{self, TransferEnd, TransferJob};
 use crate::runtime::snapshot::write;
@@ -34,6 +35,7 @@ pub struct SnapshotTransfers {
     cancelled: Arc<AtomicBool>,
     /// Receives a leader's snapshot.
     intake: Option<SnapshotReceiver>,
+    damage: ReceivedDamage,
     /// Databases of the snapshot that is being installed.
     placing: DroppedAside<Vec<Arc<Database>>>,
     transfers: BTreeMap<NodeId, Transfer>,
@@ -156,8 +158,14 @@ impl EventLoop {
         let attempt = self.transfers.attempts;
         let InstallSnapshot { meta, configuration_bytes, data_bytes, .. } = head;
         let header = SnapshotHeader { meta, configuration_bytes, time: self.next_snapshot_time() };
-        let job =
-            IntakeJob { header, data_bytes, form, compress: self.compress, page_file: self.page_file() };
+        let job = IntakeJob {
+            header,
+            data_bytes,
+            form,
+            compress: self.compress,
+            page_file: self.page_file(),
+            damage: self.transfers.damage.clone(),
+        };
         let (woken, done, held) = (self.handle.clone(), self.handle.clone(), Arc::clone(&self.lock));
         let intake = SnapshotReceiver::start(
             self.directory.metered(&self.meters.snapshots),

@@ -106,6 +106,7 @@ fn arrived(directory: &Path, index: u64) -> Arrived {
         form: crate::node::effect::SnapshotForm::Pages,
         compress: false,
         page_file: None,
+        damage: Default::default(),
     };
     let (report, reported) = bounded(1);
     let done = move |result| report.send(result).unwrap();

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::check::{check_database, check_with, database};
+use super::check::{ReceivedDamage, check_with, database};
 use crate::format::snapshot::SnapshotDatabase;
 use crate::pages::{Database, Import, Page, StoredPage, Version, View};
 use crate::storage::loader::LoadedSnapshot;
@@ -94,13 +94,14 @@ impl<'a> SnapshotPages<'a> {
     pub fn checked_databases(
         &self,
         found: &[SnapshotDatabase<StoredPage>],
+        damage: &ReceivedDamage,
         cancelled: &AtomicBool,
     ) -> Result<Vec<Arc<Database>>, String> {
         let read = |page: &StoredPage| match cancelled.load(Ordering::Relaxed) {
             true => Err("it is not needed any more".to_owned()),
             false => self.read(page),
         };
-        found.iter().try_for_each(|found| check_database(found, &read))?;
+        damage.check(found, &read)?;
         self.databases(found)
     }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use super::check::ReceivedDamage;
 use super::pages::{SnapshotPages, committed};
 use crate::base::limits::INTAKE_BYTES_MAX;
 use crate::disk::Disk;
@@ -35,6 +36,8 @@ pub struct IntakeJob {
     pub compress: bool,
     /// Takes the pages, if there is a memory budget.
     pub page_file: Option<Arc<PageFile>>,
+    /// Shared by all jobs of a node.
+    pub damage: ReceivedDamage,
 }
 
 /// A received snapshot: durable under temporary names, and checked.
@@ -128,12 +131,12 @@ fn receive<D: Disk>(
         let found =
             decode_data_with(&mut source, len, |image| pages.add(image)).map_err(|error| error.text)?;
         io::copy(&mut source, &mut io::sink()).map_err(|error| error.to_string())?;
-        let databases = pages.checked_databases(&found, cancelled)?;
+        let databases = pages.checked_databases(&found, &job.damage, cancelled)?;
         drop(found);
         (file.write_snapshot(&mut disk, &job.header, committed(&databases))?, databases)
     } else {
         let pages = SnapshotPages::new(file);
-        let judge = |found: Vec<_>| pages.checked_databases(&found, cancelled);
+        let judge = |found: Vec<_>| pages.checked_databases(&found, &job.damage, cancelled);
         receive_snapshot(&mut disk, &job.header, source, len, job.compress, |image| pages.add(image), judge)
             .map_err(|error| error.to_string())?
     };
@@ -226,6 +229,7 @@ mod tests {
             form: super::SnapshotForm::Pages,
             compress: true,
             page_file: None,
+            damage: super::ReceivedDamage::default(),
         };
         let (report, reported) = bounded(1);
         let done = move |result| report.send(result).unwrap();

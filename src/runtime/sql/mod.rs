@@ -112,11 +112,19 @@ impl SqlConn {
     /// # Errors
     /// [`SqlError`] from SQLite.
     pub fn open(database: &Arc<Database>, who: u64) -> Result<Self, SqlError> {
+        Self::open_with(database, who, ConnOptions::default())
+    }
+
+    /// As [`Self::open`], with settings for SQLite.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn open_with(database: &Arc<Database>, who: u64, options: ConnOptions) -> Result<Self, SqlError> {
         let first_page =
             database.use_first_page().map_err(|error| SqlError::new(codes::IOERR_READ, error.0))?;
         let control = Control::new(Arc::clone(database), WriterId(who));
         let (untrusted, schema_epoch) = (database.takes_pages(), database.schema_epoch());
-        let conn = Conn::open(&control, &ConnOptions { untrusted, ..ConnOptions::default() })?;
+        let conn = Conn::open(&control, &ConnOptions { untrusted, ..options })?;
         let _nobodys_answer = (control.read_seq(), control.last_published(), control.refusal());
         Ok(Self {
             conn,

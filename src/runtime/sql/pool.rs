@@ -28,8 +28,8 @@ use crate::engine::jobs::{Progress, SqlRequest};
 use crate::pages::Database;
 use crate::runtime::os::clock::{self, Clock};
 use crate::runtime::os::threads;
-use crate::sqlite::SqlError;
 use crate::sqlite::threads::mode as threads_mode;
+use crate::sqlite::{ConnOptions, SqlError};
 
 /// How long work may wait without any finished statement before another thread starts.
 const GROW_DELAY: Duration = Duration::from_millis(2);
@@ -52,6 +52,7 @@ pub enum SqlWork {
         /// The database to open.
         database: Arc<Database>,
         nulls: bool,
+        defensive: bool,
     },
     Run {
         conn: ConnectionId,
@@ -386,9 +387,10 @@ pub(in crate::runtime) fn execute(work: SqlWork) -> SqlDone {
 fn perform(work: SqlWork) -> SqlDone {
     let stopwatch = Stopwatch::begin();
     match work {
-        SqlWork::Open { conn, database, nulls } => SqlDone::Opened {
+        SqlWork::Open { conn, database, nulls, defensive } => SqlDone::Opened {
             conn,
-            sql: SqlConn::open(&database, conn.0).map(|sql| Box::new(sql.with_nulls(nulls))),
+            sql: SqlConn::open_with(&database, conn.0, ConnOptions { defensive, ..ConnOptions::default() })
+                .map(|sql| Box::new(sql.with_nulls(nulls))),
         },
         SqlWork::Run { conn, mut sql, request } => {
             let progress = sql.start(request);

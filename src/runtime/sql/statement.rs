@@ -283,7 +283,7 @@ impl SqlConn {
             self.conn.abort(id);
         }
         self.end_run(id);
-        no_rows(step)
+        if self.conn.is_ignored_setting(id) { Ok(()) } else { no_rows(step) }
     }
 
     /// Like `exec`, in a transaction: that goes on, with the writes before this one.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::tokens::Name;
 
 /// One definition.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Definition {
     /// The words of which one is its name.
     pub(super) names: Vec<Name>,

@@ -1,10 +1,6 @@
-//! Schemas that are too deep, and were written past the guard.
-#![expect(unsafe_code, reason = "takes the guard off a connection")]
+//! Schemas that are too deep, and were written through `writable_schema`.
 
-use std::ptr::null_mut;
 use std::sync::Arc;
-
-use libsqlite3_sys as ffi;
 
 use super::{Conn, ConnOptions, Control, Value, WriterId, one, open, prepare, refusal, rows};
 use crate::pages::{Database, View};
@@ -27,11 +23,6 @@ fn database() -> (Arc<Database>, Conn) {
 /// Adds the rows of this query to the schema table, for each `i` from 1 to `count`.
 fn write_schema(database: &Arc<Database>, count: usize, query: &str) {
     let mut writer = connect(database, 2);
-    // SAFETY: the handle is open; the option takes an int and a pointer that may be null.
-    unsafe {
-        ffi::sqlite3_db_config(writer.db.as_ptr(), ffi::SQLITE_DBCONFIG_DEFENSIVE, 0, null_mut::<i32>());
-        ffi::sqlite3_set_authorizer(writer.db.as_ptr(), None, null_mut());
-    }
     let numbers = format!("WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {count})");
     let insert = format!("{numbers} REPLACE INTO sqlite_master {query}");
     for sql in ["PRAGMA writable_schema = ON", &insert, "PRAGMA schema_version = 100"] {

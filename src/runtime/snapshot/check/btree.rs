@@ -36,6 +36,31 @@ pub type ReadPage<'a, P> = dyn Fn(&P) -> Checked<Arc<[u8]>> + 'a;
 /// # Errors
 /// The first damage: the page, what was expected there, and what was found.
 pub fn check<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> Checked<usize> {
+    let (mut walk, roots) = read_schema(pages, page_size, read)?;
+    for root in roots {
+        let root = u32::try_from(root).map_err(|_| unlike(1, "page numbers in the schema", root))?;
+        walk.tree(root, &mut |payload| payload.check())?;
+    }
+    Ok(walk.unused())
+}
+
+/// Whether the schema table is sound, but names a root page that does not exist, is free, or is named twice. That is
+/// what a wrong edit through `writable_schema` leaves.
+pub fn has_wrong_root<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> bool {
+    read_schema(pages, page_size, read).is_ok_and(|(mut walk, roots)| {
+        roots.into_iter().any(|root| {
+            let used = usize::try_from(root).ok().and_then(|root| walk.used.get_mut(root.wrapping_sub(1)));
+            used.is_none_or(|used| std::mem::replace(used, true))
+        })
+    })
+}
+
+/// Checks the freelist and the schema table. Returns the walk so far, and the root pages of all other trees.
+fn read_schema<'a, P>(
+    pages: &'a [P],
+    page_size: u32,
+    read: &'a ReadPage<'a, P>,
+) -> Checked<(Walk<'a, P>, Vec<i64>)> {
     let first = Page { no: 1, bytes: pages.first().map_or_else(|| Ok(Arc::default()), read)? };
     let usable = (page_size as usize).saturating_sub(first.number(20, 1)? as usize);
     if usable < 480 {
@@ -50,11 +75,7 @@ pub fn check<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> Checked<
         roots.extend(payload.integer(ROOT_PAGE)?.filter(|root| *root != 0));
         Ok(())
     })?;
-    for root in roots {
-        let root = u32::try_from(root).map_err(|_| unlike(1, "page numbers in the schema", root))?;
-        walk.tree(root, &mut |payload| payload.check())?;
-    }
-    Ok(walk.unused())
+    Ok((walk, roots))
 }
 
 fn unlike(page: u32, expected: &str, found: impl Display) -> String {

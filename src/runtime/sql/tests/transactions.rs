@@ -357,17 +357,29 @@ fn pragmas_answer_as_if_there_were_a_write_ahead_log() {
 }
 
 #[test]
-fn pages_that_a_statement_frees_are_not_written() {
+fn a_transaction_overwrites_a_limited_number_of_freed_pages_unless_its_client_asks_for_all() {
+    let erased_max = usize::try_from(crate::base::limits::ERASED_BYTES_MAX).unwrap();
     let (database, mut conn) = with_table();
-    let rows = "INSERT INTO t(b) WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 5000) SELECT zeroblob(3000) FROM s";
-    exec(&mut conn, rows);
-    database.commit_to(database.head_seq());
-    exec(&mut conn, "DROP TABLE t");
-    let written = database.speculative_bytes();
-    assert!(written < 100 << 10, "{written} bytes for a table of 15 MB");
-    // Clients that want pages overwritten may set it.
-    assert_eq!(query(&mut conn, "PRAGMA secure_delete"), [integer(2)]);
+    let built_in = query(&mut conn, "PRAGMA secure_delete");
+    let written_by = |conn: &mut super::SqlConn, sql: &str| {
+        let numbers =
+            format!("WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT {})", erased_max / 4096);
+        exec(conn, &format!("CREATE TABLE x AS {numbers} SELECT zeroblob(3000) FROM s"));
+        exec(conn, "CREATE TABLE y AS SELECT * FROM x");
+        database.commit_to(database.head_seq());
+        exec(conn, sql);
+        database.speculative_bytes()
+    };
+    let drops = "BEGIN; DROP TABLE x; DROP TABLE y; COMMIT";
+    for _ in 0..2 {
+        let written = written_by(&mut conn, drops);
+        assert!(written < erased_max + (1 << 20), "{written} bytes");
+        assert_eq!(written > erased_max, built_in == [integer(1)]);
+        assert_eq!(query(&mut conn, "PRAGMA secure_delete"), built_in);
+    }
+    assert_eq!(query(&mut conn, "PRAGMA integrity_check")[0][0].1, Value::Text(b"ok".to_vec()));
     assert_eq!(query(&mut conn, "PRAGMA secure_delete = ON"), [integer(1)]);
+    assert!(written_by(&mut conn, drops) > 2 * erased_max);
 }
 
 #[test]

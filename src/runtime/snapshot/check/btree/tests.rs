@@ -93,6 +93,22 @@ fn pages_of_a_table_that_was_deleted_from_the_schema_are_no_damage() {
     assert_eq!(file.check(), Ok(2));
 }
 
+#[test]
+fn a_wrong_root_page_in_the_schema_is_told_apart_from_damaged_pages() {
+    let read = |page: &Arc<[u8]>| Ok(Arc::clone(page));
+    for root in [-1, 1, 3, 4, 99] {
+        let file = File::new(4096, 0);
+        file.run("CREATE TABLE t(a); CREATE TABLE u(a); CREATE TABLE gone(a); DROP TABLE gone");
+        let mut pages = file.pages();
+        pages[1] = vec![0; 4096].into();
+        assert!(check(&pages, 4096, &read).is_err() && !has_wrong_root(&pages, 4096, &read));
+        file.run(&format!(
+            "PRAGMA writable_schema=1; UPDATE sqlite_schema SET rootpage={root} WHERE name='t'"
+        ));
+        assert!(file.check().is_err() && has_wrong_root(&file.pages(), 4096, &read), "{root}");
+    }
+}
+
 /// The first error of the structure that SQLite's own check reports.
 fn found_by_sqlite(file: &[u8], place: &std::path::Path) -> Option<String> {
     std::fs::write(place, file).unwrap();

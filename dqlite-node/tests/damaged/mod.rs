@@ -1,0 +1,59 @@
+//! Schemas that clients write themselves: dumps of SQLite's shell, and databases that they damage.
+
+use tempfile::TempDir;
+
+use super::support::{Node, address, run};
+use super::{first, on, refused, sql, stderr, stdout};
+
+#[test]
+fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
+    let place = TempDir::new().unwrap();
+    let node = first(&place);
+    sql(&node, "CREATE TABLE t(a); INSERT INTO t VALUES(7)");
+    let columns = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200) SELECT group_concat(\
+                   ', c' || i || ' AS (c' || (i - 1) || replace(hex(zeroblob(900)), '00', '+1') || ')', '') FROM n";
+    let nested = format!("sql = 'CREATE TABLE t(c0' || ({columns}) || ' NOT NULL)'");
+    let edits = [
+        ("syntax", "sql = 'CREATE TABLE t('"),
+        ("beyond", "rootpage = 99"),
+        ("shared", "rootpage = 3"),
+        ("constraint", "sql = 'CREATE TABLE t(a CHECK(a < 0))'"),
+        ("nested", &nested),
+    ];
+    for (name, edit) in edits {
+        let script = format!(
+            "CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO t VALUES(1); PRAGMA writable_schema = ON; \
+             UPDATE sqlite_master SET {edit} WHERE name = 't'"
+        );
+        stdout(&on(&node, "sql", &[name, &script]));
+    }
+    let [one, all, data] = ["one", "all", "data"].map(|name| place.path().join(name));
+    stdout(&on(&node, "backup", &["syntax", one.to_str().unwrap()]));
+    assert_eq!(stdout(&on(&node, "backup", &["--all", all.to_str().unwrap()])), "6 databases\n");
+    let output =
+        run(&["restore", "--new", data.to_str().unwrap(), "--address", &address(), all.to_str().unwrap()]);
+    assert!(stdout(&output).starts_with("6 databases"));
+    let warnings = stderr(&output);
+    for (name, is_named) in [("syntax", true), ("beyond", true), ("shared", true), ("app", false)] {
+        assert_eq!(warnings.contains(&format!("{name}: the database is damaged")), is_named, "{warnings}");
+    }
+    let restored = Node::start(&data, &[]);
+    assert_eq!(sql(&restored, "SELECT a FROM t"), "a\n7\n");
+    let repair =
+        "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = 'CREATE TABLE t(a)' WHERE name = 't'";
+    stdout(&on(&restored, "sql", &["syntax", repair]));
+    assert_eq!(stdout(&on(&restored, "sql", &["--format", "csv", "syntax", "SELECT a FROM t"])), "a\n1\n");
+}
+
+#[test]
+fn defensive_mode_is_kept_until_a_start_turns_it_off() {
+    let place = TempDir::new().unwrap();
+    let data = place.path().join("data");
+    Node::start(&data, &["--address", &address(), "--new-cluster", "--defensive"]).stop();
+    let edit =
+        "CREATE TABLE IF NOT EXISTS t(a); PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = sql";
+    let node = Node::start(&data, &[]);
+    assert!(refused(&on(&node, "sql", &["app", edit])).contains("may not be modified"));
+    node.stop();
+    sql(&Node::start(&data, &["--defensive=false"]), edit);
+}
