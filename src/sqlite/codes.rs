@@ -12,6 +12,8 @@ pub const BUSY: i32 = 5;
 pub const NOMEM: i32 = 7;
 /// The statement was interrupted.
 pub const INTERRUPT: i32 = 9;
+/// The database is damaged, or its schema is malformed.
+pub const CORRUPT: i32 = 11;
 /// The database, or a limit on it, is full.
 pub const FULL: i32 = 13;
 /// A database could not be opened.

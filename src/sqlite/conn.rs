@@ -156,7 +156,7 @@ impl Conn {
         match conn.configure(options) {
             // Some settings need the schema. A client must be able to repair one that SQLite cannot read, or to delete
             // its database.
-            Err(error) if matches!(error.primary(), ffi::SQLITE_CORRUPT | codes::TOOBIG) => {
+            Err(error) if matches!(error.primary(), codes::CORRUPT | codes::TOOBIG) => {
                 conn.run_all(b"PRAGMA writable_schema=ON")?;
                 conn.configure(options)?;
                 conn.run_all(b"PRAGMA writable_schema=RESET")?;

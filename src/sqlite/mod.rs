@@ -6,7 +6,6 @@
 pub mod codes;
 mod conn;
 mod erasure;
-mod first_word;
 mod heard;
 mod hooks;
 pub mod lock;

@@ -75,6 +75,11 @@ pub(super) enum Dropped {
     Other,
 }
 
+/// Whether the first statement of `sql` begins with this keyword.
+pub(super) fn begins_with(sql: &[u8], keyword: &str) -> bool {
+    Tokens::new(sql).accept(&[keyword])
+}
+
 /// What the first statement of `sql` drops, if anything.
 pub(super) fn dropped(sql: &[u8]) -> Option<Dropped> {
     let mut tokens = Tokens::new(sql);

@@ -10,7 +10,6 @@ use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
 use super::erasure::Erasure;
-use super::first_word::first_word;
 use super::heard::{self, Boundary, Heard};
 use super::recursion::Kind;
 use super::{Conn, ValueRef, nesting, threads};
@@ -137,8 +136,7 @@ impl Conn {
         let followed = text.get(tail).is_some_and(|next| *next != 0);
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
-        let heard =
-            Heard { vacuums: first_word(sql).eq_ignore_ascii_case(b"VACUUM"), dropped, ..heard::take() };
+        let heard = Heard { vacuums: nesting::begins_with(sql, "VACUUM"), dropped, ..heard::take() };
         if heard.sets_secure_delete {
             self.erasure = Erasure::Fixed;
         }
@@ -297,7 +295,7 @@ impl Conn {
         let Some(raw) = self.raw(id) else { return false };
         // SAFETY: the statement is live, so it has its text, which stays where it is until it is finalized.
         let text = unsafe { CStr::from_ptr(ffi::sqlite3_sql(raw)) };
-        first_word(text.to_bytes()).eq_ignore_ascii_case(b"PRAGMA")
+        nesting::begins_with(text.to_bytes(), "PRAGMA")
     }
 
     /// The declared type of the table column that a result column shows, if it is one.

@@ -54,7 +54,7 @@ pub(super) unsafe fn check_definitions(db: *mut ffi::sqlite3, database: &CStr) -
         // VACUUM would run it, and it could add rows that are not checked.
         if sql.starts_with(b"INS") {
             let text = format!("malformed database schema ({})", String::from_utf8_lossy(name));
-            return Err(SqlError::new(ffi::SQLITE_CORRUPT, text));
+            return Err(SqlError::new(codes::CORRUPT, text));
         }
         check_definition(name, sql).map_err(|found| found.error)?;
         views.add(sql)

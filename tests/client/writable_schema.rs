@@ -56,6 +56,7 @@ fn a_malformed_schema_is_named_and_a_new_connection_can_repair_it() {
     let mut new = connect(&node);
     let (code, text) = new.query("SELECT a FROM t", &[]).failure();
     assert!(code == 11 && text.starts_with("malformed database schema (t)"), "{text}");
+    new.prepare("PRAGMA writable_schema=ON");
     new.exec(&format!("{}; PRAGMA writable_schema=RESET", edit("CREATE TABLE t(a)")), &[]).ok();
     assert_eq!(new.query("SELECT a FROM t", &[]).integer(), 7);
     assert_eq!(new.query("PRAGMA foreign_keys", &[]).integer(), 1);

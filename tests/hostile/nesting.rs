@@ -127,6 +127,8 @@ fn statements_that_parse_the_stored_schema_again_check_it_first() {
     client.exec("ALTER TABLE t ADD c; VACUUM; SELECT 1 FROM t", &[]).ok();
     store(&mut writer, "g", &format!("CREATE TABLE g AS {chain}"));
     assert_too_deep(client.exec("VACUUM", &[]), "the definition of g");
+    store(&mut writer, "g", "CREATE TABLE g(a, b)");
+    client.query("SELECT a FROM g", &[]).ok();
     store(&mut writer, "g", "INSERT INTO sqlite_master SELECT * FROM sqlite_master");
     assert_eq!(client.exec("VACUUM", &[]).failure(), (11, "malformed database schema (g)".to_owned()));
     host.assert_unharmed("stored statements");

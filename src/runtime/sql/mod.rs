@@ -304,8 +304,9 @@ impl SqlConn {
         // compilation would be the first read; there the error shows when the statement runs.
         if !self.conn.in_transaction()
             && let Err(error) = self.check_schema()
-            // A schema that is too deep still lets a DROP compile; other statements get this error again.
-            && error.code != codes::TOOBIG
+            // A schema that is too deep or malformed still lets its repair compile; other statements get this error
+            // again.
+            && !matches!(error.primary(), codes::TOOBIG | codes::CORRUPT)
         {
             return Err(statement::failure_of(error));
         }
