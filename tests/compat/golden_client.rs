@@ -214,6 +214,7 @@ const NOT_IN_TRANSCRIPTS: &[Failure] = &[
     failure::INTERRUPTED,
     failure::TOO_BIG,
     failure::NO_MEMORY,
+    failure::STALLED,
 ];
 
 #[test]
