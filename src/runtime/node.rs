@@ -280,16 +280,15 @@ impl RunningNode {
         });
         event_loop::start(&handle, event_loop, Box::new(Poller::new(poll)))?;
         wait_for_start(&started);
-        let (id, election_timeout) = (options.id, options.election_timeout);
-        let source = stats_source(id, &handle, meters);
+        let source = stats_source(options.id, &handle, meters);
         let registration =
             Mutex::new(options.settings.metrics.as_deref().and_then(|text| register_metrics(text, &source)));
         Ok(Self {
             handle,
             dials,
             describe,
-            id,
-            election_timeout,
+            id: options.id,
+            election_timeout: options.election_timeout,
             source,
             registration,
             disk: Mutex::new(disk_threads.into_handles()),

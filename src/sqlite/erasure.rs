@@ -49,11 +49,9 @@ impl Conn {
         if self.erasure == Erasure::Limited && STEPPING.get().is_none() {
             self.erasure = Erasure::Suspended;
         }
+        let has_ended = self.erasure == Erasure::Suspended && !self.in_transaction();
         // SAFETY: the handle is open.
-        if self.erasure == Erasure::Suspended
-            && !self.in_transaction()
-            && unsafe { compile(self.db, c"PRAGMA main.secure_delete=ON") }
-        {
+        if has_ended && unsafe { compile(self.db, c"PRAGMA main.secure_delete=ON") } {
             self.erasure = Erasure::Limited;
         }
         outcome
