@@ -78,13 +78,17 @@ fn nodes_join_and_start_with_damaged_databases() {
             names.push(name);
         }
     }
-    let mut good = Client::with_database(&address, "good");
-    good.exec("CREATE TABLE t(a)", &[]).ok();
-    for _ in 0..20 {
-        good.exec("INSERT INTO t VALUES(1)", &[]).ok();
-    }
     cluster.node(1).restart();
     let (_, mut leader) = cluster.leader_client("good");
+    leader.exec("CREATE TABLE t(a)", &[]).ok();
+    // The restart has closed the first segment. Until a snapshot deletes it, a new node would get the log instead.
+    let mut rows = 0;
+    wait_for("the deletion of the first segment", || {
+        leader.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        rows += 1;
+        let mut files = std::fs::read_dir(cluster.node(1).directory()).unwrap().flatten();
+        files.all(|file| !file.file_name().to_string_lossy().starts_with("0000000000000001-")).then_some(())
+    });
     leader.add(2, &declared(2)).ok();
     leader.assign(2, Role::StandBy).ok();
     wait_for("a snapshot", || (cluster.node(2).snapshots_sent_and_received().1 > 0).then_some(()));
@@ -93,6 +97,6 @@ fn nodes_join_and_start_with_damaged_databases() {
     for name in names.iter().map(String::as_str).chain(["good"]) {
         cluster.equal_dumps(name);
     }
-    assert_eq!(leader.query("SELECT count(*) FROM t", &[]).integer(), 20);
+    assert_eq!(leader.query("SELECT count(*) FROM t", &[]).integer(), rows);
     alone.assert_no_panic();
 }

@@ -14,6 +14,24 @@ fn list(count: usize, item: impl Fn(usize) -> String) -> String {
 }
 
 #[test]
+fn the_first_word_stands_behind_blanks_and_comments() {
+    let texts = [
+        "pragma x",
+        " ;\t\npragma",
+        "-- a\npragma.x",
+        "/* a */ /**/pragma(",
+        "/* -- */pragma",
+        "\u{feff}pragma",
+    ];
+    for text in texts {
+        assert!(super::begins_with(text.as_bytes(), "PRAGMA"), "{text}");
+    }
+    for text in ["", " ", "-- pragma", "/* pragma", "(pragma)", "/", "--"] {
+        assert!(!super::begins_with(text.as_bytes(), "PRAGMA"), "{text}");
+    }
+}
+
+#[test]
 fn words_end_where_sqlite_ends_them() {
     for (sql, words) in [
         (";; a -- b\nc /* d * / */ e /* f", "a c e"),
@@ -105,22 +123,4 @@ fn views_count_with_those_that_they_read_and_cycles_with_all_their_members() {
     assert_eq!(check(5000, |at| at ^ 1), Ok(()));
     assert!(check(5000, |at| at - 1).unwrap_err().starts_with("view v1001 is nested too deeply"));
     assert!(check(5000, |at| at % 5000 + 1).is_err());
-}
-
-#[test]
-fn the_first_word_stands_behind_blanks_and_comments() {
-    let texts = [
-        "pragma x",
-        " ;\t\npragma",
-        "-- a\npragma.x",
-        "/* a */ /**/pragma(",
-        "/* -- */pragma",
-        "\u{feff}pragma",
-    ];
-    for text in texts {
-        assert!(super::begins_with(text.as_bytes(), "PRAGMA"), "{text}");
-    }
-    for text in ["", " ", "-- pragma", "/* pragma", "(pragma)", "/", "--"] {
-        assert!(!super::begins_with(text.as_bytes(), "PRAGMA"), "{text}");
-    }
 }
