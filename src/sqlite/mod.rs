@@ -6,6 +6,7 @@
 mod cache_limit;
 pub mod codes;
 mod conn;
+mod erasure;
 mod heard;
 mod hooks;
 pub mod lock;
@@ -14,6 +15,7 @@ mod nesting;
 mod recursion;
 mod rules;
 mod stmt;
+mod stored_schema;
 pub mod threads;
 mod value;
 

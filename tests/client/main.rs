@@ -10,6 +10,7 @@ mod support;
 mod bytes;
 mod cache_limit;
 mod damage;
+mod erasure;
 mod extension;
 mod interrupts;
 mod latency;
@@ -23,6 +24,7 @@ mod statements;
 mod takeover;
 mod transactions;
 mod values;
+mod writable_schema;
 mod writers;
 
 use support::client::Client;
