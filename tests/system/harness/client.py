@@ -1,0 +1,59 @@
+"""A connection that speaks the client protocol, and raises on a failure response."""
+
+import struct
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Union
+
+from .tools import wire_client
+from .waiting import TIMEOUT, Failure, Unavailable
+
+Value = Union[int, float, str, bytes, None]
+
+# SQLITE_IOERR_NOT_LEADER and SQLITE_IOERR_LEADERSHIP_LOST.
+LEADER_CHANGED = (10250, 10506)
+
+
+class Client:
+    """One connection to the node at `address`."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        with self._transport():
+            self._connection = wire_client.Conn(address, timeout=TIMEOUT)
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def call(self, request: str, **fields: object) -> dict[str, Any]:
+        """Sends a request of `tools/wire_client.py`. Returns the fields of the response."""
+        with self._transport():
+            return self._checked(request, self._connection.call(request, **fields))
+
+    def call_raw(self, request_type: int, body: bytes) -> tuple[int, bytes]:
+        """Sends any message. Returns the type and the body of the response."""
+        with self._transport():
+            self._connection.send(wire_client.message(request_type, body))
+            header, response = self._connection.recv_raw()
+        return struct.unpack("<IBBH", header)[1], response
+
+    def execute(self, sql: str, parameters: Sequence[Value] = ()) -> None:
+        self.call("exec_sql", db=0, sql=sql, params=parameters)
+
+    def query(self, sql: str) -> list[list[Value]]:
+        with self._transport():
+            response = self._checked(sql, self._connection.query(sql))
+        return [[value for _, value in row] for row in response["rows"]]
+
+    @contextmanager
+    def _transport(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, EOFError) as error:
+            raise Unavailable(f"{self._address}: {error}") from None
+
+    def _checked(self, what: str, response: dict[str, Any]) -> dict[str, Any]:
+        if response["response"] == "failure":
+            kind = Unavailable if response["code"] in LEADER_CHANGED else Failure
+            raise kind(f"{self._address}: {what}: {response['message']} (code {response['code']})")
+        return response

@@ -1,0 +1,79 @@
+"""A cluster of voters whose links go through a `Network`. Clients reach the nodes directly."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TypeVar
+
+from .machine import free_address
+from .network import Network
+from .node import Library, Node
+from .waiting import Failure, Unavailable, until
+
+T = TypeVar("T")
+
+VOTER = 0
+
+
+class Cluster:
+    """Nodes with the IDs 1, 2, ... and the same options of `tools/host.c`. The end of the `with` block kills them."""
+
+    def __init__(self, library: Library, network: Network, *options: str) -> None:
+        self._library, self._network, self._options = library, network, options
+        self._ids: dict[Node, int] = {}
+        self._running = ExitStack()
+
+    def __enter__(self) -> Cluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._running.close()
+
+    def add(self, directory: Path, address: str | None = None) -> Node:
+        """Starts the next node and makes it a voter. The first one founds the cluster, unless its directory has one."""
+        node_id, address, bind = len(self._ids) + 1, address or free_address(), free_address()
+        self._network.route(node_id, address, bind)
+        node = self._running.enter_context(self._library.start(directory, address, *self._options, node_id=node_id, bind=bind))
+
+        def votes(leader: Node) -> bool:
+            roles = {server["id"]: server["role"] for server in leader.call("cluster", format=1)["servers"]}
+            if node_id not in roles:
+                _request_change(leader, "add", id=node_id, address=address)
+            elif roles[node_id] != VOTER:
+                _request_change(leader, "assign", id=node_id, role=VOTER)
+            return roles.get(node_id) == VOTER
+
+        self._ids[node] = node_id
+        self.on_leader(votes, list(self._ids))
+        return node
+
+    def on_leader(self, work: Callable[[Node], T], among: Sequence[Node]) -> T:
+        """Runs `work` once one of these nodes leads. Repeats it if it returns False or the leader changes meanwhile."""
+
+        def attempt() -> T:
+            for node in among:
+                if node.call("leader")["id"] == self._ids[node]:
+                    return work(node)
+            raise Unavailable("none of them leads")
+
+        return until(f"the leader among nodes {[self._ids[node] for node in among]}", attempt)
+
+    def on_node(self, work: Callable[[Node], T], node: Node) -> T:
+        """Transfers the leadership to this node, and runs `work` there."""
+
+        def attempt(leader: Node) -> T:
+            if leader is not node:
+                _request_change(leader, "transfer", id=self._ids[node])
+            return work(node)
+
+        return self.on_leader(attempt, list(self._ids))
+
+
+def _request_change(leader: Node, request: str, **fields: object) -> None:
+    """A leader refuses a change while another is under way or the node is behind, so a refusal calls for another try."""
+    try:
+        leader.call(request, **fields)
+    except Failure as error:
+        raise Unavailable(str(error)) from None

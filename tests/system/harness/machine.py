@@ -1,0 +1,53 @@
+"""What a test takes from the machine: a folder, ports, a network namespace."""
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from .tools import nodes
+from .waiting import Failure
+
+
+@contextmanager
+def workspace() -> Iterator[Path]:
+    """A temporary folder. After an exception it is kept, with the logs of the nodes."""
+    # Leaves the `with` blocks, which end the nodes.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    folder = Path(tempfile.mkdtemp(prefix="dqlite-test-"))
+    try:
+        yield folder
+    except BaseException:
+        print(f"kept {folder}", file=sys.stderr)
+        raise
+    shutil.rmtree(folder)
+
+
+def free_address() -> str:
+    """A loopback address that is reserved for this process."""
+    return str(nodes.free_address())
+
+
+def require_free(address: str) -> None:
+    """Fails if a program listens at this fixed address, so that a test never talks to somebody else's node."""
+    host, _, port = address.rpartition(":")
+    try:
+        socket.create_server((host, int(port))).close()
+    except OSError as error:
+        raise Failure(f"this test needs the address {address}: {error}") from None
+
+
+def enter_private_network() -> None:
+    """Restarts the script in a network namespace where all ports are free. Does nothing if the system allows none."""
+    if os.environ.pop("DQLITE_TEST_PRIVATE_NETWORK", None) or not shutil.which("unshare"):
+        return
+    user = [] if os.geteuid() == 0 else ["--map-root-user"]
+    enter = ["unshare", "--net", *user, "sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$@"', "sh"]
+    if subprocess.run([*enter, "true"], capture_output=True, check=False).returncode == 0:
+        os.execvpe("unshare", [*enter, sys.executable, *sys.argv], {**os.environ, "DQLITE_TEST_PRIVATE_NETWORK": "1"})

@@ -1,0 +1,104 @@
+"""Nodes as processes, and the library that they run on."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from .client import Client
+from .tools import ROOT, library
+from .waiting import TIMEOUT, Failure, until
+
+# What `tools/host.c` and `dqlite-node` print once they accept connections.
+READY = re.compile(r"^READY | serves at ", re.MULTILINE)
+
+
+class Node:
+    """A process that accepts clients at `address`. The end of its `with` block kills it, as a crash would."""
+
+    def __init__(self, command: Sequence[str], environment: Mapping[str, str], directory: Path, address: str) -> None:
+        """Waits until the node is ready. Its output goes to a file named after `directory`, with the suffix `.log`."""
+        self.address = address
+        self._log = directory.with_name(directory.name + ".log")
+        self._clients: list[Client] = []
+        with self._log.open("ab") as log:
+            self._log_start = log.tell()
+            self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=log, stderr=log)
+        try:
+            until(f"the start of {directory}", self._is_ready)
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def __enter__(self) -> Node:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._process.kill()
+        self._process.communicate()
+        for client in self._clients:
+            client.close()
+
+    def stop(self) -> None:
+        """Sends SIGTERM, and expects a clean exit."""
+        self._process.terminate()
+        if self._process.wait(TIMEOUT):
+            raise Failure(f"the node exited with {self._process.returncode}: {self._output()[-2000:]}")
+
+    def connect(self) -> Client:
+        """A connection that lasts as long as the node."""
+        self._clients.append(Client(self.address))
+        return self._clients[-1]
+
+    def open(self, database: str) -> Client:
+        """A connection that has opened this database."""
+        client = self.connect()
+        client.call("open", filename=database)
+        return client
+
+    def call(self, request: str, **fields: object) -> dict[str, Any]:
+        """Sends one request on a connection of its own."""
+        with closing(Client(self.address)) as client:
+            return client.call(request, **fields)
+
+    def wait_for_leader(self) -> None:
+        until(f"a leader at {self.address}", lambda: bool(self.call("leader")["address"]))
+
+    def _output(self) -> str:
+        return self._log.read_bytes()[self._log_start :].decode(errors="replace")
+
+    def _is_ready(self) -> bool:
+        if self._process.poll() is not None:
+            raise Failure(f"the node exited with {self._process.returncode}: {self._output()[-2000:].strip()}")
+        return READY.search(self._output()) is not None
+
+
+class Library:
+    """A libdqlite: a prefix, a folder such as `dist/dev`, or the name of a Debian release for its C library."""
+
+    def __init__(self, name: str, build: Path) -> None:
+        """Compiles `tools/host.c` against the library, in a new folder below `build`."""
+        self._library = library.Library(name)
+        folder = build / f"host-{os.urandom(4).hex()}"
+        folder.mkdir()
+        self._host = self._library.compile(str(ROOT / "tools/host.c"), str(folder / "host"), str(folder))
+
+    def start(
+        self,
+        directory: Path,
+        address: str,
+        *options: str,
+        node_id: int = 1,
+        bind: str | None = None,
+        environment: Mapping[str, str] | None = None,
+    ) -> Node:
+        """Starts a node through the C API, with options of `tools/host.c`. It listens at `bind`, or else at `address`."""
+        directory.mkdir(exist_ok=True)
+        bind = bind or address
+        command = self._library.command([self._host, str(node_id), address, str(directory), f"bind={bind}", *options])
+        return Node(command, self._library.environment(**(environment or {})), directory, bind)

@@ -1,0 +1,190 @@
+"""Lists what an installation offers to programs, as lines of the form `KIND NAME`.
+
+Symbols come from nm; subcommands, flags and their values from --help; keys, routes and metrics from a running node.
+Variables and routes cannot be listed from outside. Their candidates come from the sources, and each one is tried.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import struct
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
+from http.client import HTTPConnection
+from pathlib import Path
+
+from harness import ROOT, Failure, Installation, Node, free_address
+
+FILES = ("bin/*", "include/*.h", "lib/*.so", "lib/*.so.0", "lib/*.a", "lib/pkgconfig/*.pc")
+LIBRARIES = ("libdqlite.so.0", "libcowsql.so.0", "libdqlitevfs.so", "libdqlite.a", "libcowsql.a")
+SHELLS = ("bash", "elvish", "fish", "powershell", "zsh")
+# Labels with a fixed set of values, which queries name.
+ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role")
+
+
+def recorded(folder: Path) -> set[str]:
+    """The lines of all lists in this folder."""
+    lines = (line for path in folder.glob("interfaces-*.txt") for line in path.read_text().splitlines())
+    return {line for line in lines if line and not line.startswith("#")}
+
+
+def offered(installation: Installation, scratch: Path, known: set[str]) -> set[str]:
+    """All interfaces of the installation. The variables and routes among the lines `known` are candidates too."""
+
+    def candidates(kind: str, pattern: str) -> set[str]:
+        sources = (path for tree in ("src", "crates/*/src") for path in ROOT.glob(f"{tree}/**/*.rs"))
+        names = {name for path in sources for name in re.findall(pattern, path.read_text(encoding="utf-8"))}
+        return names | {line.split()[1] for line in known if line.startswith(f"{kind} ")}
+
+    variables = candidates("variable", r'"((?:LIBDQLITE|LIBCOWSQL|DQLITE)_(?!TEST_)[A-Z_]+)"')
+    found = {*_files(installation), *_commands(installation, scratch), *_variables(installation, scratch, variables)}
+    address, metrics = free_address(), free_address()
+    options = ["--new-cluster", "--address", address, "--metrics", metrics, "--memory", "16", "--pages", "write"]
+    with installation.serve(scratch / "interfaces", address, *options) as node:
+        node.wait_for_leader()
+        client = node.open("x")
+        client.execute("CREATE TABLE t(a)")
+        status = installation.run(installation.node_program, "status", "--servers", address, "--json", check=False)
+        found |= {*_keys(json.loads(status), ""), *_stubs(installation, scratch, address), *_requests(node)}
+        # Some metrics appear only after a failure, or with a second member.
+        with suppress(Failure):
+            client.query("SELECT no_such_column")
+        node.call("add", id=2, address=free_address())
+        found |= set(_routes(metrics, candidates("route", r'\bb"(/[a-z]*)"')))
+    return found
+
+
+def http_get(address: str, route: str) -> str | None:
+    """The body of the response, or None unless its status is 200."""
+    with closing(HTTPConnection(address, timeout=60)) as connection:
+        connection.request("GET", route)
+        response = connection.getresponse()
+        return response.read().decode() if response.status == 200 else None
+
+
+def _lines(kind: str, names: Iterable[str]) -> list[str]:
+    return [f"{kind} {name}" for name in names]
+
+
+def _files(installation: Installation) -> Iterator[str]:
+    prefix = installation.prefix
+    yield from _lines("file", (str(path.relative_to(prefix)) for pattern in FILES for path in prefix.glob(pattern)))
+    for library in LIBRARIES:
+        path, shared = prefix / "lib" / library, not library.endswith(".a")
+        symbols = installation.run("nm", "-D" if shared else "-g", "--defined-only", path)
+        yield from _lines(f"symbol {library}", re.findall(r"^[0-9a-f]+ [A-Z] ([a-z]\w+)", symbols, re.MULTILINE))
+        if shared:
+            yield from _lines(f"soname {library}", re.findall(r"\(SONAME\).*\[(.*)\]", installation.run("readelf", "-d", path)))
+    for header in prefix.glob("include/*.h"):
+        code = re.sub(r"/\*.*?\*/", "", header.read_text(encoding="utf-8"), flags=re.DOTALL)
+        names = re.findall(r"\b(?:DQLITE|COWSQL)_[A-Z0-9_]+", code)
+        yield from _lines(f"constant {header.name}", (name for name in names if not name.endswith("_H")))
+
+
+def _commands(installation: Installation, scratch: Path) -> Iterator[str]:
+    program = installation.node_program
+    usage = installation.run(program, "--help")
+    yield from _flags("(node)", usage)
+    for command in re.findall(r"^  (\w+)", usage.partition("Commands:")[2].partition("Options:")[0], re.MULTILINE):
+        yield f"subcommand {command}"
+        if command != "help":
+            yield from _flags(command, installation.run(program, command, "--help"))
+    for shell in SHELLS:
+        if "new-cluster" in installation.run(program, "completion", shell, check=False):
+            yield f"flag-value completion SHELL {shell}"
+    for flag in ("-h", "--help"):
+        if "dqlite://" in installation.run(installation.prefix / "bin/dqlite-run", flag, check=False):
+            yield f"flag dqlite-run {flag}"
+    config = scratch / "unknown-key.toml"
+    config.write_text("no-such-key = 1\n")
+    for keys in re.findall(r"one of (.*) expected", installation.run(program, "--config", config, check=False)):
+        yield from _lines("config-key", keys.split(", "))
+
+
+def _flags(command: str, usage: str) -> Iterator[str]:
+    for block in re.split(r"\n(?= {2,6}-[-\w])", usage.partition("Options:")[2])[1:]:
+        if head := re.match(r"\s*(?:(-\w), )?(--[\w-]+)", block):
+            yield from _lines(f"flag {command}", filter(None, head.groups()))
+            values = re.findall(r"^\s+- (\w+)", block, re.MULTILINE)
+            for listed in re.findall(r"\[possible values: (.*?)\]", block):
+                values += listed.split(", ")
+            yield from _lines(f"flag-value {command} {head[2]}", values)
+
+
+def _variables(installation: Installation, scratch: Path, candidates: set[str]) -> Iterator[str]:
+    """A setting of the node counts if a wrong value is refused under its name.
+
+    Any value is valid for tracing and for the variables of the VFS. They count if their library contains the name.
+    """
+    vfs, library = ((installation.prefix / "lib" / name).read_bytes() for name in ("libdqlitevfs.so", "libdqlite.so.0"))
+    address = free_address()
+    for name in candidates:
+        if name.startswith("DQLITE_") or name.endswith("_TRACE"):
+            binary = vfs if name.startswith("DQLITE_") else library
+            # Strings are not terminated, and DQLITE_CA is a part of DQLITE_CACHE_KIB.
+            in_longer_names = sum(binary.count(other.encode()) for other in candidates if name in other and name != other)
+            if binary.count(name.encode()) > in_longer_names:
+                yield f"variable {name}"
+            continue
+        try:
+            with installation.library.start(scratch / "variables", address, environment={name: "no such value"}):
+                pass
+        except Failure as refusal:
+            if re.search(rf"\b{name}\b", str(refusal)):
+                yield f"variable {name}"
+
+
+def _keys(value: object, path: str) -> Iterator[str]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _keys(item, f"{path}[]")
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            name = f"{path}.{key}".removeprefix(".")
+            yield f"status-key {name}"
+            yield from _keys(item, name)
+
+
+def _stubs(installation: Installation, scratch: Path, address: str) -> Iterator[str]:
+    """The error for an unknown option lists the options. One counts if it does not cause that error itself."""
+
+    def read_with(option: str) -> str:
+        stub = scratch / "stub.db"
+        stub.write_text(f"dqlite://{address}/x?{option}=1\n")
+        return installation.run_python(f"sqlite3.connect({str(stub)!r}).execute('SELECT * FROM t')", check=False)
+
+    for options in re.findall(r"((?:\w+, )*\w+ or \w+) expected, found 'unknown=1'", read_with("unknown"))[:1]:
+        yield from _lines("stub-option", (name for name in re.split(", | or ", options) if f"found '{name}=1'" not in read_with(name)))
+    code = f"c = sqlite3.connect('dqlite://{address}/x'); c.execute('SELECT * FROM t'); print(*c.execute('PRAGMA dqlite_status'))"
+    if address in installation.run_python(code):
+        yield "pragma dqlite-run dqlite_status"
+
+
+def _requests(node: Node) -> Iterator[str]:
+    """The extensions of the client protocol. Each response has the type of its request."""
+    begin_pages = struct.pack("<6Q", 0, 2**64 - 1, 2**64 - 1, 0, 0, 0)
+    for request_type, name, body in ((64, "report", bytes(8)), (65, "dump_parts", bytes(8)), (66, "pages", begin_pages)):
+        client = node.connect()
+        if len(client.call_raw(1, b"extends?")[1]) < 16:
+            return
+        yield "request 1 client-extends?"
+        client.call("open", filename="x")
+        if client.call_raw(request_type, body)[0] == request_type:
+            yield f"request {request_type} {name}"
+
+
+def _routes(address: str, candidates: set[str]) -> Iterator[str]:
+    for route in candidates:
+        page = http_get(address, route)
+        if page is None:
+            continue
+        yield f"route {route}"
+        types = dict(re.findall(r"^# TYPE (\S+) (\w+)", page, re.MULTILINE))
+        yield from (f"metric {name} {kind}" for name, kind in types.items())
+        for sample, labels in re.findall(r"^(\w+)\{(.*)\} ", page, re.MULTILINE):
+            # The samples of a histogram end in _bucket, _sum and _count.
+            name = sample if sample in types else sample.rpartition("_")[0]
+            for label, value in re.findall(r'(\w+)="(.*?)"', labels):
+                if label != "le":
+                    yield f"metric-label {name} {label}" + (f"={value}" if label in ENUMERATED_LABELS else "")

@@ -1,0 +1,181 @@
+"""Samples of what a release stored: how they are recorded and checked.
+
+A sample is NAME.tar.gz, a data directory or a backup, and NAME.json, which has these keys:
+
+    kind          library (a node of the C API), dqlite-node, or backup (of `dqlite-node backup --all`)
+    about         how it was made
+    address       the node's address; id: its ID (library); metrics: the address of its metrics (dqlite-node)
+    environments  optional: the sample is opened once with each of these sets of variables
+    databases     for each database, queries and their rows; a blob is {"blob": HEX}
+"""
+
+import json
+import tempfile
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from harness import Cluster, Failure, Installation, Network, Node, Value, require_free, until
+from interfaces import http_get
+
+Databases = dict[str, dict[str, list[list[object]]]]
+
+ADDRESS, METRICS = "127.0.0.1:9001", "127.0.0.1:9100"
+NEW_DATABASE = "written later"
+SCHEMA = """
+    CREATE TABLE t(k INTEGER PRIMARY KEY AUTOINCREMENT, i, f, s, b);
+    CREATE INDEX by_i ON t(i);
+    CREATE TABLE kv(k TEXT PRIMARY KEY, v) WITHOUT ROWID;
+    PRAGMA user_version = 7"""
+QUERIES = [
+    "SELECT type, name, sql FROM sqlite_master ORDER BY name",
+    "PRAGMA user_version",
+    *(f"SELECT * FROM {table} ORDER BY 1" for table in ("kv", "sqlite_sequence", "t")),
+]
+NAMES = ["app", "second.db", "tenant/ü 1"]
+
+
+class Sample:
+    def __init__(self, archive: Path, installation: Installation, scratch: Path) -> None:
+        self.name = archive.name.removesuffix(".tar.gz")
+        self._archive, self._installation, self._scratch = archive, installation, scratch
+        self._info: dict[str, Any] = json.loads(archive.with_name(f"{self.name}.json").read_text(encoding="utf-8"))
+        self.kind: str = self._info["kind"]
+        self.environments: list[dict[str, str]] = self._info.get("environments", [{}])
+
+    def unpack(self) -> Path:
+        """A new data directory with the content of the sample."""
+        for key in self._info.keys() & {"address", "metrics"}:
+            require_free(self._info[key])
+        unpacked = Path(tempfile.mkdtemp(prefix=f"{self.name}-", dir=self._scratch))
+        self._installation.run("tar", "-xzf", self._archive, "--no-same-owner", "-C", unpacked)
+        if self.kind != "backup":
+            return unpacked
+        restored = unpacked.with_name(f"{unpacked.name}-restored")
+        self._installation.run(self._installation.node_program, "restore", "--new", restored, "--address", self._info["address"], unpacked)
+        return restored
+
+    def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
+        """The directory has all rows and accepts a write. After a kill it has both."""
+        with self._start(directory, environment) as node:
+            node.wait_for_leader()
+            self._compare(node)
+            _write(node)
+        with self._start(directory, environment) as node:
+            node.wait_for_leader()
+            self._compare_with_write(node)
+            if self.kind == "dqlite-node":
+                self._check_kept_options()
+
+    def check_replicates(self) -> None:
+        """Two new nodes get all rows, and go on while the old one is cut off. That one then catches up."""
+        directory = self.unpack()
+        with Network(round_trip_ms=2) as network, Cluster(self._installation.library, network, "latency=50") as cluster:
+            old = cluster.add(directory, self._info["address"])
+            new = [cluster.add(directory.with_name(f"{directory.name}-{node_id}")) for node_id in (2, 3)]
+            network.cut(1, 2)
+            network.cut(1, 3)
+            cluster.on_leader(self._compare, new)
+            cluster.on_leader(_write, new)
+            network.heal()
+            cluster.on_node(self._compare_with_write, old)
+
+    def _start(self, directory: Path, environment: Mapping[str, str]) -> Node:
+        if self.kind == "library":
+            return self._installation.library.start(directory, self._info["address"], node_id=self._info["id"], environment=environment)
+        return self._installation.serve(directory, self._info["address"])
+
+    def _compare(self, node: Node) -> None:
+        for database, queries in self._info["databases"].items():
+            client = node.open(database)
+            for sql, expected in {**queries, "PRAGMA integrity_check": [["ok"]]}.items():
+                found = _as_json(client.query(sql))
+                # As text, since 1 == 1.0 in Python.
+                if json.dumps(found) != json.dumps(expected):
+                    raise Failure(f"{database[:30]}: {sql}: the rows differ (found {len(found)}, recorded {len(expected)})")
+
+    def _compare_with_write(self, node: Node) -> None:
+        self._compare(node)
+        if node.open(NEW_DATABASE).query("SELECT * FROM t") != [[42]]:
+            raise Failure("the new row is lost")
+
+    def _check_kept_options(self) -> None:
+        """The node was started with --data alone: --metrics, --memory and --pages come from its directory."""
+        if "dqlite_page_cache_bytes{" not in (http_get(self._info["metrics"], "/metrics") or ""):
+            raise Failure("--memory was not kept")
+        self._installation.run_python(f"sqlite3.connect('dqlite://{self._info['address']}/{NEW_DATABASE}').execute('PRAGMA user_version = 1')")
+
+
+def _write(node: Node) -> None:
+    node.open(NEW_DATABASE).execute("CREATE TABLE IF NOT EXISTS t(a PRIMARY KEY); INSERT OR IGNORE INTO t VALUES(42)")
+
+
+def _as_json(rows: list[list[Value]]) -> list[list[object]]:
+    return [[{"blob": value.hex()} if isinstance(value, bytes) else value for value in row] for row in rows]
+
+
+def record(release: str, installation: Installation, scratch: Path, folder: Path) -> None:
+    """Writes the samples of this installation into `folder`."""
+    require_free(ADDRESS)
+    require_free(METRICS)
+    for name, directory, info in _make(installation, scratch):
+        files = sorted(path.name for path in directory.iterdir())
+        archive = folder / f"{release}-{name}.tar.gz"
+        installation.run("tar", "-czf", archive, "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0", "-C", directory, "--", *files)
+        text = json.dumps({"address": ADDRESS, **info}, ensure_ascii=False, separators=(",", ":"))
+        (folder / f"{release}-{name}.json").write_text(text + "\n", encoding="utf-8")
+
+
+def _make(installation: Installation, scratch: Path) -> Iterator[tuple[str, Path, dict[str, object]]]:
+    """Yields the name, the directory and the description of each sample."""
+    about = "Snapshots and later entries; killed during a transaction."
+    directory = scratch / "killed"
+    info = {"kind": "library", "id": 1, "about": about, "databases": _fill_and_kill(installation, directory, {})}
+    yield "killed", directory, info
+
+    directory = scratch / "page-file"
+    databases = _fill_and_kill(installation, directory, {"LIBDQLITE_TEST_CACHE_PAGES": "8"})
+    environments = [{}, {"LIBDQLITE_MEMORY_MIB": "16"}, {"LIBDQLITE_MEMORY_MIB": "0"}]
+    about += " The snapshots are page tables."
+    yield "page-file", directory, {**info, "about": about, "environments": environments, "databases": databases}
+
+    directory, backup = scratch / "dqlite-node", scratch / "backup-all"
+    options = ["--address", ADDRESS, "--bind", ADDRESS, "--metrics", METRICS, "--pages", "write", "--memory", "16"]
+    with installation.serve(directory, ADDRESS, "--new-cluster", *options) as node:
+        databases = _fill(node, [*NAMES, "x-shm", "long-" + "n" * 300], 4)
+        installation.run(installation.node_program, "backup", "--servers", ADDRESS, "--all", backup)
+        node.stop()
+    about = f"Stopped by SIGTERM. It keeps {' '.join(options)}."
+    yield "dqlite-node", directory, {"kind": "dqlite-node", "about": about, "metrics": METRICS, "databases": databases}
+    about = "With names that are escaped, and one that is too long for a file."
+    yield "backup-all", backup, {"kind": "backup", "about": about, "databases": databases}
+
+
+def _fill_and_kill(installation: Installation, directory: Path, environment: Mapping[str, str]) -> Databases:
+    with installation.library.start(directory, ADDRESS, "snapshot=32,32", environment=environment) as node:
+        _fill(node, NAMES, 11)
+        until("a snapshot", lambda: any(directory.glob("snapshot-*.meta")))
+        client = node.open(NAMES[0])
+        client.execute("INSERT INTO kv VALUES('after the snapshot', 1)")
+        databases = _read(node, NAMES)
+        client.execute("BEGIN; DELETE FROM t")
+    return databases
+
+
+def _fill(node: Node, names: list[str], rows: int) -> Databases:
+    """Gives each database values of all types, overflow pages, an update and a deleted row."""
+    node.wait_for_leader()
+    for name in names:
+        client = node.open(name)
+        client.execute(SCHEMA)
+        for row in range(rows):
+            text = f"zwölf {row} " * (600 if row == 0 else 1)
+            client.execute("INSERT INTO t(i, f, s, b) VALUES(?, ?, ?, ?)", [(-7) ** row, row / 4, text, bytes([0, 255, row])])
+            client.execute("INSERT OR REPLACE INTO kv VALUES(?, ?)", [f"key {row % 3}", row])
+        client.execute("UPDATE t SET s = 'changed', b = NULL WHERE k = 2; DELETE FROM t WHERE k = 3")
+    return _read(node, names)
+
+
+def _read(node: Node, names: list[str]) -> Databases:
+    clients = {name: node.open(name) for name in names}
+    return {name: {sql: _as_json(client.query(sql)) for sql in QUERIES} for name, client in clients.items()}
