@@ -14,6 +14,8 @@
 //! | `LIBDQLITE_READS` | `lease`, `quorum`: how a leader confirms reads | `lease` |
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
+//!
+//! Four variables are also read under an older name, see [`ALIASES`].
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -28,6 +30,14 @@ use crate::sqlite::threads;
 
 /// The smallest and the largest memory budget, in MiB.
 const MEMORY_MIB: RangeInclusive<usize> = 16..=1 << 20;
+
+/// Variables and the names that an earlier release gave them. An alias is read if the variable is not set.
+const ALIASES: [(&str, &str); 4] = [
+    ("LIBDQLITE_BUSY_TIMEOUT_MS", "LIBDQLITE_WRITER_PATIENCE_MS"),
+    ("LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS", "LIBDQLITE_SLOT_IDLE_MS"),
+    ("LIBDQLITE_OLD_READER_GRACE_MS", "LIBDQLITE_READER_AGE_MS"),
+    ("LIBDQLITE_OLD_READER_MIB_MAX", "LIBDQLITE_READER_OLD_MIB"),
+];
 
 /// Where the pages of databases are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,13 +183,16 @@ impl Settings {
     }
 }
 
+/// Reads a numeric variable or its alias. An error names the one that was set.
 fn number(
     lookup: &impl Fn(&str) -> Option<String>,
     name: &str,
     min: u64,
     max: u64,
 ) -> Result<Option<u64>, String> {
-    let Some(value) = lookup(name) else { return Ok(None) };
+    let aliases = ALIASES.iter().filter(|(current, _)| *current == name).map(|(_, alias)| *alias);
+    let found = [name].into_iter().chain(aliases).find_map(|name| Some((name, lookup(name)?)));
+    let Some((name, value)) = found else { return Ok(None) };
     match value.parse::<u64>() {
         Ok(number) if (min..=max).contains(&number) => Ok(Some(number)),
         _ => Err(format!("{name}: a number from {min} to {max} expected, found '{value}'")),
@@ -240,6 +253,34 @@ mod tests {
         assert_eq!(in_disk_mode(Some("0")), Ok(MemorySetting::Unlimited));
         let text = "LIBDQLITE_MEMORY_MIB: 0 or a number from 16 to 1048576 expected, found '15'";
         assert_eq!(in_disk_mode(Some("15")).unwrap_err(), text);
+    }
+
+    fn read(variables: &[(&str, &str)]) -> Result<Settings, String> {
+        Settings::read(|name| variables.iter().find(|(set, _)| *set == name).map(|(_, to)| (*to).to_owned()))
+    }
+
+    #[test]
+    fn the_names_of_earlier_releases_still_work() {
+        let settings = read(&[
+            ("LIBDQLITE_WRITER_PATIENCE_MS", "201"),
+            ("LIBDQLITE_SLOT_IDLE_MS", "202"),
+            ("LIBDQLITE_READER_AGE_MS", "203"),
+            ("LIBDQLITE_READER_OLD_MIB", "3"),
+        ])
+        .unwrap();
+        assert_eq!(settings.busy_timeout, Duration::from_millis(201));
+        assert_eq!(settings.idle_transaction_timeout, Some(Duration::from_millis(202)));
+        assert_eq!((settings.readers.age, settings.readers.bytes), (Duration::from_millis(203), 3 << 20));
+        assert_eq!(
+            read(&[("LIBDQLITE_READER_AGE_MS", "99")]).unwrap_err(),
+            "LIBDQLITE_READER_AGE_MS: a number from 100 to 86400000 expected, found '99'"
+        );
+    }
+
+    #[test]
+    fn the_current_name_overrides_its_alias() {
+        let both = [("LIBDQLITE_WRITER_PATIENCE_MS", "1"), ("LIBDQLITE_BUSY_TIMEOUT_MS", "2")];
+        assert_eq!(read(&both).unwrap().busy_timeout, Duration::from_millis(2));
     }
 
     #[test]

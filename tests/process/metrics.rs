@@ -126,6 +126,31 @@ fn figures_move_with_what_a_node_does_as_they_must() {
 }
 
 #[test]
+fn the_names_of_earlier_releases_have_the_same_values() {
+    let node = TestNode::start_with(|options| {
+        options.settings.metrics = Some(own_address());
+        options.settings.idle_transaction_timeout = Some(std::time::Duration::from_millis(1));
+    });
+    let [mut idle, mut writer] = [(); 2].map(|()| Client::with_database(node.address(), "test"));
+    idle.exec("BEGIN IMMEDIATE", &[]).ok();
+    writer.exec("CREATE TABLE t(a)", &[]).ok();
+    let found = wait_for("a preallocated segment", || {
+        let found = scrape(&node);
+        (found["dqlite_sync_seconds_count{node=\"1\",use=\"preallocate\"}"] > 0.0).then_some(found)
+    });
+    for (old, new) in [
+        ("dqlite_leaders_total", "dqlite_leader_changes_total"),
+        ("dqlite_rolled_back_total", "dqlite_idle_transactions_aborted_total"),
+    ] {
+        assert_eq!([old, new].map(|name| found[&format!("{name}{{node=\"1\"}}")]), [1.0, 1.0], "{old}");
+    }
+    for name in ["dqlite_sync_seconds_count", "dqlite_sync_seconds_sum", "dqlite_written_bytes_total"] {
+        let value = |label| found[&format!("{name}{{node=\"1\",use=\"{label}\"}}")];
+        assert_eq!(value("ahead"), value("preallocate"), "{name}");
+    }
+}
+
+#[test]
 fn a_node_with_a_memory_budget_tells_where_its_pages_are() {
     let node = TestNode::start_with(|options| {
         options.settings.metrics = Some(own_address());

@@ -118,13 +118,13 @@ impl StatsSource {
             add_peers(page, &id, report);
         }
         page.add_latencies("dqlite_loop_turn_seconds", node, &meters.turns.read());
-        let store = report.as_ref().and_then(|report| report.page_store.as_deref());
-        store.into_iter().for_each(|store| add_pages(page, &id, store, &meters.page_reads));
-        let disks = [("log", &meters.log), ("preallocate", &meters.ahead), ("snapshot", &meters.snapshots)];
-        for (what, disk) in disks.into_iter().chain(store.map(|_| ("pages", &meters.pages))) {
-            let labels: &[(&str, &str)] = &[("node", &id), ("use", what)];
-            page.add_latencies("dqlite_sync_seconds", labels, &disk.syncs.read());
-            page.add("dqlite_written_bytes_total", labels, disk.bytes.get());
+        add_disk(page, &id, &["log"], &meters.log);
+        // Earlier releases have one of the two labels each.
+        add_disk(page, &id, &["preallocate", "ahead"], &meters.ahead);
+        add_disk(page, &id, &["snapshot"], &meters.snapshots);
+        if let Some(store) = report.as_ref().and_then(|report| report.page_store.as_deref()) {
+            add_pages(page, &id, store, &meters.page_reads);
+            add_disk(page, &id, &["pages"], &meters.pages);
         }
         page.add_sizes("dqlite_append_entries", node, &meters.batches);
         page.add_latencies("dqlite_snapshot_seconds", node, &meters.snapshot_latency.read());
@@ -190,6 +190,16 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
     let Snapshots { taken, failed, received, sent } = stats.snapshots;
     for (what, count) in [("taken", taken), ("failed", failed), ("received", received), ("sent", sent)] {
         page.add("dqlite_snapshots_total", &[("node", id), ("outcome", what)], count);
+    }
+}
+
+/// Adds the same counters under each of these values of the label `use`.
+fn add_disk(page: &mut Exposition, id: &str, uses: &[&str], disk: &DiskCounters) {
+    let (syncs, bytes) = (disk.syncs.read(), disk.bytes.get());
+    for what in uses {
+        let labels: &[(&str, &str)] = &[("node", id), ("use", what)];
+        page.add_latencies("dqlite_sync_seconds", labels, &syncs);
+        page.add("dqlite_written_bytes_total", labels, bytes);
     }
 }
 

@@ -4,7 +4,7 @@ use super::text::MetricKind::{Counter, Gauge, Histogram};
 use super::text::{Metric, MetricKind};
 
 const fn metric(name: &'static str, kind: MetricKind, help: &'static str) -> Metric {
-    Metric { name, kind, help }
+    Metric { name, kind, help, alias: None }
 }
 
 /// Metrics of `/metrics`.
@@ -23,7 +23,8 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_log_bytes", Gauge, "Bytes of the entries that the log has."),
     metric("dqlite_log_cached_bytes", Gauge, "Those of them that are in memory."),
     metric("dqlite_elections_won_total", Counter, "Elections that the node won."),
-    metric("dqlite_leader_changes_total", Counter, "Leaders seen, the node itself included."),
+    metric("dqlite_leader_changes_total", Counter, "Leaders seen, the node itself included.")
+        .with_alias("dqlite_leaders_total"),
     metric("dqlite_applied_entries_total", Counter, "Entries applied."),
     metric("dqlite_applied_bytes_total", Counter, "Bytes of them."),
     metric("dqlite_database_bytes", Gauge, "Bytes of the database."),
@@ -45,7 +46,8 @@ pub const METRICS: &[Metric] = &[
         "dqlite_idle_transactions_aborted_total",
         Counter,
         "Transactions rolled back since they idled while others waited.",
-    ),
+    )
+    .with_alias("dqlite_rolled_back_total"),
     metric(
         "dqlite_local_reads_total",
         Counter,
