@@ -2,10 +2,15 @@
 #![allow(dead_code, reason = "each test program uses a part")]
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
@@ -19,9 +24,23 @@ pub fn program() -> Command {
     command
 }
 
-/// An address that was free a moment ago.
+/// A free address that no other test is given while this process runs, even if nothing listens there.
+///
+/// The port is below the kernel's ephemeral range, so no outgoing connection takes it. An abstract socket
+/// reserves it among test processes; `tools/nodes.py` uses the same names.
 pub fn address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    const PORTS: Range<u32> = 12_000..30_000;
+    static RESERVED: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
+    // A random start: a port that another process has just released may still be named in its nodes' retries.
+    let skipped = usize::from(u16::try_from(RandomState::new().hash_one(()) % 18_000).unwrap());
+    let free = PORTS.cycle().skip(skipped).take(PORTS.len()).find_map(|port| {
+        let name = SocketAddr::from_abstract_name(format!("dqlite-test-port-{port}")).unwrap();
+        let (reservation, address) = (UnixListener::bind_addr(&name).ok()?, format!("127.0.0.1:{port}"));
+        TcpListener::bind(&address).ok()?;
+        RESERVED.lock().unwrap().push(reservation);
+        Some(address)
+    });
+    free.expect("no free port")
 }
 
 pub fn run(arguments: &[&str]) -> Output {
