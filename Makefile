@@ -2,7 +2,7 @@
 #
 #   make                    the shared and the static library, and dqlite-run, which runs any program that uses SQLite on a cluster; in dist/
 #   make install            PREFIX, LIBDIR, INCLUDEDIR and DESTDIR as usual; make install-libraries leaves out dqlite-run
-#   make deb                Debian packages, in dist/deb: docs/using/packages.md
+#   make deb                Debian packages, in dist/deb: docs/install.md
 #   make install-programs   dqlite-run, and dqlite-node: a cluster without writing a program
 #   make check              everything that has to pass before a change goes in; ends with each part's result and time
 #   make test               of it the Rust tests; newest-sqlite-test, ffi-test, install-test, package-test, program-test, go-test,

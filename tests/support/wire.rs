@@ -1,4 +1,4 @@
-//! Wire checks W1 to W11 of `docs/evidence/promises.md`: rules for the messages between all nodes, checked
+//! Wire checks W1 to W11 of `docs/internals/testing.md`: rules for the messages between all nodes, checked
 //! over the connections of a run.
 
 use std::collections::{BTreeMap, BTreeSet};

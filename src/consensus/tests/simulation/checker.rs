@@ -1,5 +1,5 @@
 //! State checker: what must hold at every step, for every kind of node. The numbers W4 to W11 are those of
-//! `docs/evidence/promises.md`.
+//! `docs/internals/testing.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

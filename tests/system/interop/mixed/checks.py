@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What must hold for every capture of the peer protocol, whichever libraries took part: W1 to W12 of docs/evidence/promises.md.
+"""What must hold for every capture of the peer protocol, whichever libraries took part: W1 to W12 of docs/internals/testing.md.
 
 usage: checks.py CAPTURE.jsonl...      prints what is wrong, exit 1 then
 """
