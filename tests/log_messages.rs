@@ -1,0 +1,141 @@
+//! The page of log messages agrees with the code: it has every warning and error, and none that is gone.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+#![allow(clippy::disallowed_methods, reason = "reads the source files of the package")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const PAGE: &str = "docs/log-messages.md";
+
+/// Stands for a placeholder of a format string, and on the page also for the omitted end of a message.
+const GAP: &str = "...";
+
+/// Calls that log a warning or an error. The notes of a start are logged as warnings.
+const CALLS: &[&str] = &["warn!(", "error!(", ".warn(", "notes.push("];
+
+/// Fixed characters that an abbreviated message needs, so that it does not cover unrelated ones.
+const ABBREVIATION_MIN: usize = 20;
+
+/// One item for each call that logs a text made elsewhere, with the start of that text on the page. The test cannot
+/// follow a variable, so a new call of this kind fails until it is listed.
+const INDIRECT: &[(&str, &[&str])] = &[
+    ("src/admin/recover.rs", NOTES),
+    ("src/admin/recover.rs", NOTES),
+    ("src/node/cluster/leader_monitor.rs", &["no leader is known"]),
+    ("src/node/cluster/peers.rs", &["a silent connection"]),
+    ("src/node/cluster/peers.rs", &["connection of node"]),
+    ("src/node/core.rs", &["started as node"]),
+    ("src/node/core/apply.rs", &["cannot apply"]),
+    // The rate limiter behind `.warn(`, whose callers are checked.
+    ("src/node/logged.rs", &[]),
+    ("src/runtime/load.rs", NOTES),
+    ("src/runtime/load.rs", NOTES),
+    ("src/runtime/load.rs", NOTES),
+    // Failed calls of the C API, which the page describes as a group.
+    ("src/runtime/logging.rs", &[]),
+    ("src/storage/loader/loss.rs", &["...; entries"]),
+    ("src/storage/page_file/access.rs", &["page file, slot"]),
+];
+
+/// The notes of a start are checked where they are made.
+const NOTES: &[&str] = &[];
+
+/// The library's source files without their tests, with continued string literals joined.
+fn sources(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.file_stem().is_some_and(|name| name == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            sources(&path, found);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = fs::read_to_string(&path).unwrap();
+            let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
+            let lines: Vec<_> =
+                code.lines().map(str::trim_start).filter(|it| !it.starts_with("//")).collect();
+            found.push((path, lines.join("\n").replace("\\\n", "")));
+        }
+    }
+}
+
+fn library() -> Vec<(PathBuf, String)> {
+    let mut found = Vec::new();
+    sources(Path::new("src"), &mut found);
+    found.sort();
+    found
+}
+
+/// The message of each logging call, with gaps for its placeholders. A text made elsewhere is a single gap.
+fn logged(code: &str) -> Vec<String> {
+    let calls = CALLS.iter().flat_map(|call| code.split(call).skip(1));
+    calls
+        .map(|arguments| {
+            let first = arguments.trim_start().trim_start_matches('&').trim_start_matches("format!(");
+            let Some(literal) = first.trim_start().strip_prefix('"') else { return GAP.to_owned() };
+            let parts = literal.split('"').next().unwrap().split('{');
+            let fixed = parts.map(|part| part.split_once('}').map_or(part, |(_, after)| after));
+            fixed.collect::<Vec<_>>().join(GAP)
+        })
+        .collect()
+}
+
+/// The code spans in the first column of the page's tables.
+fn documented(page: &str) -> Vec<&str> {
+    let cells = page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
+}
+
+fn covers(entry: &str, message: &str) -> bool {
+    let start = entry.strip_suffix(GAP).unwrap_or(entry);
+    entry == message || (message.starts_with(start) && start.replace(GAP, "").len() >= ABBREVIATION_MIN)
+}
+
+/// Whether one line of the code has the fixed parts of the entry, in their order.
+fn occurs(entry: &str, code: &str) -> bool {
+    code.lines().filter(|line| line.contains('"')).any(|line| {
+        entry.split(GAP).try_fold(line, |rest, part| rest.split_once(part).map(|(_, after)| after)).is_some()
+    })
+}
+
+#[test]
+fn every_warning_and_error_is_on_the_page() {
+    assert_eq!(logged("log::warn!(\n\"node {id}: {} left\", n);"), ["node ...: ... left"]);
+    assert_eq!(logged("log::error!(\"{text}\"); logged.warn(&text, now);"), [GAP, GAP]);
+    assert!(covers("the log could not be written...", "the log could not be written: ..."));
+    assert!(!covers("the log ...", "the log could not be written: ..."));
+
+    let page = fs::read_to_string(PAGE).unwrap();
+    let entries = documented(&page);
+    let (mut missing, mut indirect) = (Vec::new(), Vec::new());
+    for (path, code) in library() {
+        for message in logged(&code) {
+            if message == GAP {
+                indirect.push(path.clone());
+            } else if !entries.iter().any(|entry| covers(entry, &message)) {
+                missing.push(format!("{}: {message}", path.display()));
+            }
+        }
+    }
+    for (path, starts) in INDIRECT {
+        let absent = starts.iter().filter(|start| !entries.iter().any(|entry| entry.starts_with(**start)));
+        missing.extend(absent.map(|start| format!("{path}: {start}")));
+    }
+    assert!(missing.is_empty(), "not in {PAGE}:\n{}", missing.join("\n"));
+
+    let mut listed: Vec<_> = INDIRECT.iter().map(|(path, _)| PathBuf::from(path)).collect();
+    listed.sort();
+    assert_eq!(indirect, listed, "add the text to {PAGE}, and its call to INDIRECT");
+}
+
+#[test]
+fn every_message_on_the_page_is_in_the_code() {
+    assert!(occurs("node ... left", "warn!(\"node {id} left\")"));
+    assert!(!occurs("node ... left", "warn!(\"node {id} has gone\")"));
+
+    let (page, library) = (fs::read_to_string(PAGE).unwrap(), library());
+    let mut stale = documented(&page);
+    stale.retain(|entry| !library.iter().any(|(_, code)| occurs(entry, code)));
+    assert!(stale.is_empty(), "in {PAGE}, but not in the code:\n{}", stale.join("\n"));
+}
