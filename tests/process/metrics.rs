@@ -339,8 +339,7 @@ fn replicas_have_equal_checksums_at_equal_entries_and_count_what_they_say_to_eac
 /// The table in the documentation is the list that operators may rely on.
 #[test]
 fn every_figure_is_documented_with_its_kind_and_nothing_else_is() {
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md"))
-        .unwrap();
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `dqlite_"));
     let documented: Vec<(String, String)> = rows
         .map(|row| {
