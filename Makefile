@@ -2,7 +2,7 @@
 #
 #   make                    the shared and the static library, and dqlite-run, which runs any program that uses SQLite on a cluster; in dist/
 #   make install            PREFIX, LIBDIR, INCLUDEDIR and DESTDIR as usual; make install-libraries leaves out dqlite-run
-#   make deb                Debian packages, in dist/deb: docs/using/packages.md
+#   make deb                Debian packages, in dist/deb: docs/install.md
 #   make install-programs   dqlite-run, and dqlite-node: a cluster without writing a program
 #   make uninstall          remove what these installed
 #   make deps               look for the tools that are needed; install what is missing where apt and root allow

@@ -1,4 +1,4 @@
-"""Where our answers differ from the packaged C library's, and why that is right. docs/using/compatibility.md tells users the same."""
+"""Where our answers differ from the packaged C library's, and why that is right. docs/compatibility.md tells users the same."""
 import collections
 import re
 import struct
@@ -97,8 +97,6 @@ def reason(what, request, earlier, theirs, ours):
         return Reason("C prepares by the schema as it was", True)
     if here == LOCKED and not c and b"REINDEX" in request:
         return Reason("the same, where there is nothing to index", True)
-    if b"PRAGMA secure_delete" in request:
-        return Reason("deleted pages are not overwritten here, unless a program asks for it", False)
     if c in (LOCKED, (1, "nonempty statement tail")) and b"journal_mode" in request:
         return Reason("PRAGMA journal_mode needs no lock here", False)
     if c in (LOCKED, (1, "nonempty statement tail")) and b"TEMP" in earlier:
