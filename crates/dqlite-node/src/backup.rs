@@ -22,7 +22,7 @@ use crate::files::{self, parent, sync_names};
 use crate::stdio::{print, print_error};
 use crate::{connect, database_name, sqlite};
 
-const BROKE_OFF: &str = "the backup broke off; nothing was kept of it";
+const BROKE_OFF: &str = "the backup was interrupted; nothing was kept";
 
 /// Files of a backup that are open at a time: half of the usual limit for descriptors.
 const OPEN_FILES_MAX: usize = 512;
@@ -35,16 +35,16 @@ const NICENESS: i32 = 10;
 pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
-    /// Write all databases, as of one moment, to this new directory
+    /// Write all databases, as of one point in time, to this new directory
     #[arg(long, value_name = "DIR", conflicts_with_all = ["database", "file"])]
     all: Option<PathBuf>,
-    /// Write them to a new directory in DIR, named after the time, and keep only so many of these
+    /// Write them to a new directory in DIR, named after the time, and keep only this many backups
     #[arg(long, value_name = "COUNT", requires = "all", value_parser = value_parser!(u16).range(1..))]
     keep: Option<u16>,
     /// The database to write
     #[arg(required_unless_present = "all", requires = "file")]
     database: Option<String>,
-    /// The SQLite file to write it to; an old one is replaced when the new one is whole
+    /// The SQLite file to write it to; an existing one is replaced once the backup is complete
     file: Option<PathBuf>,
 }
 
@@ -131,7 +131,7 @@ fn fill_one(mut leader: Connection, database: &str, file: &Path) -> anyhow::Resu
 fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<()> {
     if !leader.has_extensions()? {
         bail!(
-            "{}: this server cannot give all databases as of one moment: back each up by its name",
+            "{}: this server cannot back up all databases at one point in time: back up each by name",
             leader.address()
         );
     }
@@ -197,7 +197,7 @@ impl Unfinished {
         let path = parent(target).join(name);
         let is_locked = |left: File| matches!(left.try_lock(), Err(TryLockError::WouldBlock));
         if File::open(&path).is_ok_and(is_locked) {
-            bail!("{}: another backup is being written there: wait for its end", target.display());
+            bail!("{}: another backup is being written there: wait for it to finish", target.display());
         }
         // Made anew: nobody else has prepared it.
         files::remove(&path).with_context(failed)?;

@@ -30,13 +30,13 @@ const AUTHORITY_DAYS: u32 = 7300;
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
-    /// The directory for the files; made if it is not there
+    /// The directory for the files; created if missing
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// How long the certificates of the machines are valid
     #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
     days: u32,
-    /// The address or name of each machine. One that has a certificate in DIR gets a new one in its place
+    /// The address or name of each machine. An existing certificate for it in DIR is replaced
     #[arg(required = true, value_name = "MACHINE")]
     machines: Vec<String>,
 }
@@ -47,7 +47,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let dir = &options.dir;
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => {
-            return Err(error).with_context(|| format!("cannot make the directory {}", dir.display()));
+            return Err(error).with_context(|| format!("cannot create the directory {}", dir.display()));
         }
         _ => {}
     }
@@ -113,9 +113,9 @@ impl Authority {
             (true, true) => Self::read(&crt, &key),
             (false, false) => Self::make(&crt, &key),
             (true, false) => {
-                bail!("{}: the key of the authority expected beside {}", key.display(), crt.display())
+                bail!("{}: the CA key expected next to {}", key.display(), crt.display())
             }
-            (false, true) => bail!("{}: the certificate of the authority expected", crt.display()),
+            (false, true) => bail!("{}: the CA certificate expected", crt.display()),
         }
     }
 

@@ -20,22 +20,22 @@ pub struct Cli {
 enum Command {
     /// Run SQL on a database: statements, a script, or a shell
     Sql(sql::Options),
-    /// Show the members, who leads, and what needs care; exit status 1 if something does, 2 without a leader
+    /// Show the members, the leader and any problems; exit status 1 if there are problems, 2 without a leader
     Status(status::Options),
     /// Write a database of the running cluster to an SQLite file, or all to a directory
     Backup(backup::Options),
-    /// Make a new cluster from a backup, or from SQLite files
+    /// Create a new cluster from a backup, or from SQLite files
     Restore(restore::Options),
-    /// Read the directory of a node that does not run: what is there, what is damaged, what would be lost; exit status 1 if
-    /// a start would mend something, 2 if there can be none
+    /// Inspect the directory of a stopped node: its contents, any damage, and what would be lost; exit status 1 if
+    /// repairs are needed, 2 if the node cannot start
     Check(offline::Check),
-    /// Make a node the only member of its cluster, for when too many others are lost for a majority. Stop all nodes first
+    /// Make a node the only member of its cluster, when a majority is permanently lost. Stop all nodes first
     Recover(offline::Recover),
     /// Remove a node from the cluster
     Remove(members::Remove),
     /// Make another node the leader
     Transfer(members::Transfer),
-    /// Make an authority for a cluster, and a certificate with its key for each machine
+    /// Create a CA for a cluster, and a certificate and key for each machine
     Certificate(certificate::Options),
     /// Print completions for a shell
     Completion(manual::Completion),

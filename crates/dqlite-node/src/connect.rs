@@ -14,7 +14,7 @@ use crate::tls;
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
-    /// Servers of the cluster: one voter or stand-by that runs is enough, it knows the others
+    /// Servers of the cluster: one running voter or stand-by is enough to find the others
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required_unless_present = "config")]
     servers: Vec<String>,
     /// The configuration file of a node of the cluster, for its addresses and its certificate
@@ -74,7 +74,7 @@ pub fn leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connectio
 pub fn changed<T>(result: Result<T, Error>, what: &str) -> anyhow::Result<T> {
     result.map_err(|error| {
         let hint =
-            if error.is_in_doubt() { " for sure; dqlite-node status shows what came of it" } else { "" };
+            if error.is_in_doubt() { " for certain; dqlite-node status shows the outcome" } else { "" };
         anyhow::Error::from(error).context(format!("cannot {what}{hint}"))
     })
 }

@@ -66,7 +66,7 @@ fn from_file(name: &str) -> anyhow::Result<String> {
         }
         let digits = [rest.next(), rest.next()].map(|digit| char::from(digit.unwrap_or(0)).to_digit(16));
         let [Some(high), Some(low)] = digits else {
-            anyhow::bail!("{name}: two hexadecimal digits expected behind a %");
+            anyhow::bail!("{name}: two hexadecimal digits expected after %");
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }

@@ -17,7 +17,7 @@ pub struct Manual {
 
 #[derive(Args)]
 pub struct Completion {
-    /// The shell that is to load the text
+    /// The shell to print completions for
     #[arg(value_name = "SHELL")]
     shell: clap_complete::Shell,
 }

@@ -35,7 +35,7 @@ pub struct Remove {
 pub struct Transfer {
     #[command(flatten)]
     cluster: connect::Options,
-    /// The address of the voter that is to lead; any if not given
+    /// The address of the voter to make leader; any voter if omitted
     node: Option<String>,
 }
 
@@ -48,7 +48,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
     let voters = others.filter(|server| server.role == Role::Voter).count();
     if voters == 0 {
         bail!(
-            "{} is the only voter: a cluster cannot do without; stop the node to end the cluster",
+            "{} is the only voter: a cluster needs one; stop the node to shut the cluster down",
             node.address
         );
     }
@@ -87,7 +87,7 @@ pub fn transfer(options: &Transfer) -> anyhow::Result<ExitCode> {
                 bail!("{address} is a {}: only a voter can lead", node.role.name());
             }
             if node.address == leader.address() {
-                print(format_args!("{address} leads already"))?;
+                print(format_args!("{address} is already the leader"))?;
                 return Ok(ExitCode::SUCCESS);
             }
             node.id

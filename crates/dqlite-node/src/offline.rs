@@ -19,7 +19,7 @@ pub struct Check {
 
 #[derive(Args)]
 pub struct Recover {
-    /// The directory with the data of the node that is to go on
+    /// The data directory of the surviving node
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }

@@ -21,13 +21,14 @@ const FIRST_ID: u64 = 3_297_041_220_608_546_238;
 
 #[derive(Args)]
 pub struct Options {
-    /// The directory for the new cluster's first node: an empty one, or one that is made
+    /// The directory for the new cluster's first node; it must be empty, and is created if missing
     #[arg(long, value_name = "DIR", required = true)]
     new: PathBuf,
-    /// The address under which other nodes and clients reach the node
+    /// The address at which other nodes and clients reach the node
     #[arg(long, value_name = "HOST:PORT")]
     address: String,
-    /// For databases larger than memory: the MiB that their pages may take of it, now and when the node runs
+    /// For databases larger than memory: the memory budget for their pages in MiB, during the restore and when the node
+    /// runs
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     /// A directory that `dqlite-node backup --all` made, or databases with their SQLite files: app=app.db

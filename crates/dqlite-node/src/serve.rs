@@ -37,7 +37,8 @@ const NOT_AGAIN: u8 = 3;
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
-    /// Make a new cluster, with this node as its first. Only for an empty directory, and once in the life of a cluster
+    /// Create a new cluster with this node as its first member. Only for an empty directory, and once in the life of a
+    /// cluster
     #[arg(long, conflicts_with = "join")]
     new_cluster: bool,
     /// A file with any of the other options: `address = "10.0.0.1:9001"`
@@ -157,7 +158,7 @@ fn start(
     Ok(match content {
         Content::Nothing if new_cluster => Start::NewCluster,
         Content::Nothing if settings.join.is_empty() => bail!(
-            "{place} has no node: give --join HOST:PORT to join a cluster, or --new-cluster to begin one"
+            "{place} has no node: give --join HOST:PORT to join a cluster, or --new-cluster to create one"
         ),
         Content::Nothing => Start::Join,
         _ if new_cluster => bail!("{place} has a node already: start it without --new-cluster"),

@@ -25,9 +25,9 @@ pub struct Options {
     /// How to print rows
     #[arg(long, value_enum, default_value_t = Format::Table)]
     format: Format,
-    /// The database; the first table that is created in it creates it
+    /// The database; it is created with its first table
     database: String,
-    /// Statements to run; without them the standard input is read, or a shell begins
+    /// Statements to run; without them, standard input is read or a shell starts
     sql: Option<String>,
 }
 

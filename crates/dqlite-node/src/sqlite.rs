@@ -109,7 +109,7 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
             let copied = Backup::new(&source, &mut target)?.step(-1).with_context(failed)?;
             ensure!(
                 copied == StepResult::Done,
-                "{place}: a program writes to it: try again when it has ended"
+                "{place}: a program is writing to it: try again when it has finished"
             );
         } else {
             // Rows of tables without a key of their own may get other rowids.

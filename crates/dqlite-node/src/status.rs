@@ -23,7 +23,7 @@ const LAG_MAX: u64 = 10_000;
 pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
-    /// Print an object for programs
+    /// Print a JSON object
     #[arg(long)]
     json: bool,
 }

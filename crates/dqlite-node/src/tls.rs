@@ -17,7 +17,7 @@ use crate::stdio::print_error;
 #[serde(default)]
 #[group(skip)]
 pub struct Options {
-    /// The certificate that nodes and clients show each other: with its key it gives full power
+    /// The certificate that nodes and clients present to each other; with its key it grants full access
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cert: Option<PathBuf>,
@@ -25,7 +25,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<PathBuf>,
-    /// The authorities, or single certificates, to trust; the file of --cert if not given
+    /// The CAs or individual certificates to trust; defaults to the --cert file
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     ca: Option<PathBuf>,
@@ -50,8 +50,8 @@ impl Options {
         let (cert, key) = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => (cert.clone(), key.clone()),
             (None, None) if self.ca.is_none() => return Ok(None),
-            (None, _) => bail!("--cert FILE expected beside --key and --ca"),
-            (_, None) => bail!("--key FILE expected beside --cert"),
+            (None, _) => bail!("--key and --ca require --cert"),
+            (_, None) => bail!("--cert requires --key"),
         };
         let ca = self.ca.clone().unwrap_or_else(|| cert.clone());
         let log = |line: &str| print_error(format_args!("dqlite-node: {line}"));

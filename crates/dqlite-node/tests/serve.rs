@@ -120,11 +120,11 @@ fn a_first_start_that_cannot_succeed_says_why_and_leaves_nothing() {
     let taken = taken.local_addr().unwrap().to_string();
     let other = first(place.path());
     for (part, options) in [
-        ("give --join HOST:PORT to join a cluster, or --new-cluster to begin one", vec!["--address", &own]),
+        ("give --join HOST:PORT to join a cluster, or --new-cluster to create one", vec!["--address", &own]),
         ("(--address HOST:PORT)", vec!["--new-cluster"]),
         ("0.0.0.0:9001: give that to --bind", vec!["--new-cluster", "--address", "0.0.0.0:9001"]),
         ("--cert and --key", vec!["--new-cluster", "--address", "192.0.2.1:9001"]),
-        ("--key FILE expected", vec!["--new-cluster", "--address", &own, "--cert", "x"]),
+        ("--cert requires --key", vec!["--new-cluster", "--address", &own, "--cert", "x"]),
         ("--join: the address of another node expected", vec!["--join", &own, "--address", &own]),
         ("127.0.0.1:1: Connection refused", vec!["--join", "127.0.0.1:1", "--address", &own]),
         ("the address of another node expected", vec!["--join", &other.address, "--address", &other.address]),
@@ -149,7 +149,7 @@ fn a_directory_that_is_not_the_nodes_is_refused() {
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("letter"), "").unwrap();
     let options = ["--new-cluster", "--address", &third];
-    refused("take an empty directory", &[&["--data", foreign.to_str().unwrap()], &options[..]].concat());
+    refused("use an empty directory", &[&["--data", foreign.to_str().unwrap()], &options[..]].concat());
     let closed = place.path().join("closed");
     fs::create_dir(&closed).unwrap();
     fs::set_permissions(&closed, fs::Permissions::from_mode(0o500)).unwrap();

@@ -95,7 +95,7 @@ fn other_certificates_are_refused_with_the_reason() {
     let trusting =
         [&pair(&others, "1")[..], &["--ca".to_owned(), certs.join("ca.crt").display().to_string()]].concat();
     for (part, options) in [
-        ("both need one of the same authority", pair(&others, "1").to_vec()),
+        ("both need a certificate from the same CA", pair(&others, "1").to_vec()),
         // The node's certificate is trusted here, but not this one there.
         ("it refuses this certificate", trusting),
         ("expired on", expired.to_vec()),

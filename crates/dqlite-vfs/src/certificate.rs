@@ -7,8 +7,8 @@ use dqlite_wire::tls::{Files, Identity, Secured};
 use dqlite_wire::{Connector, Tcp};
 
 /// Told where a server expects TLS and no file is named.
-const TO_SECURE: &str = "name the certificate and its key, behind the database's name as ?cert=FILE&key=FILE, or in \
-                         DQLITE_CERT and DQLITE_KEY";
+const TO_SECURE: &str = "name the certificate and its key, after the database name as ?cert=FILE&key=FILE, \
+                         or in DQLITE_CERT and DQLITE_KEY";
 
 /// The files that a stub names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,8 +36,8 @@ impl Certificate {
             Self { cert: Some(cert), key: Some(key), ca } => {
                 Files { cert: cert.clone(), key: key.clone(), ca: ca.as_ref().unwrap_or(cert).clone() }
             }
-            Self { cert: None, .. } => return Err("cert=FILE expected beside key=FILE".to_owned()),
-            Self { key: None, .. } => return Err("key=FILE expected beside cert=FILE".to_owned()),
+            Self { cert: None, .. } => return Err("key=FILE requires cert=FILE".to_owned()),
+            Self { key: None, .. } => return Err("cert=FILE requires key=FILE".to_owned()),
         };
         // A program's output is its own: where changed files cannot be used, the next refusal of a server tells.
         let identity = Identity::load(files, |_| ()).map_err(|error| format!("{error:#}"))?;

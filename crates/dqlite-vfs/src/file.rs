@@ -129,10 +129,7 @@ impl MainFile {
             self.lock = Lock::Shared;
             let version = self.link()?.version();
             if version.is_some_and(|version| version.page_size != self.page_size) {
-                return Err(Trouble::new(
-                    code::IOERR,
-                    "the database has another page size now: open it anew",
-                ));
+                return Err(Trouble::new(code::IOERR, "the database has another page size now: reopen it"));
             }
             self.check_cookie();
             let id = version.map(|version| version.id);
@@ -356,7 +353,8 @@ impl MainFile {
             .get(16..18)
             .map_or(0, |bytes| bytes.iter().fold(0, |size, byte| size << 8 | u32::from(*byte)));
         if size != self.page_size & 0xffff && (size, self.page_size) != (1, 65536) {
-            let text = format!("the page size of a database in a cluster is {} and stays so", self.page_size);
+            let text =
+                format!("the page size of a database in a cluster is {} and cannot change", self.page_size);
             return Err(Trouble::new(code::IOERR, text));
         }
         // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.

@@ -182,7 +182,7 @@ impl Link {
         if self.is_own() {
             return Ok(());
         }
-        Err(self.failed(Trouble::new(code::IOERR, "the process was forked: open the database anew")))
+        Err(self.failed(Trouble::new(code::IOERR, "the process was forked: reopen the database")))
     }
 
     /// Whether the version in hand may be read without asking the leader.

@@ -176,7 +176,7 @@ impl Candidate {
     /// What it said, for people.
     fn report(&self) -> String {
         match &self.said {
-            Ok(None) => format!("{} knows none", self.address),
+            Ok(None) => format!("{} knows no leader", self.address),
             Ok(Some(leader)) => format!("{} names {leader}", self.address),
             Err(error) => error.to_string(),
         }

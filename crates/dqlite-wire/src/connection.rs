@@ -130,7 +130,7 @@ impl Connection {
             let tail = if answer.schema == 1 { Some(body.u64("tail")?) } else { None };
             let tail = tail.map(|tail| usize::try_from(tail).ok().filter(|tail| sql.is_char_boundary(*tail)));
             match tail {
-                Some(None) => Err("tail: a place in the statement expected".to_owned()),
+                Some(None) => Err("tail: an offset in the statement expected".to_owned()),
                 tail => Ok(Statement { id, tail: tail.flatten() }),
             }
         })

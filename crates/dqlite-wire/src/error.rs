@@ -51,9 +51,9 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused { code: code::LEADERSHIP_LOST, .. } => {
-                f.write_str("the leader was replaced meanwhile: look whether the change was made, then go on")
-            }
+            Self::Refused { code: code::LEADERSHIP_LOST, .. } => f.write_str(
+                "the leader was replaced meanwhile: check whether the change was made before you continue",
+            ),
             Self::Refused { text, .. } | Self::Invalid(text) => f.write_str(text),
             Self::Io { address, error } => write!(f, "{address}: {error}"),
             Self::WithoutTls { address, to_secure } => write!(f, "{address} expects TLS: {to_secure}"),

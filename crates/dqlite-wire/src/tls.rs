@@ -88,7 +88,7 @@ impl SecuredStream {
             true if self.answered => error,
             true => io::Error::new(
                 error.kind(),
-                "it refuses this certificate, or has just ended: both need one of the same authority",
+                "it refuses this certificate, or has just exited: both need a certificate from the same CA",
             ),
             false => explained(unwrapped(error)),
         }

@@ -28,7 +28,7 @@ pub fn add(
     }
     let lock = File::open(directory).with_context(failed)?;
     lock.try_lock()
-        .map_err(|_| anyhow!("{place}: another backup is being written there: wait for its end"))?;
+        .map_err(|_| anyhow!("{place}: another backup is being written there: wait for it to finish"))?;
     let unfinished = directory.join(UNFINISHED);
     remove(&unfinished)?;
     DirBuilder::new().mode(0o700).create(&unfinished).with_context(failed)?;

@@ -56,7 +56,7 @@ impl OfflineNode {
         let mut node = null_mut();
         // SAFETY: two strings, and a place for the handle.
         let code = unsafe { dqlite_node_create(id, address.as_ptr(), directory.as_ptr(), &raw mut node) };
-        let node = NonNull::new(node).context("the library could not make a node")?;
+        let node = NonNull::new(node).context("the library could not create a node")?;
         let node = Self { node, id, address };
         node.check(code)?;
         Ok(node)

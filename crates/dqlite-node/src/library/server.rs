@@ -73,7 +73,7 @@ impl Server {
         let mut server = std::ptr::null_mut();
         // SAFETY: a string, and a place for the handle.
         let code = unsafe { dqlite_server_create(path.as_ptr(), &raw mut server) };
-        NonNull::new(server).filter(|_| code == 0).map(Self).context("the library could not make a server")
+        NonNull::new(server).filter(|_| code == 0).map(Self).context("the library could not create a server")
     }
 
     fn call(&mut self, call: impl FnOnce(*mut DqliteServer) -> c_int) -> anyhow::Result<()> {

@@ -35,8 +35,8 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
             Ok(Some(members)) => {
                 if members.iter().any(|member| member.address == plan.address) {
                     bail!(
-                        "the cluster has a node at {0} already: if that one is lost, remove it first (dqlite-node \
-                         remove --servers ... {0}); else take another --address",
+                        "the cluster has a node at {0} already: if that one is lost, remove it first \
+                         (dqlite-node remove --servers ... {0}); otherwise use another --address",
                         plan.address
                     );
                 }

@@ -99,7 +99,7 @@ impl Content {
         if Settings::are_kept(directory) || names.iter().all(|name| *name == *temporary) {
             return Ok(Self::Nothing);
         }
-        bail!("{} has other files, and no node: take an empty directory", directory.display())
+        bail!("{} has other files, and no node: use an empty directory", directory.display())
     }
 
     /// The id and the address of the node.
@@ -209,7 +209,7 @@ fn make(directory: &Path) -> anyhow::Result<bool> {
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(error) => {
-            Err(error).with_context(|| format!("cannot make the directory {}", directory.display()))
+            Err(error).with_context(|| format!("cannot create the directory {}", directory.display()))
         }
     }
 }
@@ -339,7 +339,7 @@ mod tests {
         assert_eq!(Content::of(place.path()).unwrap(), Content::Nothing);
         assert_eq!(Content::of(&place.path().join("missing")).unwrap(), Content::Nothing);
         fs::write(place.path().join("letter"), "").unwrap();
-        assert!(Content::of(place.path()).unwrap_err().to_string().ends_with("take an empty directory"));
+        assert!(Content::of(place.path()).unwrap_err().to_string().ends_with("use an empty directory"));
         fs::write(place.path().join(SERVER_INFO), "v1\na:1\n7\n").unwrap();
         assert_eq!(Content::of(place.path()).unwrap(), Content::Node { id: 7, address: "a:1".to_owned() });
     }
@@ -348,7 +348,7 @@ mod tests {
     fn a_directory_with_options_that_no_start_has_kept_is_left_alone() {
         let place = tempfile::tempdir().unwrap();
         fs::write(place.path().join(KEPT), "data = 'x'\n").unwrap();
-        assert!(Content::of(place.path()).unwrap_err().to_string().ends_with("take an empty directory"));
+        assert!(Content::of(place.path()).unwrap_err().to_string().ends_with("use an empty directory"));
         Settings::default().keep(place.path()).unwrap();
         assert_eq!(Content::of(place.path()).unwrap(), Content::Nothing);
     }

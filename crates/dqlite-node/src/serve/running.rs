@@ -57,7 +57,7 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
         .thread_name("dqlite-network")
         .enable_all()
         .build()
-        .context("the system gives no thread for the network")?;
+        .context("cannot start the network thread")?;
     let inside = inside(&plan, &listener)?;
     let own = plan.address.clone();
     let network =
@@ -83,7 +83,7 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     // Not before: the directory may be that of a node that runs.
     let kept = plan.settings.keep(&plan.directory).inspect_err(|error| {
         print_error(format_args!(
-            "dqlite-node: the options are not kept yet, so the next start needs them again: {error:#}"
+            "dqlite-node: the options are not saved yet, so the next start needs them again: {error:#}"
         ));
     });
     let signals = signals(&runtime)?;
@@ -171,7 +171,7 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
 fn notify(states: &[NotifyState<'_>]) {
     // Without a service manager there is nobody to tell.
     if let Err(error) = sd_notify::notify(states) {
-        print_error(format_args!("dqlite-node: the service manager was not told: {error}"));
+        print_error(format_args!("dqlite-node: the service manager was not notified: {error}"));
     }
 }
 
@@ -259,7 +259,7 @@ fn end(
             library::exit_now(AT_ONCE);
         }
     }
-    print_error(format_args!("dqlite-node: the node did not stop in time, the process ends without it"));
+    print_error(format_args!("dqlite-node: the node did not stop in time, the process exits anyway"));
     library::exit_now(status.into());
 }
 

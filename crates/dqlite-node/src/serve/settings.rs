@@ -22,15 +22,16 @@ const HEAD: &str = "# Kept by dqlite-node: the options of its last start.\n";
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Settings {
-    /// The directory with the node's data. It keeps these options too, so that a restart needs nothing else
+    /// The directory with the node's data. These options are saved there, so a restart needs no others
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<PathBuf>,
-    /// Nodes of the cluster to join; one voter or stand-by that answers is enough. Only an empty directory joins
+    /// Nodes of the cluster to join; one voter or stand-by that answers is enough. Used only when the data directory is
+    /// empty
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub join: Vec<String>,
-    /// The address under which other nodes and clients reach this node
+    /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
@@ -41,31 +42,31 @@ pub struct Settings {
     #[command(flatten)]
     #[serde(flatten)]
     pub tls: tls::Options,
-    /// Listen beyond this machine without a certificate: each machine that can connect has full power
+    /// Accept connections from other machines without a certificate: anyone who can connect has full access
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure: Option<bool>,
-    /// Where to serve /metrics, for Prometheus, and /readyz, over HTTP: choose a local address; or off
+    /// The HTTP address for /metrics (Prometheus) and /readyz, or off. Choose a local address
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics: Option<String>,
-    /// What programs may do that run SQLite themselves, as with dqlite-run; off without it. With write they can write anything
-    /// into a database, past the checks of SQL. For all nodes of a cluster: the leader serves them
+    /// Access for programs that run SQLite themselves, as with dqlite-run; off by default. With write they can write
+    /// anything into a database, bypassing SQL's checks. Set it on all nodes: the leader serves them
     #[arg(long, value_name = "ACCESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pages: Option<PagesAccess>,
-    /// Let databases be larger than memory: their pages take so many MiB of it, 16 at least, and others are read from the
-    /// disk. With 0 all are in memory again
+    /// Let databases be larger than memory: keep up to this many MiB of pages in memory (at least 16) and read the rest
+    /// from disk. 0 keeps all pages in memory again
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<u32>,
-    /// How a leader confirms reads; lease without it. A lease needs no round trip, but relies on clocks that keep running.
-    /// Choose quorum on all nodes where a virtual machine may be frozen together with its clocks
+    /// How a leader confirms reads; lease by default. A lease needs no round trip, but relies on clocks that keep
+    /// running. Choose quorum on all nodes where a virtual machine may be frozen together with its clocks
     #[arg(long, value_name = "MODE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reads: Option<Reads>,
-    /// Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of virtual tables.
-    /// For all nodes of a cluster: the leader runs the SQL
+    /// Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of virtual
+    /// tables. Set it on all nodes: the leader runs the SQL
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub defensive: Option<bool>,

@@ -65,7 +65,7 @@ impl Session {
                     "what was not committed was rolled back, since the connection to the leader ended",
                 );
             } else if begun && matches!(error.downcast_ref(), Some(Error::Io { .. })) {
-                error = error.context("look whether the statement was carried out");
+                error = error.context("check whether the statement was executed");
             }
             if lost.has_settings() {
                 return Err(
@@ -289,7 +289,7 @@ mod tests {
             let answered = [begun.clone(), prepared(commit), done(), refused(closed)];
             assert_eq!(run(&answered, &[begin, commit]), Ok(()));
             let unanswered = run(&[begun.clone(), prepared(commit)], &[begin, commit]).unwrap_err();
-            assert!(unanswered.starts_with("look whether"), "{unanswered}");
+            assert!(unanswered.starts_with("check whether"), "{unanswered}");
             let late = run(&[begun.clone(), refused(10250)], &[begin, commit]).unwrap_err();
             assert!(late.contains("rolled back"), "{late}");
             let within = run(

@@ -73,7 +73,7 @@ pub fn run(mut session: Session, mut format: Format) -> anyhow::Result<()> {
     if let Some(history) = &history
         && let Err(error) = editor.save_history(history)
     {
-        print_error(format_args!("{}: the history is not kept: {error}", history.display()));
+        print_error(format_args!("{}: the history is not saved: {error}", history.display()));
     }
     Ok(())
 }

@@ -351,7 +351,7 @@ fn a_server_that_breaks_off_or_sends_nonsense_leaves_no_backup() {
         };
         let (address, file) = (half_a_backup(in_parts, close), place.path().join("app.db"));
         let output = run(&["backup", "--servers", &address, "app", file.to_str().unwrap()]);
-        assert!(refused(&output).contains("the backup broke off"), "{}", stderr(&output));
+        assert!(refused(&output).contains("the backup was interrupted"), "{}", stderr(&output));
         assert_eq!(names(place.path()), [""; 0]);
     }
 }
@@ -370,7 +370,7 @@ fn a_large_database_is_finished_only_when_the_server_has_sent_all_others() {
     let place = TempDir::new().unwrap();
     let output = run(&["backup", "--servers", &address, "--all", place.path().join("all").to_str().unwrap()]);
     // Not that the first one is no database.
-    assert!(refused(&output).contains("the backup broke off"), "{}", stderr(&output));
+    assert!(refused(&output).contains("the backup was interrupted"), "{}", stderr(&output));
 }
 
 #[test]

@@ -31,13 +31,13 @@ pub fn explain(error: &Error) -> String {
             | AlertDescription::DecryptError
             | AlertDescription::CertificateUnknown
             | AlertDescription::UnsupportedCertificate => {
-                "it refuses this certificate: both need one of the same authority"
+                "it refuses this certificate: both need a certificate from the same CA"
             }
             AlertDescription::CertificateRequired => "it expects a certificate",
             _ => return format!("it refuses the connection: {error}"),
         },
         Error::InvalidMessage(_) => {
-            "it does not speak TLS: it was started without --cert, or is no node at all"
+            "it does not speak TLS: it was started without --cert, or is not a dqlite node"
         }
         _ => return error.to_string(),
     };
@@ -50,13 +50,13 @@ fn its_certificate(reason: &CertificateError) -> String {
             "its certificate has expired: renew it".to_owned()
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "its certificate is not valid yet: look at the clocks of both machines".to_owned()
+            "its certificate is not valid yet: check the clocks of both machines".to_owned()
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is of an unknown authority: both need one of the same authority".to_owned()
+            "its certificate is from an unknown CA: both need a certificate from the same CA".to_owned()
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "its certificate has another DNS name than this one: all nodes of a cluster share a name"
+            "its certificate has a different DNS name from this one: all nodes of a cluster share a name"
                 .to_owned()
         }
         other => format!("its certificate is not accepted: {other}"),

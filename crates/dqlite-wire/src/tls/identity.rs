@@ -167,7 +167,7 @@ fn describe(chain: &[CertificateDer<'static>], now: i64) -> anyhow::Result<(Serv
     }
     if now < from {
         bail!(
-            "the certificate is not valid before {}: look at the clocks of the machines",
+            "the certificate is not valid before {}: check the clocks of the machines",
             validity.not_before
         );
     }
