@@ -48,8 +48,8 @@ enum {
     COWSQL_NOMEM = 3   /* not enough memory */
 };
 
-/* Codes that clients get beside those of SQLite: the node does not lead; the node ceased to lead, so that nobody
- * can tell whether the transaction was made. */
+/* Codes that clients get in addition to SQLite's: the node is not the leader; the node lost leadership, so it is
+ * unknown whether the transaction committed. */
 #ifndef SQLITE_IOERR_NOT_LEADER
 #define SQLITE_IOERR_NOT_LEADER (SQLITE_IOERR | (40 << 8))
 #endif
@@ -57,7 +57,7 @@ enum {
 #define SQLITE_IOERR_LEADERSHIP_LOST (SQLITE_IOERR | (41 << 8))
 #endif
 
-/* The size that cowsql_node_info_ext has had since it exists: the least for its member size. */
+/* The size that cowsql_node_info_ext had originally: the minimum for its size member. */
 #define COWSQL_NODE_INFO_EXT_SZ_ORIG 32U
 
 /* A piece of memory. No function takes one any more; it is here for programs that name the type. */
@@ -69,14 +69,13 @@ struct cowsql_buffer {
 /**
  * A node: one member of a cluster, with its databases.
  *
- * Use a node from one thread at a time; different nodes are independent of each other. Any thread will do, and
- * no call has to come from the thread that an earlier one came from. cowsql_node_errmsg() and
- * cowsql_node_get_bind_address() may be called at any time.
+ * Use a node from one thread at a time; different nodes are independent of each other. Successive calls may come
+ * from different threads. cowsql_node_errmsg() and cowsql_node_get_bind_address() may be called at any time.
  */
 typedef struct cowsql_node cowsql_node;
 
 /**
- * A server: a node that looks after its own files and finds its cluster again by itself. Experimental.
+ * A server: a node that manages its own files and rejoins its cluster automatically. Experimental.
  *
  * Use a server from one thread at a time.
  */
@@ -141,12 +140,13 @@ extern "C" {
 COWSQL_API int cowsql_version_number(void);
 
 /**
- * Make an id for a new node.
+ * Generate an id for a new node.
  *
- * The id is drawn from the address and the current time: call this once for each node of a cluster and keep
- * the result, which the node needs for the rest of its life.
+ * The id is derived from the address and the current time: call this once for each node of a cluster and keep the
+ * result, which the node needs for the rest of its life.
  */
-COWSQL_API cowsql_node_id cowsql_generate_node_id(const char *address);
+COWSQL_API
+cowsql_node_id cowsql_generate_node_id(const char *address);
 
 /**
  * Create a node.
@@ -158,8 +158,8 @@ COWSQL_API cowsql_node_id cowsql_generate_node_id(const char *address);
  * A node with the id 1 or 3297041220608546238 makes itself the first member of a new cluster if its directory is
  * new. One with any other id waits to be added to a cluster.
  *
- * On success *n is the node. On failure *n is a node as well, good for cowsql_node_errmsg() and
- * cowsql_node_destroy() only, or NULL where there was no memory. Either way it must be destroyed.
+ * On success *n is the node. On failure *n is a node as well, usable for cowsql_node_errmsg() and
+ * cowsql_node_destroy() only, or NULL if out of memory. Either way it must be destroyed.
  */
 COWSQL_API
 int cowsql_node_create(cowsql_node_id id,
@@ -168,7 +168,7 @@ int cowsql_node_create(cowsql_node_id id,
                        struct cowsql_node **n);
 
 /**
- * Free a node and whatever it holds; stops it first if it runs. NULL is allowed.
+ * Free a node and whatever it holds; stops it first if it is running. NULL is allowed.
  *
  * What cowsql_node_errmsg() and cowsql_node_get_bind_address() returned must not be used any more.
  */
@@ -178,7 +178,7 @@ COWSQL_API void cowsql_node_destroy(struct cowsql_node *n);
  * Start serving the data directory at the bind address.
  *
  * Returns once clients can connect. On failure cowsql_node_errmsg() tells why, and the node can only be destroyed.
- * To start again after cowsql_node_stop(), make a new node.
+ * To start again after cowsql_node_stop(), create a new node.
  */
 COWSQL_API
 int cowsql_node_start(struct cowsql_node *n);
@@ -186,14 +186,14 @@ int cowsql_node_start(struct cowsql_node *n);
 /**
  * Hand the node's duties over to other nodes of the cluster before it is stopped: leadership first, then its vote.
  *
- * Leadership goes to the voter that is furthest, within an election timeout. Then the best node that does not vote
+ * Leadership goes to the most up-to-date voter, within an election timeout. Then the best node that does not vote
  * and answers becomes a voter in this one's place, chosen as role management would, and this one a spare. Role
- * management ends on this node, unless this fails. Clients see one error at most that calls for another try.
+ * management ends on this node, unless this fails. Clients see at most one retryable error.
  *
- * Blocks until that is done or has failed. Returns COWSQL_ERROR where nobody took over leadership, or nobody is
- * there to take the vote: so always in a cluster of one node, and, with leadership moved, in one of voters only.
- * It is safe to stop the node then as well. Returns COWSQL_MISUSE where the node does not run. It may be called
- * from any thread but those that run the connect function.
+ * Blocks until that is done or has failed. Returns COWSQL_ERROR if no node took over leadership, or none can take
+ * over the vote. That is always so in a one-node cluster, and in a cluster of only voters, where leadership still
+ * moves. It is safe to stop the node then as well. Returns COWSQL_MISUSE if the node is not running. It may be
+ * called from any thread except those that run the connect function.
  */
 COWSQL_API
 int cowsql_node_handover(struct cowsql_node *n);
@@ -201,9 +201,9 @@ int cowsql_node_handover(struct cowsql_node *n);
 /**
  * Stop serving: close all connections, finish all files, release the data directory.
  *
- * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its lease.
- * Returns COWSQL_MISUSE where the node does not run. It may be called from any thread but those that run the connect
- * function.
+ * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its
+ * lease. Returns COWSQL_MISUSE if the node is not running. It may be called from any thread except those that run
+ * the connect function.
  */
 COWSQL_API
 int cowsql_node_stop(struct cowsql_node *n);
@@ -220,8 +220,8 @@ int cowsql_node_stop(struct cowsql_node *n);
  *   @NAME            an abstract Unix socket, which only the same process may connect to
  *   @                the same, with a name that the system chooses
  *
- * Returns COWSQL_ERROR if the address is wrong or cannot be had; then the address that was set before stays. The
- * error message does not change: the log says why, and so does cowsql_node_start() where no address was set before.
+ * Returns COWSQL_ERROR if the address is invalid or cannot be bound; the previous address then stays in effect. The
+ * error message does not change: the log says why, and so does cowsql_node_start() if no address was set before.
  */
 COWSQL_API
 int cowsql_node_set_bind_address(struct cowsql_node *n,
@@ -231,7 +231,7 @@ int cowsql_node_set_bind_address(struct cowsql_node *n,
  * The address set with cowsql_node_set_bind_address(), NULL if there is none.
  *
  * It is as it was given, except that the port, or the name of an abstract socket, is the one that the system chose
- * where that was asked for. The string belongs to the node, until another address is set or the node is destroyed.
+ * if that was requested. The string belongs to the node, until another address is set or the node is destroyed.
  */
 COWSQL_API
 const char *cowsql_node_get_bind_address(struct cowsql_node *n);
@@ -249,12 +249,12 @@ const char *cowsql_node_errmsg(struct cowsql_node *n);
  * Set the function that connects this node to others. Without one, or with NULL, IP addresses and names of
  * hosts are reached over TCP; a name is looked up each time.
  *
- * The function gets arg untouched and the address as the cluster knows it, a string that is valid during the call.
+ * The function gets arg unchanged and the address as the cluster knows it, a string that is valid during the call.
  * It must store a connected stream socket, TCP or Unix, and return 0; the socket then belongs to the library. Or it
  * must return something else and leave nothing open.
  *
- * It is called on threads of the library, several calls at a time if need be, until the node is stopped. It may
- * block, but cowsql_node_stop() may have to wait for it.
+ * It is called on threads of the library, possibly concurrently, until the node is stopped. It may block, but
+ * cowsql_node_stop() may have to wait for it.
  */
 COWSQL_API
 int cowsql_node_set_connect_func(struct cowsql_node *n,
@@ -271,13 +271,15 @@ int cowsql_node_set_network_latency(struct cowsql_node *n,
 /**
  * Tell the node how long a message to another node takes, in milliseconds, from 1 to 3600000.
  *
- * A leader then sends heartbeats every one and a half times that, and fifteen times that without one makes a
- * node call an election. By default these are 500 and 3000 milliseconds. Not while the node runs.
+ * The heartbeat interval is then 1.5 times this latency, and the election timeout 15 times. By default these are 500
+ * and 3000 milliseconds. Not while the node runs.
  */
-COWSQL_API int cowsql_node_set_network_latency_ms(struct cowsql_node *t, unsigned int milliseconds);
+COWSQL_API
+int cowsql_node_set_network_latency_ms(struct cowsql_node *t,
+                                       unsigned int milliseconds);
 
 /**
- * Set the failure domain: a number that nodes share which are likely to fail together. The default is 0.
+ * Set the failure domain: a number shared by nodes that are likely to fail together. The default is 0.
  *
  * Clients can ask for it, and roles are spread over failure domains. It may change while the node runs.
  */
@@ -307,20 +309,20 @@ COWSQL_API int cowsql_node_set_block_size(struct cowsql_node *n, size_t size);
 COWSQL_API int cowsql_node_enable_role_management(struct cowsql_node *n);
 
 /**
- * Set how many voters role management aims at. The default is 3. All nodes should agree.
+ * Set how many voters role management aims for. The default is 3. All nodes should agree.
  */
 COWSQL_API int cowsql_node_set_target_voters(struct cowsql_node *n, int voters);
 
 /**
- * Set how many stand-bys role management aims at. The default is 0. All nodes should agree.
+ * Set how many stand-bys role management aims for. The default is 0. All nodes should agree.
  */
 COWSQL_API int cowsql_node_set_target_standbys(struct cowsql_node *n, int standbys);
 
 /**
- * Set whether a damaged end of the log is put aside when it is loaded, instead of failing. On by default.
+ * Set whether a damaged end of the log is quarantined when it is loaded, instead of failing. On by default.
  *
- * What is put aside stays in the data directory under a name that begins with "corrupt-". The node gets it anew
- * from the others where there are others.
+ * Quarantined data stays in the data directory under a name that begins with "corrupt-". The node fetches it again
+ * from the other nodes, if there are any.
  */
 COWSQL_API
 int cowsql_node_set_auto_recovery(struct cowsql_node *n,
@@ -332,12 +334,12 @@ int cowsql_node_set_auto_recovery(struct cowsql_node *n,
 COWSQL_API int cowsql_node_recover(struct cowsql_node *n, struct cowsql_node_info *infos, int n_info);
 
 /**
- * Make the given servers the members of the cluster, for when too many nodes are lost for ever to have a majority.
+ * Make the given servers the members of the cluster, when a majority is permanently lost.
  *
- * Stop all nodes first. Call this once, on the node with the newest log;
- * then copy its data directory over those of the other nodes in the list. The list replaces the old members
- * altogether. After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory keeps
- * what the members were, and tells how to go back as long as no node was started.
+ * Stop all nodes first. Call this once, on the node with the newest log; then
+ * copy its data directory over those of the other nodes in the list. The list replaces the old members altogether.
+ * After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory records the
+ * previous members, and how to undo the recovery as long as no node has been started.
  *
  * The size of each struct must be set. Returns COWSQL_MISUSE for a list that is empty, names an id or an address
  * twice, or holds an id of 0, a NULL address or a wrong size, or no voter, and then changes nothing. Whatever goes
@@ -351,8 +353,8 @@ int cowsql_node_recover_ext(struct cowsql_node *n,
 /**
  * Create a server that keeps its files in the directory at path, which must exist when the server is started.
  *
- * *server must be destroyed. All functions for servers return 0, or 1 for whatever goes wrong; what that was, the
- * environment variable LIBDQLITE_TRACE=1 has printed to stderr.
+ * *server must be destroyed. All functions for servers return 0, or 1 on any failure; with the environment variable
+ * LIBDQLITE_TRACE=1 the reason is printed to stderr.
  */
 COWSQL_API
 int cowsql_server_create(const char *path,
@@ -367,7 +369,7 @@ int cowsql_server_set_address(struct cowsql_server *server,
                               const char *address);
 
 /**
- * Set whether the first start makes a new cluster. Exactly one server of a cluster must do so.
+ * Set whether the first start creates a new cluster. Exactly one server of a cluster must do so.
  */
 COWSQL_API int cowsql_server_set_auto_bootstrap(struct cowsql_server *server, bool on);
 
@@ -390,17 +392,18 @@ COWSQL_API int cowsql_server_set_bind_address(struct cowsql_server *server, cons
 COWSQL_API int cowsql_server_set_connect_func(struct cowsql_server *server, cowsql_connect_func f, void *arg);
 
 /**
- * Start the server: make or join a cluster on the first start, come back to it on later ones.
+ * Start the server: create or join a cluster on the first start, rejoin it on later ones.
  *
  * The first start needs an address, and either auto-bootstrap or servers to join. A server that joins becomes a
  * spare: give it a role with a client, or let the leader's program manage roles. Later starts need nothing but the
- * directory, and what is set of address, auto-bootstrap and auto-join does not matter any more.
+ * directory, and ignore the address, auto-bootstrap and auto-join settings.
  *
- * Two files in the directory, "server-info" and "node-store", hold who the server is and who its cluster is. The
- * latter is refreshed every 30 seconds, or as often as the environment variable LIBDQLITE_SERVER_REFRESH_MS says.
+ * Two files in the directory, "server-info" and "node-store", hold the server's identity and the cluster's members.
+ * The latter is refreshed every 30 seconds, or as often as the environment variable LIBDQLITE_SERVER_REFRESH_MS
+ * says.
  *
- * Blocks until the cluster was found, for 5 seconds at most beside the time that connecting takes. A server that
- * comes back starts also when its cluster has no leader yet, since it may be the one that is missing.
+ * Blocks until the cluster is found, for at most 5 seconds plus the time to connect. A restarted server starts even
+ * if its cluster has no leader yet, since it may be the one that is missing.
  */
 COWSQL_API
 int cowsql_server_start(struct cowsql_server *server);
@@ -423,7 +426,7 @@ int cowsql_server_handover(struct cowsql_server *server);
 COWSQL_API int cowsql_server_stop(struct cowsql_server *server);
 
 /**
- * Free a server and whatever it holds; stops it first if it runs. NULL is allowed.
+ * Free a server and whatever it holds; stops it first if it is running. NULL is allowed.
  */
 COWSQL_API void cowsql_server_destroy(struct cowsql_server *server);
 

@@ -48,14 +48,14 @@ enum {
     DQLITE_NOMEM = 3   /* not enough memory */
 };
 
-/* What stays in the log behind a snapshot: see dqlite_node_set_snapshot_params_v2(). */
+/* What stays in the log after a snapshot: see dqlite_node_set_snapshot_params_v2(). */
 enum {
     DQLITE_SNAPSHOT_TRAILING_STATIC = 0,
     DQLITE_SNAPSHOT_TRAILING_DYNAMIC = 1
 };
 
-/* Codes that clients get beside those of SQLite: the node does not lead; the node ceased to lead, so that nobody
- * can tell whether the transaction was made. */
+/* Codes that clients get in addition to SQLite's: the node is not the leader; the node lost leadership, so it is
+ * unknown whether the transaction committed. */
 #ifndef SQLITE_IOERR_NOT_LEADER
 #define SQLITE_IOERR_NOT_LEADER (SQLITE_IOERR | (40 << 8))
 #endif
@@ -63,7 +63,7 @@ enum {
 #define SQLITE_IOERR_LEADERSHIP_LOST (SQLITE_IOERR | (41 << 8))
 #endif
 
-/* The size that dqlite_node_info_ext has had since it exists: the least for its member size. */
+/* The size that dqlite_node_info_ext had originally: the minimum for its size member. */
 #define DQLITE_NODE_INFO_EXT_SZ_ORIG 32U
 
 /* The version of the library that the program runs with, and its build: MAJOR.MINOR.RELEASE@BUILD. Read only. */
@@ -82,14 +82,13 @@ struct dqlite_buffer {
 /**
  * A node: one member of a cluster, with its databases.
  *
- * Use a node from one thread at a time; different nodes are independent of each other. Any thread will do, and
- * no call has to come from the thread that an earlier one came from. dqlite_node_errmsg() and
- * dqlite_node_get_bind_address() may be called at any time.
+ * Use a node from one thread at a time; different nodes are independent of each other. Successive calls may come
+ * from different threads. dqlite_node_errmsg() and dqlite_node_get_bind_address() may be called at any time.
  */
 typedef struct dqlite_node dqlite_node;
 
 /**
- * A server: a node that looks after its own files and finds its cluster again by itself. Experimental.
+ * A server: a node that manages its own files and rejoins its cluster automatically. Experimental.
  *
  * Use a server from one thread at a time.
  */
@@ -154,12 +153,13 @@ extern "C" {
 DQLITE_API int dqlite_version_number(void);
 
 /**
- * Make an id for a new node.
+ * Generate an id for a new node.
  *
- * The id is drawn from the address and the current time: call this once for each node of a cluster and keep
- * the result, which the node needs for the rest of its life.
+ * The id is derived from the address and the current time: call this once for each node of a cluster and keep the
+ * result, which the node needs for the rest of its life.
  */
-DQLITE_API dqlite_node_id dqlite_generate_node_id(const char *address);
+DQLITE_API
+dqlite_node_id dqlite_generate_node_id(const char *address);
 
 /**
  * Create a node.
@@ -171,8 +171,8 @@ DQLITE_API dqlite_node_id dqlite_generate_node_id(const char *address);
  * A node with the id 1 or 3297041220608546238 makes itself the first member of a new cluster if its directory is
  * new. One with any other id waits to be added to a cluster.
  *
- * On success *n is the node. On failure *n is a node as well, good for dqlite_node_errmsg() and
- * dqlite_node_destroy() only, or NULL where there was no memory. Either way it must be destroyed.
+ * On success *n is the node. On failure *n is a node as well, usable for dqlite_node_errmsg() and
+ * dqlite_node_destroy() only, or NULL if out of memory. Either way it must be destroyed.
  */
 DQLITE_API
 int dqlite_node_create(dqlite_node_id id,
@@ -181,7 +181,7 @@ int dqlite_node_create(dqlite_node_id id,
                        struct dqlite_node **n);
 
 /**
- * Free a node and whatever it holds; stops it first if it runs. NULL is allowed.
+ * Free a node and whatever it holds; stops it first if it is running. NULL is allowed.
  *
  * What dqlite_node_errmsg() and dqlite_node_get_bind_address() returned must not be used any more.
  */
@@ -191,7 +191,7 @@ DQLITE_API void dqlite_node_destroy(struct dqlite_node *n);
  * Start serving the data directory at the bind address.
  *
  * Returns once clients can connect. On failure dqlite_node_errmsg() tells why, and the node can only be destroyed.
- * To start again after dqlite_node_stop(), make a new node.
+ * To start again after dqlite_node_stop(), create a new node.
  */
 DQLITE_API
 int dqlite_node_start(struct dqlite_node *n);
@@ -199,14 +199,14 @@ int dqlite_node_start(struct dqlite_node *n);
 /**
  * Hand the node's duties over to other nodes of the cluster before it is stopped: leadership first, then its vote.
  *
- * Leadership goes to the voter that is furthest, within an election timeout. Then the best node that does not vote
+ * Leadership goes to the most up-to-date voter, within an election timeout. Then the best node that does not vote
  * and answers becomes a voter in this one's place, chosen as role management would, and this one a spare. Role
- * management ends on this node, unless this fails. Clients see one error at most that calls for another try.
+ * management ends on this node, unless this fails. Clients see at most one retryable error.
  *
- * Blocks until that is done or has failed. Returns DQLITE_ERROR where nobody took over leadership, or nobody is
- * there to take the vote: so always in a cluster of one node, and, with leadership moved, in one of voters only.
- * It is safe to stop the node then as well. Returns DQLITE_MISUSE where the node does not run. It may be called
- * from any thread but those that run the connect function.
+ * Blocks until that is done or has failed. Returns DQLITE_ERROR if no node took over leadership, or none can take
+ * over the vote. That is always so in a one-node cluster, and in a cluster of only voters, where leadership still
+ * moves. It is safe to stop the node then as well. Returns DQLITE_MISUSE if the node is not running. It may be
+ * called from any thread except those that run the connect function.
  */
 DQLITE_API
 int dqlite_node_handover(struct dqlite_node *n);
@@ -214,9 +214,9 @@ int dqlite_node_handover(struct dqlite_node *n);
 /**
  * Stop serving: close all connections, finish all files, release the data directory.
  *
- * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its lease.
- * Returns DQLITE_MISUSE where the node does not run. It may be called from any thread but those that run the connect
- * function.
+ * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its
+ * lease. Returns DQLITE_MISUSE if the node is not running. It may be called from any thread except those that run
+ * the connect function.
  */
 DQLITE_API
 int dqlite_node_stop(struct dqlite_node *n);
@@ -233,8 +233,8 @@ int dqlite_node_stop(struct dqlite_node *n);
  *   @NAME            an abstract Unix socket, which only the same process may connect to
  *   @                the same, with a name that the system chooses
  *
- * Returns DQLITE_ERROR if the address is wrong or cannot be had; then the address that was set before stays. The
- * error message does not change: the log says why, and so does dqlite_node_start() where no address was set before.
+ * Returns DQLITE_ERROR if the address is invalid or cannot be bound; the previous address then stays in effect. The
+ * error message does not change: the log says why, and so does dqlite_node_start() if no address was set before.
  */
 DQLITE_API
 int dqlite_node_set_bind_address(struct dqlite_node *n,
@@ -244,7 +244,7 @@ int dqlite_node_set_bind_address(struct dqlite_node *n,
  * The address set with dqlite_node_set_bind_address(), NULL if there is none.
  *
  * It is as it was given, except that the port, or the name of an abstract socket, is the one that the system chose
- * where that was asked for. The string belongs to the node, until another address is set or the node is destroyed.
+ * if that was requested. The string belongs to the node, until another address is set or the node is destroyed.
  */
 DQLITE_API
 const char *dqlite_node_get_bind_address(struct dqlite_node *n);
@@ -262,12 +262,12 @@ const char *dqlite_node_errmsg(struct dqlite_node *n);
  * Set the function that connects this node to others. Without one, or with NULL, IP addresses and names of
  * hosts are reached over TCP; a name is looked up each time.
  *
- * The function gets arg untouched and the address as the cluster knows it, a string that is valid during the call.
+ * The function gets arg unchanged and the address as the cluster knows it, a string that is valid during the call.
  * It must store a connected stream socket, TCP or Unix, and return 0; the socket then belongs to the library. Or it
  * must return something else and leave nothing open.
  *
- * It is called on threads of the library, several calls at a time if need be, until the node is stopped. It may
- * block, but dqlite_node_stop() may have to wait for it.
+ * It is called on threads of the library, possibly concurrently, until the node is stopped. It may block, but
+ * dqlite_node_stop() may have to wait for it.
  */
 DQLITE_API
 int dqlite_node_set_connect_func(struct dqlite_node *n,
@@ -284,13 +284,15 @@ int dqlite_node_set_network_latency(struct dqlite_node *n,
 /**
  * Tell the node how long a message to another node takes, in milliseconds, from 1 to 3600000.
  *
- * A leader then sends heartbeats every one and a half times that, and fifteen times that without one makes a
- * node call an election. By default these are 500 and 3000 milliseconds. Not while the node runs.
+ * The heartbeat interval is then 1.5 times this latency, and the election timeout 15 times. By default these are 500
+ * and 3000 milliseconds. Not while the node runs.
  */
-DQLITE_API int dqlite_node_set_network_latency_ms(struct dqlite_node *t, unsigned int milliseconds);
+DQLITE_API
+int dqlite_node_set_network_latency_ms(struct dqlite_node *t,
+                                       unsigned int milliseconds);
 
 /**
- * Set the failure domain: a number that nodes share which are likely to fail together. The default is 0.
+ * Set the failure domain: a number shared by nodes that are likely to fail together. The default is 0.
  *
  * Clients can ask for it, and roles are spread over failure domains. It may change while the node runs.
  */
@@ -307,11 +309,11 @@ int dqlite_node_set_snapshot_params(struct dqlite_node *n,
                                     unsigned int snapshot_trailing);
 
 /**
- * As dqlite_node_set_snapshot_params(), with a choice of what stays in the log behind a snapshot.
+ * As dqlite_node_set_snapshot_params(), with a choice of what stays in the log after a snapshot.
  *
  * With DQLITE_SNAPSHOT_TRAILING_STATIC that is always snapshot_trailing entries. With
- * DQLITE_SNAPSHOT_TRAILING_DYNAMIC it is as many as are together not larger than the snapshot, but at least
- * snapshot_threshold and at most snapshot_trailing.
+ * DQLITE_SNAPSHOT_TRAILING_DYNAMIC it is as many as fit in the size of the snapshot, but at least snapshot_threshold
+ * and at most snapshot_trailing.
  */
 DQLITE_API
 int dqlite_node_set_snapshot_params_v2(struct dqlite_node *n,
@@ -333,12 +335,12 @@ DQLITE_API int dqlite_node_set_block_size(struct dqlite_node *n, size_t size);
 DQLITE_API int dqlite_node_enable_role_management(struct dqlite_node *n);
 
 /**
- * Set how many voters role management aims at. The default is 3. All nodes should agree.
+ * Set how many voters role management aims for. The default is 3. All nodes should agree.
  */
 DQLITE_API int dqlite_node_set_target_voters(struct dqlite_node *n, int voters);
 
 /**
- * Set how many stand-bys role management aims at. The default is 0. All nodes should agree.
+ * Set how many stand-bys role management aims for. The default is 0. All nodes should agree.
  */
 DQLITE_API int dqlite_node_set_target_standbys(struct dqlite_node *n, int standbys);
 
@@ -348,10 +350,10 @@ DQLITE_API int dqlite_node_set_target_standbys(struct dqlite_node *n, int standb
 DQLITE_API int dqlite_node_set_pool_thread_count(struct dqlite_node *n, unsigned int thread_count);
 
 /**
- * Set whether a damaged end of the log is put aside when it is loaded, instead of failing. On by default.
+ * Set whether a damaged end of the log is quarantined when it is loaded, instead of failing. On by default.
  *
- * What is put aside stays in the data directory under a name that begins with "corrupt-". The node gets it anew
- * from the others where there are others.
+ * Quarantined data stays in the data directory under a name that begins with "corrupt-". The node fetches it again
+ * from the other nodes, if there are any.
  */
 DQLITE_API
 int dqlite_node_set_auto_recovery(struct dqlite_node *n,
@@ -372,10 +374,11 @@ int dqlite_node_set_busy_timeout(struct dqlite_node *n,
                                  unsigned int msecs);
 
 /**
- * Let databases be larger than memory: their pages take 256 MiB of it, and others are read from the data directory.
+ * Let databases be larger than memory: up to 256 MiB of pages stay in memory, and the rest are read from the data
+ * directory.
  *
- * The environment variable LIBDQLITE_MEMORY_MIB goes first. Once all databases together have more than 500 MiB, the C
- * library cannot start on the directory, until a node was started there with LIBDQLITE_MEMORY_MIB=0.
+ * The environment variable LIBDQLITE_MEMORY_MIB takes precedence. Once all databases together have more than 500
+ * MiB, the C library cannot start on the directory, until a node was started there with LIBDQLITE_MEMORY_MIB=0.
  *
  * Returns DQLITE_MISUSE after dqlite_node_start().
  */
@@ -388,12 +391,12 @@ int dqlite_node_enable_disk_mode(struct dqlite_node *n);
 DQLITE_API int dqlite_node_recover(struct dqlite_node *n, struct dqlite_node_info *infos, int n_info);
 
 /**
- * Make the given servers the members of the cluster, for when too many nodes are lost for ever to have a majority.
+ * Make the given servers the members of the cluster, when a majority is permanently lost.
  *
- * Stop all nodes first. Call this once, on the node with the newest log, see dqlite_node_describe_last_entry();
- * then copy its data directory over those of the other nodes in the list. The list replaces the old members
- * altogether. After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory keeps
- * what the members were, and tells how to go back as long as no node was started.
+ * Stop all nodes first. Call this once, on the node with the newest log, see dqlite_node_describe_last_entry(); then
+ * copy its data directory over those of the other nodes in the list. The list replaces the old members altogether.
+ * After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory records the
+ * previous members, and how to undo the recovery as long as no node has been started.
  *
  * The size of each struct must be set. Returns DQLITE_MISUSE for a list that is empty, names an id or an address
  * twice, or holds an id of 0, a NULL address or a wrong size, or no voter, and then changes nothing. Whatever goes
@@ -408,7 +411,7 @@ int dqlite_node_recover_ext(struct dqlite_node *n,
  * Tell which entry is the last one in the node's log: of several nodes, the one with the higher term, or with the
  * higher index at equal terms, has the newest log. Both are 0 where there is no log.
  *
- * The node must not run. The log is loaded for this, so what was damaged may be put aside: see
+ * The node must not be running. The log is loaded for this, so damaged files may be quarantined: see
  * dqlite_node_set_auto_recovery(). On failure nothing is stored.
  */
 DQLITE_API
@@ -419,8 +422,8 @@ int dqlite_node_describe_last_entry(struct dqlite_node *n,
 /**
  * Create a server that keeps its files in the directory at path, which must exist when the server is started.
  *
- * *server must be destroyed. All functions for servers return 0, or 1 for whatever goes wrong; what that was, the
- * environment variable LIBDQLITE_TRACE=1 has printed to stderr.
+ * *server must be destroyed. All functions for servers return 0, or 1 on any failure; with the environment variable
+ * LIBDQLITE_TRACE=1 the reason is printed to stderr.
  */
 DQLITE_API
 int dqlite_server_create(const char *path,
@@ -435,7 +438,7 @@ int dqlite_server_set_address(struct dqlite_server *server,
                               const char *address);
 
 /**
- * Set whether the first start makes a new cluster. Exactly one server of a cluster must do so.
+ * Set whether the first start creates a new cluster. Exactly one server of a cluster must do so.
  */
 DQLITE_API int dqlite_server_set_auto_bootstrap(struct dqlite_server *server, bool on);
 
@@ -458,17 +461,18 @@ DQLITE_API int dqlite_server_set_bind_address(struct dqlite_server *server, cons
 DQLITE_API int dqlite_server_set_connect_func(struct dqlite_server *server, dqlite_connect_func f, void *arg);
 
 /**
- * Start the server: make or join a cluster on the first start, come back to it on later ones.
+ * Start the server: create or join a cluster on the first start, rejoin it on later ones.
  *
  * The first start needs an address, and either auto-bootstrap or servers to join. A server that joins becomes a
  * spare: give it a role with a client, or let the leader's program manage roles. Later starts need nothing but the
- * directory, and what is set of address, auto-bootstrap and auto-join does not matter any more.
+ * directory, and ignore the address, auto-bootstrap and auto-join settings.
  *
- * Two files in the directory, "server-info" and "node-store", hold who the server is and who its cluster is. The
- * latter is refreshed every 30 seconds, or as often as the environment variable LIBDQLITE_SERVER_REFRESH_MS says.
+ * Two files in the directory, "server-info" and "node-store", hold the server's identity and the cluster's members.
+ * The latter is refreshed every 30 seconds, or as often as the environment variable LIBDQLITE_SERVER_REFRESH_MS
+ * says.
  *
- * Blocks until the cluster was found, for 5 seconds at most beside the time that connecting takes. A server that
- * comes back starts also when its cluster has no leader yet, since it may be the one that is missing.
+ * Blocks until the cluster is found, for at most 5 seconds plus the time to connect. A restarted server starts even
+ * if its cluster has no leader yet, since it may be the one that is missing.
  */
 DQLITE_API
 int dqlite_server_start(struct dqlite_server *server);
@@ -491,22 +495,22 @@ int dqlite_server_handover(struct dqlite_server *server);
 DQLITE_API int dqlite_server_stop(struct dqlite_server *server);
 
 /**
- * Free a server and whatever it holds; stops it first if it runs. NULL is allowed.
+ * Free a server and whatever it holds; stops it first if it is running. NULL is allowed.
  */
 DQLITE_API void dqlite_server_destroy(struct dqlite_server *server);
 
 /* ---- Extensions ----------------------------------------------------------------------------------------------
  *
  * The functions from here on are those of this library alone: the C library has none of them. A program that must
- * run with either declares them as weak symbols, and looks whether they are there.
+ * run with either declares them as weak symbols, and checks whether they are present.
  */
 
 /**
  * Tell whether the node still serves.
  *
- * Returns DQLITE_ERROR once the library has given up, after a sync of its disk failed for example. Clients then get
- * errors only, and dqlite_node_errmsg() tells why: stop the node, see to the cause, and start a new one. Returns
- * DQLITE_MISUSE where the node does not run. It takes a moment, a second at most: call it every few seconds.
+ * Returns DQLITE_ERROR once the library has given up, for example after a failed disk sync. Clients then get errors
+ * only, and dqlite_node_errmsg() tells why: stop the node, fix the cause, and start a new one. Returns DQLITE_MISUSE
+ * if the node is not running. It takes a moment, a second at most: call it every few seconds.
  */
 DQLITE_API
 int dqlite_node_check(struct dqlite_node *n);
@@ -514,8 +518,8 @@ int dqlite_node_check(struct dqlite_node *n);
 /**
  * Tell whether the server still serves its cluster. See dqlite_node_check().
  *
- * Returns 1 also once the server was removed from its cluster: if it is started again, it joins again, unless it has
- * role targets.
+ * Also returns 1 once the server has been removed from its cluster: if it is started again, it joins again, unless
+ * it has role targets.
  */
 DQLITE_API
 int dqlite_server_check(struct dqlite_server *server);
@@ -556,11 +560,11 @@ int dqlite_server_take_over(struct dqlite_server *server,
                             int n_info);
 
 /**
- * Make a new cluster from SQLite files: the node is its only member, and has these databases.
+ * Create a new cluster from SQLite files: the node is its only member, and has these databases.
  *
  * The node must not have been started, and its directory must be empty. Each file becomes the database with the name
- * at the same place. A file must be a database that nobody uses and nothing is wrong with, with pages of 4096 bytes. It
- * is copied, and stays as it is.
+ * at the same index. A file must be an intact database that is not in use, with pages of 4096 bytes. It is copied
+ * and left unchanged.
  *
  * Then start the node, and add others as usual. On failure the directory has no node, and dqlite_node_errmsg() tells
  * why.
@@ -572,14 +576,14 @@ int dqlite_node_restore(struct dqlite_node *n,
                         unsigned int n_files);
 
 /**
- * Tell what a node would start with in a data directory, and what it would mend or lose. Nothing changes there.
+ * Tell what a node would start with in a data directory, and what it would repair or lose. Nothing changes there.
  *
- * The function gets arg, and two strings for each thing that is found, which live until it returns. The first one is
- * what the second is about: "log", "database", "member", "repair" for damage that a start mends, "damage" for pages
- * on disk that stay unreadable, or "error".
+ * The function gets arg, and two strings for each finding, which are valid until it returns. The first is the kind
+ * of finding: "log", "database", "member", "repair" for damage that a start repairs, "damage" for pages on disk that
+ * stay unreadable, or "error".
  *
- * Returns DQLITE_ERROR if no node can start, or one runs; then "error" says why. The id is that of the node, or 0 if
- * it is not known.
+ * Returns DQLITE_ERROR if no node can start, or one is running; then "error" says why. The id is that of the node,
+ * or 0 if it is not known.
  */
 DQLITE_API
 int dqlite_directory_inspect(const char *data_dir,

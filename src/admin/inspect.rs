@@ -64,7 +64,7 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     // Taking the lock would create the file. Without it no node uses the directory.
     let lock = files.iter().any(|(name, _)| name == LOCK).then(|| DirectoryLock::take(path));
     if let Some(Err(held @ LockError::Held { .. })) = &lock {
-        return Err(format!("{held}: a node that runs tells its state itself"));
+        return Err(format!("{held}: ask the running node for its status instead"));
     }
     let id = if id == NodeId(0) { only_voter(&disk).unwrap_or(id) } else { id };
     let (mut disk, mut loaded) = load(&disk, id, Scratch::default())?;

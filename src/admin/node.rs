@@ -179,7 +179,7 @@ impl Node {
     fn in_use(&self) -> AdminError {
         match DirectoryLock::take(&self.options.directory) {
             Err(error) => AdminError::error(error.to_string()),
-            Ok(_) => AdminError::error("couldn't lock the raft directory: the node runs already"),
+            Ok(_) => AdminError::error("couldn't lock the raft directory: the node is already running"),
         }
     }
 
@@ -269,8 +269,7 @@ impl Node {
         match &self.phase {
             Phase::Failed | Phase::Created(_) | Phase::Stopped => Ok(()),
             Phase::Running(_) => {
-                let text =
-                    format!("setting: a node that does not run expected, node {} does", self.options.id);
+                let text = format!("setting: a stopped node expected, node {} is running", self.options.id);
                 Err(AdminError::logged(Code::Misuse, text))
             }
         }
@@ -280,7 +279,8 @@ impl Node {
         match &self.phase {
             Phase::Running(running) => Ok(running),
             Phase::Failed | Phase::Created(_) | Phase::Stopped => {
-                let text = format!("{call}: a node that runs expected, node {} does not", self.options.id);
+                let text =
+                    format!("{call}: a running node expected, node {} is not running", self.options.id);
                 Err(AdminError::logged(Code::Misuse, text))
             }
         }

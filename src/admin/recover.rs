@@ -44,7 +44,7 @@ pub fn recover(config: &NodeOptions, members: Vec<Member>) -> Result<(), AdminEr
     })?;
     let failed = |error: io::Error| {
         let place = config.directory.display();
-        let advice = "the members are as they were: mend that and try again";
+        let advice = "the members are as they were: fix that and try again";
         AdminError::error(format!("{PREFIX}io: '{place}': {error}; {advice}"))
     };
     let mut disk = RealDisk::open(&config.directory).map_err(failed)?;
@@ -55,8 +55,8 @@ pub fn recover(config: &NodeOptions, members: Vec<Member>) -> Result<(), AdminEr
     log::info!("recover '{place}': last entry: index {}, term {}", loaded.last_index, loaded.last_term);
     change(&mut disk, &loaded, &configuration).map_err(failed)?;
     log::info!(
-        "recover '{place}': from index {} on the cluster is {}; before, as of entry {}, it was {}; '{}' has that, and \
-         how to go back",
+        "recover '{place}': from index {} on the cluster is {}; before, as of entry {}, it was {}; '{}' has \
+         that, and how to undo this",
         loaded.last_index.next(),
         in_words(&configuration),
         loaded.configuration_index,

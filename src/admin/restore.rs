@@ -203,7 +203,7 @@ fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
     }
     match page1::valid_page_count(first) {
         Some(count) if count > n_pages => {
-            Err(format!("{count} pages expected, found {n_pages}: its end is missing"))
+            Err(format!("{count} pages expected, found {n_pages}: the file is truncated"))
         }
         // A program may have reserved room behind the last page.
         count => Ok(count.unwrap_or(n_pages)),

@@ -317,7 +317,7 @@ impl ManagedServer {
 
     fn running(&self, call: &str) -> Result<&Started, String> {
         self.started.as_ref().ok_or_else(|| {
-            let text = format!("{call}: a server that runs expected");
+            let text = format!("{call}: a running server expected");
             logging::log_refusal(format_args!("server '{}': {text}", self.directory.display()));
             text
         })

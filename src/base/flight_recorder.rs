@@ -74,7 +74,7 @@ impl Event {
             Self::Proposed => ("proposed", ["index", "term"]),
             Self::Persist => ("persist", ["ticket", "entries"]),
             Self::Persisted => ("persisted", ["ticket", ""]),
-            Self::NotPersisted => ("not persisted", ["ticket", "no room"]),
+            Self::NotPersisted => ("not persisted", ["ticket", "no space"]),
             Self::Apply => ("apply", ["index", "entries"]),
             Self::Snapshot => ("snapshot begun", ["index", "term"]),
             Self::SnapshotEnded => ("snapshot ended", ["index", "in place"]),

@@ -121,7 +121,7 @@ impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} turns, half within {:?}, 99% within {:?}, 99.9% within {:?}, the longest {:?}, {} beyond 10 ms",
+            "{} iterations, half within {:?}, 99% within {:?}, 99.9% within {:?}, the longest {:?}, {} beyond 10 ms",
             self.count(),
             self.per_mille(500),
             self.per_mille(990),
@@ -177,7 +177,7 @@ mod tests {
         assert!((Duration::from_micros(500)..Duration::from_micros(625)).contains(&half), "{half:?}");
         assert_eq!(found.per_mille(1000), Duration::from_millis(12));
         assert_eq!(found.buckets().map(|(_, count)| count).sum::<u64>(), 1001);
-        assert!(found.to_string().starts_with("1001 turns, half within"), "{found}");
+        assert!(found.to_string().starts_with("1001 iterations, half within"), "{found}");
     }
 
     #[test]

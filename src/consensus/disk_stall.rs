@@ -139,8 +139,8 @@ impl Consensus {
         };
         let sql = beyond(&watch.sql, watch.sql_mark, election);
         let disk = beyond(&watch.operation, watch.operation_mark, for_disk);
-        disk.map(|ticks| ("an operation on the disk does not return", ticks))
-            .or(sql.map(|ticks| ("one statement keeps all others from running", ticks)))
+        disk.map(|ticks| ("a disk operation hangs", ticks))
+            .or(sql.map(|ticks| ("one statement blocks all others", ticks)))
     }
 
     /// Checks for stalls once per tick.

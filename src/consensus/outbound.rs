@@ -93,7 +93,7 @@ impl Consensus {
                 })
             }
             kind => {
-                log::debug!("a message of kind {kind:?} has no counterpart");
+                log::debug!("a message of kind {kind:?} has no wire format");
                 return Translated::Nothing;
             }
         };
@@ -271,7 +271,7 @@ impl Consensus {
             match result {
                 Ok(entries) => {
                     if !raw.mut_store().fetch(first, entries) {
-                        log::warn!("log entries from {first} on are not those of this log any more");
+                        log::warn!("log entries from {first} on no longer belong to this log");
                         return;
                     }
                 }

@@ -233,7 +233,7 @@ impl Consensus {
         let any = self.has_bug(SeededBug::OldLabels);
         let Some(leadership) = &mut self.leadership else { return };
         let Some(seq) = leadership.rounds.round_of(label, any) else {
-            log::debug!("label {label} of node {from} is none of this leadership's");
+            log::debug!("read-index probe {label} of node {from} is not from this leadership");
             return;
         };
         let peer = leadership.peer(from);

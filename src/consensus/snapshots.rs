@@ -434,7 +434,7 @@ impl Consensus {
         if let Err(text) = &result {
             log::error!("snapshot at {index} not installed: {text}");
         } else if !self.replace_log(meta) {
-            self.fail(&format!("snapshot at {index} has taken the place of a log that it does not fit"));
+            self.fail(&format!("snapshot at {index} has replaced a log that does not match it"));
             return;
         }
         // After a change of term the answer would mean something else.

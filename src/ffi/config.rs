@@ -45,8 +45,8 @@ pub unsafe extern "C" fn dqlite_node_set_network_latency(
 
 /// Tell the node how long a message to another node takes, in milliseconds, from 1 to 3600000.
 ///
-/// A leader then sends heartbeats every one and a half times that, and fifteen times that without one makes a
-/// node call an election. By default these are 500 and 3000 milliseconds. Not while the node runs.
+/// The heartbeat interval is then 1.5 times this latency, and the election timeout 15 times. By default these are 500
+/// and 3000 milliseconds. Not while the node runs.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_network_latency_ms(
     t: *mut dqlite_node,
@@ -56,7 +56,7 @@ pub unsafe extern "C" fn dqlite_node_set_network_latency_ms(
     unsafe { configure(t, |config| config.set_network_latency_ms(milliseconds)) }
 }
 
-/// Set the failure domain: a number that nodes share which are likely to fail together. The default is 0.
+/// Set the failure domain: a number shared by nodes that are likely to fail together. The default is 0.
 ///
 /// Clients can ask for it, and roles are spread over failure domains. It may change while the node runs.
 #[unsafe(no_mangle)]
@@ -82,11 +82,11 @@ pub unsafe extern "C" fn dqlite_node_set_snapshot_params(
     unsafe { configure(n, |config| config.set_snapshot_params(snapshot_threshold, snapshot_trailing, 0)) }
 }
 
-/// As dqlite_node_set_snapshot_params(), with a choice of what stays in the log behind a snapshot.
+/// As dqlite_node_set_snapshot_params(), with a choice of what stays in the log after a snapshot.
 ///
 /// With DQLITE_SNAPSHOT_TRAILING_STATIC that is always snapshot_trailing entries. With
-/// DQLITE_SNAPSHOT_TRAILING_DYNAMIC it is as many as are together not larger than the snapshot, but at least
-/// snapshot_threshold and at most snapshot_trailing.
+/// DQLITE_SNAPSHOT_TRAILING_DYNAMIC it is as many as fit in the size of the snapshot, but at least snapshot_threshold
+/// and at most snapshot_trailing.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_snapshot_params_v2(
     n: *mut dqlite_node,
@@ -118,14 +118,14 @@ pub unsafe extern "C" fn dqlite_node_enable_role_management(n: *mut dqlite_node)
     unsafe { adjust(n, |config| config.role_management = true) }
 }
 
-/// Set how many voters role management aims at. The default is 3. All nodes should agree.
+/// Set how many voters role management aims for. The default is 3. All nodes should agree.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_target_voters(n: *mut dqlite_node, voters: c_int) -> c_int {
     // SAFETY: the caller passes null or a live handle.
     unsafe { adjust(n, |config| config.target_voters = voters) }
 }
 
-/// Set how many stand-bys role management aims at. The default is 0. All nodes should agree.
+/// Set how many stand-bys role management aims for. The default is 0. All nodes should agree.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_target_standbys(n: *mut dqlite_node, standbys: c_int) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -144,10 +144,10 @@ pub unsafe extern "C" fn dqlite_node_set_pool_thread_count(
     unsafe { adjust(n, |_| {}) }
 }
 
-/// Set whether a damaged end of the log is put aside when it is loaded, instead of failing. On by default.
+/// Set whether a damaged end of the log is quarantined when it is loaded, instead of failing. On by default.
 ///
-/// What is put aside stays in the data directory under a name that begins with "corrupt-". The node gets it anew
-/// from the others where there are others.
+/// Quarantined data stays in the data directory under a name that begins with "corrupt-". The node fetches it again
+/// from the other nodes, if there are any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_auto_recovery(n: *mut dqlite_node, enabled: bool) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -171,10 +171,11 @@ pub unsafe extern "C" fn dqlite_node_set_busy_timeout(n: *mut dqlite_node, msecs
     unsafe { adjust(n, |config| config.busy_timeout = Some(timeout)) }
 }
 
-/// Let databases be larger than memory: their pages take 256 MiB of it, and others are read from the data directory.
+/// Let databases be larger than memory: up to 256 MiB of pages stay in memory, and the rest are read from the data
+/// directory.
 ///
-/// The environment variable LIBDQLITE_MEMORY_MIB goes first. Once all databases together have more than 500 MiB, the C
-/// library cannot start on the directory, until a node was started there with LIBDQLITE_MEMORY_MIB=0.
+/// The environment variable LIBDQLITE_MEMORY_MIB takes precedence. Once all databases together have more than 500
+/// MiB, the C library cannot start on the directory, until a node was started there with LIBDQLITE_MEMORY_MIB=0.
 ///
 /// Returns DQLITE_MISUSE after dqlite_node_start().
 #[unsafe(no_mangle)]

@@ -11,9 +11,9 @@ use crate::base::NodeId;
 
 /// Tell whether the node still serves.
 ///
-/// Returns DQLITE_ERROR once the library has given up, after a sync of its disk failed for example. Clients then get
-/// errors only, and dqlite_node_errmsg() tells why: stop the node, see to the cause, and start a new one. Returns
-/// DQLITE_MISUSE where the node does not run. It takes a moment, a second at most: call it every few seconds.
+/// Returns DQLITE_ERROR once the library has given up, for example after a failed disk sync. Clients then get errors
+/// only, and dqlite_node_errmsg() tells why: stop the node, fix the cause, and start a new one. Returns DQLITE_MISUSE
+/// if the node is not running. It takes a moment, a second at most: call it every few seconds.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_check(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -22,8 +22,8 @@ pub unsafe extern "C" fn dqlite_node_check(n: *mut dqlite_node) -> c_int {
 
 /// Tell whether the server still serves its cluster. See dqlite_node_check().
 ///
-/// Returns 1 also once the server was removed from its cluster: if it is started again, it joins again, unless it has
-/// role targets.
+/// Also returns 1 once the server has been removed from its cluster: if it is started again, it joins again, unless
+/// it has role targets.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_check(server: *mut dqlite_server) -> c_int {
     // SAFETY: the caller passes null or a live handle.

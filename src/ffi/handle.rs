@@ -17,9 +17,8 @@ pub type dqlite_node_id = c_ulonglong;
 
 /// A node: one member of a cluster, with its databases.
 ///
-/// Use a node from one thread at a time; different nodes are independent of each other. Any thread will do, and
-/// no call has to come from the thread that an earlier one came from. dqlite_node_errmsg() and
-/// dqlite_node_get_bind_address() may be called at any time.
+/// Use a node from one thread at a time; different nodes are independent of each other. Successive calls may come
+/// from different threads. dqlite_node_errmsg() and dqlite_node_get_bind_address() may be called at any time.
 pub struct dqlite_node {
     node: Mutex<Node>,
     error: ErrorText,
@@ -27,7 +26,7 @@ pub struct dqlite_node {
     bind_address: AtomicPtr<c_char>,
 }
 
-/// A server: a node that looks after its own files and finds its cluster again by itself. Experimental.
+/// A server: a node that manages its own files and rejoins its cluster automatically. Experimental.
 ///
 /// Use a server from one thread at a time.
 pub struct dqlite_server {

@@ -25,8 +25,8 @@ use crate::runtime::net::connector::{Connector, NO_CONNECTION};
 /// A node with the id 1 or 3297041220608546238 makes itself the first member of a new cluster if its directory is
 /// new. One with any other id waits to be added to a cluster.
 ///
-/// On success *n is the node. On failure *n is a node as well, good for dqlite_node_errmsg() and
-/// dqlite_node_destroy() only, or NULL where there was no memory. Either way it must be destroyed.
+/// On success *n is the node. On failure *n is a node as well, usable for dqlite_node_errmsg() and
+/// dqlite_node_destroy() only, or NULL if out of memory. Either way it must be destroyed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_create(
     id: dqlite_node_id,
@@ -52,7 +52,7 @@ pub unsafe extern "C" fn dqlite_node_create(
     result
 }
 
-/// Free a node and whatever it holds; stops it first if it runs. NULL is allowed.
+/// Free a node and whatever it holds; stops it first if it is running. NULL is allowed.
 ///
 /// What dqlite_node_errmsg() and dqlite_node_get_bind_address() returned must not be used any more.
 #[unsafe(no_mangle)]
@@ -66,7 +66,7 @@ pub unsafe extern "C" fn dqlite_node_destroy(n: *mut dqlite_node) {
 /// Start serving the data directory at the bind address.
 ///
 /// Returns once clients can connect. On failure dqlite_node_errmsg() tells why, and the node can only be destroyed.
-/// To start again after dqlite_node_stop(), make a new node.
+/// To start again after dqlite_node_stop(), create a new node.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_start(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -75,14 +75,14 @@ pub unsafe extern "C" fn dqlite_node_start(n: *mut dqlite_node) -> c_int {
 
 /// Hand the node's duties over to other nodes of the cluster before it is stopped: leadership first, then its vote.
 ///
-/// Leadership goes to the voter that is furthest, within an election timeout. Then the best node that does not vote
+/// Leadership goes to the most up-to-date voter, within an election timeout. Then the best node that does not vote
 /// and answers becomes a voter in this one's place, chosen as role management would, and this one a spare. Role
-/// management ends on this node, unless this fails. Clients see one error at most that calls for another try.
+/// management ends on this node, unless this fails. Clients see at most one retryable error.
 ///
-/// Blocks until that is done or has failed. Returns DQLITE_ERROR where nobody took over leadership, or nobody is
-/// there to take the vote: so always in a cluster of one node, and, with leadership moved, in one of voters only.
-/// It is safe to stop the node then as well. Returns DQLITE_MISUSE where the node does not run. It may be called
-/// from any thread but those that run the connect function.
+/// Blocks until that is done or has failed. Returns DQLITE_ERROR if no node took over leadership, or none can take
+/// over the vote. That is always so in a one-node cluster, and in a cluster of only voters, where leadership still
+/// moves. It is safe to stop the node then as well. Returns DQLITE_MISUSE if the node is not running. It may be
+/// called from any thread except those that run the connect function.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_handover(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -91,9 +91,9 @@ pub unsafe extern "C" fn dqlite_node_handover(n: *mut dqlite_node) -> c_int {
 
 /// Stop serving: close all connections, finish all files, release the data directory.
 ///
-/// Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its lease.
-/// Returns DQLITE_MISUSE where the node does not run. It may be called from any thread but those that run the connect
-/// function.
+/// Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its
+/// lease. Returns DQLITE_MISUSE if the node is not running. It may be called from any thread except those that run
+/// the connect function.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_stop(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -111,8 +111,8 @@ pub unsafe extern "C" fn dqlite_node_stop(n: *mut dqlite_node) -> c_int {
 ///   @NAME            an abstract Unix socket, which only the same process may connect to
 ///   @                the same, with a name that the system chooses
 ///
-/// Returns DQLITE_ERROR if the address is wrong or cannot be had; then the address that was set before stays. The
-/// error message does not change: the log says why, and so does dqlite_node_start() where no address was set before.
+/// Returns DQLITE_ERROR if the address is invalid or cannot be bound; the previous address then stays in effect. The
+/// error message does not change: the log says why, and so does dqlite_node_start() if no address was set before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_bind_address(n: *mut dqlite_node, address: *const c_char) -> c_int {
     let set = |node: &mut Node, handle: &dqlite_node| {
@@ -133,7 +133,7 @@ pub unsafe extern "C" fn dqlite_node_set_bind_address(n: *mut dqlite_node, addre
 /// The address set with dqlite_node_set_bind_address(), NULL if there is none.
 ///
 /// It is as it was given, except that the port, or the name of an abstract socket, is the one that the system chose
-/// where that was asked for. The string belongs to the node, until another address is set or the node is destroyed.
+/// if that was requested. The string belongs to the node, until another address is set or the node is destroyed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_get_bind_address(n: *mut dqlite_node) -> *const c_char {
     // SAFETY: the caller passes null or a live handle.
@@ -153,12 +153,12 @@ pub unsafe extern "C" fn dqlite_node_errmsg(n: *mut dqlite_node) -> *const c_cha
 /// Set the function that connects this node to others. Without one, or with NULL, IP addresses and names of
 /// hosts are reached over TCP; a name is looked up each time.
 ///
-/// The function gets arg untouched and the address as the cluster knows it, a string that is valid during the call.
+/// The function gets arg unchanged and the address as the cluster knows it, a string that is valid during the call.
 /// It must store a connected stream socket, TCP or Unix, and return 0; the socket then belongs to the library. Or it
 /// must return something else and leave nothing open.
 ///
-/// It is called on threads of the library, several calls at a time if need be, until the node is stopped. It may
-/// block, but dqlite_node_stop() may have to wait for it.
+/// It is called on threads of the library, possibly concurrently, until the node is stopped. It may block, but
+/// dqlite_node_stop() may have to wait for it.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_connect_func(
     n: *mut dqlite_node,

@@ -12,11 +12,11 @@ use crate::admin::inspect::inspect;
 use crate::admin::restore::DatabaseFile;
 use crate::base::NodeId;
 
-/// Make a new cluster from SQLite files: the node is its only member, and has these databases.
+/// Create a new cluster from SQLite files: the node is its only member, and has these databases.
 ///
 /// The node must not have been started, and its directory must be empty. Each file becomes the database with the name
-/// at the same place. A file must be a database that nobody uses and nothing is wrong with, with pages of 4096 bytes. It
-/// is copied, and stays as it is.
+/// at the same index. A file must be an intact database that is not in use, with pages of 4096 bytes. It is copied
+/// and left unchanged.
 ///
 /// Then start the node, and add others as usual. On failure the directory has no node, and dqlite_node_errmsg() tells
 /// why.
@@ -46,14 +46,14 @@ pub unsafe extern "C" fn dqlite_node_restore(
     unsafe { with_node(n, restore) }
 }
 
-/// Tell what a node would start with in a data directory, and what it would mend or lose. Nothing changes there.
+/// Tell what a node would start with in a data directory, and what it would repair or lose. Nothing changes there.
 ///
-/// The function gets arg, and two strings for each thing that is found, which live until it returns. The first one is
-/// what the second is about: "log", "database", "member", "repair" for damage that a start mends, "damage" for pages
-/// on disk that stay unreadable, or "error".
+/// The function gets arg, and two strings for each finding, which are valid until it returns. The first is the kind
+/// of finding: "log", "database", "member", "repair" for damage that a start repairs, "damage" for pages on disk that
+/// stay unreadable, or "error".
 ///
-/// Returns DQLITE_ERROR if no node can start, or one runs; then "error" says why. The id is that of the node, or 0 if
-/// it is not known.
+/// Returns DQLITE_ERROR if no node can start, or one is running; then "error" says why. The id is that of the node,
+/// or 0 if it is not known.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_directory_inspect(
     data_dir: *const c_char,

@@ -40,12 +40,12 @@ pub unsafe extern "C" fn dqlite_node_recover(
     unsafe { recover(n, infos.is_null(), n_info, read) }
 }
 
-/// Make the given servers the members of the cluster, for when too many nodes are lost for ever to have a majority.
+/// Make the given servers the members of the cluster, when a majority is permanently lost.
 ///
-/// Stop all nodes first. Call this once, on the node with the newest log, see dqlite_node_describe_last_entry();
-/// then copy its data directory over those of the other nodes in the list. The list replaces the old members
-/// altogether. After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory keeps
-/// what the members were, and tells how to go back as long as no node was started.
+/// Stop all nodes first. Call this once, on the node with the newest log, see dqlite_node_describe_last_entry(); then
+/// copy its data directory over those of the other nodes in the list. The list replaces the old members altogether.
+/// After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory records the
+/// previous members, and how to undo the recovery as long as no node has been started.
 ///
 /// The size of each struct must be set. Returns DQLITE_MISUSE for a list that is empty, names an id or an address
 /// twice, or holds an id of 0, a NULL address or a wrong size, or no voter, and then changes nothing. Whatever goes
@@ -70,7 +70,7 @@ pub(super) unsafe fn member(info: *const dqlite_node_info_ext) -> Result<Member,
     // SAFETY: the caller's contract above.
     unsafe {
         if !is_understood(info) {
-            return Err("a size of 32, or a longer struct with zeros behind that, expected");
+            return Err("a size of 32, or a longer struct with zeros after that, expected");
         }
         let info = &*info;
         let address =
@@ -122,7 +122,7 @@ unsafe fn recover(
 /// Tell which entry is the last one in the node's log: of several nodes, the one with the higher term, or with the
 /// higher index at equal terms, has the newest log. Both are 0 where there is no log.
 ///
-/// The node must not run. The log is loaded for this, so what was damaged may be put aside: see
+/// The node must not be running. The log is loaded for this, so damaged files may be quarantined: see
 /// dqlite_node_set_auto_recovery(). On failure nothing is stored.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_describe_last_entry(
@@ -135,7 +135,7 @@ pub unsafe extern "C" fn dqlite_node_describe_last_entry(
     unsafe {
         with_node(n, |node, _| {
             if !places {
-                let text = "dqlite_node_describe_last_entry(): two places for numbers expected, found NULL";
+                let text = "dqlite_node_describe_last_entry(): two output pointers expected, found NULL";
                 return Err(AdminError::misuse(text));
             }
             let last = node.describe_last_entry()?;

@@ -62,15 +62,15 @@ unsafe fn text<'a>(what: &str, text: *const c_char) -> Result<&'a [u8], String> 
 
 /// Create a server that keeps its files in the directory at path, which must exist when the server is started.
 ///
-/// *server must be destroyed. All functions for servers return 0, or 1 for whatever goes wrong; what that was, the
-/// environment variable LIBDQLITE_TRACE=1 has printed to stderr.
+/// *server must be destroyed. All functions for servers return 0, or 1 on any failure; with the environment variable
+/// LIBDQLITE_TRACE=1 the reason is printed to stderr.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_create(path: *const c_char, server: *mut *mut dqlite_server) -> c_int {
     guarded(ERROR, || {
         // SAFETY: the caller passes null or a string.
         let Ok(path) = (unsafe { text("directory", path) }) else { return ERROR };
         if server.is_null() {
-            refused("a place for the server expected, found NULL".to_owned());
+            refused("an output pointer for the server expected, found NULL".to_owned());
             return ERROR;
         }
         // SAFETY: not null, and the caller passes a place for the handle.
@@ -90,7 +90,7 @@ pub unsafe extern "C" fn dqlite_server_set_address(
     unsafe { run(server, |server| text("address", address).map(|address| server.set_address(address))) }
 }
 
-/// Set whether the first start makes a new cluster. Exactly one server of a cluster must do so.
+/// Set whether the first start creates a new cluster. Exactly one server of a cluster must do so.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_set_auto_bootstrap(server: *mut dqlite_server, on: bool) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -140,17 +140,18 @@ pub unsafe extern "C" fn dqlite_server_set_connect_func(
     unsafe { set(server, |server| server.set_connector(connector(f, arg))) }
 }
 
-/// Start the server: make or join a cluster on the first start, come back to it on later ones.
+/// Start the server: create or join a cluster on the first start, rejoin it on later ones.
 ///
 /// The first start needs an address, and either auto-bootstrap or servers to join. A server that joins becomes a
 /// spare: give it a role with a client, or let the leader's program manage roles. Later starts need nothing but the
-/// directory, and what is set of address, auto-bootstrap and auto-join does not matter any more.
+/// directory, and ignore the address, auto-bootstrap and auto-join settings.
 ///
-/// Two files in the directory, "server-info" and "node-store", hold who the server is and who its cluster is. The
-/// latter is refreshed every 30 seconds, or as often as the environment variable LIBDQLITE_SERVER_REFRESH_MS says.
+/// Two files in the directory, "server-info" and "node-store", hold the server's identity and the cluster's members.
+/// The latter is refreshed every 30 seconds, or as often as the environment variable LIBDQLITE_SERVER_REFRESH_MS
+/// says.
 ///
-/// Blocks until the cluster was found, for 5 seconds at most beside the time that connecting takes. A server that
-/// comes back starts also when its cluster has no leader yet, since it may be the one that is missing.
+/// Blocks until the cluster is found, for at most 5 seconds plus the time to connect. A restarted server starts even
+/// if its cluster has no leader yet, since it may be the one that is missing.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_start(server: *mut dqlite_server) -> c_int {
     // SAFETY: the caller passes null or a live handle.
@@ -179,7 +180,7 @@ pub unsafe extern "C" fn dqlite_server_stop(server: *mut dqlite_server) -> c_int
     unsafe { run(server, ManagedServer::stop) }
 }
 
-/// Free a server and whatever it holds; stops it first if it runs. NULL is allowed.
+/// Free a server and whatever it holds; stops it first if it is running. NULL is allowed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_destroy(server: *mut dqlite_server) {
     if !server.is_null() {

@@ -39,10 +39,10 @@ pub extern "C" fn dqlite_version_number() -> c_int {
     VERSION_NUMBER
 }
 
-/// Make an id for a new node.
+/// Generate an id for a new node.
 ///
-/// The id is drawn from the address and the current time: call this once for each node of a cluster and keep
-/// the result, which the node needs for the rest of its life.
+/// The id is derived from the address and the current time: call this once for each node of a cluster and keep the
+/// result, which the node needs for the rest of its life.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_generate_node_id(address: *const c_char) -> dqlite_node_id {
     guarded(0, || {

@@ -63,10 +63,10 @@ pub fn check(header: Option<&PageFileHeader>, len: u64, table: &PageTable) -> Re
         Some(header) if header.generations.is_empty() => "missing or empty".to_owned(),
         None => "the header of a page file expected, found other bytes".to_owned(),
         Some(PageFileHeader { id, .. }) if *id != table.file_id => {
-            format!("id {:016x} expected, found {id:016x}: it is of another node", table.file_id)
+            format!("id {:016x} expected, found {id:016x}: it belongs to another node", table.file_id)
         }
         Some(PageFileHeader { generations, .. }) if !generations.contains(&table.generation) => format!(
-            "generation {} expected, found {} to {}: it was copied at another moment",
+            "generation {} expected, found {} to {}: it was copied at a different time",
             table.generation,
             generations.start,
             generations.end.saturating_sub(1)

@@ -356,13 +356,13 @@ impl Planner<'_> {
 
     fn put_aside(&mut self, name: &str, why: &str) {
         let to = self.aside_name(name);
-        self.plan.notes.push(format!("{name} put aside as {to}: {why}"));
+        self.plan.notes.push(format!("{name} quarantined as {to}: {why}"));
         self.plan.steps.push(RecoveryStep::Rename { from: name.to_owned(), to });
     }
 
     fn copy_aside(&mut self, file: &SegmentFile, why: &str, is_torn: bool) {
         let (from, to) = (file.name.clone(), self.aside_name(&file.name));
-        self.plan.notes.push(format!("{from} copied to {to} and cut behind its last good batch: {why}"));
+        self.plan.notes.push(format!("{from} copied to {to} and truncated after its last good batch: {why}"));
         self.plan.steps.push(match is_torn {
             true => RecoveryStep::CopyTorn { from, to, used: file.used },
             false => RecoveryStep::Copy { from, to },

@@ -54,7 +54,7 @@ pub fn encode_meta(configuration_index: Index, configuration: &[u8]) -> Vec<u8> 
 /// The defect, C's text first.
 pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), FormatError> {
     let short = |found: usize, wanted: u64| {
-        let text = format!("short read: {found} bytes instead of {wanted}: {name} is cut");
+        let text = format!("short read: {found} bytes instead of {wanted}: {name} is truncated");
         FormatError::new(Class::Io, text)
     };
     let mut reader = Reader::new(bytes);

@@ -381,7 +381,7 @@ impl Core {
                     self.leading = true;
                     self.counters.elections_won += 1;
                     if std::mem::take(&mut self.full) && self.ready {
-                        log::info!("there is room on the disk again: writes are accepted");
+                        log::info!("disk space is available again: writes are accepted");
                         self.databases.set_writable(Ok(()));
                         self.consensus.correct_own_address();
                     }

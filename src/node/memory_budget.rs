@@ -66,9 +66,10 @@ impl Core {
             PageEvent::Released(usage) => self.space.handle_pages(usage),
             PageEvent::Full(text) => {
                 self.space.handle_refused();
-                self.logged_full.warn(&format!("{text}: clients cannot write until there is room"), now);
+                self.logged_full
+                    .warn(&format!("{text}: clients cannot write until disk space is freed"), now);
                 if self.databases.page_store().is_some_and(|store| store.is_full()) {
-                    self.hand_over_for_pages("the page file has no room", now);
+                    self.hand_over_for_pages("the page file has no disk space", now);
                 }
             }
             PageEvent::Damaged => {

@@ -95,7 +95,9 @@ fn load_with<D: SharedDisk>(
             snapshot_time = snapshot_time.saturating_add(1);
             let added = file.add_table(disk, &SnapshotHeader::new(meta.clone(), snapshot_time), databases);
             writer.snapshot_is_table = added.is_ok();
-            added.unwrap_or_else(|text| log::warn!("no snapshot at {}, the log stays: {text}", meta.index));
+            added.unwrap_or_else(|text| {
+                log::warn!("no snapshot at {}, the log is not compacted: {text}", meta.index)
+            });
         }
     }
     Ok(LoadedNode { restored, writer, snapshot_time, page_file })
@@ -146,7 +148,9 @@ fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &P
 
 /// The way back: writes a snapshot as the C library does, in place of those with page tables.
 fn replace_tables<D: SharedDisk>(disk: &mut D, options: &StartOptions) -> Result<(), String> {
-    log::warn!("LIBDQLITE_MEMORY_MIB is 0: the page file is turned into a snapshot that the C library reads");
+    log::warn!(
+        "LIBDQLITE_MEMORY_MIB is 0: the page file is converted to a snapshot that the C library reads"
+    );
     let loaded = loader::load_offline(disk, &options.load).map_err(|error| error.to_string())?;
     loaded.notes.iter().for_each(|note| log::warn!("{note}"));
     let time = loaded.newest_snapshot_time.saturating_add(1);

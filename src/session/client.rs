@@ -205,7 +205,7 @@ impl Client {
             Reply::Servers(servers) => encode_servers(kind, &servers),
             Reply::Opened => {
                 let RequestKind::Open { follower_reads } = kind else {
-                    panic!("opened is no reply to {kind:?}")
+                    panic!("opened is not a reply to {kind:?}")
                 };
                 (self.database, self.follower_reads) = (Some(Statements::default()), follower_reads);
                 Response::Db { id: 0 }.encode()
@@ -226,7 +226,7 @@ impl Client {
 
     fn encode_prepared(&mut self, kind: RequestKind, params: u64, tail: u64) -> Vec<u8> {
         let RequestKind::Prepare { schema, stmt } = kind else {
-            panic!("prepared is no reply to {kind:?}");
+            panic!("prepared is not a reply to {kind:?}");
         };
         let Some(statements) = &mut self.database else {
             // The database was closed while the statement was being prepared.
@@ -254,7 +254,7 @@ fn copied(bytes: &[u8]) -> Result<Vec<u8>, Failure> {
 }
 
 fn encode_servers<'a>(kind: RequestKind, servers: &'a [MemberInfo]) -> Vec<u8> {
-    let RequestKind::Cluster(format) = kind else { panic!("a list of servers is no reply to {kind:?}") };
+    let RequestKind::Cluster(format) = kind else { panic!("a list of servers is not a reply to {kind:?}") };
     let entry = |it: &'a MemberInfo| ServerEntry { id: it.id, address: &it.address, role: it.role };
     Response::Servers { format, servers: servers.iter().map(entry).collect() }.encode()
 }

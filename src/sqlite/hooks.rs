@@ -134,7 +134,7 @@ pub(super) type Function =
 /// # Safety
 /// `context` is the one of a running function.
 unsafe fn fail(context: *mut ffi::sqlite3_context) {
-    let text = "the system gives no random bytes";
+    let text = "cannot get random bytes from the system";
     let text_len = c_int::try_from(text.len()).unwrap_or(0);
     // SAFETY: the caller's contract; SQLite copies the text.
     unsafe { ffi::sqlite3_result_error(context, text.as_ptr().cast(), text_len) };

@@ -130,7 +130,7 @@ impl<D: Disk> Io<D> {
     pub fn set_len(&mut self, name: &str, file: &mut D::File, len: u64) -> Result<(), StorageError> {
         self.check()?;
         let done = self.disk.set_len(file, len);
-        self.sort(done, || format!("cut {name} to {len} bytes"))
+        self.sort(done, || format!("truncate {name} to {len} bytes"))
     }
 
     /// Reserves a file that has `from` bytes up to `len`; on a full disk it keeps those it has.

@@ -115,7 +115,7 @@ impl PageFile {
                     tables.kept.push(Table { name, generation: table.generation, slots });
                 }
                 Err(error) if Some(name) == loaded => return Err(error.text),
-                Err(error) => log::warn!("an older snapshot is of no use: {error}"),
+                Err(error) => log::warn!("an older snapshot is unusable: {error}"),
             }
         }
         if let (Some(header), false) = (read::header(disk).map_err(in_words)?.0, tables.kept.is_empty()) {

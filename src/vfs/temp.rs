@@ -60,7 +60,7 @@ impl Budget {
         let taken = self.on_disk.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
         taken.map(drop).map_err(|used| {
             log::warn!(
-                "temporary files take {used} bytes on disk, {free} are free: no more, a statement fails"
+                "temporary files take {used} bytes on disk, {free} are free: the limit is reached, a statement fails"
             );
             ffi::SQLITE_FULL
         })

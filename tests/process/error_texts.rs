@@ -413,7 +413,7 @@ fn recovering(table: &mut Table) {
             ["dqlite_node_describe_last_entry(): a node that was neither started nor failed expected"];
         table.says(call, node, (2, found), &parts);
         let found = dqlite_node_describe_last_entry(node, &raw mut index, null_mut());
-        let parts = ["dqlite_node_describe_last_entry(): two places for numbers expected, found NULL"];
+        let parts = ["dqlite_node_describe_last_entry(): two output pointers expected, found NULL"];
         table.says(call, node, (2, found), &parts);
         destroy(node);
 
@@ -430,7 +430,7 @@ fn recovering(table: &mut Table) {
         let parts = [
             "raft_recover(): io: '",
             "write cluster-before-recover.yaml: ",
-            "; the members are as they were: mend that and try again",
+            "; the members are as they were: fix that and try again",
         ];
         table.says("node_recover_ext", node, (1, found), &parts);
         destroy(node);
@@ -460,13 +460,12 @@ fn settings(table: &mut Table) {
         refused("node_set_snapshot_params_v2", 2, unknown, "0 or 1 expected as strategy, found 7");
         let odd = dqlite_node_set_block_size(node, 1000);
         refused("node_set_block_size", 1, odd, "a power of two from 512 to 262144 expected, found 1000");
-        refused("node_stop", 2, dqlite_node_stop(node), "a node that runs expected");
-        refused("node_handover", 2, dqlite_node_handover(node), "a node that runs expected");
+        refused("node_stop", 2, dqlite_node_stop(node), "a running node expected");
+        refused("node_handover", 2, dqlite_node_handover(node), "a running node expected");
         destroy(node);
 
         let node = running(place.path());
-        let mut refused =
-            |call, found| table.logs(call, node, (2, found), "a node that does not run expected");
+        let mut refused = |call, found| table.logs(call, node, (2, found), "a stopped node expected");
         refused("node_set_bind_address", dqlite_node_set_bind_address(node, c"@".as_ptr()));
         refused("node_set_connect_func", dqlite_node_set_connect_func(node, None, null_mut()));
         refused("node_set_network_latency", ns(node, 1_000_000));
@@ -480,7 +479,7 @@ fn settings(table: &mut Table) {
         assert_eq!(dqlite_node_stop(node), 0);
         let found = dqlite_node_set_bind_address(node, c"@".as_ptr());
         table.logs("node_set_bind_address", node, (2, found), "a new node expected");
-        table.logs("node_stop", node, (2, dqlite_node_stop(node)), "a node that runs expected");
+        table.logs("node_stop", node, (2, dqlite_node_stop(node)), "a running node expected");
         destroy(node);
     }
 }
@@ -540,7 +539,7 @@ fn servers(table: &mut Table) {
         refused(
             "server_create",
             dqlite_server_create(directory.as_ptr(), null_mut()),
-            "a place for the server",
+            "an output pointer for the server",
         );
         assert_eq!(dqlite_server_create(directory.as_ptr(), &raw mut server), 0);
         refused(
@@ -565,8 +564,8 @@ fn servers(table: &mut Table) {
             dqlite_server_set_auto_join(server, nobody, 1),
             "1 addresses to join expected",
         );
-        refused("server_stop", dqlite_server_stop(server), "stop: a server that runs expected");
-        refused("server_handover", dqlite_server_handover(server), "handover: a server that runs expected");
+        refused("server_stop", dqlite_server_stop(server), "stop: a running server expected");
+        refused("server_handover", dqlite_server_handover(server), "handover: a running server expected");
         refused("server_start", dqlite_server_start(server), "an address expected, none was set");
         assert_eq!(dqlite_server_set_address(server, c"127.0.0.1:x".as_ptr()), 0);
         assert_eq!(dqlite_server_set_auto_bootstrap(server, true), 0);
@@ -606,7 +605,7 @@ fn server_extensions(table: &mut Table) {
     unsafe {
         assert_eq!(dqlite_server_create(path(place.path()).as_ptr(), &raw mut server), 0);
         let mut refused = |call, found, part| table.logs(call, null_mut(), (1, found), part);
-        refused("server_check", dqlite_server_check(server), "check: a server that runs expected");
+        refused("server_check", dqlite_server_check(server), "check: a running server expected");
         let few = "role targets: at least one voter and no negative number expected, found 0 and 3";
         refused("server_set_role_targets", dqlite_server_set_role_targets(server, 0, 3), few);
         let alone = [member(1, c"127.0.0.1:1", 0)];

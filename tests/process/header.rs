@@ -15,7 +15,7 @@ const EXTENSIONS: &str = "\
 /* ---- Extensions ----------------------------------------------------------------------------------------------
  *
  * The functions from here on are those of this library alone: the C library has none of them. A program that must
- * run with either declares them as weak symbols, and looks whether they are there.
+ * run with either declares them as weak symbols, and checks whether they are present.
  */
 
 ";

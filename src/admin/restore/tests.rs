@@ -87,7 +87,7 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
         (&b"no database"[..], "an SQLite file expected"),
         (&good[..99], "whole pages of 4096 bytes expected, found 99 bytes"),
         (&good[..5000], "whole pages of 4096 bytes expected, found 5000 bytes"),
-        (&good[..8192], "3 pages expected, found 2: its end is missing"),
+        (&good[..8192], "3 pages expected, found 2: the file is truncated"),
         (&large_pages, "found 8192 with 0: copy it"),
     ] {
         let error = place.refused(&[place.file("good", &good), place.file("bad", bytes)]);

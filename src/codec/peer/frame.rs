@@ -64,7 +64,7 @@ impl Kind {
                 (matches!(length, 16 | 24), "header of an answer to a request for a vote", "16 or 24 bytes")
             }
             Self::InstallSnapshot => (length >= SNAPSHOT_BYTES, "header of a snapshot", "at least 48 bytes"),
-            Self::TimeoutNow => (length == 24, "header of a call to take over", "24 bytes"),
+            Self::TimeoutNow => (length == 24, "header of a TimeoutNow request", "24 bytes"),
         };
         if fits { Ok(()) } else { Err((field, expected)) }
     }

@@ -169,7 +169,7 @@ fn what_1_18_7_refuses_is_refused_with_what_was_expected_and_found() {
     let text = "header of an answer to a request for a vote: 16 or 24 bytes expected, found 32";
     assert_eq!(refused(&[4, 32]), text);
     assert_eq!(refused(&[5, 40]), "header of a snapshot: at least 48 bytes expected, found 40");
-    assert_eq!(refused(&[6, 16]), "header of a call to take over: 24 bytes expected, found 16");
+    assert_eq!(refused(&[6, 16]), "header of a TimeoutNow request: 24 bytes expected, found 16");
     assert_eq!(refused(&[1, 40, 1, 0, 0, 0, 1]), "number of entries: at most 0, found 1");
     assert_eq!(
         refused(&[1, 56, 1, 0, 0, 0, u64::MAX, 0, 0]),

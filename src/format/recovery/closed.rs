@@ -207,14 +207,16 @@ impl<'a> Planner<'a> {
         if end < file.size {
             if file.tail_zero && segment.is_complete() {
                 let zeros = file.size.saturating_sub(end);
-                self.plan.notes.push(format!("{} cut to {end} bytes: {zeros} zeros behind it", file.name));
+                self.plan
+                    .notes
+                    .push(format!("{} truncated to {end} bytes: {zeros} trailing zeros", file.name));
             } else {
                 self.copy_aside(file, &segment.defect().text, false);
             }
             self.plan.steps.push(RecoveryStep::Cut { name: file.name.clone(), len: end, to });
         } else if file.name != to {
             if let Some(copied) = (!segment.is_complete()).then(|| segment.defect().text) {
-                self.plan.notes.push(format!("{} is called {to} now: {copied}", file.name));
+                self.plan.notes.push(format!("{} was renamed to {to}: {copied}", file.name));
             }
             self.plan.steps.push(RecoveryStep::Rename { from: file.name.clone(), to });
         }

@@ -20,10 +20,10 @@ impl Planner<'_> {
                 }
                 if !self.settings.auto_recovery {
                     let text =
-                        format!("{}; {} follows and has no certain place in the log", why.text, file.name);
+                        format!("{}; {} follows and has no known position in the log", why.text, file.name);
                     return Err(FormatError::new(why.class, text));
                 }
-                self.put_aside(&file.name, &format!("no certain place in the log: {}", why.text));
+                self.put_aside(&file.name, &format!("no known position in the log: {}", why.text));
             } else {
                 self.take_open(file)?;
             }

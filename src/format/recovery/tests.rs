@@ -161,7 +161,7 @@ fn what_follows_a_torn_end_is_put_aside_or_refused_but_never_moved_up() {
         text.starts_with("load open segment open-1: entries batch 2 starting at byte 48: data checksum"),
         "{text}"
     );
-    assert!(text.ends_with("open-2 follows and has no certain place in the log"), "{text}");
+    assert!(text.ends_with("open-2 follows and has no known position in the log"), "{text}");
 }
 
 #[test]

@@ -23,10 +23,10 @@ impl Core {
     fn check_follower_reads(&self, now: Time) -> Result<(), Failure> {
         let role = self.consensus.configuration().get(self.config.consensus.id).map(|server| server.role);
         if self.unavailable().is_some() {
-            return Err(not_leader("this node takes no part any more: its log says why"));
+            return Err(not_leader("this node is unavailable: its log says why"));
         }
         if matches!(role, None | Some(Role::Spare)) {
-            return Err(not_leader("this node is a spare, or no member: it is sent no data"));
+            return Err(not_leader("this node is a spare, or not a member: it receives no data"));
         }
         if self.is_installing() {
             return Err(not_leader("a snapshot is being installed here"));

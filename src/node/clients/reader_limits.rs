@@ -181,7 +181,7 @@ impl Core {
 
     fn stop_dump(&mut self, conn: ConnectionId, held: u64, now: Time) {
         self.readers.stopped += 1;
-        log::warn!("client {}: its dump keeps {} MiB of replaced pages: broken off", conn.0, held >> 20);
+        log::warn!("client {}: its dump keeps {} MiB of replaced pages: aborted", conn.0, held >> 20);
         self.fail_dump(conn, &dump_stopped(), now);
     }
 

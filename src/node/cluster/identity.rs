@@ -88,8 +88,9 @@ impl Core {
         let listed = member.address.clone();
         self.remember_impostor(claim, now);
         Err(format!(
-            "two servers say to be node {id}: the one at {listed}, as the members know it, is heard; the one at {address} is not. It may \
-             have the wrong id for its directory, or be of another cluster that has a node {id} too"
+            "two servers claim node ID {id}: the one at {listed}, the member's listed address, is accepted; \
+             the one at {address} is not. It may have the wrong ID for its directory, or belong to another \
+             cluster that also has a node {id}"
         ))
     }
 

@@ -55,8 +55,8 @@ impl Core {
         if id.0 == 0 || id == self.config.consensus.id {
             let own = self.config.consensus.id;
             return Err(format!(
-                "an id that is neither 0 nor this server's own {own} expected, found {id}: is it of another cluster, or does it have \
-                 the wrong id?"
+                "an id that is neither 0 nor this server's own {own} expected, found {id}: does it belong \
+                 to another cluster, or does it have the wrong id?"
             ));
         }
         if address.len() > ADDRESS_BYTES_MAX {

@@ -31,7 +31,7 @@ impl Core {
                 self.schedule.handle_overtaken();
             }
             Err(text) => {
-                log::warn!("no snapshot at {index}, the log stays: {text}");
+                log::warn!("no snapshot at {index}, the log is not compacted: {text}");
                 self.schedule.handle_ended(None, now);
                 self.counters.snapshots.failed += 1;
             }

@@ -83,8 +83,8 @@ impl Core {
         if over {
             self.end_intake("the term of its leader is over");
         } else if let Some(conn) = conn.filter(|_| silent) {
-            self.end_intake("nothing came any more");
-            self.close_inbound(conn, "a snapshot stands still", now);
+            self.end_intake("no more data arrived");
+            self.close_inbound(conn, "a snapshot transfer has stalled", now);
         }
     }
 
@@ -147,7 +147,7 @@ impl Core {
     /// The connection is closed.
     pub(in crate::node) fn cancel_intake_on(&mut self, conn: ConnectionId) {
         if self.intake_conn() == Some(conn) {
-            self.end_intake("the connection ended before all of it had come");
+            self.end_intake("the connection ended before all of it had arrived");
         }
     }
 
@@ -211,7 +211,7 @@ impl Core {
             self.consensus.handle_tail_lost(next);
             self.consensus.handle_snapshot_installed(Err(text.to_owned()));
         } else {
-            self.consensus.fail(&format!("a snapshot could not be put in place: {text}"));
+            self.consensus.fail(&format!("a snapshot could not be installed: {text}"));
         }
         self.run_until_idle(now);
     }

@@ -25,7 +25,7 @@ impl Core {
                 SpaceStep::Pages => self.databases.page_store().iter().for_each(|it| it.request_release()),
                 SpaceStep::Snapshot(form) => {
                     log::info!(
-                        "disk space is short: writing a snapshot at {}, to cut the log",
+                        "disk space is short: writing a snapshot at {}, to compact the log",
                         self.applied_index()
                     );
                     self.start_snapshot(form);

@@ -70,7 +70,12 @@ fn on_the_disk() {
         world.exec(A, "UPDATE t SET a = 2");
         world.run_write(false);
         let ticket = world.disk.pop_front().expect("work for the disk");
-        world.core.handle_persist_failed(ticket, false, "a thread panicked over the log", world.now);
+        world.core.handle_persist_failed(
+            ticket,
+            false,
+            "a thread panicked while it accessed the log",
+            world.now,
+        );
         world.collect();
     });
     assert!(!text.is_empty());

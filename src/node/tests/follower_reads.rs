@@ -364,7 +364,7 @@ fn a_leader_that_is_replaced_closes_what_was_opened_on_it_and_opens_it_anew_for_
 #[test]
 fn spares_and_nodes_that_have_heard_nothing_serve_nobody() {
     let mut world = World::following(Role::Spare);
-    let refused = "failure 10250 not leader, and this node is a spare, or no member: it is sent no data";
+    let refused = "failure 10250 not leader, and this node is a spare, or not a member: it receives no data";
     assert_eq!(world.open_with(A, b"test", OPEN_FOLLOWER_READS), [refused]);
     let mut world = World::cut_off(Role::Voter);
     let refused = "failure 10250 not leader, and this node has not caught up with a leader since it started";

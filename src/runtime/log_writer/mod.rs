@@ -134,7 +134,7 @@ pub fn perform<D: Disk>(
 
 /// Report for work that was refused.
 fn refused(work: &DiskWork) -> Option<DiskDone> {
-    let text = "a thread panicked over the log".to_owned();
+    let text = "a thread panicked while it accessed the log".to_owned();
     Some(match work {
         DiskWork::Persist { ticket, .. } => DiskDone::Failed { ticket: *ticket, no_space: false, text },
         DiskWork::Install { .. } => DiskDone::NotInstalled { text },
@@ -199,7 +199,7 @@ impl<D: Disk> LogWriter<D> {
             return None;
         }
         let mut preparation = self.writer.take_preparation().unwrap_or_else(|error| {
-            log::debug!("no segment prepared ahead: {error}");
+            log::debug!("no segment preallocated: {error}");
             None
         })?;
         if self.batch.recent.take_were_large() {
@@ -211,7 +211,7 @@ impl<D: Disk> LogWriter<D> {
     /// Takes a preparation back.
     pub fn give_back(&mut self, preparation: Preparation<D::File>, outcome: Result<(), StorageError>) {
         if let Err(error) = self.writer.give_back(preparation, outcome) {
-            log::debug!("no segment prepared ahead: {error}");
+            log::debug!("no segment preallocated: {error}");
         }
     }
 
@@ -419,7 +419,7 @@ mod tests {
             }
         };
         run(&shared_writer, &work, &requester, report);
-        let expected = ["1 failed", "2 failed", "3 failed", "a thread panicked over the log"];
+        let expected = ["1 failed", "2 failed", "3 failed", "a thread panicked while it accessed the log"];
         assert_eq!(reports.into_inner(), expected);
     }
 }

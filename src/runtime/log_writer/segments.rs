@@ -157,7 +157,7 @@ pub fn prepare<D: Disk + Clone>(
             }
         };
         if let Err(error) = &outcome {
-            log::debug!("no segment prepared ahead: {error}");
+            log::debug!("no segment preallocated: {error}");
         }
         shared_writer.give_back(preparation, outcome);
     }

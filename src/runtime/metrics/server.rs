@@ -84,7 +84,7 @@ impl Registration {
             endpoints.insert(text.clone(), endpoint);
         }
         let Some(endpoint) = endpoints.get(&text) else {
-            return Err("no thread tells the figures".to_owned());
+            return Err("no thread collects the metrics".to_owned());
         };
         let mut sources = lock(&endpoint.shared.sources);
         let number = sources.last_key_value().map_or(1, |(last, _)| last + 1);
@@ -120,7 +120,7 @@ impl Endpoint {
         let listener = Listener::bind(text).map_err(|error| error.to_string())?;
         listener.listen()?;
         let address = listener.ip_address();
-        Self::spawn(listener, address).map_err(|error| format!("no thread tells the figures: {error}"))
+        Self::spawn(listener, address).map_err(|error| format!("no thread collects the metrics: {error}"))
     }
 
     fn spawn(listener: Listener, address: Option<SocketAddr>) -> io::Result<Self> {

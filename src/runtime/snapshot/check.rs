@@ -86,7 +86,7 @@ fn damage<P>(found: &SnapshotDatabase<P>, read: &ReadPage<'_, P>) -> Result<Opti
     match checked {
         Ok(0) => {}
         Ok(unused) => {
-            log::warn!("{unused} pages of database '{}' have no use", String::from_utf8_lossy(&found.name))
+            log::warn!("{unused} pages of database '{}' are unused", String::from_utf8_lossy(&found.name))
         }
         Err(text) if is_explained => log::warn!("{text}; its schema names a wrong root page"),
         Err(text) => return Ok(Some(text)),

@@ -269,7 +269,7 @@ mod tests {
         intake.push(bytes[..100].to_vec());
         drop(intake);
         let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err();
-        assert!(text.contains("bytes more expected, none came"), "{text}");
+        assert!(text.contains("more bytes expected, none arrived"), "{text}");
         assert_eq!(disk.clone().list().unwrap(), []);
     }
 

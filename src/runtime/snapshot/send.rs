@@ -136,8 +136,9 @@ fn send<D: Disk + Clone>(
     log::info!("node {} gets the snapshot at {}: {bytes} bytes", job.to, source.meta.index);
     if bytes > PEER_PAYLOAD_BYTES_MAX {
         log::warn!(
-            "the snapshot for node {} has {bytes} bytes: the C library 1.18.7 closes the connection at more than \
-             {PEER_PAYLOAD_BYTES_MAX}, and such a node cannot be brought up to date; other releases take it",
+            "the snapshot for node {} has {bytes} bytes: the C library 1.18.7 closes the connection at more \
+             than {PEER_PAYLOAD_BYTES_MAX}, and such a node cannot be brought up to date; other releases \
+             accept it",
             job.to
         );
     }
@@ -152,7 +153,7 @@ fn send<D: Disk + Clone>(
     let failed = |sent: u64, error: io::Error| {
         let why = match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                format!("nothing was taken for {patience:?}")
+                format!("the peer read nothing for {patience:?}")
             }
             _ => error.to_string(),
         };
@@ -177,7 +178,7 @@ fn send<D: Disk + Clone>(
             return Ok(bytes);
         }
         if end.is_over() {
-            return Err("nobody wants it any more".to_owned().into());
+            return Err("it is no longer needed".to_owned().into());
         }
         chunk.truncate(len);
         sent += len as u64;
@@ -306,7 +307,7 @@ mod tests {
 
         let (near, _far) = pair();
         let text = run(&disk, &job(), near, &end, SHORT).unwrap_err().text;
-        assert!(text.ends_with("of 3000000 bytes: nothing was taken for 50ms"), "{text}");
+        assert!(text.ends_with("of 3000000 bytes: the peer read nothing for 50ms"), "{text}");
 
         let small = directory(&[7; 100]);
         let (near, mut far) = pair();

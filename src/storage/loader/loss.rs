@@ -13,7 +13,7 @@ use crate::format::names::lacking_name;
 use crate::format::recovery::{Listing, LogPlan, Loss, RecoveryStep};
 
 /// Advice where no other node has the entries.
-const ADVICE_ALONE: &str = "restore the directory, or accept the loss: dqlite_node_recover_ext() with this server goes on without them";
+const ADVICE_ALONE: &str = "restore the directory, or accept the loss: dqlite_node_recover_ext() with this server continues without them";
 
 /// Advice where the lost entries may have added other voters. A recovery would split their cluster.
 const ADVICE_UNSURE: &str = "if there are other voters, replace this node; only if there are none, restore it or call dqlite_node_recover_ext()";

@@ -29,7 +29,7 @@ pub(super) fn put_snapshots_aside(
             plan.steps.push(RecoveryStep::Rename { from: name, to });
         }
         let older = "the state was rebuilt from an older snapshot and the log";
-        plan.notes.push(format!("{} put aside: {error}; {older}", files.data));
+        plan.notes.push(format!("{} quarantined: {error}; {older}", files.data));
     }
 }
 

@@ -50,7 +50,7 @@ impl Access {
             && let Err(error) = release()
         {
             // The slots are used again all the same.
-            log::debug!("page file: the room of free slots stays taken: {error}");
+            log::debug!("page file: the disk space of free slots is not released: {error}");
         }
     }
 }

@@ -60,7 +60,7 @@ impl<D: Disk> DirectoryWriter<D> {
         }
         if next != self.next_index || (self.closed.is_empty() && next != self.snapshot_index.next()) {
             let text = format!(
-                "begin: a log up to {} behind a snapshot at {} expected, segments up to {} found",
+                "begin: a log up to {} after a snapshot at {} expected, segments up to {} found",
                 self.next_index.prev(),
                 self.snapshot_index,
                 next.prev()

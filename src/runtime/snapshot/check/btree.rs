@@ -120,7 +120,7 @@ impl<P> Walk<'_, P> {
             return Err(unlike(by, "a page of the database", no));
         };
         if std::mem::replace(used, true) || no == self.pending {
-            return Err(unlike(by, "a page without another use", no));
+            return Err(unlike(by, "a page not used elsewhere", no));
         }
         if self.has_map && no > 1 {
             let map = self.map_page(no);
@@ -220,11 +220,7 @@ impl<P> Walk<'_, P> {
         };
         let pointers = begin + if is_leaf { 8 } else { 12 };
         if pointers + 2 * count > content {
-            return Err(unlike(
-                no,
-                "cells behind their pointers",
-                format_args!("{count} cells at {content}"),
-            ));
+            return Err(unlike(no, "cells after their pointers", format_args!("{count} cells at {content}")));
         }
         let mut node = Node { is_table, children: Vec::new(), rowids: Vec::new() };
         let mut spans = Vec::with_capacity(count);

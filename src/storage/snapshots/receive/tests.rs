@@ -74,8 +74,8 @@ fn a_connection_that_ends_early_or_brings_nonsense_leaves_nothing() {
     let mut too_many = good.clone();
     too_many[8] = 3;
     let cases = [
-        (&good[..good.len() - 1], "1 bytes more expected, none came"),
-        (&good[..0], "bytes more expected, none came"),
+        (&good[..good.len() - 1], "1 more bytes expected, none arrived"),
+        (&good[..0], "more bytes expected, none arrived"),
         (&of_another_format[..], "format: 1 expected, found 7"),
         (&too_many[..], "bytes expected"),
     ];
