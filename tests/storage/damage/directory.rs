@@ -183,7 +183,6 @@ impl Directory {
         self.database.apply_pages(pages.collect()).unwrap();
         let (configuration, configuration_index) = (voters(self.voters), self.configuration_index);
         let job = SnapshotJob {
-            form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             meta: SnapshotMeta { index, term: self.term, configuration, configuration_index },
             form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             databases: vec![(b"test".to_vec(), self.database.pin(View::Committed))],
