@@ -42,8 +42,10 @@ pub enum SpaceStep {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Situation {
     pub data: DataSize,
-    /// A snapshot may begin, and would cover more than the newest one.
+    /// A snapshot may begin.
     pub may_snapshot: bool,
+    /// It would cover more than the newest one.
+    pub has_news: bool,
     /// The pause after a failed snapshot has not ended.
     pub is_resting: bool,
 }
@@ -269,10 +271,14 @@ impl DiskSpace {
         };
         // Writers would use up the space during the pause.
         let is_promising = |form| failed.is_some_and(|it| holdings.fits_better(form, it.usable, it.cost));
-        let is_allowed = |form: &_| !situation.is_resting || (holdings.fits(*form) && is_promising(*form));
+        let is_allowed = |form| !situation.is_resting || (holdings.fits(form) && is_promising(form));
+        // At the same entry only a page table in place of all pages frees anything.
+        let is_useful =
+            |form: &_| situation.has_news || (*form == SnapshotForm::Table && holdings.files.snapshot > 0);
+        let form = form.filter(is_useful);
         self.is_exhausted |= round.cause == Cause::Refusal && (form.is_none() || failed.is_some());
         self.ends_readers |= self.is_exhausted;
-        match form.filter(|form| situation.may_snapshot && is_allowed(form)) {
+        match form.filter(|form| situation.may_snapshot && is_allowed(*form)) {
             Some(form) if round.is_blind || holdings.allowance(form) == 0 => {
                 let request = SpaceRequest { wanted: 0, unreserves: true };
                 self.take(round, Stage::Unreserving(form), SpaceStep::Files(request));

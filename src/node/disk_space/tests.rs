@@ -12,6 +12,7 @@ struct Fixed {
     files: FileUsage,
     pages: PageUsage,
     data: DataSize,
+    has_news: bool,
     is_resting: bool,
     requests: Vec<SpaceRequest>,
 }
@@ -25,7 +26,8 @@ impl Fixed {
         }
         let files = FileUsage { free: free * MIB, segment: 8 * MIB, ..FileUsage::default() };
         let (pages, data) = (PageUsage::default(), DataSize { bytes: data * MIB, databases: 1 });
-        let mut fixed = Self { space, files, pages, data, is_resting: false, requests: Vec::new() };
+        let mut fixed =
+            Self { space, files, pages, data, has_news: true, is_resting: false, requests: Vec::new() };
         assert_eq!(fixed.run(), None, "there is no log yet");
         fixed
     }
@@ -39,7 +41,12 @@ impl Fixed {
                     self.requests.push(request);
                     self.space.handle_files(
                         self.files,
-                        Situation { data: self.data, may_snapshot: true, is_resting: self.is_resting },
+                        Situation {
+                            data: self.data,
+                            may_snapshot: true,
+                            has_news: self.has_news,
+                            is_resting: self.is_resting,
+                        },
                     );
                 }
                 SpaceStep::Pages => self.space.handle_pages(self.pages),
@@ -183,4 +190,14 @@ fn a_snapshot_that_seems_to_fit_and_fails_is_not_repeated_before_its_pause_has_e
     node.space.handle_snapshot_ended(false);
     node.is_resting = true;
     assert_eq!((node.run(), node.refuse(), node.space.holds_writers()), (None, None, false));
+}
+
+#[test]
+fn without_new_entries_a_page_table_replaces_the_snapshot_once_and_then_readers_end() {
+    let mut node = Fixed::new(100, 4, true);
+    (node.files.snapshot, node.files.straddling, node.has_news) = (100 * MIB, 8 * MIB, false);
+    assert_eq!((node.refuse(), node.space.take_ends_readers()), (Some(Table), false));
+    node.space.handle_snapshot_ended(true);
+    node.files.snapshot = 0;
+    assert_eq!((node.run(), node.refuse(), node.space.take_ends_readers()), (None, None, true));
 }

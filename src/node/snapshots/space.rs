@@ -9,9 +9,10 @@ impl Core {
     /// The log writer has freed what it was asked to, and measured.
     pub fn handle_file_usage(&mut self, files: FileUsage, now: Time) {
         let (index, term) = self.applied;
-        let may_snapshot = self.may_begin_snapshot() && self.schedule.is_useful(index, term, false);
+        let may_snapshot = self.may_begin_snapshot() && self.schedule.is_useful(index, term, true);
+        let has_news = index > self.schedule.covered();
         let (data, is_resting) = (self.databases.size(), self.schedule.is_resting(now));
-        self.space.handle_files(files, Situation { data, may_snapshot, is_resting });
+        self.space.handle_files(files, Situation { data, may_snapshot, has_news, is_resting });
         // At once: a snapshot may begin now, but perhaps not after the next entry.
         self.follow_disk_space();
         self.resume_replay(now);
