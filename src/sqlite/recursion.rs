@@ -71,12 +71,15 @@ struct Call {
 thread_local! {
     /// The address below which SQLite must not begin anything more; 0 where the stack is unknown.
     static STACK_FLOOR: Cell<usize> = const { Cell::new(0) };
+    /// The address below which a running statement is ended.
+    static STACK_END: Cell<usize> = const { Cell::new(0) };
     static CALL: RefCell<Call> = RefCell::default();
 }
 
 /// Sets the stack size of the calling thread, which has hardly begun.
 pub fn set_stack(bytes: usize) {
     STACK_FLOOR.set(stack_address().saturating_sub(bytes.min(SQL_STACK_COMPILING_MAX)));
+    STACK_END.set(stack_address().saturating_sub(bytes / 4 * 3));
 }
 
 impl Conn {
@@ -162,6 +165,10 @@ impl Conn {
 /// Whether the running statement may go on. The progress handler calls this. `relax` is called with the connection
 /// once its handler need not be eager any more.
 pub(super) fn handle_progress(relax: impl FnOnce(*mut ffi::sqlite3)) -> bool {
+    // A virtual table may recurse over rows that a client wrote, and begin no statement meanwhile.
+    if stack_address() < STACK_END.get() {
+        return check_stack();
+    }
     // SAFETY: a connection is named only while this thread steps it; the name ends with a NUL.
     let writes = |db: &mut NonNull<_>| unsafe {
         ffi::sqlite3_txn_state(db.as_ptr(), MAIN.as_ptr()) == ffi::SQLITE_TXN_WRITE

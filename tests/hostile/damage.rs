@@ -1,6 +1,7 @@
 //! Clients that damage their own database.
 
 use dqlite::base::Role;
+use dqlite::codec::client::Param;
 use dqlite::node::snapshots::policy::SnapshotPolicy;
 
 use crate::Alone;
@@ -99,4 +100,27 @@ fn nodes_join_and_start_with_damaged_databases() {
     }
     assert_eq!(leader.query("SELECT count(*) FROM t", &[]).integer(), rows);
     alone.assert_no_panic();
+}
+
+#[test]
+fn a_full_text_index_that_is_a_long_chain_does_not_overflow_the_stack() {
+    let host = Host::start();
+    let mut client = host.client("test");
+    // Each node of the index is one level higher than the one that it points to. Both numbers are varints of 3 bytes.
+    let node = |height: u32| -> Vec<u8> {
+        let varint =
+            |n: u32| [n & 127 | 128, n >> 7 & 127 | 128, n >> 14].map(|it| u8::try_from(it).unwrap());
+        [varint(height), varint(height - 1)].concat()
+    };
+    let nodes: Vec<u8> = (1..=600_001).flat_map(node).collect();
+    client.exec("CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES('a'); BEGIN", &[]).ok();
+    let fill = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 600000) \
+                INSERT INTO f_segments SELECT i, substr(?, 6 * i - 5, 6) FROM n";
+    client.exec(fill, &[Param::Blob(&nodes)]).ok();
+    let root =
+        "UPDATE f_segdir SET start_block = 1, leaves_end_block = 1, end_block = 600000, root = substr(?, -6)";
+    client.exec(root, &[Param::Blob(&nodes)]).ok();
+    let (_, text) = client.query("SELECT * FROM f WHERE f MATCH 'a'", &[]).failure();
+    assert!(text.contains("nested too deeply"), "{text}");
+    host.end();
 }
