@@ -11,6 +11,7 @@ use std::thread;
 
 use anyhow::{Context, bail, ensure};
 use rusqlite::backup::{Backup, StepResult};
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
 
 /// The size of pages in every database of a cluster.
@@ -50,10 +51,19 @@ pub fn has_schema(path: &Path) -> anyhow::Result<bool> {
     query(path, OpenFlags::SQLITE_OPEN_READ_ONLY, "SELECT EXISTS (SELECT * FROM sqlite_schema)")
 }
 
+/// Opens a file whose schema a client may have written. Its CHECK constraints are not run, and no part of it can
+/// exchange addresses of this process with `fts3_tokenizer`.
+fn open(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
+    let database = Connection::open_with_flags(path, flags)?;
+    database.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FTS3_TOKENIZER, false)?;
+    database.pragma_update(None, "ignore_check_constraints", true)?;
+    Ok(database)
+}
+
 /// The one value of a statement that needs no more of the schema than SQLite can read.
 fn query<T: rusqlite::types::FromSql + Send>(path: &Path, flags: OpenFlags, sql: &str) -> anyhow::Result<T> {
     with_deep_stack(&|| {
-        let database = Connection::open_with_flags(path, flags)?;
+        let database = open(path, flags)?;
         // This reads the header alone. A writable schema would also hide that the file's end is missing.
         database.pragma_query_value(None, "schema_version", |_| Ok(()))?;
         database.pragma_update(None, "writable_schema", true)?;
@@ -73,7 +83,7 @@ pub fn find_damage(path: &Path) -> anyhow::Result<Option<String>> {
     let found = std::fs::metadata(path).with_context(|| place.to_string())?;
     ensure!(found.is_file() && found.len() > 0, "{place}: an SQLite database expected");
     with_deep_stack(&|| {
-        let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
+        let database = open(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
             .with_context(|| format!("{place}: cannot copy it"))?;
         // SAFETY: the connection is open, and only this thread uses it.
         unsafe { ffi::sqlite3_limit(database.handle(), ffi::SQLITE_LIMIT_VDBE_OP, CHECK_INSTRUCTIONS_MAX) };
@@ -99,8 +109,7 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     let place = from.display();
     let failed = || format!("{place}: cannot copy it");
     with_deep_stack(&|| {
-        let source =
-            Connection::open_with_flags(from, OpenFlags::SQLITE_OPEN_READ_WRITE).with_context(failed)?;
+        let source = open(from, OpenFlags::SQLITE_OPEN_READ_WRITE).with_context(failed)?;
         // SQLite knows the page size only after it has read the header.
         source.pragma_query_value(None, "schema_version", |_| Ok(())).with_context(failed)?;
         let page_bytes: u32 = source.pragma_query_value(None, "page_size", |row| row.get(0))?;

@@ -19,6 +19,7 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
         ("shared", "rootpage = 3"),
         ("constraint", "sql = 'CREATE TABLE t(a CHECK(a < 0))'"),
         ("nested", &nested),
+        ("tokenizer", "sql = 'CREATE TABLE t(a CHECK(fts3_tokenizer(''unknown'')))'"),
     ];
     for (name, edit) in edits {
         let script = format!(
@@ -29,14 +30,18 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
     }
     let [one, all, data] = ["one", "all", "data"].map(|name| place.path().join(name));
     stdout(&on(&node, "backup", &["syntax", one.to_str().unwrap()]));
-    assert_eq!(stdout(&on(&node, "backup", &["--all", all.to_str().unwrap()])), "6 databases\n");
+    assert_eq!(stdout(&on(&node, "backup", &["--all", all.to_str().unwrap()])), "7 databases\n");
     let output =
         run(&["restore", "--new", data.to_str().unwrap(), "--address", &address(), all.to_str().unwrap()]);
-    assert!(stdout(&output).starts_with("6 databases"));
+    assert!(stdout(&output).starts_with("7 databases"));
     let warnings = stderr(&output);
     for (name, is_named) in [("syntax", true), ("beyond", true), ("shared", true), ("app", false)] {
         assert_eq!(warnings.contains(&format!("{name}: the database is damaged")), is_named, "{warnings}");
     }
+    assert!(
+        !warnings.contains("tokenizer") && !warnings.contains("constraint"),
+        "a CHECK has run: {warnings}"
+    );
     let restored = Node::start(&data, &[]);
     assert_eq!(sql(&restored, "SELECT a FROM t"), "a\n7\n");
     let repair =
