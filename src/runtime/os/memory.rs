@@ -19,14 +19,19 @@ static PAUSE: Condvar = Condvar::new();
 
 /// Called by a thread that dropped a large value. If enough pages were freed since the last time, one such
 /// thread returns them to the system. Then it pauses and looks again, for all calls that came meanwhile;
-/// those return at once.
+/// those return at once. A last pass returns what the end of such a burst has freed, however little.
 pub fn after_a_drop() {
     let mut at_work = lock(&AT_WORK);
     let process = std::process::id();
     if *at_work == process {
         return;
     }
-    while page_pool::freed() >= RECLAIM_BYTES {
+    let mut was_much = false;
+    loop {
+        let is_much = page_pool::freed() >= RECLAIM_BYTES;
+        if !std::mem::replace(&mut was_much, is_much) && !is_much {
+            break;
+        }
         *at_work = process;
         drop(at_work);
         page_pool::empty();
