@@ -168,7 +168,9 @@ impl<'a> Planner<'a> {
         }
         // It was whole and durable when it got its name. Only a segment of C is loaded by C's rule, which
         // drops the end of the log without a word.
-        let is_of_c = segment.is_of_c() || segment.file.size == 0 && !self.has_marks();
+        // So is one in a log without marks that is empty, or held only the first configuration.
+        let is_of_c =
+            segment.is_of_c() || (segment.file.size == 0 || segment.last == Index(1)) && !self.has_marks();
         let damaged = usable < segment.promised() && !is_of_c;
         if !(newest || damaged) || !self.settings.auto_recovery || segment.file.malformed() {
             return Err(defect);
