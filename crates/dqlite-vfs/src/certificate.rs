@@ -36,7 +36,7 @@ impl Certificate {
             Self { cert: Some(cert), key: Some(key), ca } => {
                 Files { cert: cert.clone(), key: key.clone(), ca: ca.as_ref().unwrap_or(cert).clone() }
             }
-            Self { cert: None, .. } => return Err("key=FILE requires cert=FILE".to_owned()),
+            Self { cert: None, .. } => return Err("key=FILE or ca=FILE requires cert=FILE".to_owned()),
             Self { key: None, .. } => return Err("cert=FILE requires key=FILE".to_owned()),
         };
         // A program's output is its own: where changed files cannot be used, the next refusal of a server tells.
@@ -53,9 +53,9 @@ mod tests {
     fn what_is_missing_is_named() {
         let file = |name: &str| Some(name.into());
         for (certificate, missing) in [
-            (Certificate { cert: file("a"), ..Default::default() }, "key=FILE expected"),
-            (Certificate { key: file("a"), ..Default::default() }, "cert=FILE expected"),
-            (Certificate { ca: file("a"), ..Default::default() }, "cert=FILE expected"),
+            (Certificate { cert: file("a"), ..Default::default() }, "requires key=FILE"),
+            (Certificate { key: file("a"), ..Default::default() }, "requires cert=FILE"),
+            (Certificate { ca: file("a"), ..Default::default() }, "requires cert=FILE"),
             (Certificate { cert: file("/none.crt"), key: file("/none.key"), ca: None }, "/none.crt"),
         ] {
             let Err(error) = certificate.connector() else { panic!("{certificate:?}") };
