@@ -159,7 +159,7 @@ impl Consensus {
     }
 
     /// Handles a valid append of the accepted leader.
-    fn take_append(&mut self, from: NodeId, append: AppendEntries, features: u64) {
+    fn take_append(&mut self, from: NodeId, mut append: AppendEntries, features: u64) {
         if append.prev_index.0 >= LABELS_FROM {
             self.follow(from, append.term);
             self.answer_label(from, append.prev_index.0, features);
@@ -179,6 +179,7 @@ impl Consensus {
             self.refuse_append(from, append.prev_index.0);
             return;
         }
+        self.skip_committed(&mut append);
         let mut message = raft_message(MessageType::MsgAppend, from, self.config.id, append.term);
         message.index = append.prev_index.0;
         message.log_term = append.prev_term.0;
@@ -199,6 +200,18 @@ impl Consensus {
                 raw.mut_store().clear_staged();
             }
         });
+    }
+
+    /// Makes an append that spans the commit index begin there. raft-rs would ignore all its entries.
+    fn skip_committed(&self, append: &mut AppendEntries) {
+        let Some(raw) = &self.raw else { return };
+        let committed = Index(raw.raft.raft_log.committed);
+        let Some(position) = append.entries.iter().position(|entry| entry.index == committed) else { return };
+        if position + 1 < append.entries.len()
+            && let Some(last) = append.entries.drain(..=position).next_back()
+        {
+            (append.prev_index, append.prev_term) = (last.index, last.term);
+        }
     }
 
     /// Whether `from` may lead `term` as far as is known here. A term has two leaders only when the first

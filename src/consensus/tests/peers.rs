@@ -128,3 +128,16 @@ fn a_server_that_has_lost_entries_helps_nobody_to_lead_who_lacks_them_and_does_n
     node.wait(5 * ELECTION);
     assert!(!node.sent_to(2).is_empty(), "it has everything again, and asks for votes");
 }
+
+/// A C leader that has no answer yet repeats its append, with more entries each time.
+#[test]
+fn an_append_that_begins_below_the_commit_index_adds_its_new_entries() {
+    let mut node = follower();
+    let entries: Vec<Entry> =
+        (3..=6).map(|index| entry(index, 2, EntryKind::Command, bytes(index))).collect();
+    node.receive(2, append(2, (2, 2), 3, &entries[..2]));
+    node.receive(2, append(2, (2, 2), 5, &entries));
+    node.persist_all();
+    assert_eq!(node.stored.last(), 6);
+    assert_eq!(node.sent_to(2), [exact(2, 0, 4), exact(2, 0, 6)]);
+}
