@@ -2,7 +2,7 @@
 #
 #   make check              everything that has to pass before a change goes in; ends with each part's result and time
 #   make test               of it the Rust tests; newest-sqlite-test, ffi-test, install-test, package-test, program-test, release-test,
-#                           go-test, crash-test, interop-test are the rest
+#                           operator-test, go-test, crash-test, interop-test are the rest
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
 #   make header             write dqlite.h and cowsql.h in include/ anew from src/ffi and cbindgen.toml
@@ -12,12 +12,13 @@
 #   make soak               what takes hours: mixed clusters and Debian's programs in every assignment, go-dqlite's suites in full and with
 #                           the race detector, histories of clusters under faults, random sessions beside the C library; in parts: soak-programs,
 #                           soak-incus, soak-go, soak-race, soak-cluster (ROWS=4 for some of its rows), soak-histories (EPISODES=240), soak-sessions,
-#                           soak-packages, soak-arm64, soak-vfs, soak-large
+#                           soak-packages, soak-arm64, soak-vfs, soak-large, soak-operator
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
 
 .PHONY: header check fmt clippy library-clippy program-clippy fuzz-clippy doc library-doc program-doc deny lint \
-	test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test go-test crash-test interop-test \
+	test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test operator-test go-test crash-test \
+	interop-test soak-operator \
 	large-test format-test message-test arm64-test soak soak-programs soak-incus soak-go soak-race soak-cluster soak-histories \
 	soak-sessions soak-packages soak-arm64 soak-vfs soak-large bench failover program-crates demo demo-programs
 
@@ -30,7 +31,7 @@ check: deps
 	@PROFILE=dev MAKE='$(MAKE)' tools/check shared vfs \
 		then 'fmt library-clippy library-doc test' \
 		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
-		'deny lint go-test interop-test'
+		'deny lint go-test interop-test operator-test'
 
 PROGRAM_CRATES := -p dqlite-node -p dqlite-wire
 
@@ -113,6 +114,18 @@ release-test: shared vfs
 	$(PROGRAM_CARGO) build --locked -p dqlite-node
 	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
 
+# What operators do to a cluster, in random order: for a minute, and for an hour with upgrades from the last release.
+OPERATOR = tests/system/operator/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+operator-test: shared
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
+	$(OPERATOR) --seconds 60
+
+LAST_RELEASE := bd4d8c1
+soak-operator: shared
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
+	earlier=$$(PROFILE='$(PROFILE)' tools/build-commit $(LAST_RELEASE) programs) && \
+		$(OPERATOR) --seconds 3600 --seeds 10000 --steps 30 $${earlier:+--earlier "$$earlier"}
+
 # Python's own tests of its sqlite3 module, and SQLAlchemy's of its dialect, each database in a cluster; programs of other languages; PowerDNS and
 # Trac, and leaders killed under them; the same for a minute under small programs; Debian's programs beside dqlite-node.
 soak-vfs: shared vfs
@@ -175,7 +188,8 @@ message-test:
 arm64-test:
 	@MAKE='$(MAKE)' tests/system/arm64 --short
 
-soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large
+soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
+	soak-operator
 
 # The packages as they are given out, in three releases of Debian.
 soak-packages: deb
