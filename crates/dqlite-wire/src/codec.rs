@@ -67,6 +67,7 @@ pub struct Encoder {
     bytes: Vec<u8>,
     kind: u8,
     schema: u8,
+    is_out_of_memory: bool,
 }
 
 impl Encoder {
@@ -75,7 +76,7 @@ impl Encoder {
     }
 
     pub fn with_schema(kind: u8, schema: u8) -> Self {
-        Self { bytes: vec![0; WORD], kind, schema }
+        Self { bytes: vec![0; WORD], kind, schema, is_out_of_memory: false }
     }
 
     pub fn u32(mut self, value: u32) -> Self {
@@ -89,8 +90,12 @@ impl Encoder {
     }
 
     /// Appends a text, which ends at its first NUL for the server.
-    pub fn text(mut self, text: &str) -> Self {
-        self.bytes.extend(text.as_bytes());
+    pub fn text(mut self, text: impl AsRef<[u8]>) -> Self {
+        let text = text.as_ref();
+        if self.bytes.try_reserve(text.len() + WORD).is_err() {
+            return Self { is_out_of_memory: true, ..self };
+        }
+        self.bytes.extend_from_slice(text);
         self.bytes.push(0);
         self.bytes.resize(self.bytes.len().next_multiple_of(WORD), 0);
         self
@@ -108,8 +113,11 @@ impl Encoder {
         self
     }
 
-    /// The message; `None` if it is longer than a header can say.
+    /// The message; `None` if it is longer than a header can say, or than the memory.
     pub fn finish(mut self) -> Option<Vec<u8>> {
+        if self.is_out_of_memory {
+            return None;
+        }
         let words = u32::try_from(self.bytes.len().saturating_sub(WORD) / WORD).ok()?;
         self.bytes.splice(..WORD, Header { words, kind: self.kind, schema: self.schema, extra: 0 }.encode());
         Some(self.bytes)
@@ -180,7 +188,7 @@ impl<'a> Decoder<'a> {
                 Value::Integer(self.u64(WHAT)?.cast_signed())
             }
             value::FLOAT => Value::Float(f64::from_bits(self.u64(WHAT)?)),
-            value::TEXT => Value::Text(self.text(WHAT)?.to_vec()),
+            value::TEXT | value::ISO8601 => Value::Text(self.text(WHAT)?.to_vec()),
             value::BLOB => {
                 let length = self.count(WHAT, 1)?;
                 let padded = self.take(WHAT, length.next_multiple_of(WORD))?;
@@ -190,11 +198,6 @@ impl<'a> Decoder<'a> {
                 self.u64(WHAT)?;
                 Value::Null
             }
-            // A date as text. The C library sends NULL as an empty one.
-            value::ISO8601 => match self.text(WHAT)? {
-                b"" => Value::Null,
-                text => Value::Text(text.to_vec()),
-            },
             other => return Err(format!("type of a value: 1 to 5 or 9 to 11 expected, found {other}")),
         })
     }

@@ -1,7 +1,10 @@
 //! A connection to one server: requests and their answers, one after the other.
 
+mod interrupt;
+
 use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use dqlite_protocol::{Header, VERSION, extension, open};
@@ -42,6 +45,11 @@ pub struct Connection {
     answered: bool,
     /// A result was not read to its end: its rest stands before the next answer.
     unread: bool,
+    /// An interrupt was sent, and its answer has not been read.
+    interrupting: bool,
+    interrupt_flag: Option<Arc<AtomicBool>>,
+    /// The server is known to send NULL as such in columns of dates and booleans.
+    has_exact_nulls: bool,
 }
 
 /// An answer in memory.
@@ -56,7 +64,14 @@ impl Connection {
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> Result<Self, Error> {
         let failed = |error| Error::Io { address: address.to_owned(), error };
         let stream = WaitingStream::connect(connector, address, deadline).map_err(failed)?;
-        let mut connection = Self { stream, answered: false, unread: false };
+        let mut connection = Self {
+            stream,
+            answered: false,
+            unread: false,
+            interrupting: false,
+            interrupt_flag: None,
+            has_exact_nulls: false,
+        };
         let written = connection.stream.write_all(&VERSION.to_le_bytes());
         written.map_err(|error| connection.write_failed(error))?;
         Ok(connection)
@@ -107,6 +122,16 @@ impl Connection {
         self.ask(request, answer::DB).map(drop)
     }
 
+    /// As [`Self::open`], and finds out whether the server tells NULL from an empty date. That takes one more request.
+    pub fn open_for_exact_values(&mut self, database: &str) -> Result<(), Error> {
+        self.has_exact_nulls = self.has_extensions()?;
+        self.open(database)
+    }
+
+    pub(crate) fn has_exact_nulls(&self) -> bool {
+        self.has_exact_nulls
+    }
+
     /// Runs all statements of a text that give no rows.
     pub fn execute(&mut self, sql: &str) -> Result<Changes, Error> {
         let answer = self.ask(Encoder::new(request::EXEC_SQL).u64(0).text(checked(sql)?), answer::RESULT)?;
@@ -121,6 +146,11 @@ impl Connection {
 
     /// Prepares the first statement of a text.
     pub fn prepare(&mut self, sql: &str) -> Result<Statement, Error> {
+        self.prepare_bytes(sql.as_bytes())
+    }
+
+    /// As [`Self::prepare`], for a text that need not be UTF-8.
+    pub fn prepare_bytes(&mut self, sql: &[u8]) -> Result<Statement, Error> {
         let request = Encoder::with_schema(request::PREPARE, 1).u64(0).text(checked(sql)?);
         let answer = self.ask(request, answer::STMT)?;
         self.decode(&answer, |body| {
@@ -128,7 +158,11 @@ impl Connection {
             let id = body.u32("statement")?;
             body.u64("parameters")?;
             let tail = if answer.schema == 1 { Some(body.u64("tail")?) } else { None };
-            let tail = tail.map(|tail| usize::try_from(tail).ok().filter(|tail| sql.is_char_boundary(*tail)));
+            let is_boundary = |tail: &usize| {
+                *tail == sql.len()
+                    || str::from_utf8(sql).map_or(*tail < sql.len(), |sql| sql.is_char_boundary(*tail))
+            };
+            let tail = tail.map(|tail| usize::try_from(tail).ok().filter(is_boundary));
             match tail {
                 Some(None) => Err("tail: an offset in the statement expected".to_owned()),
                 tail => Ok(Statement { id, tail: tail.flatten() }),
@@ -138,13 +172,15 @@ impl Connection {
 
     /// Runs a prepared statement that gives no rows.
     pub fn execute_prepared(&mut self, statement: Statement) -> Result<Changes, Error> {
-        let answer = self.ask(Encoder::new(request::EXEC).u32(0).u32(statement.id), answer::RESULT)?;
+        self.send(Encoder::new(request::EXEC).u32(0).u32(statement.id))?;
+        let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
     }
 
     /// Runs a prepared statement.
     pub fn query_prepared(&mut self, statement: Statement) -> Result<Rows<'_>, Error> {
-        let answer = self.ask(Encoder::new(request::QUERY).u32(0).u32(statement.id), answer::ROWS)?;
+        self.send(Encoder::new(request::QUERY).u32(0).u32(statement.id))?;
+        let answer = self.receive_or_interrupt(answer::ROWS)?;
         Rows::new(self, answer)
     }
 
@@ -248,14 +284,14 @@ impl Connection {
     }
 
     fn send_now(&mut self, request: Encoder) -> Result<(), Error> {
-        if std::mem::take(&mut self.unread) {
-            self.skip_unread()?;
-        }
+        self.skip_unread()?;
         self.write(request)
     }
 
     fn write(&mut self, request: Encoder) -> Result<(), Error> {
-        let message = request.finish().ok_or_else(|| Error::Invalid("the request is too long".to_owned()))?;
+        let message = request.finish();
+        let message =
+            message.ok_or_else(|| Error::Invalid("the request is too long for the memory".to_owned()))?;
         let written = self.stream.write_all(&message).and_then(|()| self.stream.flush());
         written.map_err(|error| self.write_failed(error))
     }
@@ -275,20 +311,12 @@ impl Connection {
         ended && !self.answered && self.stream.to_secure().is_some()
     }
 
-    /// Has the server stop a result that is not needed any more, and drops what is on its way.
-    fn skip_unread(&mut self) -> Result<(), Error> {
-        self.write(Encoder::new(request::INTERRUPT).u64(0))?;
-        while self.receive_any()?.kind != answer::EMPTY {}
-        Ok(())
-    }
-
-    /// The rest of a result stands before the next answer.
-    pub(crate) fn leave_unread(&mut self) {
-        self.unread = true;
-    }
-
     pub(crate) fn receive(&mut self, expected: u8) -> Result<Message, Error> {
         let message = self.receive_any()?;
+        self.of_kind(message, expected)
+    }
+
+    fn of_kind(&self, message: Message, expected: u8) -> Result<Message, Error> {
         match message.kind {
             answer::FAILURE => Err(self.failure(&message)),
             kind if kind == expected => Ok(message),
@@ -407,8 +435,8 @@ impl Connection {
 }
 
 /// A text that the server reads to its end.
-fn checked(text: &str) -> Result<&str, Error> {
-    if text.contains('\0') {
+fn checked<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&T, Error> {
+    if text.as_ref().contains(&0) {
         return Err(Error::Invalid("a text without NUL characters expected".to_owned()));
     }
     Ok(text)

@@ -1,6 +1,7 @@
 //! The rows of a result, read as they come.
 
 use dqlite_protocol::rows::{DONE, PART};
+use dqlite_protocol::value;
 
 use crate::codec::{Decoded, Decoder, Value, WORD, answer};
 use crate::connection::{Connection, Message};
@@ -17,11 +18,19 @@ pub struct Rows<'a> {
     /// The next row in `body`.
     at: usize,
     done: bool,
+    has_guessed: bool,
 }
 
 impl<'a> Rows<'a> {
     pub(crate) fn new(connection: &'a mut Connection, message: Message) -> Result<Self, Error> {
-        let mut rows = Self { connection, columns: Vec::new(), body: Vec::new(), at: 0, done: false };
+        let mut rows = Self {
+            connection,
+            columns: Vec::new(),
+            body: Vec::new(),
+            at: 0,
+            done: false,
+            has_guessed: false,
+        };
         rows.load(message)?;
         Ok(rows)
     }
@@ -32,17 +41,25 @@ impl<'a> Rows<'a> {
         &self.columns
     }
 
+    /// Whether a row so far had a value that the server may not tell from another one. The C library sends NULL as an
+    /// empty text in columns of dates, which is taken for NULL, and as 0 in columns of booleans.
+    #[must_use]
+    pub fn has_guessed(&self) -> bool {
+        self.has_guessed
+    }
+
     /// The next row.
     pub fn next_row(&mut self) -> Result<Option<Vec<Value>>, Error> {
         while !self.done {
             let mut decoder = Decoder::new(self.body.get(self.at..).unwrap_or_default());
-            match next(&mut decoder, self.columns.len()) {
+            let has_guessed = (!self.connection.has_exact_nulls()).then_some(&mut self.has_guessed);
+            match next(&mut decoder, self.columns.len(), has_guessed) {
                 Ok(Next::Row(row)) => {
                     self.at = self.body.len() - decoder.rest().len();
                     return Ok(Some(row));
                 }
                 Ok(Next::Part) => {
-                    let message = self.connection.receive(answer::ROWS);
+                    let message = self.connection.receive_or_interrupt(answer::ROWS);
                     let message = message.inspect_err(|_| self.done = true)?;
                     self.load(message)?;
                 }
@@ -100,7 +117,8 @@ fn names(decoder: &mut Decoder<'_>) -> Decoded<Vec<String>> {
     (0..count).map(|_| decoder.string("column")).collect()
 }
 
-fn next(decoder: &mut Decoder<'_>, columns: usize) -> Decoded<Next> {
+/// `has_guessed` is `None` where NULL is sent as such.
+fn next(decoder: &mut Decoder<'_>, columns: usize, mut has_guessed: Option<&mut bool>) -> Decoded<Next> {
     // No type is 14 or 15, so no row begins with these words.
     let first = decoder.rest().first_chunk::<WORD>().map(|word| u64::from_le_bytes(*word));
     match first {
@@ -111,5 +129,12 @@ fn next(decoder: &mut Decoder<'_>, columns: usize) -> Decoded<Next> {
     }
     let header = decoder.take("types of a row", columns.div_ceil(2).next_multiple_of(WORD))?;
     let kinds = header.iter().flat_map(|byte| [byte & 0xf, byte >> 4]).take(columns);
-    kinds.map(|kind| decoder.value(kind)).collect::<Decoded<Vec<Value>>>().map(Next::Row)
+    let value = |kind| {
+        let found = decoder.value(kind)?;
+        let Some(has_guessed) = has_guessed.as_deref_mut() else { return Ok(found) };
+        let is_empty_date = kind == value::ISO8601 && found == Value::Text(Vec::new());
+        *has_guessed |= is_empty_date || kind == value::BOOLEAN && found == Value::Integer(0);
+        Ok(if is_empty_date { Value::Null } else { found })
+    };
+    kinds.map(value).collect::<Decoded<Vec<Value>>>().map(Next::Row)
 }
