@@ -1,5 +1,8 @@
 //! Work that a signal cancels.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use anyhow::bail;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -21,4 +24,22 @@ pub fn until_signal<T: Send + 'static>(
     // The work may wait for a server or a disk. It ends with the process.
     runtime.shutdown_background();
     done
+}
+
+/// A flag that Ctrl-C sets from now on. Whoever acts on it clears it; Ctrl-C while it is still set ends the program.
+pub fn interrupt_flag() -> anyhow::Result<Arc<AtomicBool>> {
+    /// What shells report for a program that SIGINT has ended.
+    const INTERRUPTED: i32 = 130;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+    let flag = Arc::new(AtomicBool::new(false));
+    let shared = Arc::clone(&flag);
+    std::thread::Builder::new().name("interrupt".to_owned()).spawn(move || {
+        while runtime.block_on(interrupt.recv()).is_some() {
+            if shared.swap(true, Ordering::Relaxed) {
+                std::process::exit(INTERRUPTED);
+            }
+        }
+    })?;
+    Ok(flag)
 }

@@ -1,21 +1,32 @@
 //! Runs SQL on a database of the cluster: from the command line, from a file, or in a shell.
+//!
+//! Input goes through `source` (encodings) and `split` (statements and dot commands) to `script`, which runs statements
+//! on the `session` and prints their rows with `output`. `command` has the dot commands.
 
+mod command;
+mod dump;
+mod import;
+mod literal;
 mod output;
+mod script;
 mod session;
 mod shell;
+mod source;
+mod split;
 mod state;
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::ensure;
 use clap::Args;
 
-use crate::connect;
-use crate::sqlite::is_complete_sql;
-use crate::stdio::Stdout;
+use crate::stdio::{Stdout, StrictStdout};
+use crate::{cancel, connect};
 use output::Format;
+use script::Interpreter;
 use session::Session;
+use source::{Encoding, Source};
 
 #[derive(Args)]
 #[group(skip)]
@@ -25,53 +36,42 @@ pub struct Options {
     /// How to print rows
     #[arg(long, value_enum, default_value_t = Format::Table)]
     format: Format,
+    /// The encoding of standard input, such as windows-1252, or "bytes" to send it unchecked [default: UTF-8 or UTF-16]
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<Encoding>,
     /// The database; it is created with its first table
     database: String,
-    /// Statements to run; without them, standard input is read or a shell starts
+    /// Statements or a dot command to run; without them, standard input is read or a shell starts
     sql: Option<String>,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let mut session = Session::new(options.cluster.cluster()?, options.cluster.patience(), &options.database);
-    match &options.sql {
-        // Nothing is left undone if it ends where its reader has enough: `| head`.
-        Some(sql) if state::is_one_select(sql) => {
-            match session.run(sql, options.format, &mut io::stdout().lock()) {
-                Err(error) if is_broken_pipe(&error) => {}
-                ran => ran?,
-            }
-        }
-        Some(sql) => session.run(sql, options.format, &mut Stdout)?,
-        None if io::stdin().is_terminal() => shell::run(session, options.format)?,
-        None => run_script(&mut session, options.format, &mut io::stdin().lock(), &mut Stdout)?,
+    let is_shell = options.sql.is_none() && io::stdin().is_terminal();
+    // Elsewhere Ctrl-C ends the program, and the server stops the statement of a client that is gone.
+    let flag = is_shell.then(cancel::interrupt_flag).transpose()?;
+    let session =
+        Session::new(options.cluster.cluster()?, options.cluster.patience(), &options.database, flag);
+    // Nothing is left undone if it ends where its reader has enough: `| head`.
+    let may_end_early = is_shell || options.sql.as_deref().is_some_and(state::is_one_select);
+    let out: Box<dyn io::Write> = if may_end_early { Box::new(StrictStdout) } else { Box::new(Stdout) };
+    let mut interpreter = Interpreter::new(session, options.format, out);
+    let ran = match &options.sql {
+        Some(sql) => interpreter.run_text(sql),
+        None if is_shell => return shell::run(interpreter).map(|()| ExitCode::SUCCESS),
+        None => interpreter.run_file(Source::new(Box::new(io::stdin()), options.encoding)?, None),
+    };
+    match ran {
+        Err(error) if is_broken_pipe(&error) => {}
+        Err(error) => return Err(error),
+        Ok(_) => {}
     }
+    ensure!(
+        !interpreter.session().in_transaction(),
+        "COMMIT or ROLLBACK expected, but the input ends inside a transaction: that was rolled back"
+    );
     Ok(ExitCode::SUCCESS)
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
-}
-
-/// Runs statements as they are read, so that a script may be longer than the memory. The first failure ends it.
-fn run_script(
-    session: &mut Session,
-    format: Format,
-    script: &mut dyn BufRead,
-    out: &mut dyn Write,
-) -> anyhow::Result<()> {
-    let (mut statement, mut number, mut begins) = (String::new(), 0, 1);
-    loop {
-        let before = statement.len();
-        let ended = script.read_line(&mut statement).context("standard input: text in UTF-8 expected")? == 0;
-        number += 1;
-        let has_semicolon = statement.get(before..).is_some_and(|line| line.contains(';'));
-        if ended || has_semicolon && is_complete_sql(&statement) {
-            session.run(&statement, format, out).with_context(|| format!("line {begins}"))?;
-            statement.clear();
-            begins = number + 1;
-        }
-        if ended {
-            return Ok(());
-        }
-    }
 }

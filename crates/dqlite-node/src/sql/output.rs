@@ -1,10 +1,16 @@
 //! Prints rows as they come: as a table for people, as CSV or JSON for programs.
+//!
+//! Programs parse these formats, so a value keeps its spelling even where another one has the same. A warning says so.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use clap::ValueEnum;
 use dqlite_wire::{Rows, Value};
 use unicode_width::UnicodeWidthStr;
+
+use super::literal;
+use crate::stdio::{visible, warn};
 
 /// Rows that decide how wide a table's columns are. Later ones are printed as they come.
 const MEASURED_ROWS: usize = 1000;
@@ -13,31 +19,126 @@ const MEASURED_ROWS: usize = 1000;
 pub enum Format {
     /// Aligned columns
     Table,
-    /// A line with the names, then the rows; NULL is an empty field
+    /// A line with the names, then the rows; NULL is an empty field, and an empty text ""
     Csv,
+    /// CSV in which no text becomes a formula
+    Spreadsheet,
     /// An array of objects for each result
     Json,
 }
 
+/// Gives the next row.
+type Next<'a> = dyn FnMut() -> anyhow::Result<Option<Vec<Value>>> + 'a;
+
 /// Prints a result; nothing if the statement has no columns.
 pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow::Result<()> {
-    if rows.columns().is_empty() {
+    let names = rows.columns().to_vec();
+    if names.is_empty() {
         return Ok(());
     }
+    let mut losses = Losses { format, names: &names, rows: 0, warnings: Vec::new() };
+    let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row)));
+    print_rows(&names, &mut next, format, out)?;
+    // After the rows, so that a terminal shows neither within the other.
+    for (_, warning) in losses.warnings {
+        warn(warning);
+    }
+    if rows.has_guessed() {
+        warn(
+            "this server sends NULL like an empty date or a false boolean: select +column to tell them apart",
+        );
+    }
+    Ok(())
+}
+
+/// Prints a result with one column, `name`.
+pub fn print_names(names: &[String], format: Format, out: &mut dyn Write) -> anyhow::Result<()> {
+    let mut rows = names.iter().map(|name| vec![Value::Text(name.clone().into())]);
+    print_rows(&["name".to_owned()], &mut || Ok(rows.next()), format, out)
+}
+
+fn print_rows(
+    names: &[String],
+    next: &mut Next<'_>,
+    format: Format,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
     match format {
-        Format::Table => print_table(rows, out),
-        Format::Csv => print_csv(rows, out),
-        Format::Json => print_json(rows, out),
+        Format::Table => print_table(names, next, out),
+        Format::Csv => print_csv(names, next, csv_field, out),
+        Format::Spreadsheet => print_csv(names, next, spreadsheet_field, out),
+        Format::Json => print_json(names, next, out),
     }
 }
 
-fn print_table(rows: &mut Rows<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
-    let names: Vec<String> = rows.columns().iter().map(|name| visible(name)).collect();
+/// What a format cannot show of a result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    SameName,
+    Infinity,
+    NotUtf8,
+    LoneNull,
+    LikeBlob,
+}
+
+/// Finds the first loss of each kind.
+struct Losses<'a> {
+    format: Format,
+    names: &'a [String],
+    rows: u64,
+    warnings: Vec<(Loss, String)>,
+}
+
+impl Losses<'_> {
+    fn handle_row(&mut self, row: &[Value]) {
+        self.rows += 1;
+        let (is_json, mut seen) = (self.format == Format::Json, BTreeSet::new());
+        for (name, value) in self.names.iter().zip(row).filter(|_| self.format != Format::Table) {
+            if is_json && self.rows == 1 && !seen.insert(name) {
+                let text =
+                    format!("several columns are named {name}, and most JSON parsers keep one: use AS");
+                self.warnings.push((Loss::SameName, text));
+            }
+            let Some(loss) = loss(value, is_json, row.len()) else { continue };
+            if self.warnings.iter().all(|(known, _)| *known != loss) {
+                let what = match value {
+                    Value::Float(number) => format!("JSON has no {number}, and shows null; use --format csv"),
+                    Value::Text(text) if loss == Loss::NotUtf8 => {
+                        let bytes = text.utf8_chunks().next().map(|chunk| visible(chunk.invalid()));
+                        format!(
+                            "{} is not UTF-8, and shows as U+FFFD; select hex() of it",
+                            bytes.unwrap_or_default()
+                        )
+                    }
+                    Value::Null => {
+                        "NULL as the only field shows like an empty text; use --format json".to_owned()
+                    }
+                    _ => "a text shows like a blob; select typeof() of it".to_owned(),
+                };
+                self.warnings.push((loss, format!("row {}, column {name}: {what}", self.rows)));
+            }
+        }
+    }
+}
+
+fn loss(value: &Value, is_json: bool, columns: usize) -> Option<Loss> {
+    match value {
+        Value::Float(number) if is_json && !number.is_finite() => Some(Loss::Infinity),
+        Value::Text(text) if is_json && str::from_utf8(text).is_err() => Some(Loss::NotUtf8),
+        Value::Text(text) if literal::is_blob(text) => Some(Loss::LikeBlob),
+        Value::Null if !is_json && columns == 1 => Some(Loss::LoneNull),
+        _ => None,
+    }
+}
+
+fn print_table(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
+    let names: Vec<String> = names.iter().map(visible).collect();
+    let cells = |row: Vec<Value>| row.iter().map(|value| visible(text(value))).collect::<Vec<_>>();
     let mut measured = Vec::new();
     while measured.len() < MEASURED_ROWS
-        && let Some(row) = rows.next_row()?
+        && let Some(row) = next()?
     {
-        measured.push(row.iter().map(|value| visible(&text(value))).collect::<Vec<_>>());
+        measured.push(cells(row));
     }
     let width = |column: usize| {
         let cells = measured.iter().filter_map(|row| row.get(column)).chain(names.get(column));
@@ -50,9 +151,8 @@ fn print_table(rows: &mut Rows<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
     for row in &measured {
         print_line(row, &widths, out)?;
     }
-    while let Some(row) = rows.next_row()? {
-        let cells: Vec<String> = row.iter().map(|value| visible(&text(value))).collect();
-        print_line(&cells, &widths, out)?;
+    while let Some(row) = next()? {
+        print_line(&cells(row), &widths, out)?;
     }
     Ok(())
 }
@@ -67,34 +167,59 @@ fn print_line(cells: &[String], widths: &[usize], out: &mut dyn Write) -> anyhow
     Ok(())
 }
 
-fn print_csv(rows: &mut Rows<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
-    let mut csv = csv::Writer::from_writer(out);
-    csv.write_record(rows.columns()).map_err(of_csv)?;
-    while let Some(row) = rows.next_row()? {
-        let fields = row.iter().map(|value| match value {
-            Value::Null => Vec::new(),
-            Value::Text(text) => text.clone(),
-            other => text(other).into_bytes(),
-        });
-        csv.write_record(fields).map_err(of_csv)?;
+fn print_csv(
+    names: &[String],
+    next: &mut Next<'_>,
+    text_field: fn(&[u8]) -> Vec<u8>,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let field = |value: &Value| match value {
+        // Parsers skip an empty line.
+        Value::Null if names.len() == 1 => text_field(b""),
+        Value::Null => Vec::new(),
+        Value::Text(text) => text_field(text),
+        // A spreadsheet would take it for a formula.
+        Value::Float(number) if number.is_infinite() => text_field(&text(value)),
+        Value::Integer(_) | Value::Float(_) | Value::Blob(_) => text(value),
+    };
+    let mut row = Some(names.iter().map(|name| Value::Text(name.clone().into())).collect::<Vec<_>>());
+    while let Some(values) = row {
+        let mut line = values.iter().map(field).collect::<Vec<_>>().join(&b',');
+        line.push(b'\n');
+        out.write_all(&line)?;
+        row = next()?;
     }
-    csv.flush()?;
     Ok(())
 }
 
-/// The error of the output itself, so that a closed pipe is known as one.
-fn of_csv(error: csv::Error) -> anyhow::Error {
-    match error.into_kind() {
-        csv::ErrorKind::Io(error) => error.into(),
-        other => anyhow::anyhow!("CSV: {other:?}"),
+fn csv_field(text: &[u8]) -> Vec<u8> {
+    let needs_quotes = text.is_empty() || text.iter().any(|byte| b",\"\r\n".contains(byte));
+    if needs_quotes { literal::quoted(text, b'"') } else { text.to_vec() }
+}
+
+/// Text that may be a formula gets an apostrophe before it. Spreadsheets may trim it first, or begin a cell at a
+/// semicolon or tab that is not in quotes.
+fn spreadsheet_field(text: &[u8]) -> Vec<u8> {
+    let lossy = String::from_utf8_lossy(text);
+    // With one more apostrophe, a text that has them already differs from the one without.
+    let start =
+        lossy.trim_start_matches(|found: char| found.is_whitespace() || found.is_control() || found == '\'');
+    if start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) {
+        csv_or_quoted(&[b"'", text].concat())
+    } else {
+        csv_or_quoted(text)
     }
 }
 
-fn print_json(rows: &mut Rows<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
+fn csv_or_quoted(text: &[u8]) -> Vec<u8> {
+    if text.iter().any(|byte| b";\t".contains(byte)) { literal::quoted(text, b'"') } else { csv_field(text) }
+}
+
+fn print_json(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
     let names: Vec<String> =
-        rows.columns().iter().map(|name| serde_json::Value::from(name.as_str()).to_string()).collect();
+        names.iter().map(|name| serde_json::Value::from(name.as_str()).to_string()).collect();
     let mut before = "[";
-    while let Some(row) = rows.next_row()? {
+    while let Some(row) = next()? {
         let fields: Vec<String> =
             names.iter().zip(&row).map(|(name, value)| format!("{name}:{}", json(value))).collect();
         write!(out, "{before}{{{}}}", fields.join(","))?;
@@ -108,32 +233,19 @@ fn json(value: &Value) -> serde_json::Value {
     match value {
         Value::Null => serde_json::Value::Null,
         Value::Integer(number) => (*number).into(),
-        // JSON has no infinity: then this is null.
+        // Infinity becomes null. Parsers in Go and Rust would refuse a whole result with 9e999.
         Value::Float(number) => (*number).into(),
-        Value::Text(_) | Value::Blob(_) => text(value).into(),
+        Value::Text(_) | Value::Blob(_) => String::from_utf8_lossy(&text(value)).into(),
     }
 }
 
 /// The value as SQL shows it; text without quotes.
-fn text(value: &Value) -> String {
+fn text(value: &Value) -> Vec<u8> {
     match value {
-        Value::Null => "NULL".to_owned(),
-        Value::Integer(number) => number.to_string(),
-        Value::Float(number) => format!("{number:?}"),
-        Value::Text(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        Value::Blob(bytes) => {
-            let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
-            format!("x'{digits}'")
-        }
+        Value::Null => "NULL".into(),
+        Value::Integer(number) => number.to_string().into(),
+        Value::Float(number) => format!("{number:?}").into(),
+        Value::Text(bytes) => bytes.clone(),
+        Value::Blob(bytes) => format!("x'{}'", literal::hex(bytes).to_ascii_uppercase()).into(),
     }
-}
-
-/// The text on one line, without what a terminal would obey.
-fn visible(text: &str) -> String {
-    if !text.contains(char::is_control) {
-        return text.to_owned();
-    }
-    let shown =
-        |found: char| if found.is_control() { found.escape_default().to_string() } else { found.to_string() };
-    text.chars().map(shown).collect()
 }

@@ -1,20 +1,34 @@
 //! A database session that outlives its connection: between transactions it follows the leader.
 
-use std::io::Write;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
-use dqlite_wire::{Cluster, Connection, Error, Rows, Statement};
+use anyhow::{anyhow, bail};
+use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
-use super::output::{self, Format};
-use super::state::{ConnectionState, has_one_statement, may_commit, without_blanks};
+use super::state::{ConnectionState, may_commit, pragma_name};
 use crate::connect;
 
 /// The code of "no database opened": the node lost leadership, and has it again.
 const NOT_OPEN: u64 = 12;
 
-/// What the C library answers to a statement without text.
-const EMPTY: u64 = 0;
+/// The code of "not authorized".
+const NOT_ALLOWED: u64 = 23;
+
+/// What takes the rows of a statement.
+pub type Consumer<'a> = dyn FnMut(&mut Rows<'_>) -> anyhow::Result<()> + 'a;
+
+/// Context of an error that has ended the whole transaction, and not only its savepoint.
+#[derive(Debug)]
+pub struct RolledBack;
+
+impl fmt::Display for RolledBack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the transaction was rolled back")
+    }
+}
 
 pub struct Session {
     cluster: Cluster,
@@ -22,45 +36,104 @@ pub struct Session {
     database: String,
     connection: Option<Connection>,
     state: ConnectionState,
+    interrupt_flag: Option<Arc<AtomicBool>>,
 }
 
 impl Session {
-    pub fn new(cluster: Cluster, patience: Duration, database: &str) -> Self {
+    /// A session that connects at its first statement. Setting the flag stops the statement that runs, or the next one.
+    pub fn new(
+        cluster: Cluster,
+        patience: Duration,
+        database: &str,
+        interrupt_flag: Option<Arc<AtomicBool>>,
+    ) -> Self {
         Self {
             cluster,
             patience,
             database: database.to_owned(),
             connection: None,
             state: ConnectionState::default(),
+            interrupt_flag,
         }
     }
 
-    /// Runs all statements of a text, and prints the rows that they give.
-    pub fn run(&mut self, sql: &str, format: Format, out: &mut dyn Write) -> anyhow::Result<()> {
-        let mut rest = without_blanks(sql);
-        while !rest.is_empty() {
-            let length = self.run_first(rest, format, out)?;
-            rest = without_blanks(rest.get(length..).unwrap_or_default());
-        }
-        Ok(())
+    pub fn in_transaction(&self) -> bool {
+        self.state.in_transaction()
     }
 
-    /// Runs the first statement; returns where the next begins. Where a leader has changed before the statement could
-    /// begin, the new one gets it.
-    fn run_first(&mut self, sql: &str, format: Format, out: &mut dyn Write) -> anyhow::Result<usize> {
-        let mut retried = false;
+    /// Whether the user has asked to stop since the last call.
+    pub fn take_interrupt(&self) -> bool {
+        self.interrupt_flag.as_ref().is_some_and(|flag| flag.swap(false, Ordering::Relaxed))
+    }
+
+    /// The leader's report; empty from one that has none.
+    pub fn report(&self) -> anyhow::Result<Vec<(String, String)>> {
+        let mut leader = connect::leader(&self.cluster, self.patience)?;
+        Ok(if leader.has_extensions()? { leader.report()? } else { Vec::new() })
+    }
+
+    /// Runs one statement whose rows nobody needs.
+    pub fn execute(&mut self, sql: impl AsRef<[u8]>) -> anyhow::Result<()> {
+        self.select(sql).map(drop)
+    }
+
+    /// The rows of one statement that has few.
+    pub fn select(&mut self, sql: impl AsRef<[u8]>) -> anyhow::Result<Vec<Vec<Value>>> {
+        let mut all = Vec::new();
+        self.run(sql.as_ref(), &mut |rows| {
+            while let Some(row) = rows.next_row()? {
+                all.push(row);
+            }
+            Ok(())
+        })?;
+        Ok(all)
+    }
+
+    /// Runs `work` in a transaction that the statement `begin` opens, or in a savepoint of the one that is open.
+    pub fn atomically<T>(
+        &mut self,
+        begin: &str,
+        work: impl FnOnce(&mut Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        const RELEASE: &str = "RELEASE dqlite_node";
+        let is_nested = self.in_transaction();
+        self.execute(if is_nested { "SAVEPOINT dqlite_node" } else { begin })?;
+        let commit = if is_nested { RELEASE } else { "COMMIT" };
+        let error = match work(self).and_then(|done| self.execute(commit).map(|()| done)) {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
+        };
+        // Nothing may stop what follows.
+        self.take_interrupt();
+        if !self.in_transaction() {
+            return Err(error);
+        }
+        if !is_nested {
+            // It fails if the error has rolled back already.
+            let _ = self.execute("ROLLBACK");
+        } else if self.execute("ROLLBACK TO dqlite_node").and_then(|()| self.execute(RELEASE)).is_err()
+            && !error.is::<RolledBack>()
+        {
+            return Err(error.context(RolledBack));
+        }
+        Err(error)
+    }
+
+    /// Runs one statement. Where a leader has changed before it could begin, the new one gets it.
+    pub fn run(&mut self, sql: &[u8], consumer: &mut Consumer<'_>) -> anyhow::Result<()> {
+        if self.take_interrupt() {
+            bail!("interrupted");
+        }
+        let (text, mut retried) = (String::from_utf8_lossy(sql), false);
         loop {
-            let Failed { mut error, begun } = match self.try_first(sql, format, out) {
-                Ok(length) => return Ok(length),
-                Err(failed) => failed,
-            };
-            if !self.loses_connection(&error) {
-                return Err(error);
+            let Err(Failed { mut error, begun }) = self.attempt(sql, &text, consumer) else { return Ok(()) };
+            if !loses_connection(&error) {
+                return Err(name_refused_pragma(error, &text));
             }
             self.connection = None;
             let lost = self.state.handle_end();
             let in_doubt = begun && error.downcast_ref().is_some_and(Error::is_in_doubt);
-            if lost.in_transaction() && !(may_commit(sql) && in_doubt) {
+            if lost.in_transaction() && !(may_commit(&text) && in_doubt) {
                 error = error.context(
                     "what was not committed was rolled back, since the connection to the leader ended",
                 );
@@ -79,38 +152,24 @@ impl Session {
         }
     }
 
-    /// Whether the connection is of no use after this.
-    fn loses_connection(&self, error: &anyhow::Error) -> bool {
-        match error.downcast_ref::<Error>() {
-            Some(Error::Refused { code: NOT_OPEN, .. }) => true,
-            Some(error) => error.is_not_leader() || error.is_in_doubt(),
-            None => false,
-        }
-    }
-
-    fn try_first(&mut self, sql: &str, format: Format, out: &mut dyn Write) -> Result<usize, Failed> {
+    /// `text` is `sql` as UTF-8.
+    fn attempt(&mut self, sql: &[u8], text: &str, consumer: &mut Consumer<'_>) -> Result<(), Failed> {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             none => {
                 let mut connection = connect::leader(&self.cluster, self.patience).map_err(Failed::before)?;
-                connection.open(&self.database).map_err(Failed::before)?;
+                connection.open_for_exact_values(&self.database).map_err(Failed::before)?;
+                connection.set_interrupt_flag(self.interrupt_flag.clone());
                 none.insert(connection)
             }
         };
-        let statement = match connection.prepare(sql) {
-            // Only blanks and comments are left.
-            Err(Error::Refused { code: EMPTY, .. }) => return Ok(sql.len()),
-            prepared => prepared.map_err(Failed::before)?,
-        };
-        let text = match first_statement(sql, statement.tail, &self.state) {
-            Ok(text) => text,
-            Err(error) => {
-                // If the connection is of no use any more, the next request shows it.
-                let _ = connection.finalize(statement);
-                return Err(Failed::before(error));
-            }
-        };
-        let ran = run_prepared(connection, statement, format, out);
+        let statement = connection.prepare_bytes(sql).map_err(Failed::before)?;
+        if let Some(error) = objection(statement, sql, text, &self.state) {
+            // If the connection is of no use any more, the next request shows it.
+            let _ = connection.finalize(statement);
+            return Err(Failed::before(error));
+        }
+        let ran = run_prepared(connection, statement, consumer);
         // One that was refused stays on the server, too, as long as the connection.
         if ran.as_ref().err().is_none_or(Failed::is_refusal) {
             // The statement has its answer. If the connection is of no use any more, the next request shows it.
@@ -121,29 +180,44 @@ impl Session {
             Err(Some(Error::Refused { text: reason, .. })) => self.state.handle_refusal(text, reason),
             Err(_) => {}
         }
-        ran.map(|()| text.len())
+        ran
     }
 }
 
-/// The statement that the server has prepared of this text, if it may run.
-fn first_statement<'a>(
-    sql: &'a str,
-    tail: Option<usize>,
-    state: &ConnectionState,
-) -> anyhow::Result<&'a str> {
-    // An old release runs the first statement and forgets the others.
-    ensure!(
-        tail.is_some() || has_one_statement(sql),
-        "one statement at a time expected: this server is too old for more"
-    );
-    let text = tail.and_then(|tail| sql.get(..tail)).unwrap_or(sql);
-    if let Some(name) = state.lost_function(text) {
-        bail!(
-            "the value of {}() ended with the connection to the leader: use a transaction",
-            name.to_lowercase()
-        );
+/// Code and text of the server's refusal, if that is what the error is.
+pub fn refusal(error: &anyhow::Error) -> Option<(u64, &str)> {
+    match error.downcast_ref()? {
+        Error::Refused { code, text } => Some((*code, text)),
+        _ => None,
     }
-    Ok(text)
+}
+
+/// Whether the connection is of no use after this.
+fn loses_connection(error: &anyhow::Error) -> bool {
+    match error.downcast_ref::<Error>() {
+        Some(Error::Refused { code: NOT_OPEN, .. }) => true,
+        Some(error) => error.is_not_leader() || error.is_in_doubt(),
+        None => false,
+    }
+}
+
+/// SQLite says only "not authorized".
+fn name_refused_pragma(error: anyhow::Error, sql: &str) -> anyhow::Error {
+    match (refusal(&error), pragma_name(sql)) {
+        (Some((NOT_ALLOWED, _)), Some(name)) => error.context(format!(
+            "leave out PRAGMA {name}, since the cluster decides how databases are stored and locked"
+        )),
+        _ => error,
+    }
+}
+
+/// Why the statement that the server has prepared must not run.
+fn objection(statement: Statement, sql: &[u8], text: &str, state: &ConnectionState) -> Option<anyhow::Error> {
+    if statement.tail.and_then(|tail| sql.get(tail..)).is_some_and(|rest| !rest.trim_ascii().is_empty()) {
+        return Some(anyhow!("one statement expected, but the server has found several"));
+    }
+    let name = state.lost_function(text)?.to_lowercase();
+    Some(anyhow!("the value of {name}() ended with the connection to the leader: use a transaction"))
 }
 
 /// A failure, and whether the statement may have had an effect.
@@ -170,30 +244,20 @@ impl Failed {
 fn run_prepared(
     connection: &mut Connection,
     statement: Statement,
-    format: Format,
-    out: &mut dyn Write,
+    consumer: &mut Consumer<'_>,
 ) -> Result<(), Failed> {
     let refused = match connection.query_prepared(statement) {
-        Ok(rows) => {
-            print(rows, format, out)?;
-            None
-        }
-        Err(error) => Some(error),
+        Ok(mut rows) => return consumer(&mut rows).map_err(Failed::within),
+        Err(error) => error,
     };
     match refused {
-        None => {}
         // Releases before 1.12 refuse statements without columns here, and have not run them.
-        Some(Error::Refused { text, .. }) if text == "not an error" => {
-            connection.execute_prepared(statement).map_err(Failed::within)?;
+        Error::Refused { text, .. } if text == "not an error" => {
+            connection.execute_prepared(statement).map(drop).map_err(Failed::within)
         }
-        Some(error) if error.is_not_leader() => return Err(Failed::before(error)),
-        Some(error) => return Err(Failed::within(error)),
+        error if error.is_not_leader() => Err(Failed::before(error)),
+        error => Err(Failed::within(error)),
     }
-    Ok(())
-}
-
-fn print(mut rows: Rows<'_>, format: Format, out: &mut dyn Write) -> Result<(), Failed> {
-    output::print(&mut rows, format, out).map_err(Failed::within)
 }
 
 #[cfg(test)]
@@ -204,7 +268,7 @@ mod tests {
 
     use dqlite_wire::{Cluster, Connector, Stream};
 
-    use super::{Format, Session, has_one_statement, without_blanks};
+    use super::Session;
 
     /// A server that sends this, whatever it is asked.
     #[derive(Clone)]
@@ -261,9 +325,9 @@ mod tests {
     /// A session with a leader that gives these answers to the statements, then ends.
     fn session(answers: &[Vec<u8>]) -> Session {
         let (leader, opened) = (answer(1, b"\x01\0\0\0\0\0\0\0a:1\0\0\0\0\0"), answer(4, &[0; 8]));
-        let script = Script(Cursor::new([leader, opened, answers.concat()].concat()));
+        let script = Script(Cursor::new([leader, answer(2, &[0; 8]), opened, answers.concat()].concat()));
         let cluster = Cluster::new(Arc::new(script), &["a:1".to_owned()]);
-        Session::new(cluster, Duration::from_secs(60), "app")
+        Session::new(cluster, Duration::from_secs(60), "app", None)
     }
 
     #[test]
@@ -271,7 +335,7 @@ mod tests {
         let statement = [prepared("INSERT"), refused(19), finalized()].concat();
         let mut session = session(&[statement.clone(), statement]);
         for _ in 0..2 {
-            let error = session.run("INSERT", Format::Csv, &mut io::sink()).unwrap_err();
+            let error = session.execute("INSERT").unwrap_err();
             assert_eq!(error.to_string(), "no", "the answer to this statement");
         }
     }
@@ -280,7 +344,7 @@ mod tests {
     fn a_commit_is_reported_as_it_was_answered_wherever_the_leader_changes() {
         let run = |answers: &[Vec<u8>], sql: &[&str]| {
             let mut session = session(answers);
-            let ran = sql.iter().try_for_each(|sql| session.run(sql, Format::Csv, &mut io::sink()));
+            let ran = sql.iter().try_for_each(|sql| session.execute(sql));
             ran.map_err(|error| format!("{error:#}"))
         };
         let closed = 12;
@@ -306,8 +370,8 @@ mod tests {
     fn no_statement_goes_to_the_next_leader_without_the_pragmas_before_it() {
         let pragma = "PRAGMA foreign_keys = OFF";
         let mut session = session(&[prepared(pragma), done(), finalized(), refused(10250)]);
-        session.run(pragma, Format::Csv, &mut io::sink()).unwrap();
-        let error = session.run("DROP TABLE parent", Format::Csv, &mut io::sink()).unwrap_err();
+        session.execute(pragma).unwrap();
+        let error = session.execute("DROP TABLE parent").unwrap_err();
         assert!(error.to_string().starts_with("PRAGMAs"), "{error}");
     }
 
@@ -317,30 +381,29 @@ mod tests {
             ("INSERT INTO parent DEFAULT VALUES       ", "INSERT INTO c SELECT last_insert_rowid()");
         // Each connection gets these answers, and the texts are equally long.
         let mut session = session(&[prepared(parent), done(), finalized(), refused(10250)]);
-        session.run(parent, Format::Csv, &mut io::sink()).unwrap();
-        let error = session.run(child, Format::Csv, &mut io::sink()).unwrap_err();
+        session.execute(parent).unwrap();
+        let error = session.execute(child).unwrap_err();
         assert!(error.to_string().starts_with("the value of last_insert_rowid() ended"), "{error}");
         session.state.handle_success("WITH a AS (SELECT 1) INSERT INTO parent SELECT * FROM a");
         assert_eq!(session.state.lost_function(child), None);
     }
 
     #[test]
-    fn a_text_begins_with_its_first_statement() {
-        for (sql, expected) in [
-            (" ;\n;SELECT 1; ", "SELECT 1; "),
-            ("-- one\n/* two; */ ;SELECT 1", "SELECT 1"),
-            ("-- one", ""),
-            ("/* one", ""),
-            (" ; ", ""),
-        ] {
-            assert_eq!(without_blanks(sql), expected);
-        }
+    fn a_second_statement_is_never_overlooked() {
+        let error = session(&[prepared("SELECT 1;"), finalized()]).execute("SELECT 1; SELECT 2").unwrap_err();
+        assert!(error.to_string().starts_with("one statement expected"), "{error}");
     }
 
     #[test]
-    fn a_second_statement_is_never_overlooked() {
-        assert!(has_one_statement("SELECT 1; -- done"));
-        assert!(!has_one_statement("SELECT 1; SELECT 2"));
-        assert!(!has_one_statement("SELECT ';'"), "refused rather than cut");
+    fn a_server_of_the_c_library_does_not_tell_null_from_an_empty_date() {
+        let row = [&1u64.to_le_bytes()[..], b"d\0\0\0\0\0\0\0", &10u64.to_le_bytes(), &[0; 8], &[0xff; 8]];
+        let mut session = session(&[prepared("SELECT"), answer(7, &row.concat()), finalized()]);
+        let mut found = None;
+        let ran = session.run(b"SELECT", &mut |rows| {
+            found = Some((rows.next_row()?, rows.has_guessed()));
+            Ok(())
+        });
+        ran.unwrap();
+        assert_eq!(found, Some((Some(vec![dqlite_wire::Value::Null]), true)));
     }
 }

@@ -1,85 +1,73 @@
-//! The shell: statements with history, and a few commands that begin with a dot.
+//! The shell: reads statements and dot commands from a terminal, with history.
 
-use std::io;
 use std::path::PathBuf;
 
-use clap::ValueEnum;
-use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
+use rustyline::history::{DefaultHistory, History};
+use rustyline::{Config, DefaultEditor};
 
-use super::output::Format;
-use super::session::Session;
-use crate::sqlite::is_complete_sql;
-use crate::stdio::{print, print_error};
+use super::script::{Flow, Interpreter};
+use super::split::Splitter;
+use crate::stdio::{print, print_error, warn};
 
-const HELP: &str = "\
-Statements end with a semicolon. Ctrl-C drops what is typed, Ctrl-D ends the shell.
-.tables          the tables and views
-.schema          the statements that made them
-.format FORMAT   table, csv or json
-.quit";
-
-const TABLES: &str = "SELECT name, type FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite_%' \
-                      ORDER BY name";
-const SCHEMA: &str = "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY tbl_name, type DESC, name";
-
-pub fn run(mut session: Session, mut format: Format) -> anyhow::Result<()> {
+pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
     print(format_args!("dqlite-node {}; .help lists the commands", env!("CARGO_PKG_VERSION")))?;
-    let mut editor = DefaultEditor::new()?;
-    let history = history();
-    if let Some(history) = &history {
+    let (mut history, mut file) = (DefaultHistory::new(), history_file());
+    if let Some(file) = &file {
         // There is none before the first time.
-        let _ = editor.load_history(history);
+        let _ = history.load(file);
     }
-    let mut typed = String::new();
-    loop {
-        let prompt = if typed.is_empty() { "dqlite> " } else { "   ...> " };
-        match editor.readline(prompt) {
-            Ok(line) => typed.push_str(&line),
-            Err(ReadlineError::Interrupted) => {
-                typed.clear();
-                continue;
-            }
-            Err(ReadlineError::Eof) => break,
-            Err(error) => return Err(error.into()),
+    while let Some(input) = read_input(&mut history)? {
+        // Saved at once, since a second Ctrl-C ends the program.
+        if history.add(input.trim())?
+            && let Some(path) = &file
+            && let Err(error) = history.append(path)
+        {
+            print_error(format_args!("{}: the history is not saved: {error}", path.display()));
+            file = None;
         }
-        let command = typed.trim().strip_prefix('.').map(str::to_owned);
-        if command.is_none() && !typed.trim().is_empty() && !is_complete_sql(&typed) {
-            typed.push('\n');
-            continue;
-        }
-        let input = std::mem::take(&mut typed);
-        if input.trim().is_empty() {
-            continue;
-        }
-        editor.add_history_entry(input.trim())?;
-        let sql = match command.as_deref().map(str::trim) {
-            None => input.as_str(),
-            Some("quit" | "exit") => break,
-            Some("tables") => TABLES,
-            Some("schema") => SCHEMA,
-            Some(command) => {
-                match command.strip_prefix("format ").map(|name| Format::from_str(name.trim(), true)) {
-                    Some(Ok(chosen)) => format = chosen,
-                    _ => print(HELP)?,
-                }
-                continue;
-            }
-        };
-        if let Err(error) = session.run(sql, format, &mut io::stdout().lock()) {
-            print_error(format_args!("{error:#}"));
+        // One that came too late for the last statement is not meant for this one.
+        interpreter.session().take_interrupt();
+        match interpreter.run_text(&input) {
+            Ok(Flow::Continue) => {}
+            Ok(Flow::Quit) => break,
+            Err(error) => print_error(format_args!("{error:#}")),
         }
     }
-    if let Some(history) = &history
-        && let Err(error) = editor.save_history(history)
-    {
-        print_error(format_args!("{}: the history is not saved: {error}", history.display()));
+    if interpreter.session().in_transaction() {
+        warn("the open transaction was rolled back");
     }
     Ok(())
 }
 
+/// Lines up to one that leaves nothing unfinished; `None` at the end of the input.
+fn read_input(history: &mut DefaultHistory) -> anyhow::Result<Option<String>> {
+    // An editor takes SIGINT for itself as long as it lives, so there is none while a statement runs.
+    let mut editor = DefaultEditor::with_history(Config::default(), std::mem::take(history))?;
+    let (mut splitter, mut typed) = (Splitter::verbatim(), String::new());
+    let input = loop {
+        match editor.readline(if typed.is_empty() { "dqlite> " } else { "   ...> " }) {
+            Ok(line) => {
+                let line = line + "\n";
+                typed.push_str(&line);
+                let mut rest = line.as_bytes();
+                while let Ok(Some(_)) = splitter.feed(&mut rest) {}
+                // What the splitter refuses is reported when it runs.
+                if splitter.is_idle() || !rest.is_empty() {
+                    break Some(typed);
+                }
+            }
+            Err(ReadlineError::Interrupted) => break Some(String::new()),
+            Err(ReadlineError::Eof) => break None,
+            Err(error) => return Err(error.into()),
+        }
+    };
+    *history = std::mem::take(editor.history_mut());
+    Ok(input)
+}
+
 /// The file of earlier input, in the place that the XDG rules give to such state.
-fn history() -> Option<PathBuf> {
+fn history_file() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").filter(|value| !value.is_empty()).map(PathBuf::from);
     let state = state.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".local/state")))?;
     let directory = state.join("dqlite-node");

@@ -24,6 +24,9 @@ const STATELESS_PRAGMAS: [&str; 15] = [
 /// Enough for `CREATE VIRTUAL TABLE IF NOT EXISTS temp.`
 const TOKENS_MAX: usize = 8;
 
+/// Longer tokens are cut: they are values, which may be as long as the statement.
+const TOKEN_CHARS_MAX: usize = 1000;
+
 /// Functions that answer from what a connection has done, each with the statements that give it a new answer.
 const COUNTERS: [(&str, &[&str]); 2] =
     [("LAST_INSERT_ROWID", &["INSERT", "REPLACE"]), ("CHANGES", &["INSERT", "REPLACE", "UPDATE", "DELETE"])];
@@ -126,17 +129,23 @@ pub fn may_commit(sql: &str) -> bool {
     matches!(tokens(sql).next().as_deref(), Some("COMMIT" | "END" | "RELEASE"))
 }
 
-/// Whether nothing stands behind the first semicolon: careful, since it may stand within a string.
-pub fn has_one_statement(sql: &str) -> bool {
-    sql.split_once(';').is_none_or(|(_, rest)| without_blanks(rest).is_empty())
-}
-
+/// Whether the text is one SELECT for certain: a semicolon within a string makes it none.
 pub fn is_one_select(sql: &str) -> bool {
-    has_one_statement(sql) && tokens(sql).next().as_deref() == Some("SELECT")
+    sql.split_once(';').is_none_or(|(_, rest)| without_blanks(rest).is_empty())
+        && tokens(sql).next().as_deref() == Some("SELECT")
 }
 
-/// The text from its first statement on: a server takes what begins with an empty statement for empty.
-pub fn without_blanks(mut sql: &str) -> &str {
+/// The name of the PRAGMA that the statement is, in lower case.
+pub fn pragma_name(sql: &str) -> Option<String> {
+    let tokens: Vec<String> = tokens(sql).take(4).collect();
+    match *tokens.iter().map(String::as_str).collect::<Vec<_>>() {
+        ["PRAGMA", _, ".", name] | ["PRAGMA", name, ..] => Some(name.to_lowercase()),
+        _ => None,
+    }
+}
+
+/// The text from its first token on.
+fn without_blanks(mut sql: &str) -> &str {
     loop {
         sql = sql.trim_start_matches(|found: char| found.is_ascii_whitespace() || found == ';');
         sql = if sql.starts_with("--") {
@@ -150,7 +159,7 @@ pub fn without_blanks(mut sql: &str) -> &str {
 }
 
 /// Words, names without their quotes, and single signs, in upper case.
-fn tokens(mut sql: &str) -> impl Iterator<Item = String> {
+pub fn tokens(mut sql: &str) -> impl Iterator<Item = String> {
     let is_letter = |found: char| found.is_ascii_alphanumeric() || "_$".contains(found) || !found.is_ascii();
     std::iter::from_fn(move || {
         sql = without_blanks(sql);
@@ -167,7 +176,7 @@ fn tokens(mut sql: &str) -> impl Iterator<Item = String> {
             }
             _ => sql.split_at_checked(sql.find(|found| !is_letter(found)).unwrap_or(sql.len()).max(1))?,
         };
-        Some(token.to_ascii_uppercase())
+        Some(token.chars().take(TOKEN_CHARS_MAX).map(|found| found.to_ascii_uppercase()).collect())
     })
 }
 

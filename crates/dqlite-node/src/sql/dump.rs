@@ -1,0 +1,212 @@
+//! `.tables`, `.schema` and `.dump`. A dump has the text that the shell of SQLite 3.40 writes, which every release loads.
+//!
+//! It differs only where that shell loses something: text behind a NUL, and the indexes and triggers of a table that a
+//! pattern selects.
+
+use std::io::{BufWriter, Write};
+
+use anyhow::{Context, bail};
+use dqlite_wire::Value;
+
+use super::literal::{self, sql};
+use super::session::Session;
+use super::state::tokens;
+use crate::sqlite::is_complete_sql;
+
+/// The first two statements of a dump.
+pub const FOREIGN_KEYS_OFF: &str = "PRAGMA foreign_keys=OFF;";
+pub const BEGIN: &str = "BEGIN TRANSACTION;";
+
+/// The schema with the session's temporary objects.
+const WHOLE_SCHEMA: &str = "(SELECT *, 0 AS is_temp, rowid AS number FROM main.sqlite_master \
+                            UNION ALL SELECT *, 1, rowid FROM sqlite_temp_master)";
+
+/// The query for the tables and views.
+pub fn tables_query(patterns: &[String]) -> Vec<u8> {
+    sql!(
+        format!("SELECT name, type FROM {WHOLE_SCHEMA} WHERE type IN ('table', 'view') "),
+        "AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' AND ",
+        matches_any("name", patterns),
+        " ORDER BY name"
+    )
+}
+
+/// Writes the statements that made the schema, in their order.
+pub fn write_schema(session: &mut Session, patterns: &[String], out: &mut dyn Write) -> anyhow::Result<()> {
+    let query = sql!(
+        format!("SELECT sql, is_temp FROM {WHOLE_SCHEMA} WHERE sql NOT NULL "),
+        "AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' AND (",
+        matches_any("tbl_name", patterns),
+        " OR ",
+        matches_any("name", patterns),
+        ") ORDER BY is_temp, number"
+    );
+    for row in session.select(query)? {
+        let [Value::Text(sql), is_temp] = row.as_slice() else {
+            bail!("a statement expected, found {row:?}")
+        };
+        let comment = if *is_temp == Value::Integer(1) { " -- temporary" } else { "" };
+        out.write_all(&sql!(sql, terminator(sql), comment, "\n"))?;
+    }
+    Ok(())
+}
+
+/// Writes the database as of one moment. If that fails, the text ends inside its transaction and loads nothing.
+pub fn write_dump(session: &mut Session, patterns: &[String], out: &mut dyn Write) -> anyhow::Result<()> {
+    let mut out = BufWriter::new(out);
+    session.atomically("BEGIN", |session| write_objects(session, patterns, &mut out))?;
+    writeln!(out, "COMMIT;")?;
+    Ok(out.flush()?)
+}
+
+/// A row of the schema table.
+struct Object {
+    kind: Vec<u8>,
+    name: Vec<u8>,
+    sql: Vec<u8>,
+}
+
+fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write) -> anyhow::Result<()> {
+    let objects = objects(session, patterns)?;
+    let encoding = match session.select("PRAGMA encoding")?.concat().as_slice() {
+        [Value::Text(name)] => encoding_rs::Encoding::for_label(name).unwrap_or(encoding_rs::UTF_8),
+        other => bail!("an encoding expected, found {other:?}"),
+    };
+    let is_counted =
+        |object: &Object| tokens(&String::from_utf8_lossy(&object.sql)).any(|it| it == "AUTOINCREMENT");
+    writeln!(out, "{FOREIGN_KEYS_OFF}\n{BEGIN}")?;
+    let mut writes_schema = false;
+    for Object { kind, name, sql } in &objects {
+        if kind != b"table" {
+            // An index keeps what stands before its semicolon, and would grow by a line with each dump.
+            let has_dashes = kind != b"index" && sql.windows(2).any(|pair| pair == b"--");
+            let end = if has_dashes && terminator(sql) == ";" { "\n;" } else { terminator(sql) };
+            out.write_all(&sql!(sql, end, "\n"))?;
+            continue;
+        }
+        if sql.starts_with(b"CREATE VIRTUAL TABLE") {
+            // Its rows are in the shadow tables, which CREATE would fill itself.
+            if !std::mem::replace(&mut writes_schema, true) {
+                writeln!(out, "PRAGMA writable_schema=ON;")?;
+            }
+            let (start, name) =
+                ("INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)", literal::text(name));
+            out.write_all(&sql!(
+                start,
+                "VALUES('table',",
+                name,
+                ",",
+                name,
+                ",0,",
+                literal::text(sql),
+                ");\n"
+            ))?;
+            continue;
+        }
+        let create = match (name.as_slice(), sql.strip_prefix(b"CREATE TABLE ")) {
+            // It outlives the last table that needs it, but no statement creates it alone.
+            (b"sqlite_sequence", _) if objects.iter().any(is_counted) => sql!("DELETE FROM sqlite_sequence;"),
+            (b"sqlite_stat1" | b"sqlite_stat4", _) => sql!("ANALYZE sqlite_schema;"),
+            _ if name.starts_with(b"sqlite_") => continue,
+            (_, Some(rest @ [b'\'' | b'"', ..])) => {
+                sql!("CREATE TABLE IF NOT EXISTS ", rest, terminator(sql))
+            }
+            _ => sql!(sql, terminator(sql)),
+        };
+        out.write_all(&sql!(create, "\n"))?;
+        write_rows(session, name, encoding, out)
+            .with_context(|| format!("table {}", String::from_utf8_lossy(name)))?;
+    }
+    if writes_schema {
+        writeln!(out, "PRAGMA writable_schema=OFF;")?;
+    }
+    Ok(())
+}
+
+/// Tables first, so that no trigger sees their rows. A virtual table comes with its shadow tables.
+fn objects(session: &mut Session, patterns: &[String]) -> anyhow::Result<Vec<Object>> {
+    let query = sql!(
+        "SELECT type, name, sql FROM main.sqlite_master AS o WHERE sql NOT NULL AND (",
+        matches_any("tbl_name", patterns),
+        " OR EXISTS (SELECT * FROM main.sqlite_master WHERE sql LIKE 'CREATE VIRTUAL TABLE%' AND ",
+        "substr(o.tbl_name, 1, length(name) + 1) = name || '_' AND ",
+        matches_any("name", patterns),
+        ")) ORDER BY type <> 'table', name = 'sqlite_sequence', rowid"
+    );
+    let object = |row: Vec<Value>| match <[Value; 3]>::try_from(row) {
+        Ok([Value::Text(kind), Value::Text(name), Value::Text(sql)]) => Ok(Object { kind, name, sql }),
+        other => bail!("a row of the schema expected, found {other:?}"),
+    };
+    session.select(query)?.into_iter().map(object).collect()
+}
+
+fn write_rows(
+    session: &mut Session,
+    table: &[u8],
+    encoding: &'static encoding_rs::Encoding,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
+    // Generated columns are not among these.
+    let columns = session.select(sql!("PRAGMA main.table_info(", literal::name(table), ")"))?;
+    let columns = columns.iter().map(|column| match column.get(1) {
+        Some(Value::Text(name)) => Ok(tagged(&literal::name(name))),
+        other => bail!("the name of a column expected, found {other:?}"),
+    });
+    let columns = columns.collect::<anyhow::Result<Vec<_>>>()?.join(&b',');
+    let insert = sql!("INSERT INTO ", literal::short_name(table), " VALUES(");
+    session.run(&sql!("SELECT ", columns, " FROM main.", literal::name(table)), &mut |rows| {
+        while let Some(row) = rows.next_row()? {
+            let values =
+                row.iter().map(|value| untagged(value, encoding)).collect::<anyhow::Result<Vec<_>>>()?;
+            out.write_all(&sql!(insert, values.join(&b','), ");\n"))?;
+        }
+        Ok(())
+    })
+}
+
+/// An expression that gets a column through the protocol whole, which cuts text at a NUL and may not have NULL for a
+/// declared type. A text comes behind a letter that says what it is. The digits of a fraction are SQLite's own, which
+/// it reads back best.
+fn tagged(column: &[u8]) -> Vec<u8> {
+    let expression = "CASE typeof(?) WHEN 'text' THEN CASE WHEN instr(?, char(0)) THEN 'h' || hex(?) ELSE 't' || ? END \
+        WHEN 'real' THEN CASE WHEN ? = CAST(? AS INTEGER) OR abs(?) = 9e999 THEN ? ELSE printf('r%!.20g', ?) END ELSE ? END";
+    expression.split('?').map(str::as_bytes).collect::<Vec<_>>().join(column)
+}
+
+/// The literal for a value of [`tagged`].
+fn untagged(value: &Value, encoding: &'static encoding_rs::Encoding) -> anyhow::Result<Vec<u8>> {
+    Ok(match value {
+        Value::Null => sql!("NULL"),
+        Value::Integer(number) => number.to_string().into(),
+        Value::Float(number) if number.is_infinite() => sql!(if *number < 0.0 { "-1e999" } else { "1e999" }),
+        // The sum has no negative zero.
+        Value::Float(number) => format!("{:.1}", number + 0.0).into(),
+        Value::Blob(bytes) => sql!("X'", literal::hex(bytes), "'"),
+        Value::Text(text) => match text.split_first() {
+            Some((b't', text)) => literal::one_line_text(text),
+            Some((b'r', digits)) => digits.to_vec(),
+            Some((b'h', digits)) => {
+                let bytes = digits.chunks(2).map(|pair| Ok(u8::from_str_radix(str::from_utf8(pair)?, 16)?));
+                let mut bytes = bytes.collect::<anyhow::Result<Vec<u8>>>()?;
+                if encoding != encoding_rs::UTF_8 {
+                    bytes = encoding.decode_without_bom_handling(&bytes).0.into_owned().into();
+                }
+                sql!("CAST(X'", literal::hex(&bytes), "' AS TEXT)")
+            }
+            _ => bail!("a tagged text expected"),
+        },
+    })
+}
+
+/// What ends a stored statement, which may end inside a comment.
+fn terminator(sql: &[u8]) -> &'static str {
+    let sql = String::from_utf8_lossy(sql);
+    [";", "\n;", "*/;"].into_iter().find(|end| is_complete_sql(&format!("{sql}{end}"))).unwrap_or(";")
+}
+
+/// A condition that holds if the column is LIKE one of the patterns, or if there are none.
+fn matches_any(column: &str, patterns: &[String]) -> Vec<u8> {
+    let like = |pattern: &String| sql!(column, " LIKE ", literal::text(pattern.as_bytes()), " ESCAPE '\\'");
+    let conditions: Vec<Vec<u8>> = patterns.iter().map(like).collect();
+    if conditions.is_empty() { sql!("1") } else { sql!("(", conditions.join(&b" OR "[..]), ")") }
+}

@@ -1,0 +1,38 @@
+//! Values that differ in the database differ in the output, or there is a warning.
+
+use crate::{Scene, quiet, warned};
+
+#[test]
+fn null_differs_from_an_empty_text() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(d DATETIME, b BOOLEAN); INSERT INTO t VALUES('', 0), (NULL, NULL)");
+    assert_eq!(scene.csv("SELECT * FROM t"), "d,b\n\"\",0\n,\n");
+    assert_eq!(quiet(&scene.print("json", "SELECT d FROM t")), "[{\"d\":\"\"},\n{\"d\":null}]\n");
+    let alone = scene.print("csv", "SELECT d FROM t");
+    assert_eq!(warned(&alone, "row 2, column d: NULL as the only field"), "d\n\"\"\n\"\"\n");
+}
+
+#[test]
+fn what_json_cannot_hold_keeps_its_spelling_and_gets_a_warning() {
+    let scene = Scene::new();
+    for (sql, printed, warning) in [
+        ("SELECT -9e999 AS a", "{\"a\":null}", "row 1, column a: JSON has no -inf"),
+        ("SELECT CAST(x'61e9' AS TEXT) AS a", "{\"a\":\"a\u{fffd}\"}", "\\xe9 is not UTF-8"),
+        ("SELECT 1 AS a, 2 AS a", "{\"a\":1,\"a\":2}", "several columns are named a"),
+        ("SELECT 'x''00''' AS a", "{\"a\":\"x'00'\"}", "shows like a blob"),
+    ] {
+        assert_eq!(warned(&scene.print("json", sql), warning), format!("[{printed}]\n"));
+    }
+    let sql = "SELECT 9e999 AS a, CAST(x'e9' AS TEXT) AS a";
+    assert_eq!(scene.print("csv", sql).stdout, b"a,a\ninf,\xe9\n");
+    assert_eq!(quiet(&scene.print("table", sql)), "a    a\n---  ----\ninf  \\xe9\n");
+}
+
+#[test]
+fn no_text_becomes_a_formula_in_a_spreadsheet() {
+    let scene = Scene::new();
+    let sql = "SELECT '=1' AS '@a', '+1' b, '-1' c, -1 d, ' =1,' e, '''=1' f, 'a;=1' g, 'a-b' h, -9e999 i";
+    let expected = "'@a,b,c,d,e,f,g,h,i\n'=1,'+1,'-1,-1,\"' =1,\",''=1,\"a;=1\",a-b,'-inf\n";
+    assert_eq!(quiet(&scene.print("spreadsheet", sql)), expected);
+    assert_eq!(scene.csv("SELECT '=1' AS a"), "a\n=1\n");
+}
