@@ -3,6 +3,7 @@
 mod column;
 mod csv;
 mod layout;
+mod outliers;
 
 use std::path::PathBuf;
 
@@ -16,6 +17,7 @@ use crate::stdio::warn;
 use column::{Column, is_number};
 use csv::{Reader, Row};
 use layout::Layout;
+use outliers::Outliers;
 
 /// One statement inserts rows up to this size, to save round trips.
 const BATCH_BYTES: usize = 1 << 16;
@@ -89,6 +91,7 @@ fn import(
         prepare(session, &first, options, warnings).with_context(|| format!("line {}", first.line))?;
     let mut batch = Batch { insert: layout.insert(&options.table), rows: Vec::new(), bytes: 0 };
     let (mut first, mut empty_line, mut skipped, mut ambiguous) = (Some(first), None, None, None);
+    let mut outliers = Outliers::default();
     first.take_if(|_| layout.has_header());
     while let Some(row) = first.take().map_or_else(|| reader.next_row(), |first| Ok(Some(first)))? {
         let line = row.line;
@@ -103,6 +106,7 @@ fn import(
         skipped = skipped.or(empty_line.filter(|_| layout.has_one_field()));
         ambiguous =
             ambiguous.or_else(|| (options.null.is_none() && layout.is_ambiguous(&row)).then_some(line));
+        outliers.handle_row(&row, options.null.as_deref());
         let values =
             layout.values(row, options, reader.separator()).with_context(|| format!("line {line}"))?;
         batch.push(session, line, values)?;
@@ -114,6 +118,7 @@ fn import(
             "line {line}: all fields are quoted, and \"\" is taken for an empty text; --null '' makes it NULL"
         )
     }));
+    warnings.extend(outliers.warning().filter(|_| !options.as_is));
     batch.flush(session)
 }
 

@@ -43,10 +43,13 @@ fn sqlite_dump(scene: &Scene, file: &str, script: &[u8]) -> Vec<u8> {
 /// Loads the dump of what `script` makes. Then the cluster must have what SQLite's shell would have loaded.
 fn check_round_trip(scene: &Scene, name: &str, script: &str, is_same_release: bool) {
     let same = |found: &[u8], expected: &[u8], what| {
-        let differ = found
-            .split(|byte| *byte == b'\n')
-            .zip(expected.split(|byte| *byte == b'\n'))
-            .find(|(a, b)| a != b);
+        // The node's SQLite may have been built without the samples of another one.
+        let is_kept = |line: &&[u8]| {
+            is_same_release || !line.starts_with(b"ANALYZE") && !line.starts_with(b"INSERT INTO sqlite_stat4")
+        };
+        let [found, expected] = [found, expected]
+            .map(|dump| dump.split(|byte| *byte == b'\n').filter(is_kept).collect::<Vec<_>>());
+        let differ = found.iter().zip(&expected).find(|(a, b)| a != b);
         assert!(found == expected, "{name}: {what}: {:?}", differ.map(|(a, b)| (text(a), text(b))));
     };
     // The shell of 3.53 cannot load its own dump of an infinity.

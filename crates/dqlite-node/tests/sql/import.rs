@@ -52,8 +52,8 @@ fn what_is_ambiguous_or_wrong_is_refused_with_its_line_and_nothing_is_kept() {
         (b"Sales\nid,name\n", "line 1: the table has no column \"Sales\""),
         (b"id,ID\n", "line 1: two columns are named"),
         (b"id,name;day\n", "line 1: both ',' and ';'"),
-        (b"id,name\n1,\"a\nb\"\n2\n", "line 4: 2 fields expected, as in line 1, found 1"),
-        (b"name\na\nb;c\n", "line 3: 1 fields expected"),
+        (b"id,name\n1,\"a\nb\"\n2\n", "line 4: 2 field(s) expected, as in line 1, found 1"),
+        (b"name\na\nb;c\n", "line 3: 1 field(s) expected"),
         (b"id,name\n1,\"a\n2,b\n", "line 2: a closing quote expected"),
         (b"id,name\n1,\"a\\\"b\"\n", "line 2: a separator expected"),
         (b"id,name,\n1,a,b\n", "line 2: field 3 has a value, but no name"),
@@ -92,6 +92,16 @@ fn a_new_table_keeps_every_text_and_belongs_to_the_open_transaction() {
     scene.write("a.csv", "a,b\n1\n");
     refused(&scene.print("csv", ".import a.csv new"));
     assert_eq!(scene.csv(".tables"), "name,type\n");
+}
+
+#[test]
+fn rows_of_units_or_totals_get_a_warning() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(name TEXT, weight TEXT)");
+    let rows = "a,1\nb,2\nc,3\n";
+    warned(&import(&scene, "", format!("name,weight\n,kg\n{rows}")), "line 2 is imported, but has \"kg\"");
+    warned(&import(&scene, "", format!("name,weight\n{rows}Total:,6\n")), "line 5 looks like totals");
+    quiet(&import(&scene, "--null NA", format!("name,weight\ntotal,NA\n{rows}")));
 }
 
 #[test]

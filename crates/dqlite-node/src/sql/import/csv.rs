@@ -7,8 +7,8 @@ use anyhow::{Context, bail, ensure};
 
 use crate::sql::source::{HAS_NUL, Source, append};
 
-/// Far above what a spreadsheet can hold, and low enough to copy.
-const ROW_BYTES_MAX: usize = 64 << 20;
+/// Far above real rows. One takes several times its size on the way into a statement.
+const ROW_BYTES_MAX: usize = 16 << 20;
 
 /// SQLite can be built with as many columns.
 const FIELDS_MAX: usize = 32_767;

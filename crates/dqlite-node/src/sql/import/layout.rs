@@ -45,6 +45,9 @@ impl Layout {
             (Vec::new(), table.into_iter().map(Some).collect())
         } else {
             let column = |name: &Vec<u8>| match find(name) {
+                None if !name.is_empty() && has_name => {
+                    bail!("the table has no column {}: add it, or import into a new table", excerpt(name))
+                }
                 None if !name.is_empty() => bail!(
                     "the table has no column {}: use --skip to leave out a title or header, or --no-header if these are values",
                     excerpt(name)
@@ -94,7 +97,7 @@ impl Layout {
         let (expected, found, first) = (self.columns.len(), row.fields.len(), self.first_line);
         ensure!(
             found == expected,
-            "{expected} fields expected, as in line {first}, found {found}: check the quotes, or see --skip and --separator"
+            "{expected} field(s) expected, as in line {first}, found {found}: check the quotes, or see --skip and --separator"
         );
         let repeats = |(name, field): (&Vec<u8>, &Field)| name == without_mark(&field.text);
         ensure!(
