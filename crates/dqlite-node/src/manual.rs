@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Command};
 
-use crate::stdio::print;
+use crate::stdio::print_lines;
 
 #[derive(Args)]
 pub struct Manual {
@@ -33,6 +33,6 @@ pub fn write(options: &Manual, program: Command) -> anyhow::Result<ExitCode> {
 pub fn complete(options: &Completion, mut program: Command) -> anyhow::Result<ExitCode> {
     let mut text = Vec::new();
     clap_complete::generate(options.shell, &mut program, "dqlite-node", &mut text);
-    print(String::from_utf8(text)?.trim_end())?;
+    print_lines(String::from_utf8(text)?.trim_end())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -12,7 +12,7 @@ use dqlite_wire::{Cluster, Connection, Role, Server};
 use serde_json::json;
 
 use crate::connect;
-use crate::stdio::print;
+use crate::stdio::{print, print_lines, visible};
 use member::Member;
 
 /// Entries that a member may lack before that is a problem: more than are on their way under load.
@@ -133,10 +133,11 @@ impl Status {
             print(cells.collect::<Vec<_>>().join("  ").trim_end())?;
         }
         print("")?;
+        let problems: Vec<String> = self.problems.iter().map(visible).collect();
         match self.state {
             State::Healthy => print("healthy"),
-            State::Degraded => print(format_args!("degraded: {}", self.problems.join("\n          "))),
-            State::Down => print(format_args!("down: {}", self.problems.join("\n      "))),
+            State::Degraded => print_lines(format_args!("degraded: {}", problems.join("\n          "))),
+            State::Down => print_lines(format_args!("down: {}", problems.join("\n      "))),
         }
     }
 
@@ -149,7 +150,7 @@ impl Status {
         let members: Vec<_> = self.members.iter().map(Member::json).collect();
         let status =
             json!({ "state": state, "leader": self.leader, "problems": self.problems, "members": members });
-        print(format_args!("{status:#}"))
+        print_lines(format_args!("{status:#}"))
     }
 }
 

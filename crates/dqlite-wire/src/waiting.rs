@@ -11,7 +11,7 @@ use crate::codec::{Encoder, WORD, request};
 use crate::transport::{Connector, Stream};
 
 /// How long a connection may be silent before the server is asked on another one.
-const SILENCE: Duration = if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(10) };
+pub const SILENCE: Duration = if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(10) };
 
 /// How long connecting and a short answer may take.
 pub const SHORT: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ impl WaitingStream {
     }
 
     /// Asks the server something short on a connection of its own.
-    fn check_alive(&self) -> io::Result<()> {
+    pub fn check_alive(&self) -> io::Result<()> {
         let deadline = Instant::now() + SHORT;
         let ask = || -> io::Result<()> {
             let mut other = Self::connect(&self.connector, &self.address, deadline)?;

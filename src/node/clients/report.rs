@@ -37,6 +37,9 @@ impl Core {
         let role = stats.role.map_or("none", Role::name);
         let bytes = self.databases.size().bytes;
         let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
+        let databases = self.databases.iter().filter(|(_, state)| !state.is_new() && !state.is_deleted());
+        let escaped = |name| String::from_utf8_lossy(name).replace('%', "%25").replace(',', "%2C");
+        let databases: Vec<String> = databases.map(|(_, state)| escaped(state.database.name())).collect();
         let mut items = vec![
             ("version", env!("CARGO_PKG_VERSION").to_owned()),
             ("sqlite", format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000)),
@@ -49,6 +52,7 @@ impl Core {
             ("commit_index", stats.commit.to_string()),
             ("applied_index", stats.applied.to_string()),
             ("snapshot_index", stats.snapshot.to_string()),
+            ("databases", databases.join(",")),
             ("database_bytes", bytes.to_string()),
             ("snapshot_bytes_max", self.schedule.snapshot_bytes(self.databases.size()).to_string()),
             ("catching_up", catching_up.join(",")),
