@@ -143,3 +143,81 @@ fn damage_that_sqlite_finds_is_found() {
         assert!(by_sqlite > 30, "{by_sqlite}");
     }
 }
+
+/// The file with another page size.
+fn repacked(pages: &[Arc<[u8]>], from: u32, to: u32) -> Checked<Vec<u8>> {
+    let (read, mut file) = (|no: u32| Ok(Arc::clone(&pages[no as usize - 1])), Vec::new());
+    let pages = Pages { count: u32::try_from(pages.len()).unwrap(), size: from, read: &read };
+    dqlite_btree::repack(pages, to, &mut |no, image| {
+        let end = no as usize * image.len();
+        file.resize(file.len().max(end), 0);
+        file[end - image.len()..end].copy_from_slice(image);
+        Ok(())
+    })?;
+    Ok(file)
+}
+
+/// Repacks the file, and has SQLite check the copy and compare the rows of a query. Returns the copy.
+fn assert_repacks(file: &File, to: u32, query: &str) -> Connection {
+    let (copy, bytes) =
+        (file.place.path().join("copy"), repacked(&file.pages(), file.page_size, to).unwrap());
+    let pages: Vec<Arc<[u8]>> = bytes.chunks(to as usize).map(Arc::from).collect();
+    assert_eq!(check(&pages, to, &|page| Ok(Arc::clone(page))), Ok(0));
+    std::fs::write(&copy, bytes).unwrap();
+    let copy = Connection::open(copy).unwrap();
+    let text = |db: &Connection, sql| db.query_row(sql, [], |row| row.get::<_, Option<String>>(0)).unwrap();
+    assert_eq!(text(&copy, "PRAGMA integrity_check").unwrap(), "ok", "{} to {to}", file.page_size);
+    assert!(text(&copy, query) == text(&file.plain, query), "{} to {to}", file.page_size);
+    copy
+}
+
+#[test]
+fn a_copy_with_another_page_size_has_the_same_rows_and_takes_writes() {
+    let rows = "SELECT group_concat(x) FROM (SELECT a || quote(b) || quote(c) x FROM t UNION ALL SELECT k || v FROM w
+                UNION ALL SELECT auto_vacuum FROM pragma_auto_vacuum)";
+    for (from, vacuum) in [(512, 0), (1024, 1), (4096, 2), (65536, 1)] {
+        let file = File::filled(from, vacuum, 400);
+        file.run(
+            "INSERT INTO t(a) VALUES(-9223372036854775808), (9223372036854775807), (1 << 56), ((1 << 56) - 1);
+             CREATE TABLE tiny(a PRIMARY KEY) WITHOUT ROWID; INSERT INTO tiny VALUES(0), (1), ('');",
+        );
+        for to in [512, 4096, 65536] {
+            let copy = assert_repacks(&file, to, rows);
+            let writes = "PRAGMA synchronous=0; CREATE TABLE n AS SELECT * FROM t; DELETE FROM t WHERE a % 2; DROP TABLE w;
+                          DELETE FROM tiny WHERE a = 1; PRAGMA incremental_vacuum";
+            copy.execute_batch(writes).unwrap();
+            assert_eq!(copy.query_row("PRAGMA integrity_check", [], |row| row.get(0)), Ok("ok".to_owned()));
+        }
+    }
+}
+
+#[test]
+fn a_schema_of_any_size_is_copied() {
+    for vacuum in [0, 1] {
+        let file = File::new(1024, vacuum);
+        file.run("PRAGMA user_version=1");
+        // With more roots than one page of the pointer map covers, and each fill of page 1 on the way.
+        for number in 0..120 {
+            assert_repacks(&file, 512, "SELECT group_concat(sql) FROM sqlite_schema");
+            file.run(&format!("CREATE TABLE t{number}(a); CREATE VIEW v{number} AS SELECT 1"));
+        }
+    }
+}
+
+#[test]
+fn a_damaged_database_is_copied_only_if_it_passes_the_check() {
+    let (sound, mut prng) = (File::filled(1024, 0, 60).pages(), Prng::new(3));
+    let mut refused = 0;
+    for _ in 0..300 {
+        let (mut damaged, mut next) = (sound.clone(), || usize::try_from(prng.next_u64()).unwrap());
+        let (no, at) = (next() % sound.len(), next() % 1024 / (1 + next() % 2 * 40));
+        let mut page = sound[no].to_vec();
+        page[at] ^= 1 << (next() % 8);
+        damaged[no] = Arc::from(page);
+        if check(&damaged, 1024, &|page| Ok(Arc::clone(page))).is_err() {
+            refused += 1;
+            repacked(&damaged, 1024, 4096).unwrap_err();
+        }
+    }
+    assert!(refused > 20, "{refused}");
+}
