@@ -135,6 +135,10 @@ impl Chain {
         self.transaction_max = bytes;
     }
 
+    pub(super) fn transaction_max(&self) -> u64 {
+        self.transaction_max
+    }
+
     pub(super) fn release(&mut self, who: WriterId) {
         self.lock.take_if(|lock| lock.who == who);
     }

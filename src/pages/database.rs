@@ -285,6 +285,12 @@ impl Database {
         self.chain().limit_transactions(bytes);
     }
 
+    /// The limit of [`Self::limit_transactions`].
+    #[must_use]
+    pub fn transaction_max(&self) -> u64 {
+        self.chain().transaction_max()
+    }
+
     /// Whether clients may write here now.
     ///
     /// # Errors

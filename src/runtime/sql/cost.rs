@@ -87,7 +87,14 @@ impl Text {
 
     /// A request for pages copies them: that takes long for many.
     fn of_pages(request: &PagesRequest) -> Self {
-        let copied = if let PagesRequest::Commit { images, .. } = request { images.len() } else { 0 };
+        let copied = match request {
+            PagesRequest::Commit { images, .. } => images.len(),
+            PagesRequest::Load(load) => load.file.as_ref().map_or(0, Vec::len),
+            PagesRequest::Begin { .. }
+            | PagesRequest::Read { .. }
+            | PagesRequest::End
+            | PagesRequest::Outcome { .. } => 0,
+        };
         Self { hash: 0, long: copied > PAGES_BYTES_MAX, reads: false }
     }
 }

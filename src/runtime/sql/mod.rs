@@ -22,7 +22,8 @@ use crate::vfs::{ClientFile, Control};
 pub use crate::engine::jobs::Progress;
 
 pub mod cost;
-pub mod long_reads;
+pub mod load;
+mod long_reads;
 mod pages;
 pub mod pool;
 mod query;
@@ -52,6 +53,8 @@ pub struct SqlConn {
     lost: Option<LostTransaction>,
     /// Whether rows show NULL as such, whatever a column's declared type is.
     nulls: bool,
+    /// Whether requests are refused that could damage the database.
+    defensive: bool,
     /// The version that a transaction pins if the current request is its first read.
     first_view: View,
     /// The newest version that the current request created or read.
@@ -136,6 +139,7 @@ impl SqlConn {
             began: false,
             lost: None,
             nulls: false,
+            defensive: options.defensive,
             first_view: View::Head,
             published: None,
             read: None,

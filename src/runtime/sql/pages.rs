@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Job, SqlConn, Turn};
+use super::{Job, SqlConn, Turn, load};
 use crate::base::PageNo;
 use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PageSet, PagesRequest};
 use crate::codec::client::{Failure, failure};
@@ -10,7 +10,7 @@ use crate::pages::{CommitDenied, CommitOutcome, Page, Version, View, WriteLockEr
 use crate::session::Reply;
 use crate::vfs::{ClientFile, CommitError};
 
-fn denied(denied: CommitDenied) -> Failure {
+pub(super) fn denied(denied: CommitDenied) -> Failure {
     match denied {
         // Nothing of the transaction is in the log.
         CommitDenied::NotLeader | CommitDenied::LeadershipLost => failure::NOT_LEADER,
@@ -19,7 +19,7 @@ fn denied(denied: CommitDenied) -> Failure {
     }
 }
 
-fn commit_failure(error: CommitError) -> Failure {
+pub(super) fn commit_failure(error: CommitError) -> Failure {
     match error {
         CommitError::NoWriteLock => Failure::new(failure::EXEC_FAILED.code, "no write transaction is open"),
         CommitError::Denied(reason) => denied(reason),
@@ -38,31 +38,32 @@ impl SqlConn {
         }
         let (database, who) = (self.control.database(), self.control.who());
         let file = self.pages.get_or_insert_with(|| ClientFile::new(Arc::clone(database), who));
-        let outcome = match &request {
+        let outcome = match request {
             PagesRequest::Begin { access, known, images_max, .. } => {
-                let hidden = *access == Access::Write { shows_no_row: true };
-                match begin(file, *access) {
+                let hidden = access == Access::Write { shows_no_row: true };
+                match begin(file, access) {
                     // The client shows nothing of this version before its commit or end: the reply need not wait.
                     // But it compiles statements for the committed schema, and cannot run them on another one.
                     Ok(()) if hidden && has_committed_schema(file) => {
                         let _hidden = file.control().read_seq();
                     }
                     Ok(()) => {}
-                    Err(WriteLockError::Busy) => return Turn::NeedsLock(Job::Pages(request)),
-                    Err(WriteLockError::Stale) => {
-                        return Turn::Reply(Reply::Failure(failure::STALE_SNAPSHOT));
-                    }
-                    Err(WriteLockError::Denied(reason)) => {
-                        return Turn::Reply(Reply::Failure(denied(reason)));
-                    }
+                    Err(error) => return without_lock(error, request),
                 }
-                let known = if *access == Access::Upgrade { file.current() } else { *known };
+                let known = if access == Access::Upgrade { file.current() } else { known };
                 // The client does not end what has not begun.
-                begun(file, known, *images_max).inspect_err(|_| file.end())
+                begun(file, known, images_max).inspect_err(|_| file.end())
             }
-            PagesRequest::Read { pages } => read(file, pages),
+            PagesRequest::Load(load) => {
+                let writes = Access::Write { shows_no_row: false };
+                if let Err(error) = begin(file, if load.file.is_some() { writes } else { Access::Read }) {
+                    return without_lock(error, PagesRequest::Load(load));
+                }
+                load::load(file, load, self.defensive)
+            }
+            PagesRequest::Read { pages } => read(file, &pages),
             PagesRequest::Commit { id, n_pages, pages, images } => file
-                .commit(*id, *n_pages, pages, images)
+                .commit(id, n_pages, &pages, &images)
                 .map_err(commit_failure)
                 .and_then(|()| read(file, &[])),
             PagesRequest::End => {
@@ -71,7 +72,7 @@ impl SqlConn {
                 file.end();
                 Ok(Reply::Empty)
             }
-            PagesRequest::Outcome { id, entry, .. } => match database.commit_outcome(*id, *entry) {
+            PagesRequest::Outcome { id, entry, .. } => match database.commit_outcome(id, entry) {
                 CommitOutcome::Committed => Ok(Reply::Empty),
                 // The reply waits for that version.
                 CommitOutcome::UnderWay(version) => {
@@ -86,6 +87,15 @@ impl SqlConn {
             },
         };
         Turn::Reply(outcome.unwrap_or_else(Reply::Failure))
+    }
+}
+
+/// How a request goes on that did not get the write lock.
+fn without_lock(error: WriteLockError, request: PagesRequest) -> Turn {
+    match error {
+        WriteLockError::Busy => Turn::NeedsLock(Job::Pages(request)),
+        WriteLockError::Stale => Turn::Reply(Reply::Failure(failure::STALE_SNAPSHOT)),
+        WriteLockError::Denied(reason) => Turn::Reply(Reply::Failure(denied(reason))),
     }
 }
 
@@ -106,7 +116,7 @@ fn has_committed_schema(file: &mut ClientFile) -> bool {
     file.version().is_some_and(|version| version.schema_cookie() == committed.schema_cookie())
 }
 
-fn no_version() -> Failure {
+pub(super) fn no_version() -> Failure {
     Failure::new(failure::INTERRUPTED.code, "interrupted: the version that was read is no longer kept")
 }
 
@@ -131,7 +141,7 @@ fn begun(file: &mut ClientFile, known: Option<(u64, u64)>, images_max: u64) -> R
 }
 
 /// Pages of the current version.
-fn read(file: &mut ClientFile, pages: &[PageNo]) -> Result<Reply, Failure> {
+pub(super) fn read(file: &mut ClientFile, pages: &[PageNo]) -> Result<Reply, Failure> {
     let version = file.version().ok_or_else(no_version)?;
     let exists = |no: &PageNo| (1..=version.n_pages()).contains(&no.0);
     if let Some(missing) = pages.iter().find(|no| !exists(no)) {

@@ -13,6 +13,7 @@ use crate::pages::{CommitDenied, Database, View};
 use crate::session::{Reply, Sql};
 use crate::sqlite::Value;
 
+mod load;
 mod lost_transactions;
 mod pages;
 mod queries;
