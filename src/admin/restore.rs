@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -54,7 +54,11 @@ fn check_names(databases: &[DatabaseFile]) -> Result<(), String> {
     let mut names = BTreeSet::new();
     for DatabaseFile { name, .. } in databases {
         let shown = String::from_utf8_lossy(name);
-        if !is_name_allowed(name) || name.len() > DATABASE_NAME_BYTES_MAX {
+        if name.len() > DATABASE_NAME_BYTES_MAX {
+            let (max, found) = (DATABASE_NAME_BYTES_MAX, name.len());
+            return Err(format!("a database name of at most {max} bytes expected, found one of {found}"));
+        }
+        if !is_name_allowed(name) {
             return Err(format!("the name of a database expected, found '{shown}'"));
         }
         if !names.insert(name) {
@@ -112,11 +116,11 @@ fn begin_with_table<D: SharedDisk>(
     loader::begin_with(disk, &snapshot).map_err(|error| error.to_string())
 }
 
-/// An SQLite file, as the databases of a snapshot are read.
+/// An SQLite file, as the databases of a snapshot are read. It is open only during a read: there may be thousands.
 struct SourceFile {
     name: Vec<u8>,
     shown: String,
-    file: File,
+    path: PathBuf,
     /// Page 1 in its stored form.
     first: Vec<u8>,
     n_pages: u32,
@@ -143,15 +147,15 @@ impl SourceFile {
                 ));
             }
         }
-        let file = OpenOptions::new().read(true).open(&database.path).map_err(failed)?;
+        let file = File::open(&target).map_err(failed)?;
         let mut first = Vec::new();
-        (&file).take(PAGE_BYTES.into()).read_to_end(&mut first).map_err(failed)?;
+        file.take(PAGE_BYTES.into()).read_to_end(&mut first).map_err(failed)?;
         let n_pages = check_header(&first, found.len()).map_err(|text| format!("{shown}: {text}"))?;
         // As if the image had replaced an empty page.
         let stored = page1::normalise(&first, &vec![0; first.len()], n_pages);
         let first = stored.map_or(first, |page| page.as_slice().to_vec());
         let (name, ahead) = (database.name.clone(), RefCell::default());
-        Ok(Self { name, shown, file, first, n_pages, ahead })
+        Ok(Self { name, shown, path: target, first, n_pages, ahead })
     }
 
     /// Gives all its pages to `pages`.
@@ -174,7 +178,7 @@ impl SourceFile {
     fn read(&self, number: u32) -> io::Result<Vec<u8>> {
         let count = PAGES_AT_ONCE.min(self.n_pages.saturating_sub(number) + 1);
         let mut pages = vec![0; count as usize * PAGE_BYTES as usize];
-        self.file.read_exact_at(&mut pages, u64::from(number - 1) * u64::from(PAGE_BYTES))?;
+        File::open(&self.path)?.read_exact_at(&mut pages, u64::from(number - 1) * u64::from(PAGE_BYTES))?;
         Ok(pages)
     }
 }
@@ -239,6 +243,9 @@ impl PageSource for SourceFile {
         }
         let page = range(ahead.0).and_then(|range| ahead.1.get(range));
         out.extend_from_slice(page.ok_or(io::ErrorKind::UnexpectedEof)?);
+        if number == self.n_pages {
+            *ahead = Default::default();
+        }
         Ok(())
     }
 }

@@ -5,22 +5,28 @@
 
 mod collection;
 mod partial;
+mod unfinished;
 
-use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
+use dqlite_btree::header;
 use dqlite_wire::{Connection, Error, Parts, code};
 
+pub use self::collection::newest_backup;
 use self::partial::Partial;
+use self::unfinished::Unfinished;
 use crate::cancel::until_signal;
-use crate::files::{self, parent, sync_names};
-use crate::stdio::{print, print_error};
+use crate::files::{parent, sync_names};
+use crate::progress::Progress;
+use crate::stdio::print;
 use crate::{connect, database_name, sqlite};
+
+/// The subdirectory for what has no name yet, or none any more. What a run that was killed has left goes with the next.
+pub const UNFINISHED: &str = ".unfinished";
 
 const BROKE_OFF: &str = "the backup was interrupted; nothing was kept";
 
@@ -35,7 +41,7 @@ const NICENESS: i32 = 10;
 pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
-    /// Write all databases, as of one point in time, to this new directory
+    /// Write all databases, as of one point in time, to this new or empty directory
     #[arg(long, value_name = "DIR", conflicts_with_all = ["database", "file"])]
     all: Option<PathBuf>,
     /// Write them to a new directory in DIR, named after the time, and keep only this many backups
@@ -66,14 +72,16 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Result<()> {
     // Without a name a server sends all databases.
     ensure!(!database.is_empty(), "the name of a database expected, or --all DIR");
+    dqlite_wire::check_name(database.as_bytes())?;
     check_replaceable(target)?;
-    let partial = Unfinished::new(target)?;
-    let (database, file) = (database.to_owned(), partial.path.join("database"));
+    let partial = Unfinished::beside(target)?;
+    let (database, file) = (database.to_owned(), partial.path().join("database"));
     let whole = file.clone();
-    until_signal(move || {
-        fill_one(leader, &database, &whole)?;
+    with_progress(move |progress| {
+        fill_one(leader, &database, &whole, progress)?;
         // A program has only opened it, or it was deleted: an older backup is worth more.
-        ensure!(sqlite::has_schema(&whole)?, "the database '{database}' has no tables: nothing was written");
+        let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
+        ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
         Ok(())
     })?;
     // A program may have opened the old one meanwhile.
@@ -90,10 +98,8 @@ fn check_replaceable(target: &Path) -> anyhow::Result<()> {
         ensure!(is_database, "{place}: an older backup expected, or no file, found something else");
     }
     for kind in ["-wal", "-journal"] {
-        let mut beside = target.as_os_str().to_owned();
-        beside.push(kind);
         // SQLite would take it for a part of the new backup.
-        let is_left = fs::metadata(&beside).is_ok_and(|found| found.len() > 0);
+        let is_left = fs::metadata(sqlite::beside(target, kind)).is_ok_and(|found| found.len() > 0);
         ensure!(
             !is_left,
             "{place}: a closed database expected, found a file with {kind}: open it with SQLite once"
@@ -102,20 +108,20 @@ fn check_replaceable(target: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn fill_one(mut leader: Connection, database: &str, file: &Path) -> anyhow::Result<()> {
+fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Progress) -> anyhow::Result<()> {
     let missing = || format!("the cluster has no database '{database}'");
     if leader.has_extensions()? {
         let mut parts = leader.dump_parts(database)?;
-        return match parts.next_part() {
+        return match parts.next_part_exactly() {
             Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
-            first => write_database(&mut parts, &mut first?, file)?.finish(),
+            first => write_database(&mut parts, &mut first?, file, progress)?.finish(),
         };
     }
     let mut files = match leader.dump(database) {
         Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
         files => files?,
     };
-    let mut partial = Partial::new(file)?;
+    let mut partial = Partial::new(file, progress)?;
     let (_, length) = files.next_file()?.with_context(missing)?;
     // Servers of 1.11 send an empty file for a database that they do not have.
     ensure!(length > 0, missing());
@@ -135,24 +141,33 @@ fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<()> {
             leader.address()
         );
     }
-    if fs::read_dir(target).is_ok_and(|mut found| found.next().is_some()) {
-        bail!("{}: a new directory expected, found one with files", target.display());
-    }
-    let partial = Unfinished::new(target)?;
-    let directory = partial.path.clone();
-    let count = until_signal(move || fill_all(leader, &directory))?;
-    let failed = || format!("{}: cannot write there", target.display());
-    fs::rename(&partial.path, target).with_context(failed)?;
-    sync_names(parent(target))?;
+    let partial = Unfinished::for_directory(target)?;
+    let directory = partial.path().to_owned();
+    let count = with_progress(move |progress| fill_all(leader, &directory, progress))?;
+    partial.finish(target)?;
     Ok(print(format_args!("{count} databases"))?)
 }
 
-fn fill_all(leader: Connection, directory: &Path) -> anyhow::Result<usize> {
+/// Runs `work` until a signal cancels it.
+fn with_progress<T: Send + 'static>(
+    work: impl FnOnce(&Progress) -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    Progress::during("backing up", |progress| {
+        let progress = progress.clone();
+        until_signal(move || work(&progress))
+    })
+}
+
+fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> anyhow::Result<usize> {
+    if progress.is_shown() {
+        let total = leader.report()?.into_iter().find(|(name, _)| name == "database_bytes");
+        progress.expect(total.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(0));
+    }
     let (mut parts, mut count, mut large) = (leader.dump_parts("")?, 0, Vec::new());
-    let mut next = parts.next_part().context(BROKE_OFF)?;
+    let mut next = parts.next_part_exactly().context(BROKE_OFF)?;
     while let Some((database, _)) = &next {
         let file = database_name::to_path(directory, database, count)?;
-        match write_database(&mut parts, &mut next, &file)? {
+        match write_database(&mut parts, &mut next, &file, progress)? {
             // The server ends a backup of which nothing is read for long.
             partial if partial.is_large() && large.len() < OPEN_FILES_MAX => large.push(partial),
             partial => partial.finish()?,
@@ -168,51 +183,16 @@ fn fill_all(leader: Connection, directory: &Path) -> anyhow::Result<usize> {
 /// Writes the database whose first part is `next`, which is then the first part of another one.
 fn write_database(
     parts: &mut Parts,
-    next: &mut Option<(String, u64)>,
+    next: &mut Option<(Vec<u8>, u64)>,
     target: &Path,
+    progress: &Progress,
 ) -> anyhow::Result<Partial> {
-    let mut partial = Partial::new(target)?;
+    let mut partial = Partial::new(target, progress)?;
     let database = next.as_ref().map(|(name, _)| name.clone());
     while let Some((_, offset)) = next.take_if(|(name, _)| Some(&*name) == database.as_ref()) {
         partial.go_to(offset);
         parts.copy_to(&mut partial).context(BROKE_OFF)?;
-        *next = parts.next_part().context(BROKE_OFF)?;
+        *next = parts.next_part_exactly().context(BROKE_OFF)?;
     }
     Ok(partial)
-}
-
-/// A directory beside the target for what is not finished, which only its owner may enter. Dropping it deletes it; what a
-/// run that was killed has left there goes with the next.
-struct Unfinished {
-    path: PathBuf,
-    _lock: File,
-}
-
-impl Unfinished {
-    fn new(target: &Path) -> anyhow::Result<Self> {
-        let failed = || format!("{}: cannot write there", target.display());
-        let mut name = OsString::from(".");
-        name.push(target.file_name().with_context(failed)?);
-        name.push(".part");
-        let path = parent(target).join(name);
-        let is_locked = |left: File| matches!(left.try_lock(), Err(TryLockError::WouldBlock));
-        if File::open(&path).is_ok_and(is_locked) {
-            bail!("{}: another backup is being written there: wait for it to finish", target.display());
-        }
-        // Made anew: nobody else has prepared it.
-        files::remove(&path).with_context(failed)?;
-        DirBuilder::new().mode(0o700).create(&path).with_context(failed)?;
-        let lock = File::open(&path).with_context(failed)?;
-        // Some file systems lock no directories.
-        let _ = lock.try_lock();
-        Ok(Self { path, _lock: lock })
-    }
-}
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if let Err(error) = files::remove(&self.path) {
-            print_error(format_args!("dqlite-node: cannot delete {}: {error}", self.path.display()));
-        }
-    }
 }

@@ -15,7 +15,7 @@ const FILE_NAME_BYTES_MAX: usize = 247;
 const LONG: [&str; 2] = ["name", "database"];
 
 /// Where a database goes in the directory of a backup. `number` is a different one for each.
-pub fn to_path(directory: &Path, database: &str, number: usize) -> anyhow::Result<PathBuf> {
+pub fn to_path(directory: &Path, database: &[u8], number: usize) -> anyhow::Result<PathBuf> {
     let name = to_file(database);
     if name.len() <= FILE_NAME_BYTES_MAX {
         return Ok(directory.join(name));
@@ -23,17 +23,17 @@ pub fn to_path(directory: &Path, database: &str, number: usize) -> anyhow::Resul
     // No database's file has this name.
     let own = directory.join(format!("%%{number}"));
     fs::create_dir(&own).with_context(|| format!("{}: cannot write there", own.display()))?;
-    files::replace(&own.join(LONG[0]), database.as_bytes(), 0o600)?;
+    files::replace(&own.join(LONG[0]), database, 0o600)?;
     // Before the backup gets its name: else a crash can take this one out of it.
     files::sync_names(directory)?;
     Ok(own.join(LONG[1]))
 }
 
 /// The name and the file of the database that has this place in the directory of a backup.
-pub fn from_path(path: PathBuf) -> anyhow::Result<(String, PathBuf)> {
+pub fn from_path(path: PathBuf) -> anyhow::Result<(Vec<u8>, PathBuf)> {
     if path.is_dir() {
         let name = path.join(LONG[0]);
-        let found = fs::read_to_string(&name).with_context(|| name.display().to_string())?;
+        let found = fs::read(&name).with_context(|| name.display().to_string())?;
         return Ok((found, path.join(LONG[1])));
     }
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -41,9 +41,9 @@ pub fn from_path(path: PathBuf) -> anyhow::Result<(String, PathBuf)> {
 }
 
 /// The file's name: letters, digits and a few signs stay, other bytes are written as `%` and two digits.
-fn to_file(database: &str) -> String {
+fn to_file(database: &[u8]) -> String {
     let mut name = String::new();
-    for (at, byte) in database.bytes().enumerate() {
+    for (at, byte) in database.iter().copied().enumerate() {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => name.push(char::from(byte)),
             b'.' if at > 0 => name.push('.'),
@@ -56,7 +56,7 @@ fn to_file(database: &str) -> String {
 }
 
 /// The database's name.
-fn from_file(name: &str) -> anyhow::Result<String> {
+fn from_file(name: &str) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut rest = name.bytes();
     while let Some(byte) = rest.next() {
@@ -70,7 +70,7 @@ fn from_file(name: &str) -> anyhow::Result<String> {
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }
-    String::from_utf8(bytes).with_context(|| format!("{name}: the name of a database in UTF-8 expected"))
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -87,10 +87,11 @@ mod tests {
             ("ä%", "%c3%a4%25"),
             ("app-shm", "app%2dshm"),
         ] {
-            assert_eq!(to_file(database), file);
-            assert_eq!(from_file(file).unwrap(), database);
+            assert_eq!(to_file(database.as_bytes()), file);
+            assert_eq!(from_file(file).unwrap(), database.as_bytes());
         }
-        for wrong in ["%", "%2", "%zz", "%ff"] {
+        assert_eq!(from_file(&to_file(b"\xff")).unwrap(), b"\xff");
+        for wrong in ["%", "%2", "%zz"] {
             from_file(wrong).unwrap_err();
         }
     }

@@ -1,28 +1,22 @@
 //! What the program does with SQLite itself: files of databases outside of a cluster.
 //!
 //! Clients can write any schema. A file with a malformed or a deeply nested one is handled like all others.
-#![expect(unsafe_code, reason = "two functions of SQLite have no safe wrapper")]
+#![expect(unsafe_code, reason = "a function of SQLite has no safe wrapper")]
 
 use std::ffi::CString;
 use std::fs::File;
-use std::io::Read;
-use std::path::Path;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{Context, bail, ensure};
-use rusqlite::backup::{Backup, StepResult};
-use rusqlite::config::DbConfig;
-use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
-
-/// The size of pages in every database of a cluster.
-const PAGE_BYTES: u32 = 4096;
+use anyhow::{bail, ensure};
+use dqlite_btree::header;
+use rusqlite::{Connection, OpenFlags, ffi};
 
 /// Stack sizes for a thread that reads a schema, of which the first one that the system grants is used. Only the used
 /// part takes memory. The first holds 2,000 generated columns, each 1,000 levels deep, that read each other.
 const STACK_BYTES: [usize; 3] = [1 << 30, 64 << 20, 2 << 20];
-
-/// The most instructions for the check of a database. Generated columns can double them with each column.
-const CHECK_INSTRUCTIONS_MAX: i32 = 10_000_000;
 
 /// Whether the text ends a statement, as SQLite's own shell decides it.
 pub fn is_complete_sql(sql: &str) -> bool {
@@ -33,102 +27,48 @@ pub fn is_complete_sql(sql: &str) -> bool {
 
 /// Whether the file begins as a database does.
 pub fn is_database(path: &Path) -> bool {
-    let mut start = [0; 16];
-    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
-        && &start == b"SQLite format 3\0"
+    path.is_file() && read_header(path).is_ok_and(|first| first.starts_with(header::MAGIC))
 }
 
-/// Makes a database that a server sent a file of its own: what is in its log goes into it, and it can be opened
-/// anywhere, also where nothing can be written.
-pub fn settle(path: &Path) -> anyhow::Result<()> {
-    let mode = query::<String>(path, OpenFlags::SQLITE_OPEN_READ_WRITE, "PRAGMA journal_mode = DELETE")?;
-    ensure!(mode == "delete", "journal mode delete expected, found {mode}");
-    Ok(())
+/// The start of a file, as far as the functions of [`header`] look.
+pub fn read_header(path: &Path) -> io::Result<Vec<u8>> {
+    let mut first = Vec::new();
+    File::open(path)?.take(128).read_to_end(&mut first)?;
+    Ok(first)
 }
 
-/// Whether the database has a table, or anything else that SQL creates.
-pub fn has_schema(path: &Path) -> anyhow::Result<bool> {
-    query(path, OpenFlags::SQLITE_OPEN_READ_ONLY, "SELECT EXISTS (SELECT * FROM sqlite_schema)")
+/// The file that SQLite keeps beside a database, such as `-wal`.
+pub fn beside(database: &Path, ending: &str) -> PathBuf {
+    let mut path = database.as_os_str().to_owned();
+    path.push(ending);
+    path.into()
 }
 
-/// Opens a file whose schema a client may have written. Its CHECK constraints are not run, and no part of it can
-/// exchange addresses of this process with `fts3_tokenizer`.
-fn open(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
-    let database = Connection::open_with_flags(path, flags)?;
-    database.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FTS3_TOKENIZER, false)?;
-    database.pragma_update(None, "ignore_check_constraints", true)?;
-    Ok(database)
+/// Gives a database without a log a rollback journal, so that it can be opened where nothing can be written.
+pub fn leave_wal_mode(path: &Path) -> io::Result<()> {
+    File::options().write(true).open(path)?.write_all_at(&[1, 1], header::FORMATS as u64)
 }
 
-/// The one value of a statement that needs no more of the schema than SQLite can read.
-fn query<T: rusqlite::types::FromSql + Send>(path: &Path, flags: OpenFlags, sql: &str) -> anyhow::Result<T> {
+/// Applies the log beside a database to it, or rolls back its journal.
+pub fn recover(path: &Path) -> anyhow::Result<()> {
     with_deep_stack(&|| {
-        let database = open(path, flags)?;
+        let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         // This reads the header alone. A writable schema would also hide that the file's end is missing.
         database.pragma_query_value(None, "schema_version", |_| Ok(()))?;
         database.pragma_update(None, "writable_schema", true)?;
-        let value = database.query_row(sql, [], |row| row.get(0))?;
-        database.close().map_err(|(_, error)| error)?;
-        Ok(value)
+        let mode: String = database.query_row("PRAGMA journal_mode = DELETE", [], |row| row.get(0))?;
+        ensure!(mode == "delete", "journal mode delete expected, found {mode}");
+        Ok(database.close().map_err(|(_, error)| error)?)
     })
 }
 
-/// The first damage that SQLite's quick check finds in a database, or that keeps it from running.
-///
-/// # Errors
-/// The file is not a database.
-pub fn find_damage(path: &Path) -> anyhow::Result<Option<String>> {
-    let place = path.display();
-    // SQLite takes an empty file for a database.
-    let found = std::fs::metadata(path).with_context(|| place.to_string())?;
-    ensure!(found.is_file() && found.len() > 0, "{place}: an SQLite database expected");
+/// Why SQLite cannot parse the schema of a database. It evaluates nothing for that, and needs no collation or function.
+pub fn schema_error(path: &Path) -> anyhow::Result<Option<String>> {
     with_deep_stack(&|| {
-        let database = open(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
-            .with_context(|| format!("{place}: cannot copy it"))?;
-        // SAFETY: the connection is open, and only this thread uses it.
-        unsafe { ffi::sqlite3_limit(database.handle(), ffi::SQLITE_LIMIT_VDBE_OP, CHECK_INSTRUCTIONS_MAX) };
-        match database.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0)) {
-            Ok(problem) => Ok((problem != "ok").then(|| problem.replace('\n', " "))),
-            Err(error) if is_about_content(&error) => Ok(Some(error.to_string())),
-            Err(error) => Err(error).with_context(|| format!("{place}: an SQLite database expected")),
-        }
+        let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+        let error = database.prepare("SELECT * FROM sqlite_schema").err();
+        Ok(error.map(|error| error.to_string().replace(char::is_control, " ")))
     })
-}
-
-/// Whether the schema or the rows of a database can cause this error, rather than its file.
-fn is_about_content(error: &rusqlite::Error) -> bool {
-    use ErrorCode::{CannotOpen, DatabaseBusy, NotADatabase, PermissionDenied, ReadOnly, SystemIoFailure};
-    !matches!(
-        error.sqlite_error_code(),
-        Some(CannotOpen | DatabaseBusy | NotADatabase | PermissionDenied | ReadOnly | SystemIoFailure)
-    )
-}
-
-/// Writes a copy of the database in `from` to `to`, a file that does not exist, with pages as a cluster has them.
-pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let place = from.display();
-    let failed = || format!("{place}: cannot copy it");
-    with_deep_stack(&|| {
-        let source = open(from, OpenFlags::SQLITE_OPEN_READ_WRITE).with_context(failed)?;
-        // SQLite knows the page size only after it has read the header.
-        source.pragma_query_value(None, "schema_version", |_| Ok(())).with_context(failed)?;
-        let page_bytes: u32 = source.pragma_query_value(None, "page_size", |row| row.get(0))?;
-        if page_bytes == PAGE_BYTES {
-            let mut target = Connection::open(to).with_context(failed)?;
-            let copied = Backup::new(&source, &mut target)?.step(-1).with_context(failed)?;
-            ensure!(
-                copied == StepResult::Done,
-                "{place}: a program is writing to it: try again when it has finished"
-            );
-        } else {
-            // Rows of tables without a key of their own may get other rowids.
-            source.pragma_update(None, "page_size", PAGE_BYTES)?;
-            let target = to.to_str().context("a path in UTF-8 expected")?;
-            source.execute("VACUUM INTO ?1", [target]).with_context(failed)?;
-        }
-        Ok(())
-    })?;
-    settle(to).with_context(failed)
 }
 
 /// Runs `work` on a thread with a large stack: SQLite expands a schema recursively, without a limit.

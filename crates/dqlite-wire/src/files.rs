@@ -51,7 +51,7 @@ impl Files {
             return Err(self.wrong("the length of a file within the message"));
         }
         self.file_left = length;
-        Ok(Some((name, length)))
+        Ok(Some((String::from_utf8_lossy(&name).into_owned(), length)))
     }
 
     /// Writes the file's bytes to `out`.
@@ -97,13 +97,13 @@ pub(crate) fn copy(
 }
 
 /// Reads a name word by word; `None`: it is too long for one.
-pub(crate) fn name_of(mut word: impl FnMut() -> Result<[u8; WORD], Error>) -> Result<Option<String>, Error> {
+pub(crate) fn name_of(mut word: impl FnMut() -> Result<[u8; WORD], Error>) -> Result<Option<Vec<u8>>, Error> {
     let mut name = Vec::new();
     while name.len() < NAME_BYTES_MAX {
         name.extend(word()?);
         if let Some(end) = name.iter().position(|byte| *byte == 0) {
             name.truncate(end);
-            return Ok(Some(String::from_utf8_lossy(&name).into_owned()));
+            return Ok(Some(name));
         }
     }
     Ok(None)

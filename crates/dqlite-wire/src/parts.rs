@@ -21,6 +21,12 @@ impl Parts {
 
     /// Database and offset of the next part, whose bytes [`Parts::copy_to`] gives.
     pub fn next_part(&mut self) -> Result<Option<(String, u64)>, Error> {
+        let part = self.next_part_exactly()?;
+        Ok(part.map(|(name, offset)| (String::from_utf8_lossy(&name).into_owned(), offset)))
+    }
+
+    /// As [`Self::next_part`], with the name as the server has it, which need not be UTF-8.
+    pub fn next_part_exactly(&mut self) -> Result<Option<(Vec<u8>, u64)>, Error> {
         if self.left > 0 {
             self.copy_to(&mut io::sink()).map_err(CopyError::into_error)?;
         }

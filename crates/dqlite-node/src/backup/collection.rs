@@ -3,15 +3,14 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
-use time::OffsetDateTime;
+use anyhow::{Context, anyhow, bail, ensure};
+use time::{Duration, OffsetDateTime};
 
+use super::UNFINISHED;
 use crate::files::{self, parent, sync_names};
-
-/// The subdirectory for what has no name yet, or none any more. What a run that was killed has left goes with the next.
-const UNFINISHED: &str = ".unfinished";
+use crate::sqlite;
 
 /// Adds a backup, which `write` makes, and deletes the oldest ones beyond `keep`.
 pub fn add(
@@ -38,6 +37,27 @@ pub fn add(
         .and_then(|()| Ok(sync_names(directory)?))
         .and_then(|()| thin_out(directory, &unfinished, &name, keep.into()));
     added.and(remove(&unfinished))
+}
+
+/// The newest backup in a directory that [`add`] fills; `None` for any other directory.
+///
+/// # Errors
+/// It is not certain which backup is meant.
+pub fn newest_backup(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let paths =
+        fs::read_dir(directory)?.map(|found| Ok(found?.path())).collect::<std::io::Result<Vec<_>>>()?;
+    let backups = paths.iter().filter(|path| path.is_dir()).filter_map(|path| path.file_name()?.to_str());
+    let backups: Vec<_> = backups.filter(|name| is_name(name)).collect();
+    let Some(newest) = backups.iter().copied().max() else { return Ok(None) };
+    if let Some(other) = paths.iter().find(|path| sqlite::is_database(path)) {
+        bail!("backups or databases expected, found both {newest} and {}: name one backup", other.display());
+    }
+    let is_past = *newest <= *name(OffsetDateTime::now_utc().saturating_add(Duration::DAY));
+    ensure!(
+        is_past || backups.len() == 1,
+        "{newest} is in the future, so a clock was wrong: name one backup"
+    );
+    Ok(Some(directory.join(newest)))
 }
 
 /// Keeps the new backup, whatever the clock said when the others were made, and the newest of those.

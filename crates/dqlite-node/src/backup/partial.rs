@@ -12,12 +12,14 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use dqlite_btree::header;
 use dqlite_wire::Files;
 use rustix::fs::{Advice, fadvise};
 
 use super::BROKE_OFF;
 use crate::files::{parent, sync_names};
+use crate::progress::Progress;
 use crate::sqlite;
 
 /// Bytes that are received in a step, and that go to the disk in one.
@@ -36,14 +38,15 @@ pub struct Partial {
     written_back: u64,
     /// Bytes of this step, and when it began.
     step: (u64, Instant),
+    progress: Progress,
 }
 
 impl Partial {
-    pub fn new(path: &Path) -> anyhow::Result<Self> {
+    pub fn new(path: &Path, progress: &Progress) -> anyhow::Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let file = file.with_context(|| format!("{}: cannot write there", path.display()))?;
-        let (path, step) = (path.to_owned(), (0, Instant::now()));
-        Ok(Self { path, file, position: 0, received: Received::default(), written_back: 0, step })
+        let (path, step, progress) = (path.to_owned(), (0, Instant::now()), progress.clone());
+        Ok(Self { path, file, position: 0, received: Received::default(), written_back: 0, step, progress })
     }
 
     /// The next bytes belong at this offset.
@@ -53,10 +56,10 @@ impl Partial {
 
     /// Adds the log to the database.
     pub fn fill_log(&self, files: &mut Files) -> anyhow::Result<()> {
-        let path = PathBuf::from(format!("{}-wal", self.path.display()));
+        let path = sqlite::beside(&self.path, "-wal");
         let mut log = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         let copied = files.copy_to(&mut log).context(BROKE_OFF);
-        let copied = copied.and_then(|()| sqlite::settle(&self.path));
+        let copied = copied.and_then(|()| sqlite::recover(&self.path));
         match fs::remove_file(&path) {
             // SQLite has deleted it.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -75,7 +78,11 @@ impl Partial {
         while self.received.whole_to - self.written_back > STEP_BYTES {
             self.end_step();
         }
-        sqlite::settle(&self.path).context("the server sent no database")?;
+        let (first, found) = (sqlite::read_header(&self.path)?, self.file.metadata()?.len());
+        let size = header::page_size(&first).context("the server sent no database")?;
+        let expected = u64::from(size) * u64::from(header::page_count(&first).unwrap_or(1));
+        ensure!(found >= expected, "the server sent no database: {expected} bytes expected, found {found}");
+        sqlite::leave_wal_mode(&self.path)?;
         // Before the backup gets its name: else a crash can leave that with half of it.
         self.file.sync_all()?;
         Ok(sync_names(parent(&self.path))?)
@@ -97,6 +104,12 @@ impl Write for Partial {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = self.file.write_at(bytes, self.position)?;
         let start = self.position;
+        if start == 0
+            && let Some((size, pages)) = header::page_size(bytes).zip(header::page_count(bytes))
+        {
+            self.progress.expect(u64::from(size) * u64::from(pages));
+        }
+        self.progress.add(count as u64);
         self.position += count as u64;
         self.received.add(start, self.position);
         self.step.0 += count as u64;

@@ -1,5 +1,10 @@
 //! Backups, and the nodes that are restored from them.
 
+mod files;
+mod load;
+mod random;
+mod sources;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -35,9 +35,12 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
         run(&["restore", "--new", data.to_str().unwrap(), "--address", &address(), all.to_str().unwrap()]);
     assert!(stdout(&output).starts_with("7 databases"));
     let warnings = stderr(&output);
-    for (name, is_named) in [("syntax", true), ("beyond", true), ("shared", true), ("app", false)] {
+    for (name, is_named) in [("syntax", false), ("beyond", true), ("shared", true), ("app", false)] {
         assert_eq!(warnings.contains(&format!("{name}: the database is damaged")), is_named, "{warnings}");
     }
+    assert!(warnings.contains("cannot read the schema: malformed database schema (t)"), "{warnings}");
+    let (single, source) = (place.path().join("single"), format!("app={}", one.display()));
+    stdout(&run(&["restore", "--new", single.to_str().unwrap(), "--address", "a:1", &source]));
     assert!(
         !warnings.contains("tokenizer") && !warnings.contains("constraint"),
         "a CHECK has run: {warnings}"
