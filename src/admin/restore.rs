@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::failure::AdminError;
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
@@ -147,7 +147,7 @@ impl SourceFile {
                 ));
             }
         }
-        let file = File::open(&target).map_err(failed)?;
+        let file = open_source(&target).map_err(failed)?;
         let mut first = Vec::new();
         file.take(PAGE_BYTES.into()).read_to_end(&mut first).map_err(failed)?;
         let n_pages = check_header(&first, found.len()).map_err(|text| format!("{shown}: {text}"))?;
@@ -178,9 +178,14 @@ impl SourceFile {
     fn read(&self, number: u32) -> io::Result<Vec<u8>> {
         let count = PAGES_AT_ONCE.min(self.n_pages.saturating_sub(number) + 1);
         let mut pages = vec![0; count as usize * PAGE_BYTES as usize];
-        File::open(&self.path)?.read_exact_at(&mut pages, u64::from(number - 1) * u64::from(PAGE_BYTES))?;
+        open_source(&self.path)?.read_exact_at(&mut pages, u64::from(number - 1) * u64::from(PAGE_BYTES))?;
         Ok(pages)
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the user's file is outside the data directory")]
+fn open_source(path: &Path) -> io::Result<File> {
+    File::open(path)
 }
 
 /// Checks the first page of a file of this length; returns the number of pages.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::PagesRequest;
+use crate::sqlite::ConnOptions;
 
 fn file(sql: &str) -> Vec<u8> {
     let place = tempfile::NamedTempFile::new().unwrap();
