@@ -44,7 +44,7 @@ CLIPPY := clippy --locked --all-targets
 clippy: library-clippy program-clippy fuzz-clippy
 
 library-clippy:
-	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-protocol -- -D warnings
+	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-btree -p dqlite-protocol -- -D warnings
 
 program-clippy:
 	$(PROGRAM_CARGO) $(CLIPPY) $(PROGRAM_CRATES) -- -D warnings
@@ -60,7 +60,7 @@ library-doc program-doc: export RUSTDOCFLAGS := -D warnings -A rustdoc::private_
 doc: library-doc program-doc
 
 library-doc:
-	$(CARGO) $(DOC) -p dqlite -p dqlite-protocol
+	$(CARGO) $(DOC) -p dqlite -p dqlite-btree -p dqlite-protocol
 	tools/check-links
 
 program-doc:

@@ -7,6 +7,7 @@ use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
     NOT_LEADER, REQUEST_TYPE, too_many_statements,
 };
+use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
 use crate::codec::client::request::{OPEN_FOLLOWER_READS, asks_for_nulls};
 use crate::codec::client::{
@@ -122,11 +123,9 @@ impl Client {
                 self.statements(db)?;
                 Next::run(Sql::QuerySql { sql: copied(sql)?, params: params.to_owned().ok_or(NO_MEMORY)? })
             }
-            Request::Pages { body } => {
-                served?;
-                self.statements(0_u64)?;
-                Next::other(SessionEvent::Sql(Sql::Pages(decode_pages(body)?)))
-            }
+            Request::Pages { body } => served.and_then(|()| self.pages(body, decode_pages)),
+            Request::Load { .. } if !self.extensions => Err(REQUEST_TYPE),
+            Request::Load { body } => leader_only.and_then(|()| self.pages(body, decode_load)),
             // As a request, an interrupt has nothing to stop: no statement runs.
             Request::Interrupt { .. } => Ok(Next::Answer(Response::Empty.encode())),
             Request::Connect { id, address } => Ok(Next::Upgrade { id, address: copied(address)? }),
@@ -182,6 +181,15 @@ impl Client {
         let stmt = self.statements(db)?.next_id().ok_or_else(too_many_statements)?;
         let event = SessionEvent::Sql(Sql::Prepare { schema, stmt, sql: copied(sql)? });
         Ok(Next::Ask(RequestKind::Prepare { schema, stmt }, event))
+    }
+
+    fn pages(
+        &mut self,
+        body: &[u8],
+        decode: fn(&[u8]) -> Result<PagesRequest, Failure>,
+    ) -> Result<Next, Failure> {
+        self.statements(0_u64)?;
+        Next::other(SessionEvent::Sql(Sql::Pages(decode(body)?)))
     }
 
     /// The statements of database `db`; only number 0 exists.
@@ -246,6 +254,10 @@ fn decode_pages(body: &[u8]) -> Result<PagesRequest, Failure> {
         PagesError::NoMemory => NO_MEMORY,
         other => Failure::new(REQUEST_TYPE.code, format!("pages: {other}")),
     })
+}
+
+fn decode_load(body: &[u8]) -> Result<PagesRequest, Failure> {
+    LoadRequest::decode(body).map(PagesRequest::Load)
 }
 
 /// Copies bytes of a client, which may be as long as a message.

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::{backup, certificate, library, manual, members, offline, restore, serve, sql, status};
+use crate::{backup, certificate, library, load, manual, members, offline, restore, serve, sql, status};
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
@@ -26,6 +26,8 @@ enum Command {
     Backup(backup::Options),
     /// Create a new cluster from a backup, or from SQLite files
     Restore(restore::Options),
+    /// Create or replace a database of the running cluster with an SQLite file, in one transaction
+    Load(load::Options),
     /// Inspect the directory of a stopped node: its contents, any damage, and what would be lost; exit status 1 if
     /// repairs are needed, 2 if the node cannot start
     Check(offline::Check),
@@ -57,6 +59,7 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Status(options) => status::run(&options),
             Command::Backup(options) => backup::run(&options),
             Command::Restore(options) => restore::run(&options),
+            Command::Load(options) => load::run(&options),
             Command::Check(options) => offline::check(&options),
             Command::Recover(options) => offline::recover(&options),
             Command::Remove(options) => members::remove(&options),

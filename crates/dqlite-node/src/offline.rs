@@ -7,6 +7,7 @@ use anyhow::bail;
 use clap::Args;
 
 use crate::library::offline::{OfflineNode, inspect};
+use crate::progress::Progress;
 use crate::serve::directory::{Content, check_owner, keep_only_member};
 use crate::stdio::print;
 
@@ -29,7 +30,7 @@ pub fn check(options: &Check) -> anyhow::Result<ExitCode> {
     // Directories of other programs do not say whose they are.
     let content = Content::of(&options.directory).unwrap_or(Content::Nothing);
     let id = content.identity().map_or(0, |(id, _)| id);
-    let (starts, found) = inspect(&options.directory, id)?;
+    let (starts, found) = Progress::during("checking", |_| inspect(&options.directory, id))?;
     for (kind, text) in &found {
         print(format_args!("{kind:8}  {text}"))?;
     }

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod header;
+pub mod load;
 pub mod pages;
 
 pub use header::{HEADER_BYTES, Header};
@@ -41,6 +42,7 @@ pub mod request {
     pub const REPORT: u8 = 64;
     pub const DUMP_PARTS: u8 = 65;
     pub const PAGES: u8 = 66;
+    pub const LOAD: u8 = 69;
 }
 
 /// Types of responses. An extension's response has the type of its request.

@@ -118,6 +118,7 @@ impl Connection {
 
     /// Opens the connection's database. One that does not exist is made by the first write.
     pub fn open(&mut self, database: &str) -> Result<(), Error> {
+        crate::check_name(database.as_bytes())?;
         let request = Encoder::new(request::OPEN).text(checked(database)?).u64(open::NULLS).text("volatile");
         self.ask(request, answer::DB).map(drop)
     }
@@ -392,7 +393,7 @@ impl Connection {
         }
     }
 
-    pub(crate) fn stream(&mut self) -> &mut impl Read {
+    pub(crate) fn stream(&mut self) -> &mut (impl Read + Write) {
         &mut self.stream
     }
 

@@ -153,7 +153,7 @@ impl Connection {
         }
     }
 
-    fn ask_pages(&mut self, request: Encoder) -> Result<PageSet, Error> {
+    pub(crate) fn ask_pages(&mut self, request: Encoder) -> Result<PageSet, Error> {
         let answer = self.ask(request, answer::PAGES)?;
         PageSet::decode(answer.body).map_err(|text| self.malformed(text))
     }

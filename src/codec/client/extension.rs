@@ -14,7 +14,7 @@ pub use dqlite_protocol::request::{DUMP_PARTS, REPORT};
 #[must_use]
 pub fn encode_welcome() -> Vec<u8> {
     let mut message = begin();
-    message.u64(HEARTBEAT_TIMEOUT_MS).u64(REPORT_AND_PARTS);
+    message.u64(HEARTBEAT_TIMEOUT_MS).u64(REPORT_AND_PARTS | super::load::OFFERED);
     finish(message, response::kind::WELCOME, 0).unwrap_or_default()
 }
 

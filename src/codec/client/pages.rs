@@ -82,6 +82,8 @@ pub enum PagesRequest {
         /// The leader that had applied that entry, if the client knows it.
         leader: Option<Leadership>,
     },
+    /// A whole transaction that replaces all pages. It has a message type of its own.
+    Load(super::load::LoadRequest),
 }
 
 impl PagesRequest {
@@ -185,6 +187,7 @@ impl PagesRequest {
                 encode_numbers(w.u64(COMMIT).bytes(id).u32(*n_pages).u32(count), pages);
                 w.bytes(images);
             }
+            Self::Load(load) => load.encode(&mut w),
             Self::End => {
                 w.u64(END);
             }

@@ -10,6 +10,7 @@ use crate::base::{DecodeError, NodeId, Reader, Role, Writer};
 use super::extension;
 use super::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
 use super::frame::{begin, finish};
+use super::load::LOAD;
 use super::pages::PAGES;
 use super::value::append_text;
 use super::{Failure, Frame, Params, Schema};
@@ -149,6 +150,11 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
+    /// Replaces the open database with a file.
+    Load {
+        /// The message's body, not decoded yet.
+        body: &'a [u8],
+    },
 }
 
 /// The reason why a message is not a request.
@@ -224,6 +230,7 @@ impl<'a> Request<'a> {
             extension::REPORT => Self::Report,
             extension::DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
+            LOAD => Self::Load { body: frame.body },
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
         })
     }
@@ -258,7 +265,7 @@ impl<'a> Request<'a> {
             Self::Dump { filename } | Self::DumpParts { filename } => append_text(w, filename),
             Self::Cluster { format } | Self::Describe { format } => w.u64(format),
             Self::Weight { weight } => w.u64(weight),
-            Self::Pages { body } => w.bytes(body),
+            Self::Pages { body } | Self::Load { body } => w.bytes(body),
         };
     }
 
@@ -286,6 +293,7 @@ impl<'a> Request<'a> {
             Self::Report => extension::REPORT,
             Self::DumpParts { .. } => extension::DUMP_PARTS,
             Self::Pages { .. } => PAGES,
+            Self::Load { .. } => LOAD,
         }
     }
 
@@ -311,7 +319,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
         }
         kind::CONNECT => Ok(Schema::V0),
         extension::REPORT | extension::DUMP_PARTS if schema == 0 => Ok(Schema::V0),
-        PAGES if schema == 0 => Ok(Schema::V0),
+        PAGES | LOAD if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),
         _ => Err(REQUEST_SCHEMA),

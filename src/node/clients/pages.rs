@@ -59,6 +59,7 @@ impl Program {
     fn handle_request(&mut self, request: &PagesRequest, asks_of_other_log: bool, now: Time) {
         let releases = match request {
             PagesRequest::Begin { releases, .. } => *releases,
+            PagesRequest::Load(_) => false,
             PagesRequest::Read { .. }
             | PagesRequest::Commit { .. }
             | PagesRequest::End
@@ -73,13 +74,14 @@ fn writes(request: &PagesRequest) -> bool {
     match request {
         PagesRequest::Begin { access, .. } => *access != Access::Read,
         PagesRequest::Commit { .. } => true,
+        PagesRequest::Load(load) => load.file.is_some(),
         PagesRequest::Read { .. } | PagesRequest::End | PagesRequest::Outcome { .. } => false,
     }
 }
 
 /// Properties of the request for the queue of writers. A commit has the write lock, or fails.
 pub(in crate::node) fn properties(request: &PagesRequest) -> StatementInfo {
-    let writes = matches!(request, PagesRequest::Begin { .. }) && writes(request);
+    let writes = matches!(request, PagesRequest::Begin { .. } | PagesRequest::Load(_)) && writes(request);
     StatementInfo { writes, bounds: true, ..StatementInfo::default() }
 }
 
@@ -102,16 +104,18 @@ impl Core {
     pub(in crate::node) fn check_pages(&self, request: &PagesRequest) -> Result<(), Failure> {
         let refused = |text: &str| Err(Failure::new(failure::REQUEST_TYPE.code, text));
         match self.pages_access {
+            // Only a leader knows what can still be committed.
+            _ if matches!(request, PagesRequest::Outcome { .. }) && !self.is_leading() => {
+                Err(failure::NOT_LEADER)
+            }
+            // Neither shows a page, and the file of a load is checked.
+            _ if matches!(request, PagesRequest::Load(_) | PagesRequest::Outcome { .. }) => Ok(()),
             PagesAccess::Off => refused(
                 "this node serves no pages to programs: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
             ),
             PagesAccess::Read if writes(request) => refused(
                 "this node lets programs only read pages: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
             ),
-            // Only a leader knows what can still be committed.
-            _ if matches!(request, PagesRequest::Outcome { .. }) && !self.is_leading() => {
-                Err(failure::NOT_LEADER)
-            }
             PagesAccess::Read | PagesAccess::Write => Ok(()),
         }
     }
@@ -157,7 +161,7 @@ impl Core {
         let hidden = Access::Write { shows_no_row: true };
         let shown = match request {
             PagesRequest::Begin { access, .. } => *access != hidden,
-            PagesRequest::End | PagesRequest::Outcome { .. } => true,
+            PagesRequest::End | PagesRequest::Outcome { .. } | PagesRequest::Load(_) => true,
             PagesRequest::Read { .. } | PagesRequest::Commit { .. } => false,
         };
         self.begin_read(conn, shown, now);

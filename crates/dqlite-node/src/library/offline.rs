@@ -63,8 +63,8 @@ impl OfflineNode {
     }
 
     /// Makes the empty directory that of a new cluster with these databases: names, and SQLite files.
-    pub fn restore(&mut self, databases: &[(String, PathBuf)]) -> anyhow::Result<()> {
-        let names = databases.iter().map(|(name, _)| text(name)).collect::<anyhow::Result<Vec<_>>>()?;
+    pub fn restore(&mut self, databases: &[(Vec<u8>, PathBuf)]) -> anyhow::Result<()> {
+        let names = databases.iter().map(|(name, _)| CString::new(&**name)).collect::<Result<Vec<_>, _>>()?;
         let files = databases.iter().map(|(_, file)| path(file)).collect::<anyhow::Result<Vec<_>>>()?;
         let pointers = |texts: &[CString]| texts.iter().map(|text| text.as_ptr()).collect::<Vec<_>>();
         let (names_at, files_at) = (pointers(&names), pointers(&files));
