@@ -2,11 +2,13 @@
 //!
 //! The checks have C's order: schema and body (in the codec), leadership, database, statement.
 
+use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::base::{NodeId, Role, memory};
 use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
     NOT_LEADER, REQUEST_TYPE, too_many_statements,
 };
+use crate::codec::client::front_end::{self, Restriction};
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
 use crate::codec::client::request::{OPEN_FOLLOWER_READS, asks_for_nulls};
 use crate::codec::client::{
@@ -14,6 +16,7 @@ use crate::codec::client::{
 };
 
 use super::event::{CloseReason, MemberInfo, Reply, SessionEvent, Sql};
+use super::rights::Rights;
 use super::statements::Statements;
 
 /// State of the client in a session.
@@ -29,6 +32,7 @@ pub(super) struct Client {
     pub(super) follower_reads: bool,
     /// The answer to each OPEN, if the connection is beyond the limit for clients.
     pub(super) refusal: Option<Failure>,
+    pub(super) rights: Rights,
 }
 
 /// The request that the node is processing, as far as its reply depends on it.
@@ -91,6 +95,7 @@ impl Client {
             Request::Leader => Next::other(SessionEvent::Leader { legacy: self.legacy }),
             Request::Client { id } => Ok(self.welcome(id)),
             Request::Open { filename, flags, .. } => {
+                self.rights.check_database(filename)?;
                 let follower_reads = flags & OPEN_FOLLOWER_READS != 0;
                 if !follower_reads {
                     leader_only?;
@@ -125,8 +130,12 @@ impl Client {
             Request::Pages { body } => {
                 served?;
                 self.statements(0_u64)?;
-                Next::other(SessionEvent::Sql(Sql::Pages(decode_pages(body)?)))
+                let request = decode_pages(body)?;
+                self.rights.check_pages(&request)?;
+                Next::other(SessionEvent::Sql(Sql::Pages(request)))
             }
+            Request::Restrict { body } => self.restrict(body),
+            Request::Expiry(expiry) => Next::other(SessionEvent::Expiry(expiry)),
             // As a request, an interrupt has nothing to stop: no statement runs.
             Request::Interrupt { .. } => Ok(Next::Answer(Response::Empty.encode())),
             Request::Connect { id, address } => Ok(Next::Upgrade { id, address: copied(address)? }),
@@ -141,7 +150,7 @@ impl Client {
                 leader_only.and_then(|()| Next::other(SessionEvent::Assign { id, role }))
             }
             Request::Remove { id } => leader_only.and_then(|()| Next::other(SessionEvent::Remove { id })),
-            Request::Dump { filename } => Next::other(SessionEvent::Dump { name: copied(filename)? }),
+            Request::Dump { filename } => Next::other(SessionEvent::Dump { name: self.dumped(filename)? }),
             Request::Cluster { format } => {
                 let format = Format::from_code(format).ok_or(CLUSTER_FORMAT)?;
                 Ok(Next::Ask(RequestKind::Cluster(format), SessionEvent::Cluster))
@@ -154,7 +163,7 @@ impl Client {
             Request::Report | Request::DumpParts { .. } if !self.extensions => Err(REQUEST_TYPE),
             Request::Report => Next::other(SessionEvent::Report),
             Request::DumpParts { filename } => {
-                Next::other(SessionEvent::DumpParts { name: copied(filename)? })
+                Next::other(SessionEvent::DumpParts { name: self.dumped(filename)? })
             }
         }
     }
@@ -165,6 +174,23 @@ impl Client {
             return Next::Answer(extension::encode_welcome());
         }
         Next::Answer(Response::Welcome { heartbeat_timeout_ms: HEARTBEAT_TIMEOUT_MS }.encode())
+    }
+
+    fn restrict(&mut self, body: &[u8]) -> Result<Next, Failure> {
+        // Its SQLite connection was opened with the rights of that time.
+        if self.database.is_some() {
+            return Err(ALREADY_OPEN);
+        }
+        let malformed = |error| Failure::new(REQUEST_TYPE.code, format!("restrict: {error}"));
+        self.rights.reduce(Restriction::decode(body).map_err(malformed)?);
+        Ok(Next::Answer(front_end::encode_restricted()))
+    }
+
+    /// The name of a database that the client may dump.
+    fn dumped(&self, name: &[u8]) -> Result<Vec<u8>, Failure> {
+        // A failure quotes the name, which may be as long as a message. This part is too long to be allowed.
+        self.rights.check_database(name.get(..=DATABASE_NAME_BYTES_MAX).unwrap_or(name))?;
+        copied(name)
     }
 
     fn open(&mut self, name: &[u8], follower_reads: bool, nulls: bool) -> Result<Next, Failure> {

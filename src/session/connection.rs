@@ -9,6 +9,7 @@ use crate::codec::client::{
 use super::client::{Client, Next, RequestKind};
 use super::event::{CloseReason, Reply, SessionEvent};
 use super::output::Output;
+use super::rights::Access;
 
 /// A client connection.
 #[derive(Debug)]
@@ -133,6 +134,12 @@ impl Session {
     /// The node has too many connections: OPEN fails with this text from now on.
     pub fn refuse_open(&mut self, reason: String) {
         self.client.refusal = Some(failure::too_many_connections(reason));
+    }
+
+    /// What the client may do with its databases. It does not change while one is open.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        self.client.rights.access()
     }
 
     /// Whether to read from the socket. False only if the client sent many bytes before its replies.
@@ -275,7 +282,8 @@ impl Session {
             self.out.push(Response::from(&NO_MEMORY).encode());
             return Some(None);
         }
-        let next = match Request::decode(frame) {
+        let allowed = self.client.rights.check_type(frame.header.kind).map_err(RequestError::Answer);
+        let next = match allowed.and_then(|()| Request::decode(frame)) {
             Ok(request) => self.client.dispatch(request, leading),
             Err(RequestError::Answer(failure)) => Next::failure(&failure),
             Err(RequestError::Close(error)) => Next::Close(CloseReason::Body(error)),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::base::{DecodeError, NodeId, Role};
+use crate::codec::client::front_end::Expiry;
 use crate::codec::client::pages::{PageSet, PagesRequest};
 use crate::codec::client::{Failure, FrameError, OwnedParams, Schema};
 
@@ -46,6 +47,8 @@ pub enum SessionEvent {
     Describe,
     /// Set the weight: [`Reply::Empty`].
     Weight { weight: u64 },
+    /// Keep these dates for reports and metrics: [`Reply::Empty`].
+    Expiry(Expiry),
     /// Send a database, or all if the name is empty, as they are now: parts of them, replied as for
     /// [`SessionEvent::Dump`], or a failure.
     DumpParts { name: Vec<u8> },

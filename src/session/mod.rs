@@ -14,6 +14,7 @@ mod client;
 mod connection;
 mod event;
 mod output;
+mod rights;
 mod statements;
 
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod tests;
 
 pub use connection::Session;
 pub use event::{CloseReason, MemberInfo, Reply, SessionEvent, Sql};
+pub use rights::Access;
 
 /// Whether a database with this name may be created. A C node crashes on other names in the log, at each
 /// start again. A database that exists already (in a log or a snapshot of C nodes) is served all the same.

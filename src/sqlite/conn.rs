@@ -38,6 +38,8 @@ pub struct ConnOptions {
     pub untrusted: bool,
     /// Whether SQL is refused that could damage the database: SQLite's defensive mode.
     pub defensive: bool,
+    /// Whether all writes are refused, before they take a lock. Implies `defensive`.
+    pub read_only: bool,
 }
 
 impl Default for ConnOptions {
@@ -47,6 +49,7 @@ impl Default for ConnOptions {
             foreign_keys: true,
             untrusted: false,
             defensive: false,
+            read_only: false,
         }
     }
 }
@@ -127,10 +130,11 @@ impl Conn {
     }
 
     fn open_file(name: &CStr, vfs: Option<&CStr>, options: &ConnOptions) -> Result<Self, SqlError> {
-        let flags: c_int = ffi::SQLITE_OPEN_READWRITE
-            | ffi::SQLITE_OPEN_CREATE
-            | ffi::SQLITE_OPEN_NOMUTEX
-            | ffi::SQLITE_OPEN_PRIVATECACHE;
+        let mode = match options.read_only {
+            true => ffi::SQLITE_OPEN_READONLY,
+            false => ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_CREATE,
+        };
+        let flags: c_int = mode | ffi::SQLITE_OPEN_NOMUTEX | ffi::SQLITE_OPEN_PRIVATECACHE;
         let mut db = ptr::null_mut();
         let vfs = vfs.map_or(ptr::null(), CStr::as_ptr);
         // SAFETY: NUL-terminated names and a place for the handle.
@@ -167,7 +171,7 @@ impl Conn {
         // SAFETY: the connection is open, and `shared` is dropped after it is closed.
         unsafe { hooks::install(conn.db.as_ptr(), Arc::as_ptr(&conn.shared)) }?;
         // SAFETY: the connection is open.
-        unsafe { rules::impose(conn.db.as_ptr(), options.defensive) }?;
+        unsafe { rules::impose(conn.db.as_ptr(), options) }?;
         Ok(conn)
     }
 
@@ -186,6 +190,10 @@ impl Conn {
         }
         if options.untrusted {
             self.run_all(b"PRAGMA cell_size_check=ON; PRAGMA trusted_schema=OFF")?;
+        }
+        if options.read_only {
+            // Else SQLite would take BEGIN IMMEDIATE for BEGIN, and write temporary tables.
+            self.run_all(b"PRAGMA query_only=ON")?;
         }
         if !rules::knows_pragmas() {
             rules::set_known_pragmas(self.run_all(b"PRAGMA pragma_list")?);

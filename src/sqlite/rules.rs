@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use libsqlite3_sys as ffi;
 
 use super::codes::SqlError;
+use super::conn::ConnOptions;
 use super::hooks::Function;
 use super::{heard, recursion};
 use crate::base::limits;
@@ -136,7 +137,8 @@ pub(super) fn set_known_pragmas(names: Vec<Vec<u8>>) {
 ///
 /// # Safety
 /// `db` is an open connection.
-pub(super) unsafe fn impose(db: *mut ffi::sqlite3, defensive: bool) -> Result<(), SqlError> {
+pub(super) unsafe fn impose(db: *mut ffi::sqlite3, options: &ConnOptions) -> Result<(), SqlError> {
+    let defensive = options.defensive || options.read_only;
     for (name, arguments, function) in REPLACED_FUNCTIONS {
         let (name, flags) =
             (name.as_ptr(), ffi::SQLITE_UTF8 | ffi::SQLITE_DETERMINISTIC | ffi::SQLITE_INNOCUOUS);
@@ -169,7 +171,11 @@ pub(super) unsafe fn impose(db: *mut ffi::sqlite3, defensive: bool) -> Result<()
         // SAFETY: the caller's contract. What was built with less keeps that.
         unsafe { ffi::sqlite3_limit(db, limit, value) };
     }
-    let authorizer = if defensive { authorize::<true> } else { authorize::<false> };
+    let authorizer = match (defensive, options.read_only) {
+        (_, true) => authorize::<true, true>,
+        (true, false) => authorize::<true, false>,
+        (false, false) => authorize::<false, false>,
+    };
     // SAFETY: the caller's contract; the authorizer takes no data.
     match unsafe { ffi::sqlite3_set_authorizer(db, Some(authorizer), null_mut()) } {
         ffi::SQLITE_OK => Ok(()),
@@ -231,7 +237,7 @@ fn verdict(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) -> c_int 
     if refused { ffi::SQLITE_DENY } else { ffi::SQLITE_OK }
 }
 
-unsafe extern "C" fn authorize<const DEFENSIVE: bool>(
+unsafe extern "C" fn authorize<const DEFENSIVE: bool, const READ_ONLY: bool>(
     _data: *mut c_void,
     action: c_int,
     first: *const c_char,
@@ -244,10 +250,17 @@ unsafe extern "C" fn authorize<const DEFENSIVE: bool>(
     let bytes = |text: *const c_char| unsafe { (!text.is_null()).then(|| CStr::from_ptr(text).to_bytes()) };
     let (first, second) = (bytes(first), bytes(second));
     heard::hear(action, first, second, bytes(database));
+    let sets = |pragma: &[u8]| {
+        action == ffi::SQLITE_PRAGMA
+            && second.is_some()
+            && first.is_some_and(|name| name.eq_ignore_ascii_case(pragma))
+    };
     // In defensive mode SQLite would allow this or ignore it, depending on its release.
-    let is_cookie = |name: &[u8]| name.eq_ignore_ascii_case(b"schema_version");
-    if DEFENSIVE && action == ffi::SQLITE_PRAGMA && second.is_some() && first.is_some_and(is_cookie) {
+    if DEFENSIVE && sets(b"schema_version") {
         return ffi::SQLITE_DENY;
+    }
+    if READ_ONLY && sets(b"query_only") {
+        return ffi::SQLITE_IGNORE;
     }
     verdict(action, first, second)
 }

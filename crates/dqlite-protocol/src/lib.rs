@@ -41,6 +41,8 @@ pub mod request {
     pub const REPORT: u8 = 64;
     pub const DUMP_PARTS: u8 = 65;
     pub const PAGES: u8 = 66;
+    pub const RESTRICT: u8 = 67;
+    pub const EXPIRY: u8 = 72;
 }
 
 /// Types of responses. An extension's response has the type of its request.
@@ -59,6 +61,7 @@ pub mod response {
     pub const REPORT: u8 = super::request::REPORT;
     pub const PART: u8 = super::request::DUMP_PARTS;
     pub const PAGES: u8 = super::request::PAGES;
+    pub const RESTRICTED: u8 = super::request::RESTRICT;
 }
 
 /// How a client finds out whether a server has the extensions.
@@ -68,6 +71,18 @@ pub mod extension {
 
     /// The bit of the welcome's second word that offers REPORT and DUMP_PARTS.
     pub const REPORT_AND_PARTS: u64 = 1;
+
+    /// The bit that offers RESTRICT and EXPIRY.
+    pub const FRONT_END: u64 = 2;
+}
+
+/// The request RESTRICT, which reduces the rights of a connection.
+pub mod restrict {
+    /// The flag that takes away the right to write.
+    pub const READ_ONLY: u64 = 1;
+
+    /// The most databases that it can name.
+    pub const DATABASES_MAX: usize = 256;
 }
 
 /// Flags of OPEN. The C library ignores them.
@@ -111,6 +126,8 @@ pub mod rows {
 pub mod code {
     /// Others keep the server from it, and go on for longer than it waits.
     pub const BUSY: u64 = 5;
+    /// The connection is restricted, and may not do that.
+    pub const NOT_AUTHORIZED: u64 = 23;
     /// The node does not lead; nothing was written.
     pub const NOT_LEADER: u64 = 10250;
     /// The node ceased to lead before the commit was certain.

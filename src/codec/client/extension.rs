@@ -1,7 +1,7 @@
-//! What the C library's protocol does not have: two requests that a client may send once a welcome has offered them.
+//! What the C library's protocol does not have: requests that a client may send once a welcome has offered them.
 //! An older server of the C library never answers an unknown request, so a client must not just try.
 
-use dqlite_protocol::extension::REPORT_AND_PARTS;
+use dqlite_protocol::extension::{FRONT_END, REPORT_AND_PARTS};
 
 use super::frame::{begin, finish, finish_head};
 use super::{HEARTBEAT_TIMEOUT_MS, response};
@@ -14,7 +14,7 @@ pub use dqlite_protocol::request::{DUMP_PARTS, REPORT};
 #[must_use]
 pub fn encode_welcome() -> Vec<u8> {
     let mut message = begin();
-    message.u64(HEARTBEAT_TIMEOUT_MS).u64(REPORT_AND_PARTS);
+    message.u64(HEARTBEAT_TIMEOUT_MS).u64(REPORT_AND_PARTS | FRONT_END);
     finish(message, response::kind::WELCOME, 0).unwrap_or_default()
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use dqlite_protocol::code::{
-    LEADERSHIP_LOST as LEADERSHIP_LOST_CODE, NOT_FOUND, NOT_LEADER as NOT_LEADER_CODE, PARSE,
+    LEADERSHIP_LOST as LEADERSHIP_LOST_CODE, NOT_AUTHORIZED, NOT_FOUND, NOT_LEADER as NOT_LEADER_CODE, PARSE,
 };
 
 use crate::base::limits::PREPARED_STATEMENTS_MAX;
@@ -129,4 +129,32 @@ pub fn name_not_allowed(name: &[u8]) -> Failure {
     text.extend_from_slice(name);
     text.extend_from_slice(b" is not allowed");
     Failure::new(14, text)
+}
+
+/// The error for a request that a restricted connection may not send.
+#[must_use]
+pub fn request_not_allowed(kind: u8) -> Failure {
+    let text = format!("not authorized: this client may only use its databases, not send request {kind}");
+    Failure::new(NOT_AUTHORIZED, text)
+}
+
+/// The error for a database that a restricted connection may not use, whether it exists or not. The empty name is
+/// that of a dump of all.
+#[must_use]
+pub fn database_not_allowed(name: &[u8]) -> Failure {
+    let what =
+        if name.is_empty() { b"all databases".to_vec() } else { [b"the database '", name, b"'"].concat() };
+    Failure::new(NOT_AUTHORIZED, [b"not authorized: this client has no access to ", &what[..]].concat())
+}
+
+/// The error for pages that a read-only connection wants to write. SQL gets the same code from SQLite.
+#[must_use]
+pub fn read_only() -> Failure {
+    Failure::new(8, "attempt to write a readonly database: this client may only read")
+}
+
+/// The error for a read-only connection that opens a database which does not exist.
+#[must_use]
+pub fn not_created() -> Failure {
+    Failure::new(14, "unable to open database file: it does not exist, and this client may only read")
 }

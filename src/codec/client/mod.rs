@@ -5,6 +5,7 @@
 pub mod extension;
 pub mod failure;
 pub mod frame;
+pub mod front_end;
 pub mod pages;
 pub mod request;
 pub mod response;

@@ -10,6 +10,7 @@ use crate::base::{DecodeError, NodeId, Reader, Role, Writer};
 use super::extension;
 use super::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
 use super::frame::{begin, finish};
+use super::front_end::Expiry;
 use super::pages::PAGES;
 use super::value::append_text;
 use super::{Failure, Frame, Params, Schema};
@@ -149,6 +150,13 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
+    /// Reduces the connection's rights: see [`super::front_end::Restriction`].
+    Restrict {
+        /// The message's body, not decoded yet.
+        body: &'a [u8],
+    },
+    /// Tells this node when its certificates expire.
+    Expiry(Expiry),
 }
 
 /// The reason why a message is not a request.
@@ -224,6 +232,8 @@ impl<'a> Request<'a> {
             extension::REPORT => Self::Report,
             extension::DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
+            kind::RESTRICT => Self::Restrict { body: frame.body },
+            kind::EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
         })
     }
@@ -258,7 +268,8 @@ impl<'a> Request<'a> {
             Self::Dump { filename } | Self::DumpParts { filename } => append_text(w, filename),
             Self::Cluster { format } | Self::Describe { format } => w.u64(format),
             Self::Weight { weight } => w.u64(weight),
-            Self::Pages { body } => w.bytes(body),
+            Self::Pages { body } | Self::Restrict { body } => w.bytes(body),
+            Self::Expiry(Expiry { certificate, ca, renew_by }) => w.u64(certificate).u64(ca).u64(renew_by),
         };
     }
 
@@ -286,6 +297,8 @@ impl<'a> Request<'a> {
             Self::Report => extension::REPORT,
             Self::DumpParts { .. } => extension::DUMP_PARTS,
             Self::Pages { .. } => PAGES,
+            Self::Restrict { .. } => kind::RESTRICT,
+            Self::Expiry(_) => kind::EXPIRY,
         }
     }
 
@@ -311,7 +324,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
         }
         kind::CONNECT => Ok(Schema::V0),
         extension::REPORT | extension::DUMP_PARTS if schema == 0 => Ok(Schema::V0),
-        PAGES if schema == 0 => Ok(Schema::V0),
+        PAGES | kind::RESTRICT | kind::EXPIRY if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),
         _ => Err(REQUEST_SCHEMA),

@@ -54,7 +54,7 @@ impl Core {
         let known = self.databases.find(&name).map(drop).ok_or_else(unknown);
         let allowed = if self.has_follower_reads(conn) { Ok(()) } else { Err(failure::NOT_LEADER) };
         match allowed.and_then(|()| self.check_follower_reads(now)).and(known) {
-            Ok(()) => self.open(conn, name),
+            Ok(()) => self.open(conn, name, now),
             Err(failure) => self.fail(conn, &failure, now),
         }
     }

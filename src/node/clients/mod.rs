@@ -9,6 +9,7 @@ pub(in crate::node) mod dump;
 pub(in crate::node) mod follower_reads;
 mod idle_programs;
 pub(in crate::node) mod linearizable_reads;
+mod open;
 mod output;
 mod overflow;
 pub mod pages;
@@ -18,7 +19,6 @@ pub(in crate::node) mod statements;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::core::Core;
 use super::effect::Effect;
@@ -29,7 +29,7 @@ use crate::engine::forecast::Fingerprint;
 use crate::engine::jobs::SqlRequest;
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::pages::WriterId;
-use crate::session::{Reply, Session, SessionEvent, Sql};
+use crate::session::{Access, Reply, Session, SessionEvent, Sql};
 use dump::Dump;
 use linearizable_reads::Confirmation;
 use transactions::Transaction;
@@ -136,6 +136,13 @@ pub(super) fn lost_request(
     let state = database.and_then(|db| databases.get(db));
     let logged = |seq| state.is_none_or(|state| state.database.may_be_logged(seq));
     if changed_from.is_some_and(logged) { failure::LEADERSHIP_LOST } else { failure::NOT_LEADER }
+}
+
+impl Client {
+    /// Whether the client may only read. It never waits for the write lock, nor is that reserved for it.
+    fn is_read_only(&self) -> bool {
+        self.session.access() == Access::ReadOnly
+    }
 }
 
 impl SqlState {
@@ -372,6 +379,10 @@ impl Core {
                 }
                 self.check_open(conn, name, now);
             }
+            SessionEvent::Expiry(expiry) => {
+                self.expiry = expiry;
+                self.reply(conn, Reply::Empty, now);
+            }
             SessionEvent::Interrupt => self.interrupt(conn, now),
             SessionEvent::MoreRows if self.resume_dump(conn, now) => {}
             SessionEvent::MoreRows => self.resume(conn),
@@ -404,7 +415,7 @@ impl Core {
     pub(super) fn run_queued_requests(&mut self, now: Time) {
         for conn in self.all_clients() {
             match self.clients.get_mut(&conn).and_then(|client| client.queued.take()) {
-                Some(Queued::Open(name)) => self.open(conn, name),
+                Some(Queued::Open(name)) => self.open(conn, name, now),
                 Some(Queued::Sql(sql)) => self.run_sql(conn, sql, now),
                 Some(Queued::Node(event)) => self.handle_node_request(conn, event, now),
                 None => {}
@@ -459,33 +470,5 @@ impl Core {
 
     fn all_clients(&self) -> Vec<ConnectionId> {
         self.clients.keys().copied().collect()
-    }
-
-    fn check_open(&mut self, conn: ConnectionId, name: Vec<u8>, now: Time) {
-        if self.databases.find(&name).is_none() && !crate::session::is_name_allowed(&name) {
-            return self.fail(conn, &failure::name_not_allowed(&name), now);
-        }
-        if self.is_ready() {
-            self.open(conn, name);
-        } else if !self.is_leading() {
-            self.open_for_follower_reads(conn, name, now);
-        } else {
-            self.queue_request(conn, Queued::Open(name));
-        }
-    }
-
-    pub(super) fn open(&mut self, conn: ConnectionId, name: Vec<u8>) {
-        let Some(client) = self.clients.get_mut(&conn) else { return };
-        if !matches!(client.sql, SqlState::None) {
-            // Its connection from an earlier leadership is still being closed.
-            client.queued = Some(Queued::Open(name));
-            return;
-        }
-        let db = self.databases.open(&name);
-        let Some(client) = self.clients.get_mut(&conn) else { return };
-        let Some(state) = self.databases.get(db) else { return };
-        (client.database, client.sql) = (Some(db), SqlState::Opening);
-        let (database, nulls) = (Arc::clone(&state.database), client.nulls);
-        self.effects.push_back(Effect::OpenSql { conn, database, nulls });
     }
 }

@@ -2,10 +2,11 @@
 
 use crate::base::{Role, Time};
 use crate::codec::client::extension;
+use crate::codec::client::front_end::Expiry;
 use crate::engine::ConnectionId;
 use crate::node::core::Core;
 use crate::node::effect::Effect;
-use crate::session::Reply;
+use crate::session::{Access, Reply};
 
 /// What only the file system knows; `None` where it does not tell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,8 +25,12 @@ impl Core {
 
     /// The space is known: the client gets its answer.
     pub fn handle_space(&mut self, conn: ConnectionId, space: DirectorySpace, now: Time) {
-        if self.clients.get(&conn).is_some_and(|client| !client.gone) {
-            let items = self.report_items(space);
+        if let Some(client) = self.clients.get(&conn).filter(|client| !client.gone) {
+            let mut items = self.report_items(space);
+            if client.session.access() != Access::Full {
+                // Sizes tell of the databases of others.
+                items.retain(|(name, _)| !name.contains("bytes"));
+            }
             self.reply(conn, Reply::Message(extension::encode_report(&items)), now);
             self.run_until_idle(now);
         }
@@ -55,6 +60,9 @@ impl Core {
         ];
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
         items.extend(space.free.map(|free| ("free_bytes", free.to_string())));
+        let Expiry { certificate, ca, renew_by } = self.expiry;
+        let dates = [("certificate_expires", certificate), ("ca_expires", ca), ("renew_by", renew_by)];
+        items.extend(dates.into_iter().filter(|(_, at)| *at > 0).map(|(name, at)| (name, at.to_string())));
         items
     }
 }

@@ -253,6 +253,8 @@ impl Core {
             }
             Sql::Pages(request) => pages::properties(request),
         };
+        // SQLite refuses the writes of a read-only client, without the write lock.
+        let writes = writes && !client.is_read_only();
         if writes && !leads {
             return self.fail(conn, &failure::NOT_LEADER, now);
         }

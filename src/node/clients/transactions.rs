@@ -31,9 +31,9 @@ pub(in crate::node) struct Transaction {
 }
 
 impl Client {
-    /// The statement's fingerprint, if it may be the first read of an open transaction.
+    /// The statement's fingerprint, if it may be the first read of an open transaction that may write.
     fn first_read(&self, sql: &Sql) -> Option<Fingerprint> {
-        if self.transaction.stage != Stage::Begun {
+        if self.transaction.stage != Stage::Begun || self.is_read_only() {
             return None;
         }
         match sql {
