@@ -1,9 +1,17 @@
 //! TLS, with a certificate on both sides.
 //!
-//! `identity` reads the files, `trust` decides whom to believe, `explain` says what went wrong.
+//! `identity` watches the files, `configs` reads them, `trust` decides whom to believe, `limits` has the rights of a
+//! client certificate, `explain` says what went wrong.
 
+mod authorities;
+mod configs;
 mod explain;
+pub mod front_end;
 mod identity;
+mod leaf;
+mod limits;
+mod pem;
+mod provider;
 mod trust;
 
 use std::io::{self, Read, Write};
@@ -15,8 +23,10 @@ use rustls::{ClientConnection, StreamOwned};
 use crate::transport::{Connector, Stream, connect_tcp, is_reset};
 use crate::waiting::left;
 
-pub use explain::explained;
-pub use identity::{Configs, Files, Identity, now};
+pub use configs::{AUTHORITY_NAME, Configs, Expiry};
+pub use explain::{explained, refusal_of_client};
+pub use identity::{Files, Identity, now};
+pub use limits::Limits;
 
 /// Connects with TLS.
 pub struct Secured(pub Arc<Identity>);
@@ -25,7 +35,12 @@ impl Connector for Secured {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
         let (configs, deadline) = (self.0.current(), Instant::now() + timeout);
         let tls = ClientConnection::new(Arc::clone(&configs.client), configs.name.clone());
-        shake_hands(tls.map_err(io::Error::other)?, Box::new(connect_tcp(address, timeout)?), deadline)
+        shake_hands(
+            tls.map_err(io::Error::other)?,
+            Box::new(connect_tcp(address, timeout)?),
+            deadline,
+            configs.hint,
+        )
     }
 }
 
@@ -33,16 +48,29 @@ fn shake_hands(
     mut tls: ClientConnection,
     tcp: Box<dyn Stream>,
     deadline: Instant,
+    hint: Option<&'static str>,
 ) -> io::Result<Box<dyn Stream>> {
     let mut tcp = Interruptible(tcp);
     while tls.is_handshaking() {
         tcp.0.set_timeout(left(deadline)?)?;
         match tls.complete_io(&mut tcp).map_err(unwrapped) {
-            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(explained(error)),
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+                return Err(hinted(explained(error), hint));
+            }
             _ => {}
         }
     }
-    Ok(Box::new(SecuredStream { stream: StreamOwned::new(tls, tcp), answered: false }))
+    Ok(Box::new(SecuredStream { stream: StreamOwned::new(tls, tcp), answered: false, hint }))
+}
+
+/// Adds to a refusal of the certificate what is special about that: the server's alert does not tell.
+fn hinted(error: io::Error, hint: Option<&str>) -> io::Error {
+    match hint {
+        Some(hint) if error.to_string().starts_with(explain::REFUSED) => {
+            io::Error::new(error.kind(), format!("{error}; {hint}"))
+        }
+        _ => error,
+    }
 }
 
 /// A stream whose interruptions pass through rustls, wrapped in other errors. It would repeat the call each time with a
@@ -78,20 +106,22 @@ struct SecuredStream {
     stream: StreamOwned<ClientConnection, Interruptible>,
     /// The server has sent something since the handshake, so it has accepted the certificate.
     answered: bool,
+    hint: Option<&'static str>,
 }
 
 impl SecuredStream {
     /// With TLS 1.3 the handshake ends here before the server has looked at the certificate. Its refusal may be lost
     /// with the connection.
     fn explained(&self, error: io::Error) -> io::Error {
-        match is_reset(&error) {
+        let error = match is_reset(&error) {
             true if self.answered => error,
             true => io::Error::new(
                 error.kind(),
                 "it refuses this certificate, or has just exited: both need a certificate from the same CA",
             ),
             false => explained(unwrapped(error)),
-        }
+        };
+        hinted(error, self.hint)
     }
 }
 
@@ -140,12 +170,13 @@ mod tests {
 
     #[test]
     fn signals_do_not_put_off_the_end_of_a_handshake() {
-        let config = ClientConfig::builder_with_provider(Arc::new(identity::provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(provider::provider()))
             .with_safe_default_protocol_versions()
             .unwrap();
         let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         let tls = ClientConnection::new(Arc::new(config), "a".try_into().unwrap()).unwrap();
-        let ended = shake_hands(tls, Box::<Frozen>::default(), Instant::now() + Duration::from_millis(20));
+        let ended =
+            shake_hands(tls, Box::<Frozen>::default(), Instant::now() + Duration::from_millis(20), None);
         assert_eq!(ended.err().unwrap().kind(), io::ErrorKind::TimedOut);
     }
 }

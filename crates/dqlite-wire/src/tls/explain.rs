@@ -1,15 +1,22 @@
 //! Failures of TLS in words that say what to do.
 
 use std::io;
+use std::sync::Arc;
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerMisbehaved};
 
+use super::authorities::date;
 use crate::transport::is_reset;
+
+/// How the words for a server's refusal of this machine's certificate begin.
+pub(super) const REFUSED: &str = "it refuses this certificate";
+
+const ONLY_CLUSTER_NAME: &str =
+    "a node whose --cert is a full chain admits only the cluster's DNS name, unless --ca names the CA";
 
 /// An error of a connection, in words where it is one of TLS.
 pub fn explained(error: io::Error) -> io::Error {
-    let text = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()).map(explain);
-    match text {
+    match of_tls(&error).map(explain) {
         Some(text) => io::Error::new(error.kind(), text),
         None if error.kind() == io::ErrorKind::UnexpectedEof || is_reset(&error) => {
             io::Error::new(error.kind(), "it closed the connection: a node without TLS does that")
@@ -18,47 +25,102 @@ pub fn explained(error: io::Error) -> io::Error {
     }
 }
 
-/// The words for a failure of TLS.
-pub fn explain(error: &Error) -> String {
-    let text = match error {
-        Error::InvalidCertificate(reason) => return its_certificate(reason),
+/// Why a server has refused a client that speaks TLS, for its log; `None` for noise and lost connections.
+#[must_use]
+pub fn refusal_of_client(error: &io::Error) -> Option<String> {
+    match of_tls(error)? {
+        Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => Some(
+            "it asks for a name that is no host's, as go-dqlite does with a wildcard: set ServerName there"
+                .to_owned(),
+        ),
+        error @ Error::InvalidCertificate(_) => Some(explain(error)),
+        _ => None,
+    }
+}
+
+fn of_tls(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn explain(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(reason) => format!("its certificate {}", flaw(reason)),
         Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateExpired => {
-                "it refuses this certificate, which has expired: renew it"
+                format!("{REFUSED}, which has expired, or its CA has: renew it, or check the clocks")
             }
             AlertDescription::UnknownCA
             | AlertDescription::BadCertificate
             | AlertDescription::DecryptError
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::UnsupportedCertificate => {
-                "it refuses this certificate: both need a certificate from the same CA"
+            | AlertDescription::CertificateUnknown => {
+                format!("{REFUSED}: both need a certificate from the same CA")
             }
-            AlertDescription::CertificateRequired => "it expects a certificate",
-            _ => return format!("it refuses the connection: {error}"),
+            AlertDescription::UnsupportedCertificate => format!("{REFUSED} for its usage"),
+            AlertDescription::AccessDenied => format!("{REFUSED}: {ONLY_CLUSTER_NAME}"),
+            AlertDescription::CertificateRequired => "it expects a certificate".to_owned(),
+            _ => format!("it refuses the connection: {error}"),
         },
         Error::InvalidMessage(_) => {
-            "it does not speak TLS: it was started without --cert, or is not a dqlite node"
+            "it does not speak TLS: it was started without --cert, or is not a dqlite node".to_owned()
         }
-        _ => return error.to_string(),
-    };
-    text.to_owned()
+        _ => error.to_string(),
+    }
 }
 
-fn its_certificate(reason: &CertificateError) -> String {
+/// What is wrong, as the rest of a sentence that begins with a certificate.
+pub(super) fn flaw(reason: &CertificateError) -> String {
     match reason {
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "its certificate has expired: renew it".to_owned()
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("has expired, or its CA has, on {}: renew it", date(*not_after))
         }
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "its certificate is not valid yet: check the clocks of both machines".to_owned()
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!(
+                "is not valid yet, or its CA is not, until {}: check the clocks of both machines",
+                date(*not_before)
+            )
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is from an unknown CA: both need a certificate from the same CA".to_owned()
+            "is from an unknown CA: both need a certificate from the same CA".to_owned()
         }
-        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "its certificate has a different DNS name from this one: all nodes of a cluster share a name"
+        CertificateError::NotValidForName => {
+            "has a different DNS name from this one: all nodes of a cluster share a name".to_owned()
+        }
+        CertificateError::ApplicationVerificationFailure => {
+            format!("has another DNS name: {ONLY_CLUSTER_NAME}")
+        }
+        CertificateError::InvalidPurpose => {
+            "has the wrong extendedKeyUsage: nodes need serverAuth and clientAuth, clients need clientAuth"
                 .to_owned()
         }
-        other => format!("its certificate is not accepted: {other}"),
+        CertificateError::BadEncoding => "is malformed".to_owned(),
+        CertificateError::Other(other) => format!("is not accepted: {other}"),
+        other => format!("is not accepted: {other}"),
+    }
+}
+
+/// The refusal of a certificate for a reason that TLS has no name for.
+pub(super) fn because(text: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(io::Error::other(text.into()))))
+}
+
+/// The error of rustls, which chooses the alert for the peer.
+pub(super) fn of_webpki(error: webpki::Error) -> CertificateError {
+    use webpki::Error as E;
+    match error {
+        E::BadDer | E::BadDerTime | E::TrailingData(_) => CertificateError::BadEncoding,
+        E::CertExpired { time, not_after } => CertificateError::ExpiredContext { time, not_after },
+        E::CertNotValidYet { time, not_before } => CertificateError::NotValidYetContext { time, not_before },
+        E::UnknownIssuer => CertificateError::UnknownIssuer,
+        E::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        E::RequiredEkuNotFoundContext(_) | E::EmptyEkuExtension => CertificateError::InvalidPurpose,
+        E::UnsupportedSignatureAlgorithmContext(_)
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            because("it is signed with an unsupported hash or key, such as SHA-1")
+        }
+        E::UnsupportedCertVersion => because("it has X.509 version 1, which only a root CA may have"),
+        E::UnsupportedCriticalExtension => because("it has an unknown critical extension"),
+        E::EndEntityUsedAsCa => because("its issuer is not a CA"),
+        E::NameConstraintViolation => because("its CA may not sign for its names"),
+        other => because(other.to_string()),
     }
 }

@@ -1,0 +1,98 @@
+//! The trusted CAs, and the verification of a chain up to one of them. webpki alone ignores a CA's dates.
+
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use webpki::KeyUsage;
+use x509_parser::prelude::{ASN1Time, FromDer, Validity, X509Certificate, X509Version};
+
+use super::Limits;
+use super::explain::of_webpki;
+use super::leaf::Leaf;
+
+#[derive(Debug)]
+pub struct Authorities {
+    /// The last to expire comes first: a renewed CA has the key and the name of the old one.
+    list: Vec<(TrustAnchor<'static>, Validity)>,
+    algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
+}
+
+impl Authorities {
+    /// Those of `certificates` that are CAs.
+    pub fn new(
+        certificates: &[CertificateDer<'_>],
+        algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
+    ) -> Result<Self, CertificateError> {
+        let mut list = Vec::new();
+        for (der, parsed) in authorities(certificates) {
+            let anchor = webpki::anchor_from_trusted_cert(der).map_err(of_webpki)?;
+            list.push((anchor.to_owned(), parsed.validity().clone()));
+        }
+        list.sort_by_key(|(_, validity)| std::cmp::Reverse(validity.not_after.timestamp()));
+        Ok(Self { list, algorithms })
+    }
+
+    /// Verifies the chain of `leaf`. Returns when the first of its CAs expires, in seconds since 1970.
+    pub fn verify(
+        &self,
+        leaf: &Leaf<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+        usage: KeyUsage,
+    ) -> Result<i64, CertificateError> {
+        let end_entity = leaf.end_entity()?;
+        let algorithms: Vec<_> = self.algorithms.iter().map(|it| leaf.on_original(*it)).collect();
+        let algorithms: Vec<_> = algorithms.iter().map(|it| it as _).collect();
+        let anchors: Vec<_> = self.list.iter().map(|(anchor, _)| anchor.clone()).collect();
+        // The CAs with the name and key of the path's, and their dates.
+        let expiry = |path: &webpki::VerifiedPath<'_>| {
+            let same = self.list.iter().filter(|(anchor, _)| anchor == path.anchor());
+            let checked =
+                same.map(|(_, dates)| check_dates(dates, now).map(|()| dates.not_after.timestamp()));
+            checked.reduce(Result::or).unwrap_or(Err(webpki::Error::UnknownIssuer))
+        };
+        let is_current = |path: &webpki::VerifiedPath<'_>| expiry(path).map(drop);
+        let path = end_entity
+            .verify_for_usage(&algorithms, &anchors, intermediates, now, usage, None, Some(&is_current))
+            .map_err(of_webpki)?;
+        let between = path.intermediate_certificates().filter_map(|certificate| {
+            Some(X509Certificate::from_der(&certificate.der()).ok()?.1.validity().not_after.timestamp())
+        });
+        Ok(between.fold(expiry(&path).map_err(of_webpki)?, i64::min))
+    }
+}
+
+/// The CAs among `certificates`. A version 1 certificate has no extensions, and is one if it is its own issuer.
+pub fn authorities<'a, 'b>(
+    certificates: &'a [CertificateDer<'b>],
+) -> impl Iterator<Item = (&'a CertificateDer<'b>, X509Certificate<'a>)> {
+    certificates.iter().filter_map(|der| {
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        let is_ca = parsed.is_ca() || (parsed.version() == X509Version::V1 && is_self_issued(&parsed));
+        // What a limited certificate signs would not have its limits.
+        (is_ca && !parsed.extensions().iter().any(Limits::is_extension)).then_some((der, parsed))
+    })
+}
+
+pub fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    certificate.subject().as_raw() == certificate.issuer().as_raw()
+}
+
+pub fn check_dates(validity: &Validity, time: UnixTime) -> Result<(), webpki::Error> {
+    let (not_before, not_after) =
+        (unix_time(validity.not_before.timestamp()), unix_time(validity.not_after.timestamp()));
+    match () {
+        () if time > not_after => Err(webpki::Error::CertExpired { time, not_after }),
+        () if time < not_before => Err(webpki::Error::CertNotValidYet { time, not_before }),
+        () => Ok(()),
+    }
+}
+
+pub fn unix_time(seconds: i64) -> UnixTime {
+    UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds.try_into().unwrap_or(0)))
+}
+
+/// A time for people.
+pub fn date(time: UnixTime) -> String {
+    let time = i64::try_from(time.as_secs()).ok().and_then(|time| ASN1Time::from_timestamp(time).ok());
+    time.map_or_else(|| "an invalid date".to_owned(), |time| time.to_string())
+}

@@ -1,0 +1,211 @@
+//! One reading of the files: the settings of rustls, and what is wrong with the certificate.
+
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
+use webpki::KeyUsage;
+
+use super::authorities::{Authorities, authorities, date, is_self_issued, unix_time};
+use super::explain::flaw;
+use super::leaf::Leaf;
+use super::provider::provider;
+use super::trust::{Clients, Trust};
+use super::{Files, pem};
+
+/// How the names of the CAs of `dqlite-node certificate` begin. They sign for one cluster alone.
+pub const AUTHORITY_NAME: &str = "dqlite authority";
+
+/// A renewal is urgent in the last tenth of a certificate's lifetime, and at most for so many seconds.
+const URGENT_MAX: i64 = 30 * 24 * 3600;
+
+const KEY_TYPES: &str = "a key of RSA with 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519 expected";
+
+/// The settings for connections in both directions.
+#[derive(Debug)]
+pub struct Configs {
+    pub server: Arc<ServerConfig>,
+    pub client: Arc<ClientConfig>,
+    /// The name to ask servers for. All nodes have the first DNS name of this machine's certificate, as with go-dqlite.
+    pub name: ServerName<'static>,
+    /// When the certificate or one of its CAs expires, in seconds since 1970.
+    pub expires: i64,
+    pub expiry: Expiry,
+    /// What a server may have against the certificate, beside its CA.
+    pub(super) hint: Option<&'static str>,
+    /// What the operator of a node must know.
+    pub(super) warnings: Vec<String>,
+}
+
+/// When a certificate ceases to work, in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    pub certificate: i64,
+    /// The first expiry among its CAs; `None` unless a trusted one has signed it.
+    pub ca: Option<i64>,
+    /// From when on a renewal is urgent.
+    pub renew_by: i64,
+}
+
+/// Who presents the certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Holder {
+    Client,
+    Node,
+}
+
+impl Configs {
+    pub(super) fn load(files: &Files, holder: Holder, now: i64) -> anyhow::Result<Self> {
+        let provider = Arc::new(provider());
+        let (chain, list) = (pem::certificates(&files.cert)?, pem::certificates(&files.ca)?);
+        let (own, intermediates) = chain.split_first().context("a certificate expected")?;
+        let place = || files.cert.display().to_string();
+        let own = Leaf::parse(own)
+            .map_err(|error| anyhow!("the certificate {}", flaw(&error)))
+            .with_context(place)?;
+        let name = check_own(&own, holder, now).with_context(place)?;
+        let key = certified_key(&chain, &own, files, &provider)?;
+        let authorities = Authorities::new(&list, provider.signature_verification_algorithms.all)
+            .map_err(|error| anyhow!("{}: a CA {}", files.ca.display(), flaw(&error)))?;
+        let expiry =
+            expiry(&own, intermediates, &authorities, now).with_context(|| files.ca.display().to_string())?;
+        let (clients, shared) =
+            if files.ca == files.cert { implied_trust(&own, intermediates) } else { (Clients::Any, None) };
+        let (hint, misuse) = usage_flaws(&own);
+        let warnings = shared.into_iter().chain(misuse.map(str::to_owned));
+        let warnings = warnings.map(|warning| format!("{}: {warning}", place())).collect();
+        let trust = Trust::new(list, authorities, name.clone(), clients, &provider);
+        let (server, client) = rustls_configs(provider, Arc::new(trust), key)?;
+        // Only the request needs a host's name: `trust` checks the answer.
+        let name =
+            ServerName::try_from(name.trim_start_matches("*.")).or_else(|_| "dqlite".try_into())?.to_owned();
+        let expires = expiry.ca.map_or(expiry.certificate, |ca| ca.min(expiry.certificate));
+        Ok(Self { server: Arc::new(server), client: Arc::new(client), name, expires, expiry, hint, warnings })
+    }
+}
+
+/// Refuses a certificate that no peer would accept. Returns its first DNS name.
+fn check_own(own: &Leaf<'_>, holder: Holder, now: i64) -> anyhow::Result<String> {
+    let validity = own.parsed.validity();
+    if now > validity.not_after.timestamp() {
+        bail!("the certificate expired on {}: renew it", validity.not_after);
+    }
+    if now < validity.not_before.timestamp() {
+        bail!(
+            "the certificate is not valid before {}: check the clocks of the machines",
+            validity.not_before
+        );
+    }
+    ensure!(
+        holder == Holder::Client || own.limits.is_none(),
+        "the certificate of a machine expected, found one of a client: it cannot run a node"
+    );
+    let name = own.dns_names().next();
+    let name = name.context("a DNS name in the certificate expected (subjectAltName), found none")?;
+    own.end_entity().map_err(|error| anyhow!("the certificate {}", flaw(&error)))?;
+    Ok(name.to_owned())
+}
+
+fn certified_key(
+    chain: &[CertificateDer<'static>],
+    own: &Leaf<'_>,
+    files: &Files,
+    provider: &CryptoProvider,
+) -> anyhow::Result<CertifiedKey> {
+    let key = provider.key_provider.load_private_key(pem::key(&files.key)?);
+    let key = key.map_err(|_| anyhow!("{}: {KEY_TYPES}", files.key.display()))?;
+    let matches = key.public_key().is_some_and(|public| *public == *own.parsed.public_key().raw);
+    ensure!(matches, "{} is not the key of {}", files.key.display(), files.cert.display());
+    Ok(CertifiedKey::new(chain.to_vec(), key))
+}
+
+/// Refuses a certificate whose CA is trusted, but whose chain no peer would accept. Peers may trust other CAs than
+/// this machine does, or the certificate itself.
+fn expiry(
+    own: &Leaf<'_>,
+    intermediates: &[CertificateDer<'_>],
+    authorities: &Authorities,
+    now: i64,
+) -> anyhow::Result<Expiry> {
+    let verify = |usage| authorities.verify(own, intermediates, unix_time(now), usage);
+    let verified = match verify(KeyUsage::client_auth()) {
+        Err(CertificateError::InvalidPurpose) => verify(KeyUsage::server_auth()),
+        verified => verified,
+    };
+    let ca = match verified {
+        Err(CertificateError::ExpiredContext { not_after, .. }) => {
+            bail!("the CA of the certificate expired on {}: replace the CA", date(not_after))
+        }
+        Err(CertificateError::NotValidYetContext { not_before, .. }) => {
+            bail!("the CA of the certificate is not valid before {}: check the clocks", date(not_before))
+        }
+        verified => verified.ok().filter(|_| !is_self_issued(&own.parsed)),
+    };
+    let (from, certificate) =
+        (own.parsed.validity().not_before.timestamp(), own.parsed.validity().not_after.timestamp());
+    let own_turn = certificate - ((certificate - from) / 10).min(URGENT_MAX);
+    let renew_by = ca.filter(|ca| *ca < certificate).map_or(own_turn, |ca| ca - (certificate - own_turn));
+    Ok(Expiry { certificate, ca, renew_by })
+}
+
+/// Which clients are admitted where the CAs are those behind the certificate, and a warning if these may be strangers.
+///
+/// An intermediate CA is there to complete the chain: a public or company-wide CA delivers such files. A root was
+/// put there to be trusted.
+fn implied_trust(own: &Leaf<'_>, rest: &[CertificateDer<'_>]) -> (Clients, Option<String>) {
+    if authorities(rest).any(|(_, ca)| !is_self_issued(&ca)) {
+        return (Clients::WithClusterName, None);
+    }
+    let foreign = authorities(rest).map(|(_, ca)| ca).find(|ca| {
+        let mut names = ca.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+        !names.any(|name| name.starts_with(AUTHORITY_NAME))
+    });
+    let warning = foreign.filter(|_| !is_self_issued(&own.parsed)).map(|ca| {
+        format!(
+            "every certificate of the CA {:?} has full access: if it signs for this cluster alone, confirm that by \
+             giving its file to --ca",
+            ca.subject().to_string()
+        )
+    });
+    (Clients::Any, warning)
+}
+
+/// Why servers may refuse the certificate, and why it may be unfit for a node.
+fn usage_flaws(own: &Leaf<'_>) -> (Option<&'static str>, Option<&'static str>) {
+    const NO_CLIENT: &str = "its extendedKeyUsage lacks clientAuth, which connections to nodes need";
+    const NO_SERVER: &str = "its extendedKeyUsage lacks serverAuth, which a node needs";
+    const LIMITED: &str = "it is a client certificate, which go-dqlite and older nodes refuse too";
+    match own.parsed.extended_key_usage().ok().flatten().map(|usage| usage.value) {
+        Some(usage) if !usage.client_auth => (Some(NO_CLIENT), Some(NO_CLIENT)),
+        _ if own.limits.is_some() => (Some(LIMITED), None),
+        Some(usage) if !usage.server_auth => (None, Some(NO_SERVER)),
+        _ => (None, None),
+    }
+}
+
+fn rustls_configs(
+    provider: Arc<CryptoProvider>,
+    trust: Arc<Trust>,
+    key: CertifiedKey,
+) -> anyhow::Result<(ServerConfig, ClientConfig)> {
+    let versions = rustls::DEFAULT_VERSIONS;
+    let resolver = Arc::new(SingleCertAndKey::from(key));
+    let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(versions)?
+        .with_client_cert_verifier(trust.clone())
+        .with_cert_resolver(resolver.clone());
+    // A resumed session would skip the check of the client's certificate.
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    let mut client = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)?
+        .dangerous()
+        .with_custom_certificate_verifier(trust)
+        .with_client_cert_resolver(resolver);
+    client.resumption = rustls::client::Resumption::disabled();
+    Ok((server, client))
+}

@@ -1,0 +1,54 @@
+//! Certificates and keys from PEM files, or the reason why a file has none.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// Twenty times the CAs of a web browser.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// All certificates of a file; at least one.
+pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let parse = |text: &[u8]| {
+        let found: Vec<_> = CertificateDer::pem_slice_iter(text).collect::<Result<_, _>>()?;
+        ensure!(!found.is_empty(), "a certificate in PEM format expected, found {}", other_content(text));
+        Ok(found)
+    };
+    read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
+}
+
+/// The first private key of a file.
+pub fn key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
+    let parse = |text: &[u8]| match PrivateKeyDer::from_pem_slice(text) {
+        Ok(key) => Ok(key),
+        Err(_) if String::from_utf8_lossy(text).contains("ENCRYPTED") => {
+            bail!("the key is encrypted: remove its passphrase with openssl pkey")
+        }
+        Err(pem::Error::NoItemsFound) => {
+            bail!("a private key in PEM format expected, found {}", other_content(text))
+        }
+        Err(error) => Err(error.into()),
+    };
+    read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
+}
+
+/// The file without byte order marks. Editors write one first, and `cat` puts it in the middle.
+fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "a PEM file of at most 4 MiB expected, found more");
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    Ok(lines.flat_map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line)).copied().collect())
+}
+
+fn other_content(bytes: &[u8]) -> &'static str {
+    match bytes {
+        [0x30, 0x80..=0x83, ..] => "DER or PKCS#12: convert it with openssl",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "UTF-16: save it as UTF-8",
+        _ => "none",
+    }
+}
