@@ -1,4 +1,4 @@
-//! `certificate`: an authority for a cluster, and a certificate with its key for each machine.
+//! `certificate`: an authority for a cluster, and a certificate with its key for each machine or client.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -7,11 +7,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use dqlite_wire::tls::{AUTHORITY_NAME, Limits};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, SanType,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -19,7 +20,7 @@ use time::{Duration, OffsetDateTime};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::files;
-use crate::stdio::print;
+use crate::stdio::{print, print_error};
 
 /// The DNS name that all certificates have first: nodes ask for it, whatever the machine is called. So each machine's
 /// certificate can be renewed without the others.
@@ -27,37 +28,104 @@ const CLUSTER_NAME: &str = "dqlite";
 
 const AUTHORITY_DAYS: u32 = 7300;
 
+/// The longest name of a client: that of an X.509 common name.
+const CLIENT_NAME_MAX: usize = 64;
+
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
     /// The directory for the files; created if missing
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
-    /// How long the certificates of the machines are valid
+    /// How long the new certificates are valid
     #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
     days: u32,
     /// The address or name of each machine. An existing certificate for it in DIR is replaced
-    #[arg(required = true, value_name = "MACHINE")]
+    #[arg(required_unless_present = "client", conflicts_with_all = ["client", "databases", "read_only"], value_name = "MACHINE")]
     machines: Vec<String>,
+    /// Write NAME.crt and NAME.key for an application, which can use only its databases
+    #[arg(long, value_name = "NAME", requires = "databases")]
+    client: Option<String>,
+    /// The databases that the client may use
+    #[arg(long = "database", value_name = "DB", num_args = 1.., requires = "client")]
+    databases: Vec<String>,
+    /// The client may only read
+    #[arg(long, requires = "client")]
+    read_only: bool,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    match &options.client {
+        Some(client) => certify_client(options, client)?,
+        None => certify_machines(options)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn certify_machines(options: &Options) -> anyhow::Result<()> {
     let names =
         options.machines.iter().map(|machine| subject(machine)).collect::<anyhow::Result<Vec<_>>>()?;
     let dir = &options.dir;
-    match DirBuilder::new().mode(0o700).create(dir) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
-            return Err(error).with_context(|| format!("cannot create the directory {}", dir.display()));
-        }
-        _ => {}
-    }
     let authority = Authority::in_directory(dir)?;
     for (machine, name) in options.machines.iter().zip(names) {
         let number = number_of(dir, &name)?;
-        authority.certify(dir, number, name, options.days)?;
+        let mut params = leaf(options.days, format!("{CLUSTER_NAME} {number}"))?;
+        params.subject_alt_names.push(name);
+        params.extended_key_usages.insert(0, ExtendedKeyUsagePurpose::ServerAuth);
+        authority.certify(dir, &number.to_string(), &params)?;
         print(format_args!("{machine}: {0}/{number}.crt {0}/{number}.key", dir.display()))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
+}
+
+fn certify_client(options: &Options, client: &str) -> anyhow::Result<()> {
+    let dir = &options.dir;
+    check_client_name(client)?;
+    let limits = Limits::new(options.databases.clone(), options.read_only);
+    let limits = limits.map_err(|error| anyhow!("--database: {error}"))?;
+    let [crt, key] = ["crt", "key"].map(|kind| dir.join(format!("{client}.{kind}")));
+    let is_clients = |der: CertificateDer<'_>| matches!(Limits::of(&der), Ok(Some(_)));
+    ensure!(
+        !crt.exists() || CertificateDer::from_pem_file(&crt).is_ok_and(is_clients),
+        "{}: a client certificate to replace expected, found something else: choose another name",
+        crt.display()
+    );
+    if !dir.join("ca.crt").exists() {
+        print_error(format_args!(
+            "dqlite-node: {} has no CA yet: no running cluster trusts the new one",
+            dir.display()
+        ));
+    }
+    let mut extension = CustomExtension::from_oid_content(Limits::OID, limits.extension()?);
+    extension.set_criticality(true);
+    let mut params = leaf(options.days, client.to_owned())?;
+    params.custom_extensions.push(extension);
+    Authority::in_directory(dir)?.certify(dir, client, &params)?;
+    Ok(print(format_args!("{client}: {} {}", crt.display(), key.display()))?)
+}
+
+/// Refuses a name whose files would not be in the directory, or be those of the CA or of a machine.
+fn check_client_name(name: &str) -> anyhow::Result<()> {
+    let letters = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+    ensure!(
+        letters && name.len() <= CLIENT_NAME_MAX && name.starts_with(|c: char| c.is_ascii_alphanumeric()),
+        "--client: up to {CLIENT_NAME_MAX} letters, digits, '.', '-' and '_' expected, first a letter or digit, found {name:?}"
+    );
+    ensure!(
+        !name.eq_ignore_ascii_case("ca") && !name.bytes().all(|byte| byte.is_ascii_digit()),
+        "--client: {name} is reserved for the files of the CA or of a machine"
+    );
+    Ok(())
+}
+
+/// What the certificates of machines and clients have in common.
+fn leaf(days: u32, common_name: String) -> anyhow::Result<CertificateParams> {
+    let mut params = valid_for(days, vec![SanType::DnsName(CLUSTER_NAME.try_into()?)])?;
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
 }
 
 /// The entry of a certificate for an address or a name.
@@ -108,6 +176,12 @@ struct Authority {
 impl Authority {
     /// The authority of the directory; a new one where there is none.
     fn in_directory(dir: &Path) -> anyhow::Result<Self> {
+        match DirBuilder::new().mode(0o700).create(dir) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                return Err(error).with_context(|| format!("cannot create the directory {}", dir.display()));
+            }
+            _ => {}
+        }
         let (crt, key) = (dir.join("ca.crt"), dir.join("ca.key"));
         match (crt.exists(), key.exists()) {
             (true, true) => Self::read(&crt, &key),
@@ -125,6 +199,13 @@ impl Authority {
         let pair = KeyPair::from_pem(&read(key)?).with_context(|| key.display().to_string())?;
         let issuer =
             Issuer::from_ca_cert_pem(&certificate, pair).with_context(|| crt.display().to_string())?;
+        let der = CertificateDer::from_pem_slice(certificate.as_bytes())?;
+        let expires = X509Certificate::from_der(&der)?.1.validity().not_after;
+        ensure!(
+            expires.to_datetime() > OffsetDateTime::now_utc(),
+            "{}: the CA expired on {expires}: create a new one in another directory",
+            crt.display()
+        );
         Ok(Self { issuer, certificate })
     }
 
@@ -133,7 +214,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         // The date tells the authorities of two clusters apart.
-        let name = format!("{CLUSTER_NAME} authority {}", OffsetDateTime::now_utc().unix_timestamp());
+        let name = format!("{AUTHORITY_NAME} {}", OffsetDateTime::now_utc().unix_timestamp());
         params.distinguished_name.push(DnType::CommonName, name);
         let pair = KeyPair::generate()?;
         let certificate = params.self_signed(&pair)?.pem();
@@ -142,22 +223,15 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, pair), certificate })
     }
 
-    /// Makes the two files of a machine. The authority's certificate is in the same file as the machine's, so that
+    /// Makes the two files with this name. The authority's certificate is in the same file as the new one, so that
     /// nothing else is needed to check the others.
-    fn certify(&self, dir: &Path, number: u32, name: SanType, days: u32) -> anyhow::Result<()> {
-        let cluster = SanType::DnsName(CLUSTER_NAME.try_into()?);
-        let mut params = valid_for(days, vec![cluster, name])?;
-        params.distinguished_name.push(DnType::CommonName, format!("{CLUSTER_NAME} {number}"));
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        params.use_authority_key_identifier_extension = true;
+    fn certify(&self, dir: &Path, name: &str, params: &CertificateParams) -> anyhow::Result<()> {
         let pair = KeyPair::generate()?;
         let certificate = params.signed_by(&pair, &self.issuer)?.pem();
         // A node that runs reads both again when they change.
-        files::replace(&dir.join(format!("{number}.key")), pair.serialize_pem().as_bytes(), 0o600)?;
+        files::replace(&dir.join(format!("{name}.key")), pair.serialize_pem().as_bytes(), 0o600)?;
         let both = format!("{certificate}{}", self.certificate);
-        files::replace(&dir.join(format!("{number}.crt")), both.as_bytes(), 0o644)
+        files::replace(&dir.join(format!("{name}.crt")), both.as_bytes(), 0o644)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::stdio::print_error;
 #[serde(default)]
 #[group(skip)]
 pub struct Options {
-    /// The certificate that nodes and clients present to each other; with its key it grants full access
+    /// The certificate that nodes and clients present to each other; with its key it grants full access, unless it is a client's
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cert: Option<PathBuf>,
@@ -45,8 +45,17 @@ impl Options {
         Ok(())
     }
 
-    /// Reads the files; `None` where none is named.
+    /// Reads the files for a client; `None` where none is named.
     pub fn identity(&self) -> anyhow::Result<Option<Arc<Identity>>> {
+        self.files()?.map(|files| Identity::load(files, log).map(Arc::new)).transpose()
+    }
+
+    /// As [`Self::identity`], for a node.
+    pub fn node_identity(&self) -> anyhow::Result<Option<Arc<Identity>>> {
+        self.files()?.map(|files| Identity::load_for_node(files, log).map(Arc::new)).transpose()
+    }
+
+    fn files(&self) -> anyhow::Result<Option<Files>> {
         let (cert, key) = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => (cert.clone(), key.clone()),
             (None, None) if self.ca.is_none() => return Ok(None),
@@ -54,9 +63,13 @@ impl Options {
             (_, None) => bail!("--cert requires --key"),
         };
         let ca = self.ca.clone().unwrap_or_else(|| cert.clone());
-        let log = |line: &str| print_error(format_args!("dqlite-node: {line}"));
-        Ok(Some(Arc::new(Identity::load(Files { cert, key, ca }, log)?)))
+        Ok(Some(Files { cert, key, ca }))
     }
+}
+
+/// Writes a line about certificates to the log.
+pub fn log(line: &str) {
+    print_error(format_args!("dqlite-node: {line}"));
 }
 
 /// Makes connections with the certificate, or without TLS where there is none.

@@ -2,6 +2,9 @@
 //! use; this module listens on the address that others know, and copies bytes between the two. Likewise it connects the
 //! library to other nodes. Both with TLS, or, where there is no certificate, without this detour.
 
+mod front_end;
+pub mod renewal;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -12,7 +15,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use dqlite_wire::tls::{Identity, explained};
+use dqlite_wire::tls::{Identity, explained, refusal_of_client};
 use dqlite_wire::{prepare, with_port};
 use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
@@ -27,6 +30,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::stdio::print_error;
+use front_end::Refusals;
 
 /// How long a connection to another node may take, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -206,6 +210,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
+    let refusals = Arc::new(Refusals::default());
     loop {
         let accepted = listener.accept().await;
         handshakes.retain(|handshake| !handshake.is_finished());
@@ -221,15 +226,16 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             continue;
         };
         let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
-        let inside = format!("\0{inside}");
+        let (inside, refusals) = (format!("\0{inside}"), Arc::clone(&refusals));
         let handshake = tokio::spawn(async move {
             if prepare(&tcp).is_err() {
                 return;
             }
-            let Ok(Some(tls)) = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp)).await else { return };
+            let shaken = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp, &refusals)).await;
+            let Ok(Some(mut tls)) = shaken else { return };
             // A task of its own: the handshake may be aborted, the connection not.
             tokio::spawn(async move {
-                if let Ok(library) = reach(&inside).await {
+                if let Some(library) = front_end::admit(&mut tls, &inside, &refusals).await {
                     relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
                 }
             });
@@ -242,10 +248,17 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
 ///
 /// rustls sends such a client an alert. The socket then stays open until the client closes it: closing it with unread
 /// bytes would reset the connection, and the client could see the reset in place of the alert.
-async fn shake_hands(acceptor: TlsAcceptor, tcp: TcpStream) -> Option<TlsStream<TcpStream>> {
+async fn shake_hands(
+    acceptor: TlsAcceptor,
+    tcp: TcpStream,
+    refusals: &Refusals,
+) -> Option<TlsStream<TcpStream>> {
     match acceptor.accept(tcp).into_fallible().await {
         Ok(tls) => Some(tls),
-        Err((_, mut tcp)) => {
+        Err((error, mut tcp)) => {
+            if let Some(reason) = refusal_of_client(&error) {
+                refusals.log(&tcp, &reason);
+            }
             tcp.shutdown().await.ok()?;
             copy(&mut tcp, &mut sink()).await.ok()?;
             None

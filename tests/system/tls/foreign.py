@@ -1,0 +1,165 @@
+"""Certificates of other tools: those that Go accepts work, and the refusal of others names the cause."""
+
+import json
+import re
+import ssl
+import time
+import urllib.request
+
+from harness import Failure, free_address, until
+from scene import BOTH, CA, NAME, curve, expect, files
+
+
+def what_go_accepts_forms_a_cluster(scene):
+    for name, key in (("p256", curve(256)), ("p384", curve(384)), ("p521", curve(521))):
+        scene.openssl(name, extensions=CA, key=key)
+    scene.run("openssl", "req", "-new", "-nodes", "-newkey", "rsa:2048", "-subj", "/CN=v1", "-keyout", "v1.key", "-out", "v1.csr")
+    scene.run("openssl", "x509", "-req", "-in", "v1.csr", "-signkey", "v1.key", "-days", "90", "-out", "v1.crt",
+              *(["-x509v1"] if "-x509v1" in scene.run("openssl", "x509", "-help", ok=None) else []))
+    kinds = {
+        "wildcard-first": dict(by="p256", extensions=["subjectAltName=DNS:*.db.example,DNS:db.example", BOTH], digest="-sha512"),
+        "wildcard-only": dict(by="p384", extensions=["subjectAltName=DNS:*.db.example"], digest="-sha512"),
+        "marked-as-ca": dict(by="v1", extensions=[NAME, BOTH, CA[0]], key=("ed25519",)),
+        "largest-curve": dict(by="p521", key=curve(521)),
+    }
+    for kind, how in kinds.items():
+        # Each has a certificate of its own, so the chains are verified.
+        for number in "12":
+            scene.openssl(kind + number, **how)
+        first = scene.node(kind + "1", *files(kind + "1", how["by"]))
+        second = scene.node(kind + "2", *files(kind + "2", how["by"]), join=first)
+        for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+            if not scene.admits(first, kind + "2", how["by"], version):
+                raise Failure(f"{kind}: OpenSSL is refused with {version}: {first.said()}")
+        if scene.peers and "wildcard" not in kind:
+            scene.join("go.crt", f"{kind}2.crt", f"{how['by']}.crt")
+            expect(scene.run(scene.peers / "run", "dqlite", "-s", first.address, "-c", "go.crt", "-k", f"{kind}2.key", "app", ".cluster"), second.address)
+        first.kill(), second.kill()
+
+
+def a_certificate_marked_as_a_ca_gets_all_other_checks(scene):
+    scene.openssl("ca", extensions=[*CA, "nameConstraints=permitted;DNS:db.example"])
+    scene.openssl("node", by="ca")
+    scene.join("real.crt", "ca.crt")
+    node = scene.node("node", *files("node", "real"))
+    scene.openssl("good", by="ca", extensions=[NAME, CA[0]])
+    scene.openssl("server-only", by="ca", extensions=[NAME, CA[0], "extendedKeyUsage=serverAuth"])
+    scene.openssl("other-name", by="ca", extensions=["subjectAltName=DNS:shop.example", CA[0]])
+    scene.openssl("critical", by="ca", extensions=[NAME, CA[0], "1.2.3.4=critical,ASN1:NULL"])
+    scene.openssl("by-a-leaf", by="node", extensions=[NAME, CA[0]])
+    scene.join("by-a-leaf.crt", "by-a-leaf.crt", "node.crt")
+    # Another CA of the same name.
+    scene.openssl("ca", extensions=CA)
+    scene.openssl("same-issuer-name", by="ca", extensions=[NAME, CA[0]])
+    admitted = [name for name in ("good", "server-only", "other-name", "critical", "by-a-leaf", "same-issuer-name") if scene.admits(node, name, "real")]
+    if admitted != ["good"]:
+        raise Failure(f"admitted: {admitted}")
+
+
+def refusals_name_the_cause(scene):
+    scene.openssl("ca", extensions=CA)
+    scene.openssl("node", by="ca")
+    (scene.folder / "bom").write_bytes(b"\xef\xbb\xbf")
+    scene.join("marked.crt", "bom", "node.crt", "bom", "ca.crt")
+    scene.join("marked.key", "bom", "node.key")
+    node = scene.node("node", *files("marked"))
+    scene.run("openssl", "pkey", "-in", "node.key", "-aes256", "-passout", "pass:test", "-out", "pkcs8.key")
+    scene.run("openssl", "ec", "-in", "node.key", "-aes256", "-passout", "pass:test", "-out", "sec1.key")
+    scene.run("openssl", "x509", "-in", "node.crt", "-outform", "DER", "-out", "der.crt")
+    scene.openssl("small", by="ca", key=("rsa:1024",))
+    for cert, key, cause in (
+        ("node.crt", "pkcs8.key", "encrypted"), ("node.crt", "sec1.key", "encrypted"), ("der.crt", "node.key", "found DER"),
+        ("node.crt", "node.crt", "a private key in PEM format expected"), ("small.crt", "small.key", "RSA with 2048"), ("/dev/zero", "node.key", "4 MiB"),
+    ):
+        expect(scene.refused_start("--cert", cert, "--key", key), cause)
+    scene.openssl("server-only", by="ca", extensions=[NAME, "extendedKeyUsage=serverAuth"])
+    expect(scene.sql(node, files("server-only", "ca"), "SELECT 1", ok=False), "lacks clientAuth")
+    node.wait_for("is refused: its certificate has the wrong extendedKeyUsage")
+    scene.openssl("wildcard", by="ca", extensions=["subjectAltName=DNS:*.db.example"])
+    expect(scene.sql(node, files("wildcard", "ca"), "SELECT 1", ok=False), "different DNS name")
+    scene.openssl("sha1", by="ca", digest="-sha1")
+    expect(scene.sql(scene.node("sha1", *files("sha1", "ca")), files("node", "ca"), "SELECT 1", ok=False), "SHA-1")
+
+
+def an_expired_ca_is_refused(scene):
+    scene.openssl("renewed", extensions=CA)
+    scene.openssl("leaf", by="renewed")
+    scene.run("openssl", "x509", "-in", "renewed.crt", "-signkey", "renewed.key", "-days", "0", "-out", "expired.crt")
+    expired = int(time.time())
+    scene.openssl("other", extensions=CA)
+    scene.openssl("node", by="other")
+    scene.join("trusted.crt", "other.crt", "expired.crt")
+    node = scene.node("node", *files("node", "trusted"))
+    until("the expiry", lambda: time.time() >= expired + 1)
+    expect(scene.refused_start(*files("leaf", "expired")), "the CA of the certificate expired on")
+    expect(scene.sql(node, files("leaf", "other"), "SELECT 1", ok=False), "has expired, or its CA has")
+    scene.join("trusted.crt", "other.crt", "expired.crt", "renewed.crt")
+    scene.sql(node, files("leaf", "other"), "SELECT 1")
+
+
+def a_full_chain_admits_no_strangers(scene):
+    scene.openssl("root", extensions=CA)
+    scene.openssl("issuer", by="root", extensions=CA)
+    for name, host in (("db", "db"), ("db2", "db"), ("shop", "shop")):
+        scene.openssl(name, by="issuer", extensions=[f"subjectAltName=DNS:{host}.example", BOTH])
+        scene.join(f"{name}.crt", f"{name}.crt", "issuer.crt")
+    implied, named = scene.node("implied", *files("db")), scene.node("named", *files("db", "root"))
+    found = [scene.admits(node, name, "root") for node in (implied, named) for name in ("db2", "shop")]
+    if found != [True, False, True, True]:
+        raise Failure(f"admitted: {found}")
+    implied.wait_for("unless --ca names the CA")
+    # A root in the file stays trusted.
+    scene.openssl("direct", by="root")
+    scene.join("direct.crt", "direct.crt", "root.crt")
+    rooted = scene.node("rooted", *files("direct"))
+    expect(rooted.said(), "every certificate of the CA", "--ca")
+    if not scene.admits(rooted, "shop", "root") or "every certificate" in named.said():
+        raise Failure("a root is trusted, with a warning only where --ca is missing")
+
+
+def status_and_metrics_show_the_expiry_and_sighup_reloads(scene):
+    scene.tool("certificate", "--days", "40", "a")
+    metrics = free_address()
+    node = scene.node("node", *files("1"), "--metrics", metrics)
+
+    def ends(name):
+        return ssl.cert_time_to_seconds(scene.run("openssl", "x509", "-in", name, "-noout", "-enddate").strip().split("=")[1])
+
+    def scraped():
+        page = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{metrics}/metrics", timeout=60).read().decode()
+        return {kind: int(at) for kind, at in re.findall(r'^dqlite_certificate_expiry_timestamp_seconds\{.*certificate="(\w+)"\} (\d+)', page, re.M)}
+
+    def status(*options, ok=True):
+        return scene.tool("status", "--servers", node.address, *files("1"), *options, ok=ok)
+
+    until("the dates", lambda: scraped() == {"node": ends("1.crt"), "ca": ends("ca.crt")})
+    expect(status(), "EXPIRES", time.strftime("%Y-%m-%d", time.gmtime(ends("1.crt"))), "healthy")
+    expect(str(json.loads(status("--json"))["members"][0]["report"]["ca_expires"]), str(ends("ca.crt")))
+    node.hang_up()
+    node.wait_for("the new certificate is in use")
+    scene.join("good.key", "1.key")
+    (scene.folder / "1.key").write_text("")
+    node.hang_up()
+    node.wait_for("the last certificate stays in use")
+    # A CA with a day left.
+    scene.run("openssl", "x509", "-in", "ca.crt", "-signkey", "ca.key", "-days", "1", "-out", "short.crt")
+    scene.join("ca.crt", "short.crt")
+    scene.tool("certificate", "a")
+    node.hang_up()
+    until("the new dates", lambda: scraped() == {"node": ends("1.crt"), "ca": ends("short.crt")})
+    expect(status(ok=False), "degraded", "has a CA that expires on")
+    plain = scene.node("plain")
+    plain.hang_up()
+    plain.wait_for("no certificate to reload")
+    if "EXPIRES" in scene.tool("status", "--servers", plain.address):
+        raise Failure("a cluster without TLS has no dates")
+
+
+TESTS = [
+    what_go_accepts_forms_a_cluster,
+    a_certificate_marked_as_a_ca_gets_all_other_checks,
+    refusals_name_the_cause,
+    an_expired_ca_is_refused,
+    a_full_chain_admits_no_strangers,
+    status_and_metrics_show_the_expiry_and_sighup_reloads,
+]

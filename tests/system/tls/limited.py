@@ -1,0 +1,160 @@
+"""Client certificates, which are limited to their databases."""
+
+import json
+import re
+import socket
+import ssl
+import threading
+
+from harness import ROOT, Failure, free_address, until
+from harness.tools import wire_client
+from harness.waiting import TIMEOUT
+from scene import NAME, expect, files
+
+READ, WRITE = "SELECT * FROM t", "INSERT INTO t VALUES(1)"
+
+
+def certify(scene):
+    scene.tool("certificate", "a")
+    scene.tool("certificate", "--client", "writer", "--database", "app", "second")
+    scene.tool("certificate", "--client", "reader", "--database", "app", "--read-only")
+
+
+def serve(scene):
+    certify(scene)
+    node = scene.node("node", "--pages", "write", *files("1"))
+    for database in ("app", "other"):
+        scene.sql(node, files("1"), "CREATE TABLE t(a); INSERT INTO t VALUES('row')", database)
+    return node
+
+
+def a_client_uses_only_its_databases(scene):
+    node = serve(scene)
+    for name, database, text, refusal in (
+        ("writer", "app", WRITE, None), ("writer", "second", "CREATE TABLE IF NOT EXISTS t(a)", None), ("reader", "app", READ, None),
+        ("writer", "other", READ, "no access to the database 'other'"), ("reader", "app", WRITE, "readonly"), ("reader", "app", "BEGIN IMMEDIATE", "readonly"),
+    ):
+        expect(scene.sql(node, files(name), text, database, ok=not refusal), refusal or "")
+        scene.python(node, name, database, text, ok=not refusal)
+    cluster = ["--servers", node.address, *files("writer")]
+    scene.tool("backup", "--servers", node.address, *files("reader"), "app", "app.db")
+    for command in (["backup", *cluster, "other", "other.db"], ["backup", *cluster, "--all", "all"]):
+        expect(scene.tool(*command, ok=False), "not authorized")
+    report = json.loads(scene.tool("status", "--json", *cluster))["members"][0]["report"]
+    if "term" not in report or any("bytes" in name for name in report):
+        raise Failure(f"a report without sizes expected, found {report}")
+    connection = scene.connect(node, "writer", "ca")
+    for request in ("connect", "add", "assign", "remove", "transfer", "weight"):
+        expect(connection.call(request)["message"], "not authorized")
+    connection.send(wire_client.message(67, bytes(8) + (1).to_bytes(8, "little") + wire_client.text("other")))
+    connection.recv_raw()
+    expect(connection.call("open", filename="other")["message"], "not authorized")
+
+
+def the_limits_are_read_at_any_length_and_from_other_tools(scene):
+    node = serve(scene)
+    # The length of the extension takes one, two and three bytes.
+    for count in (1, 2, 5, 255):
+        scene.tool("certificate", "--client", "many", "--database", "app", *[f"{number:060}" for number in range(count)])
+        scene.sql(node, files("many"), READ)
+    oid = re.search(r"`(1\.2\.840[\d.]+)`", (ROOT / "docs/tls.md").read_text())[1]
+    value = "DER:3010" + "".join(f"0c{len(text):02x}{text.encode().hex()}" for text in ("read-only", "app"))
+    for name, extension in (("right", f"critical,{value}"), ("not-critical", value), ("malformed", "critical,DER:0500")):
+        scene.openssl(name, by="ca", extensions=["subjectAltName=DNS:dqlite", f"{oid}={extension}"])
+        if scene.admits(node, name, "ca") != (name == "right"):
+            raise Failure(f"{name}: wrongly admitted or refused")
+    expect(scene.sql(node, files("right", "ca"), WRITE, ok=False), "readonly")
+    # Being listed gives it no more rights.
+    scene.join("listed.crt", "reader.crt")
+    listing = scene.node("listing", *files("1", "listed"))
+    expect(scene.sql(listing, files("reader"), READ, "other", ok=False), "not authorized")
+
+
+def a_client_certificate_is_no_node(scene):
+    certify(scene)
+    expect(scene.refused_start(*files("writer")), "found one of a client")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(scene.folder / "writer.crt", scene.folder / "writer.key")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(TIMEOUT)
+
+        def answer():
+            # A client that is slow tries again.
+            while True:
+                try:
+                    client = listener.accept()[0]
+                except OSError:
+                    return
+                try:
+                    with context.wrap_socket(client, server_side=True) as secured:
+                        secured.recv(8)
+                except OSError:
+                    pass
+
+        threading.Thread(target=answer, daemon=True).start()
+        for name in ("1", "writer"):
+            said = scene.tool("sql", "--servers", f"127.0.0.1:{listener.getsockname()[1]}", *files(name), "app", READ, ok=False)
+            expect(said, "that of a client, not of a node")
+
+
+def bad_names_are_refused_and_replace_nothing(scene):
+    certify(scene)
+    scene.openssl("foreign", extensions=[NAME])
+    before = {path: path.read_bytes() for path in scene.folder.iterdir()}
+    for name, cause in (("ca", "reserved"), ("1", "reserved"), ("../x", "letters"), ("", "letters"), ("a" * 65, "up to 64"), ("foreign", "something else")):
+        expect(scene.tool("certificate", "--client", name, "--database", "app", ok=False), cause)
+    for options, cause in (
+        (["--client", "x"], "--database"), (["--client", "x", "--database", ""], "1 to 504"), (["--read-only", "a"], "--read-only"),
+        (["--client", "x", "--database", *map(str, range(257))], "1 to 256"), (["a", "--database", "app"], "--database"),
+    ):
+        expect(scene.tool("certificate", *options, ok=False), cause)
+    if before != {path: path.read_bytes() for path in scene.folder.iterdir()}:
+        raise Failure("files have changed")
+
+
+def debians_shell_works_and_its_node_refuses(scene):
+    if not scene.peers:
+        return "Debian's programs are not here"
+    node = serve(scene)
+
+    def shell(server, name, database, text, ok=True):
+        return scene.run(scene.peers / "run", "dqlite", "-s", server.address, "-c", f"{name}.crt", "-k", f"{name}.key", database, text, ok=ok)
+
+    shell(node, "writer", "app", WRITE)
+    expect(shell(node, "reader", "app", READ), "row")
+    expect(shell(node, "reader", "app", ".cluster"), node.address)
+    expect(shell(node, "reader", "app", WRITE, ok=None), "readonly")
+    expect(shell(node, "writer", "app", f".remove {node.address}", ok=None), "not authorized")
+    address = free_address()
+    demo = scene.start("demo", [scene.peers / "run", "dqlite-demo", "--api", free_address(), "--db", address, "--dir", "demo", "-c", "1.crt", "-k", "1.key"], address)
+    scene.tool("certificate", "b")
+    until("the Go node", lambda: scene.admits(demo, "2", "ca"))
+    if scene.admits(demo, "writer", "ca"):
+        raise Failure("go-dqlite accepts a client certificate")
+    expect(scene.sql(demo, files("writer"), READ, ok=False), "go-dqlite and older nodes refuse")
+
+
+def an_earlier_release_refuses(scene):
+    if not scene.old:
+        return "no --old installation"
+    certify(scene)
+    scene.tool("certificate", "b")
+    old = {"LD_LIBRARY_PATH": str(scene.old / "lib")}
+    scene.join("listed.crt", "writer.crt")
+    for name, authority in (("signed", None), ("listed", "listed")):
+        node = scene.node(name, *files("1", authority), program=scene.old / "bin/dqlite-node", **old)
+        if scene.admits(node, "writer", "ca") or not scene.admits(node, "2", "ca"):
+            raise Failure(f"{name}: only the certificate of a machine must be accepted")
+    on_old_library = scene.node("library", *files("1"), **old)
+    scene.sql(on_old_library, files("2"), "SELECT 1")
+    expect(scene.connect(on_old_library, "writer", "ca").call("open", filename="app")["message"], "cannot enforce")
+
+
+TESTS = [
+    a_client_uses_only_its_databases,
+    the_limits_are_read_at_any_length_and_from_other_tools,
+    a_client_certificate_is_no_node,
+    bad_names_are_refused_and_replace_nothing,
+    debians_shell_works_and_its_node_refuses,
+    an_earlier_release_refuses,
+]
