@@ -3,10 +3,9 @@
 //! The checks list what a restricted connection may do, so a new request is refused until it is added here. What SQL
 //! may do is up to the connection's SQLite, which is opened for its [`Access`].
 
-use dqlite_protocol::request as kind;
-
 use crate::codec::client::front_end::Restriction;
 use crate::codec::client::pages::{self, PagesRequest};
+use crate::codec::client::request::kind;
 use crate::codec::client::{Failure, failure};
 
 /// What a connection may do with the databases that it may open.

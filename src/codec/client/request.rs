@@ -16,7 +16,7 @@ use super::value::append_text;
 use super::{Failure, Frame, Params, Schema};
 
 pub use dqlite_protocol::open::{FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS};
-pub(super) use dqlite_protocol::request as kind;
+pub(crate) use dqlite_protocol::request as kind;
 
 /// The type of an interrupt, for callers that read headers alone.
 pub const INTERRUPT: u8 = kind::INTERRUPT;

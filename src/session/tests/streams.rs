@@ -70,6 +70,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         | SessionEvent::Transfer { .. }
         | SessionEvent::Dump { .. }
         | SessionEvent::Weight { .. }
+        | SessionEvent::Expiry(_)
         | SessionEvent::DumpParts { .. }
         | SessionEvent::Report => Reply::Empty,
     })
