@@ -94,14 +94,7 @@ impl Client {
         match request {
             Request::Leader => Next::other(SessionEvent::Leader { legacy: self.legacy }),
             Request::Client { id } => Ok(self.welcome(id)),
-            Request::Open { filename, flags, .. } => {
-                self.rights.check_database(filename)?;
-                let follower_reads = flags & OPEN_FOLLOWER_READS != 0;
-                if !follower_reads {
-                    leader_only?;
-                }
-                self.open(filename, follower_reads, asks_for_nulls(flags))
-            }
+            Request::Open { filename, flags, .. } => self.open(filename, flags, leading),
             Request::Prepare { schema, db, sql } => served.and_then(|()| self.prepare(schema, db, sql)),
             Request::Exec { db, stmt, params, .. } => {
                 served?;
@@ -127,13 +120,7 @@ impl Client {
                 self.statements(db)?;
                 Next::run(Sql::QuerySql { sql: copied(sql)?, params: params.to_owned().ok_or(NO_MEMORY)? })
             }
-            Request::Pages { body } => {
-                served?;
-                self.statements(0_u64)?;
-                let request = decode_pages(body)?;
-                self.rights.check_pages(&request)?;
-                Next::other(SessionEvent::Sql(Sql::Pages(request)))
-            }
+            Request::Pages { body } => served.and_then(|()| self.pages(body)),
             Request::Restrict { body } => self.restrict(body),
             Request::Expiry(expiry) => Next::other(SessionEvent::Expiry(expiry)),
             // As a request, an interrupt has nothing to stop: no statement runs.
@@ -193,7 +180,12 @@ impl Client {
         copied(name)
     }
 
-    fn open(&mut self, name: &[u8], follower_reads: bool, nulls: bool) -> Result<Next, Failure> {
+    fn open(&mut self, name: &[u8], flags: u64, leading: bool) -> Result<Next, Failure> {
+        self.rights.check_database(name)?;
+        let (follower_reads, nulls) = (flags & OPEN_FOLLOWER_READS != 0, asks_for_nulls(flags));
+        if !leading && !follower_reads {
+            return Err(NOT_LEADER);
+        }
         if self.database.is_some() {
             return Err(ALREADY_OPEN);
         }
@@ -202,6 +194,13 @@ impl Client {
             RequestKind::Open { follower_reads },
             SessionEvent::Open { name: name.to_vec(), follower_reads, nulls },
         ))
+    }
+
+    fn pages(&mut self, body: &[u8]) -> Result<Next, Failure> {
+        self.statements(0_u64)?;
+        let request = decode_pages(body)?;
+        self.rights.check_pages(&request)?;
+        Next::other(SessionEvent::Sql(Sql::Pages(request)))
     }
 
     fn prepare(&mut self, schema: Schema, db: u64, sql: &[u8]) -> Result<Next, Failure> {

@@ -85,6 +85,7 @@ class Scene(ExitStack):
         context.maximum_version = version or context.maximum_version
         context.load_cert_chain(self.folder / f"{name}.crt", self.folder / f"{name}.key")
         connection = wire_client.Conn(node.address, version=None, timeout=TIMEOUT)
+        connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.sock = self.enter_context(context.wrap_socket(connection.sock))
         connection.send((1).to_bytes(8, "little"))
         return connection
