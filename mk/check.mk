@@ -104,6 +104,7 @@ program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIS
 program-test: shared vfs
 	$(PROGRAM_CARGO) test --locked $(PROGRAM_CRATES)
 	LD_LIBRARY_PATH='$(abspath $(DIST))' crates/dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) test --locked

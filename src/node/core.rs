@@ -78,6 +78,7 @@ pub struct Core {
     pub(super) intake: Option<SnapshotIntake>,
     pub(super) effects: VecDeque<Effect>,
     pub(super) weight: u64,
+    pub(super) expiry: crate::codec::client::front_end::Expiry,
     /// Requesters that wait for a change of the cluster, in order.
     pub(super) changes: VecDeque<(ChangeRequester, Pending)>,
     /// Clients that wait to begin such a change, each with its deadline.
@@ -140,6 +141,7 @@ impl Core {
             intake: None,
             effects: VecDeque::new(),
             weight: 0,
+            expiry: Default::default(),
             changes: VecDeque::new(),
             queued_changes: VecDeque::new(),
             reads: VecDeque::new(),

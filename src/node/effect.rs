@@ -64,6 +64,7 @@ pub enum Effect {
         database: Arc<Database>,
         /// Whether rows show NULL as such in columns of dates and booleans.
         nulls: bool,
+        access: crate::session::Access,
     },
     /// Run a request on the client's connection. Result: `handle_sql_ran`.
     RunSql { conn: ConnectionId, request: SqlRequest },

@@ -150,6 +150,7 @@ pub struct NodeStats {
     pub entries: u64,
     pub entry_bytes: u64,
     pub snapshots: Snapshots,
+    pub expiry: crate::codec::client::front_end::Expiry,
     /// Messages received from other members.
     pub received: BTreeMap<NodeId, MessageCounts>,
     /// The databases, each as it is after the entry [`Self::applied`].
@@ -201,6 +202,7 @@ impl Core {
             entries: counters.entries,
             entry_bytes: counters.entry_bytes,
             snapshots: counters.snapshots,
+            expiry: self.expiry,
             received: counters.received.clone(),
             databases: pinned.collect(),
         }

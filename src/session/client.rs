@@ -2,11 +2,13 @@
 //!
 //! The checks have C's order: schema and body (in the codec), leadership, database, statement.
 
+use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::base::{NodeId, Role, memory};
 use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
     NOT_LEADER, REQUEST_TYPE, too_many_statements,
 };
+use crate::codec::client::front_end::{self, Restriction};
 use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
 use crate::codec::client::request::{OPEN_FOLLOWER_READS, asks_for_nulls};
@@ -15,6 +17,7 @@ use crate::codec::client::{
 };
 
 use super::event::{CloseReason, MemberInfo, Reply, SessionEvent, Sql};
+use super::rights::Rights;
 use super::statements::Statements;
 
 /// State of the client in a session.
@@ -30,6 +33,7 @@ pub(super) struct Client {
     pub(super) follower_reads: bool,
     /// The answer to each OPEN, if the connection is beyond the limit for clients.
     pub(super) refusal: Option<Failure>,
+    pub(super) rights: Rights,
 }
 
 /// The request that the node is processing, as far as its reply depends on it.
@@ -91,13 +95,7 @@ impl Client {
         match request {
             Request::Leader => Next::other(SessionEvent::Leader { legacy: self.legacy }),
             Request::Client { id } => Ok(self.welcome(id)),
-            Request::Open { filename, flags, .. } => {
-                let follower_reads = flags & OPEN_FOLLOWER_READS != 0;
-                if !follower_reads {
-                    leader_only?;
-                }
-                self.open(filename, follower_reads, asks_for_nulls(flags))
-            }
+            Request::Open { filename, flags, .. } => self.open(filename, flags, leading),
             Request::Prepare { schema, db, sql } => served.and_then(|()| self.prepare(schema, db, sql)),
             Request::Exec { db, stmt, params, .. } => {
                 served?;
@@ -126,6 +124,8 @@ impl Client {
             Request::Pages { body } => served.and_then(|()| self.pages(body, decode_pages)),
             Request::Load { .. } if !self.extensions => Err(REQUEST_TYPE),
             Request::Load { body } => leader_only.and_then(|()| self.pages(body, decode_load)),
+            Request::Restrict { body } => self.restrict(body),
+            Request::Expiry(expiry) => Next::other(SessionEvent::Expiry(expiry)),
             // As a request, an interrupt has nothing to stop: no statement runs.
             Request::Interrupt { .. } => Ok(Next::Answer(Response::Empty.encode())),
             Request::Connect { id, address } => Ok(Next::Upgrade { id, address: copied(address)? }),
@@ -140,7 +140,7 @@ impl Client {
                 leader_only.and_then(|()| Next::other(SessionEvent::Assign { id, role }))
             }
             Request::Remove { id } => leader_only.and_then(|()| Next::other(SessionEvent::Remove { id })),
-            Request::Dump { filename } => Next::other(SessionEvent::Dump { name: copied(filename)? }),
+            Request::Dump { filename } => Next::other(SessionEvent::Dump { name: self.dumped(filename)? }),
             Request::Cluster { format } => {
                 let format = Format::from_code(format).ok_or(CLUSTER_FORMAT)?;
                 Ok(Next::Ask(RequestKind::Cluster(format), SessionEvent::Cluster))
@@ -153,7 +153,7 @@ impl Client {
             Request::Report | Request::DumpParts { .. } if !self.extensions => Err(REQUEST_TYPE),
             Request::Report => Next::other(SessionEvent::Report),
             Request::DumpParts { filename } => {
-                Next::other(SessionEvent::DumpParts { name: copied(filename)? })
+                Next::other(SessionEvent::DumpParts { name: self.dumped(filename)? })
             }
         }
     }
@@ -166,7 +166,29 @@ impl Client {
         Next::Answer(Response::Welcome { heartbeat_timeout_ms: HEARTBEAT_TIMEOUT_MS }.encode())
     }
 
-    fn open(&mut self, name: &[u8], follower_reads: bool, nulls: bool) -> Result<Next, Failure> {
+    fn restrict(&mut self, body: &[u8]) -> Result<Next, Failure> {
+        // Its SQLite connection was opened with the rights of that time.
+        if self.database.is_some() {
+            return Err(ALREADY_OPEN);
+        }
+        let malformed = |error| Failure::new(REQUEST_TYPE.code, format!("restrict: {error}"));
+        self.rights.reduce(Restriction::decode(body).map_err(malformed)?);
+        Ok(Next::Answer(front_end::encode_restricted()))
+    }
+
+    /// The name of a database that the client may dump.
+    fn dumped(&self, name: &[u8]) -> Result<Vec<u8>, Failure> {
+        // A failure quotes the name, which may be as long as a message. This part is too long to be allowed.
+        self.rights.check_database(name.get(..=DATABASE_NAME_BYTES_MAX).unwrap_or(name))?;
+        copied(name)
+    }
+
+    fn open(&mut self, name: &[u8], flags: u64, leading: bool) -> Result<Next, Failure> {
+        self.rights.check_database(name)?;
+        let (follower_reads, nulls) = (flags & OPEN_FOLLOWER_READS != 0, asks_for_nulls(flags));
+        if !leading && !follower_reads {
+            return Err(NOT_LEADER);
+        }
         if self.database.is_some() {
             return Err(ALREADY_OPEN);
         }
@@ -175,6 +197,13 @@ impl Client {
             RequestKind::Open { follower_reads },
             SessionEvent::Open { name: name.to_vec(), follower_reads, nulls },
         ))
+    }
+
+    fn pages(&mut self, body: &[u8]) -> Result<Next, Failure> {
+        self.statements(0_u64)?;
+        let request = decode_pages(body)?;
+        self.rights.check_pages(&request)?;
+        Next::other(SessionEvent::Sql(Sql::Pages(request)))
     }
 
     fn prepare(&mut self, schema: Schema, db: u64, sql: &[u8]) -> Result<Next, Failure> {

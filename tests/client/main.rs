@@ -18,6 +18,7 @@ mod members;
 mod pragmas;
 mod readers;
 mod restart;
+mod rights;
 mod schema;
 mod sql_differential;
 mod statements;

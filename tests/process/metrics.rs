@@ -120,8 +120,8 @@ fn figures_move_with_what_a_node_does_as_they_must() {
     }
     // Every metric is exposed, but for those that a single node does not have.
     for Metric { name, .. } in METRICS.iter().filter(|metric| !metric.name.starts_with("dqlite_peer_")) {
-        let needs_budget = name.starts_with("dqlite_page");
-        assert_eq!(after.keys().any(|key| key.starts_with(name)), !needs_budget, "{name}");
+        let (needs_budget, needs_tls) = (name.starts_with("dqlite_page"), name.contains("certificate"));
+        assert_eq!(after.keys().any(|key| key.starts_with(name)), !needs_budget && !needs_tls, "{name}");
     }
 }
 

@@ -37,7 +37,7 @@ enum Command {
     Remove(members::Remove),
     /// Make another node the leader
     Transfer(members::Transfer),
-    /// Create a CA for a cluster, and a certificate and key for each machine
+    /// Create a CA for a cluster, and a certificate and key for each machine or client
     Certificate(certificate::Options),
     /// Print completions for a shell
     Completion(manual::Completion),

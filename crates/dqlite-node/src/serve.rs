@@ -76,6 +76,7 @@ pub fn report(error: &anyhow::Error) -> u8 {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    network::renewal::survive_hangups()?;
     let plan = Plan::new(options)?;
     library::set_default("LIBDQLITE_SERVER_REFRESH_MS", "5000");
     if let Some(metrics) = &plan.settings.metrics {
@@ -136,7 +137,7 @@ impl Plan {
             bail!("--join: the address of another node expected, found {address}, this one's own");
         }
         let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
-        let identity = settings.tls.identity()?;
+        let identity = settings.tls.node_identity()?;
         if identity.is_none() && settings.insecure != Some(true) && !is_local(&bind) {
             bail!(
                 "{bind} can be reached from other machines: give --cert and --key (dqlite-node certificate makes \

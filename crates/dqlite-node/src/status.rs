@@ -1,5 +1,6 @@
 //! Shows how the cluster is: its members, who leads, who lags, and whose disk is nearly full.
 
+mod expiry;
 mod member;
 
 use std::io;
@@ -108,6 +109,7 @@ impl Status {
         }
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
+        problems.extend(expiry::problems(&members));
         if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
@@ -124,6 +126,7 @@ impl Status {
             ["ADDRESS", "ROLE", "STATE", "LAG", "VERSION", "SQLITE", "DATA", "FREE"].map(str::to_owned);
         let lines = self.members.iter().map(|member| member.cells(self.leader.as_deref()));
         let lines: Vec<_> = [head].into_iter().chain(lines).collect();
+        let lines = expiry::with_column(lines, &self.members);
         for line in &lines {
             let cells = line.iter().enumerate().map(|(column, cell)| {
                 let width =

@@ -10,13 +10,14 @@ use crate::base::{DecodeError, NodeId, Reader, Role, Writer};
 use super::extension;
 use super::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
 use super::frame::{begin, finish};
+use super::front_end::Expiry;
 use super::load::LOAD;
 use super::pages::PAGES;
 use super::value::append_text;
 use super::{Failure, Frame, Params, Schema};
 
 pub use dqlite_protocol::open::{FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS};
-pub(super) use dqlite_protocol::request as kind;
+pub(crate) use dqlite_protocol::request as kind;
 
 /// The type of an interrupt, for callers that read headers alone.
 pub const INTERRUPT: u8 = kind::INTERRUPT;
@@ -155,6 +156,13 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
+    /// Reduces the connection's rights: see [`super::front_end::Restriction`].
+    Restrict {
+        /// The message's body, not decoded yet.
+        body: &'a [u8],
+    },
+    /// Tells this node when its certificates expire.
+    Expiry(Expiry),
 }
 
 /// The reason why a message is not a request.
@@ -231,6 +239,8 @@ impl<'a> Request<'a> {
             extension::DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
+            kind::RESTRICT => Self::Restrict { body: frame.body },
+            kind::EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
         })
     }
@@ -265,7 +275,8 @@ impl<'a> Request<'a> {
             Self::Dump { filename } | Self::DumpParts { filename } => append_text(w, filename),
             Self::Cluster { format } | Self::Describe { format } => w.u64(format),
             Self::Weight { weight } => w.u64(weight),
-            Self::Pages { body } | Self::Load { body } => w.bytes(body),
+            Self::Pages { body } | Self::Load { body } | Self::Restrict { body } => w.bytes(body),
+            Self::Expiry(Expiry { certificate, ca, renew_by }) => w.u64(certificate).u64(ca).u64(renew_by),
         };
     }
 
@@ -294,6 +305,8 @@ impl<'a> Request<'a> {
             Self::DumpParts { .. } => extension::DUMP_PARTS,
             Self::Pages { .. } => PAGES,
             Self::Load { .. } => LOAD,
+            Self::Restrict { .. } => kind::RESTRICT,
+            Self::Expiry(_) => kind::EXPIRY,
         }
     }
 
@@ -319,7 +332,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
         }
         kind::CONNECT => Ok(Schema::V0),
         extension::REPORT | extension::DUMP_PARTS if schema == 0 => Ok(Schema::V0),
-        PAGES | LOAD if schema == 0 => Ok(Schema::V0),
+        PAGES | LOAD | kind::RESTRICT | kind::EXPIRY if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),
         _ => Err(REQUEST_SCHEMA),

@@ -98,6 +98,7 @@ impl Core {
             SessionEvent::Transfer { id } => self.transfer(conn, id, now),
             SessionEvent::Open { .. }
             | SessionEvent::Sql(_)
+            | SessionEvent::Expiry(_)
             | SessionEvent::Interrupt
             | SessionEvent::MoreRows
             | SessionEvent::RowsAbandoned

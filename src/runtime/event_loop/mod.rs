@@ -414,9 +414,10 @@ impl EventLoop {
                 self.sockets.to_flush.insert(conn);
             }
             Effect::Close { conn } => self.drop_socket(conn, now),
-            Effect::OpenSql { conn, database, nulls } => {
+            Effect::OpenSql { conn, database, nulls, access } => {
                 self.sockets.sql.insert(conn, SqlOwner::Opening);
-                self.pool.submit(SqlWork::Open { conn, database, nulls, defensive: self.defensive }, now);
+                let defensive = self.defensive;
+                self.pool.submit(SqlWork::Open { conn, database, nulls, defensive, access }, now);
             }
             Effect::RunSql { conn, request } => {
                 self.single_writer.handle_request(conn);

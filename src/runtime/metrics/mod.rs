@@ -155,6 +155,15 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
     ] {
         page.add(name, node, value);
     }
+    for (which, at) in [("node", stats.expiry.certificate), ("ca", stats.expiry.ca)] {
+        if at > 0 {
+            page.add(
+                "dqlite_certificate_expiry_timestamp_seconds",
+                &[("node", id), ("certificate", which)],
+                at,
+            );
+        }
+    }
     for (database, version) in stats.databases.iter().take(DATABASE_SIZES_MAX) {
         let name = String::from_utf8_lossy(database.name());
         let labels: &[(&str, &str)] = &[("node", id), ("database", &name)];

@@ -32,6 +32,11 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_applied_entries_total", Counter, "Total log entries applied."),
     metric("dqlite_applied_bytes_total", Counter, "Total bytes of applied log entries."),
     metric("dqlite_database_bytes", Gauge, "Bytes of the database."),
+    metric(
+        "dqlite_certificate_expiry_timestamp_seconds",
+        Gauge,
+        "When the TLS certificate or its CA expires.",
+    ),
     metric("dqlite_clients", Gauge, "Clients that are connected."),
     metric("dqlite_sql_connections", Gauge, "Open SQLite connections."),
     metric("dqlite_prepared_statements", Gauge, "Prepared statements held by clients."),

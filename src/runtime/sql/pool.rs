@@ -28,6 +28,7 @@ use crate::engine::jobs::{Progress, SqlRequest};
 use crate::pages::Database;
 use crate::runtime::os::clock::{self, Clock};
 use crate::runtime::os::threads;
+use crate::session::Access;
 use crate::sqlite::threads::mode as threads_mode;
 use crate::sqlite::{ConnOptions, SqlError};
 
@@ -53,6 +54,7 @@ pub enum SqlWork {
         database: Arc<Database>,
         nulls: bool,
         defensive: bool,
+        access: Access,
     },
     Run {
         conn: ConnectionId,
@@ -384,12 +386,18 @@ pub(in crate::runtime) fn execute(work: SqlWork) -> SqlDone {
     })
 }
 
+/// The settings of SQLite for a client with this access, on a node that is `defensive` or not.
+fn options(defensive: bool, access: Access) -> ConnOptions {
+    let (defensive, read_only) = (defensive || access != Access::Full, access == Access::ReadOnly);
+    ConnOptions { defensive, read_only, ..ConnOptions::default() }
+}
+
 fn perform(work: SqlWork) -> SqlDone {
     let stopwatch = Stopwatch::begin();
     match work {
-        SqlWork::Open { conn, database, nulls, defensive } => SqlDone::Opened {
+        SqlWork::Open { conn, database, nulls, defensive, access } => SqlDone::Opened {
             conn,
-            sql: SqlConn::open_with(&database, conn.0, ConnOptions { defensive, ..ConnOptions::default() })
+            sql: SqlConn::open_with(&database, conn.0, options(defensive, access))
                 .map(|sql| Box::new(sql.with_nulls(nulls))),
         },
         SqlWork::Run { conn, mut sql, request } => {

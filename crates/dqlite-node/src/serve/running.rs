@@ -87,6 +87,7 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
         ));
     });
     let signals = signals(&runtime)?;
+    super::network::renewal::watch(&network)?;
     // Not before: whoever waits for this may send a signal at once.
     print_error(format_args!("dqlite-node: node {id} serves at {}", plan.address));
     notify(&[NotifyState::Ready]);
@@ -202,7 +203,7 @@ fn serve(plan: &Plan, server: &mut Server, signals: &Receiver<()>, mut kept: boo
             && expiry.is_due(identity.current().expires, now())
         {
             print_error(format_args!(
-                "dqlite-node: the certificate expires within a month: renew it (dqlite-node certificate)"
+                "dqlite-node: the certificate or its CA expires within a month: renew it (dqlite-node certificate)"
             ));
         }
     }
