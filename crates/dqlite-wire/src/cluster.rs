@@ -4,9 +4,13 @@
 //! connections stay for the next round, which costs a few bytes then, so that a new leader is found soon after its
 //! election. A server that is silent gets little time at first, and is asked less often than those that answer. Where none
 //! accepts the client, as without the right certificate, it does not wait.
+//!
+//! Names are looked up in the background. While the first look-up of one runs, the search goes on beyond its limit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use dqlite_resolver::{FIRST_TIMEOUT, is_pending};
 
 use crate::codec::Server;
 use crate::connection::Connection;
@@ -54,7 +58,13 @@ impl Cluster {
 
     /// Connects to a server, whatever its role.
     pub fn connect(&self, address: &str) -> Result<Connection, Error> {
-        Connection::connect(&self.connector, address, Instant::now() + SHORT)
+        let begun = Instant::now();
+        loop {
+            match Connection::connect(&self.connector, address, Instant::now() + SHORT) {
+                Err(error) if awaits_name(&error, begun) => {}
+                connected => return connected,
+            }
+        }
     }
 
     /// Connects to the leader. Waits for an election, until `limit` has passed.
@@ -76,6 +86,11 @@ impl Cluster {
     }
 }
 
+/// Whether this error only says that a name has no address yet, and it may still get one.
+fn awaits_name(error: &Error, since: Instant) -> bool {
+    matches!(error, Error::Io { error, .. } if is_pending(error)) && since.elapsed() < FIRST_TIMEOUT
+}
+
 /// The servers that are known during one search.
 struct Search {
     connector: Arc<dyn Connector>,
@@ -86,6 +101,7 @@ struct Search {
 /// A server that may lead, or know who does.
 struct Candidate {
     address: String,
+    added: Instant,
     connection: Option<Connection>,
     /// How long its next answer may take.
     time: Duration,
@@ -98,9 +114,9 @@ struct Candidate {
 impl Search {
     fn add(&mut self, address: &str) {
         if self.candidates.len() < SERVERS_MAX && self.find(address).is_none() {
-            let address = address.to_owned();
+            let (address, added) = (address.to_owned(), Instant::now());
             let candidate =
-                Candidate { address, connection: None, time: FIRST_TRY, again: None, said: Ok(None) };
+                Candidate { address, added, connection: None, time: FIRST_TRY, again: None, said: Ok(None) };
             self.candidates.push(candidate);
         }
     }
@@ -156,6 +172,9 @@ impl Search {
                     if begun.elapsed() >= candidate.time {
                         candidate.time = (candidate.time * 2).min(SHORT);
                         candidate.again = Some(Instant::now() + candidate.time * 2);
+                    }
+                    if awaits_name(&error, candidate.added) {
+                        self.deadline = self.deadline.max(Instant::now() + SHORT);
                     }
                     candidate.said = Err(error);
                     return None;

@@ -1,7 +1,7 @@
 //! What the client speaks over: plain TCP here, TLS in `tls`.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use socket2::{SockRef, TcpKeepalive};
@@ -124,9 +124,12 @@ impl Connector for Tcp {
     }
 }
 
-/// Connects to any address that a name stands for, within `timeout`.
+/// Connects to any address that a name stands for, within `timeout`. A look-up gets half of that; a slower one goes on for
+/// the next call.
 pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
-    let stream = connect_any(&with_port(address).to_socket_addrs()?.collect::<Vec<_>>(), timeout)?;
+    let deadline = Instant::now() + timeout;
+    let addresses = dqlite_resolver::resolve(&with_port(address), timeout / 2)?;
+    let stream = connect_any(&addresses, left(deadline)?)?;
     prepare(&stream)?;
     // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a quarter of an
     // hour. Not for a server's connections: a client may pause while it reads a result.

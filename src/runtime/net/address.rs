@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::str::FromStr;
+use std::time::Duration;
 
 /// Default port of an address without one.
 pub const DEFAULT_PORT: u16 = 8080;
@@ -66,14 +67,19 @@ pub fn parse_bind(text: &[u8]) -> Result<BindAddress, AddressError> {
 }
 
 impl Place {
-    /// Resolves the address now. Looking up a name may take as long as the system needs.
+    /// Resolves the address now. A name whose look-up is slow or fails keeps its last good addresses.
     ///
     /// # Errors
-    /// The system knows no such name.
+    /// The name never had an address, and the system finds none in time.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        self.resolve_within(dqlite_resolver::FIRST_TIMEOUT)
+    }
+
+    /// As [`Self::resolve`]. A look-up that outlasts `patience` goes on for the next call.
+    pub(super) fn resolve_within(&self, patience: Duration) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Ip(address) => Ok(vec![*address]),
-            Self::Host(name, port) => (name.as_str(), *port).to_socket_addrs().map(Iterator::collect),
+            Self::Host(name, port) => dqlite_resolver::resolve(&format!("{name}:{port}"), patience),
         }
     }
 }

@@ -18,9 +18,6 @@ use crate::tls;
 /// How long a new node looks for the leader of the cluster that it is to join.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long one node may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// How long another node may take to accept a connection before this one counts it as down: time for two addresses.
 const REACH_TIMEOUT: Duration = Duration::from_millis(600);
 
@@ -88,7 +85,7 @@ pub fn knows(plan: &Plan) -> Option<bool> {
 
 /// The members as the leader lists them; `None` where no node knows a leader. An error has the reasons of all nodes.
 fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
-    let connector = tls::connector(plan.identity.clone());
+    let cluster = Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join);
     let mut reasons = Vec::new();
     let mut answered = false;
     let (mut queue, mut asked) = (VecDeque::from(plan.settings.join.clone()), BTreeSet::new());
@@ -96,7 +93,7 @@ fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
         if !asked.insert(address.clone()) {
             continue;
         }
-        match ask(&connector, &address, ANSWER_TIMEOUT) {
+        match cluster.connect(&address).and_then(ask) {
             Ok((Some(leader), members)) if leader == address => return Ok(Some(members)),
             Ok((leader, members)) => {
                 answered = true;
@@ -110,13 +107,8 @@ fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
     if answered { Ok(None) } else { Err(reasons) }
 }
 
-/// The leader and the members, as the node at `address` knows them.
-fn ask(
-    connector: &Arc<dyn Connector>,
-    address: &str,
-    timeout: Duration,
-) -> Result<(Option<String>, Vec<Server>), Error> {
-    let mut connection = Connection::connect(connector, address, Instant::now() + timeout)?;
+/// The leader and the members, as the node of this connection knows them.
+fn ask(mut connection: Connection) -> Result<(Option<String>, Vec<Server>), Error> {
     Ok((connection.leader()?.map(|(_, address)| address), connection.servers()?))
 }
 
@@ -135,7 +127,8 @@ impl Connector for Inward {
 pub async fn others_answer(network: &Arc<Network>, own: &str) -> bool {
     let (inward, own): (Arc<dyn Connector>, _) = (Arc::new(Inward(Arc::clone(network))), own.to_owned());
     let known = tokio::task::spawn_blocking(move || {
-        ask(&inward, &own, REACH_TIMEOUT).map(|(_, members)| (own, members))
+        let connection = Connection::connect(&inward, &own, Instant::now() + REACH_TIMEOUT);
+        connection.and_then(ask).map(|(_, members)| (own, members))
     });
     let Ok(Ok((own, members))) = known.await else { return false };
     let mut others = tokio::task::JoinSet::new();
