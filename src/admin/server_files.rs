@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::fs::{self, OpenOptions};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -17,6 +17,9 @@ pub const SERVER_INFO: &str = "server-info";
 pub const NODE_STORE: &str = "node-store";
 
 const VERSION: &str = "v1";
+
+/// Limit for each file: room for 4,000 servers with the longest addresses.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Identity of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +39,7 @@ pub struct Malformed {
 
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} expected, found '{}'", self.file, self.expected, self.found)
+        write!(f, "{}: {} expected, found '{:.200}'", self.file, self.expected, self.found)
     }
 }
 
@@ -152,11 +155,18 @@ pub fn encode_store(members: &[Member]) -> String {
 /// Reads a file; creates it empty if there is none.
 ///
 /// # Errors
-/// The system's error; `InvalidData` if the content is not text.
+/// The system's error; `InvalidData` if the content is not text, `FileTooLarge` beyond 16 MiB.
 pub fn read_or_create(directory: &Path, name: &str) -> io::Result<String> {
     let path = directory.join(name);
-    OpenOptions::new().create(true).append(true).mode(0o664).open(&path)?;
-    fs::read_to_string(&path)
+    let file = OpenOptions::new().read(true).create(true).append(true).mode(0o664).open(&path)?;
+    let mut text = String::new();
+    if file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            "at most 16 MiB expected, found a larger file",
+        ));
+    }
+    Ok(text)
 }
 
 /// Replaces the content of a file at once, so that neither a crash nor a reader ever finds half of it. It is
@@ -251,6 +261,14 @@ mod tests {
         replace(place.path(), NODE_STORE, "v1\n").unwrap();
         assert_eq!(read_or_create(place.path(), NODE_STORE).unwrap(), "v1\n");
         assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_huge_file_is_refused() {
+        let place = tempfile::tempdir().unwrap();
+        let file = OpenOptions::new().create_new(true).write(true).open(place.path().join(NODE_STORE));
+        file.unwrap().set_len(2 << 30).unwrap();
+        assert_eq!(read_or_create(place.path(), NODE_STORE).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
     }
 
     #[test]
