@@ -9,7 +9,7 @@ use dqlite_wire::{Cluster, Connection, Error};
 
 use crate::serve::directory;
 use crate::serve::settings::Settings;
-use crate::tls;
+use crate::{addresses, tls};
 
 #[derive(Args)]
 #[group(skip)]
@@ -30,15 +30,17 @@ pub struct Options {
 impl Options {
     /// The cluster, not yet asked anything.
     pub fn cluster(&self) -> anyhow::Result<Cluster> {
+        let given = addresses::split(&self.servers);
         let Some(path) = &self.config else {
-            return Ok(Cluster::new(tls::connector(self.tls.identity()?), &self.servers));
+            ensure!(!given.is_empty(), "--servers: HOST:PORT expected, found an empty list");
+            return Ok(Cluster::new(tls::connector(self.tls.identity()?), &given));
         };
         let node = Settings::read(path, false)?;
-        let servers = match self.servers.as_slice() {
+        let servers = match given.as_slice() {
             [] => {
                 // The file of a cluster's first node names no other.
                 let others = node.data.iter().flat_map(|data| directory::known_addresses(data));
-                node.address.into_iter().chain(node.join).chain(others).collect()
+                node.address.into_iter().chain(node.join).chain(node.peers).chain(others).collect()
             }
             servers => servers.to_vec(),
         };

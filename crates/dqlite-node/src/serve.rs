@@ -1,11 +1,15 @@
 //! Runs a node until a signal ends it.
 //!
 //! `settings` has the options, `directory` what is there before a start, `cluster` the questions to other nodes, `network`
-//! the connections, `running` the time from the start to the end.
+//! the connections, `peers` the wait of an empty node with `--peers`, `running` the time from the start to the end.
 
+mod app_files;
 mod cluster;
 pub mod directory;
+mod early_exit;
+mod names;
 mod network;
+mod peers;
 mod running;
 pub mod settings;
 
@@ -20,12 +24,11 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
-use crate::library;
 use crate::stdio::print_error;
-use crate::tls;
+use crate::{addresses, environment, library};
 use directory::{Content, FirstStart, Removed};
 use network::{Inside, Network};
-use settings::{KEPT, Settings};
+use settings::{KEPT, Settings, Sources};
 
 /// What go-dqlite's `app` package aims at.
 const VOTERS: i32 = 3;
@@ -39,7 +42,7 @@ const NOT_AGAIN: u8 = 3;
 pub struct Options {
     /// Create a new cluster with this node as its first member. Only for an empty directory, and once in the life of a
     /// cluster
-    #[arg(long, conflicts_with = "join")]
+    #[arg(long, conflicts_with_all = ["join", "peers"])]
     new_cluster: bool,
     /// A file with any of the other options: `address = "10.0.0.1:9001"`
     #[arg(long, value_name = "FILE")]
@@ -52,6 +55,7 @@ pub struct Options {
 #[derive(Debug)]
 enum Start {
     NewCluster,
+    /// With `--peers`, the wait for them may make it `NewCluster`.
     Join,
     /// The directory has a node that a program with go-dqlite's `app` package ran.
     TakeOver(directory::Member, Vec<directory::Member>),
@@ -67,6 +71,8 @@ struct Plan {
     start: Start,
     settings: Settings,
     identity: Option<Arc<Identity>>,
+    /// Lines for the log, about kept options.
+    notes: Vec<String>,
 }
 
 /// Says why the program fails, and returns its exit status.
@@ -97,25 +103,37 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         library::set_variable("LIBDQLITE_DEFENSIVE", if defensive { "1" } else { "0" });
     }
     plan.settings.memory.map(library::set_memory).transpose()?;
-    let listener = TcpListener::bind(with_port(&plan.bind))
-        .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))?;
+    // Not before: variables are set while there is one thread.
+    early_exit::install()?;
+    let listener = listen(&plan)?;
+    for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
+        print_error(format_args!("dqlite-node: {note}"));
+    }
+    if !plan.settings.peers.is_empty() {
+        return peers::run(options, plan, listener);
+    }
     if matches!(plan.start, Start::Join) {
         cluster::check_join(&plan)?;
     }
     running::run(plan, listener)
 }
 
+fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(with_port(&plan.bind))
+        .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))
+}
+
 impl Plan {
     fn new(options: &Options) -> anyhow::Result<Self> {
-        let given = match &options.config {
-            Some(path) => options.settings.clone().or(Settings::read(path, false)?),
-            None => options.settings.clone(),
-        };
-        let directory = given.data.clone();
+        let file = options.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
+        let command_line = &options.settings.clone().checked()?;
+        let sources = Sources { command_line, file: file.as_ref(), in_environment: &environment::sets };
+        let directory = sources.given().data;
         let directory = directory
             .context("a directory for the node's data expected (--data DIR), or a subcommand: see --help")?;
         if let Some(config) = &options.config
-            && fs::canonicalize(config)? == fs::canonicalize(directory.join(KEPT)).unwrap_or_default()
+            && fs::canonicalize(config)
+                .is_ok_and(|it| fs::canonicalize(directory.join(KEPT)).is_ok_and(|kept| kept == it))
         {
             bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
         }
@@ -123,16 +141,18 @@ impl Plan {
         if content != Content::Nothing && rustix::process::geteuid().is_root() {
             directory::check_owner(&directory)?;
         }
-        let without_tls = given.insecure == Some(true) && given.tls.is_empty();
-        let mut settings = given.or(Settings::read(&directory.join(KEPT), true)?);
-        if without_tls {
-            settings.tls = tls::Options::default();
+        let (mut settings, notes) = sources.merge(&Settings::read(&directory.join(KEPT), true)?)?;
+        if !settings.peers.is_empty() {
+            settings.join.clone_from(&settings.peers);
         }
         let start = start(options.new_cluster, &settings, &directory, &content)?;
         let address = address(&settings, &directory, &content)?;
+        if !settings.peers.is_empty() && content == Content::Nothing {
+            peers::check(options, &settings.peers, &address)?;
+        }
         // The same list may stand in the files of all nodes.
-        settings.join.retain(|other| with_port(other) != with_port(&address));
-        if settings.join.is_empty() && matches!(start, Start::Join) {
+        settings.join.retain(|other| addresses::canonical(other) != addresses::canonical(&address));
+        if settings.join.is_empty() && settings.peers.is_empty() && matches!(start, Start::Join) {
             bail!("--join: the address of another node expected, found {address}, this one's own");
         }
         let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
@@ -144,7 +164,7 @@ impl Plan {
             );
         }
         let settings = Settings { address: Some(address.clone()), ..settings };
-        Ok(Self { directory, address, bind, start, settings, identity })
+        Ok(Self { directory, address, bind, start, settings, identity, notes })
     }
 }
 
@@ -198,11 +218,15 @@ pub fn check_address(given: &str) -> anyhow::Result<()> {
     if matches!(host, "" | "0.0.0.0" | "[::]") {
         bail!("--address: one that other machines reach expected, found {given}: give that to --bind");
     }
+    if given.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        bail!("--address: HOST:PORT expected, found {given:?}");
+    }
     Ok(())
 }
 
 /// Whether only this machine can connect to the address. A name that is not found is not local.
 fn is_local(address: &str) -> bool {
+    // On this thread: variables are still to be set.
     let found = with_port(address)
         .to_socket_addrs()
         .map(|found| found.map(|place| place.ip()).collect::<Vec<IpAddr>>());

@@ -1,16 +1,20 @@
 //! The settings of a node: from the command line, a configuration file, and the node's directory, which keeps them. What
 //! one of them does not say is taken from the next.
 
-use std::fs;
+mod origins;
+
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Command, ValueEnum};
 use serde::{Deserialize, Serialize};
+use toml::{Spanned, Table, Value};
 
-use crate::files;
-use crate::tls;
+use crate::{addresses, files, text_file, tls};
+use origins::Origins;
+pub use origins::Sources;
 
 /// The file in the node's directory.
 pub const KEPT: &str = "dqlite-node.toml";
@@ -29,8 +33,16 @@ pub struct Settings {
     /// Nodes of the cluster to join; one voter or stand-by that answers is enough. Used only when the data directory is
     /// empty
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
     pub join: Vec<String>,
+    /// All nodes, this one included, the same on each. An empty node joins their cluster, in place of a lost member with
+    /// its address; if all are empty, one of them creates it
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', conflicts_with = "join")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
+    pub peers: Vec<String>,
+    #[arg(skip)]
+    #[serde(skip)]
+    pub origins: Origins,
     /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,7 +125,7 @@ impl PagesAccess {
 impl Settings {
     /// Reads a file; an empty result where there is none and `optional`.
     pub fn read(path: &Path, optional: bool) -> anyhow::Result<Self> {
-        let text = match fs::read_to_string(path) {
+        let text = match text_file::read(path) {
             Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
@@ -121,20 +133,57 @@ impl Settings {
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let table: toml::Table = text.parse().map_err(|error| in_one_line(text, &error))?;
-        let known = Self::augment_args(Command::new("dqlite-node"));
-        let known: Vec<&str> = known.get_arguments().filter_map(|argument| argument.get_long()).collect();
-        if let Some(unknown) = table.keys().find(|key| !known.contains(&key.as_str())) {
-            bail!("one of {} expected, found '{unknown}'", known.join(", "));
+        let entries: BTreeMap<Spanned<String>, Value> =
+            toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
+        let known = Self::keys();
+        // One at a time: an error of the whole does not tell the key.
+        for (key, value) in &entries {
+            let line = text_file::line_after(text.get(..key.span().start).unwrap_or_default());
+            let key = key.get_ref();
+            ensure!(
+                known.contains(key),
+                "line {line}: one of {} expected, found '{:.80}'",
+                known.join(", "),
+                key.escape_debug().to_string()
+            );
+            // That would be the current directory.
+            ensure!(
+                key != "data" || value.as_str() != Some(""),
+                "line {line}: data: a value expected, found none"
+            );
+            Table::from_iter([(key.clone(), value.clone())])
+                .try_into::<Self>()
+                .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
         }
-        toml::from_str(text).map_err(|error| in_one_line(text, &error))
+        let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
+        Self { origins: Origins::parse(text), ..settings }.checked()
+    }
+
+    /// The keys of a configuration file.
+    fn keys() -> Vec<String> {
+        let options = Self::augment_args(Command::new("dqlite-node"));
+        options.get_arguments().filter_map(|argument| argument.get_long()).map(str::to_owned).collect()
+    }
+
+    /// The settings of one source, without spaces around addresses.
+    pub fn checked(mut self) -> anyhow::Result<Self> {
+        (self.join, self.peers) = (addresses::split(&self.join), addresses::split(&self.peers));
+        ensure!(self.join.is_empty() || self.peers.is_empty(), "join or peers expected, found both");
+        for address in [&mut self.address, &mut self.bind, &mut self.metrics].into_iter().flatten() {
+            *address = address.trim().to_owned();
+        }
+        Ok(self)
     }
 
     /// These settings, and those of `other` where these say nothing.
     pub fn or(self, other: Self) -> Self {
+        let names_nodes = !self.join.is_empty() || !self.peers.is_empty();
+        let (join, peers) = if names_nodes { (self.join, self.peers) } else { (other.join, other.peers) };
         Self {
             data: self.data.or(other.data),
-            join: if self.join.is_empty() { other.join } else { self.join },
+            join,
+            peers,
+            origins: self.origins,
             address: self.address.or(other.address),
             bind: self.bind.or(other.bind),
             tls: if self.tls.is_empty() { other.tls } else { self.tls },
@@ -149,7 +198,7 @@ impl Settings {
 
     /// Whether a start has kept settings in this directory. The user may have a file of the same name there.
     pub fn are_kept(directory: &Path) -> bool {
-        fs::read_to_string(directory.join(KEPT)).is_ok_and(|text| text.starts_with(HEAD))
+        text_file::read(&directory.join(KEPT)).is_ok_and(|text| text.starts_with(HEAD))
     }
 
     /// Writes the settings into the node's directory.
@@ -158,10 +207,12 @@ impl Settings {
         let reads = self.reads.filter(|reads| *reads != Reads::Lease);
         let defensive = self.defensive.filter(|defensive| *defensive);
         let mut kept = Self { data: None, reads, defensive, ..self.clone() };
+        // A member needs them no more, `join` has them, and earlier releases refuse this key, too.
+        kept.peers.clear();
         kept.tls.make_absolute()?;
-        let text = format!("{HEAD}{}", toml::to_string(&kept)?);
+        let text = format!("{HEAD}{}{}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
-        if fs::read_to_string(&path).is_ok_and(|before| before == text) {
+        if text_file::read(&path).is_ok_and(|before| before == text) {
             return Ok(());
         }
         files::replace(&path, text.as_bytes(), 0o600)
@@ -171,7 +222,7 @@ impl Settings {
 /// The message with its line; the library's own text has several lines.
 fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    anyhow::anyhow!("line {}: {}", before.matches('\n').count() + 1, error.message().replace('\n', ", "))
+    anyhow!("line {}: {}", text_file::line_after(before), error.message().replace('\n', ", "))
 }
 
 #[cfg(test)]
@@ -191,13 +242,24 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_understood_is_refused_with_the_line() {
-        let refused = |text| Settings::parse(text).unwrap_err().to_string();
+        let refused = |text: &str| Settings::parse(text).unwrap_err().to_string();
         assert!(refused("adress = 'a'").ends_with("found 'adress'"), "{}", refused("adress = 'a'"));
         assert!(refused("\naddress = 7").starts_with("line 2: "), "{}", refused("\naddress = 7"));
+        assert!(refused("\n\ncert = 7").starts_with("line 3: cert: "), "{}", refused("\n\ncert = 7"));
+        assert!(refused("join = 'a'\npeers = 'b'").starts_with("join or peers expected"));
+        assert!(refused("\ndata = ''").starts_with("line 2: data: a value expected"));
+        assert!(refused(&format!("a = {}", "[".repeat(100_000))).starts_with("line 1: "));
         assert!(refused("a\n").starts_with("line 1: "));
         assert!(refused("pages = 'all'").contains("`off`, `read`"), "{}", refused("pages = 'all'"));
         // No file makes a second cluster where a disk was lost.
         assert!(refused("new-cluster = true").ends_with("found 'new-cluster'"));
+    }
+
+    #[test]
+    fn a_list_may_be_written_as_on_the_command_line() {
+        for text in ["peers = 'a:1, b:1,'", "peers = [' a:1', 'b:1 ', '']", "peers = ['a:1,b:1']"] {
+            assert_eq!(Settings::parse(text).unwrap().peers, ["a:1", "b:1"], "{text}");
+        }
     }
 
     #[test]
