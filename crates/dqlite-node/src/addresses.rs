@@ -7,6 +7,8 @@ use dqlite_wire::with_port;
 use serde::Deserializer;
 use serde::de::{SeqAccess, Visitor};
 
+use crate::text_file::excerpt;
+
 /// Limit for a list: as many as a search for the leader asks.
 const ADDRESSES_MAX: usize = 64;
 
@@ -24,7 +26,7 @@ pub fn check(option: &str, addresses: &[String]) -> anyhow::Result<()> {
     let count = addresses.len();
     ensure!(count <= ADDRESSES_MAX, "{option}: at most {ADDRESSES_MAX} addresses expected, found {count}");
     for address in addresses {
-        ensure!(is_address(address), "{option}: HOST:PORT expected, found {address:.80?}");
+        ensure!(is_address(address), "{option}: HOST:PORT expected, found {}", excerpt(address));
     }
     Ok(())
 }

@@ -129,6 +129,9 @@ impl Plan {
         let command_line = &options.settings.clone().checked()?;
         let sources = Sources { command_line, file: file.as_ref(), in_environment: &environment::sets };
         let directory = sources.given().data;
+        if let (None, Some(config)) = (&directory, &options.config) {
+            bail!("{}: data = \"DIR\" expected, or --data DIR", config.display());
+        }
         let directory = directory
             .context("a directory for the node's data expected (--data DIR), or a subcommand: see --help")?;
         if let Some(config) = &options.config

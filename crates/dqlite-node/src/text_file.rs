@@ -20,6 +20,11 @@ pub fn line_after(before: &str) -> usize {
     before.matches('\n').count() + 1
 }
 
+/// The beginning of a text for an error message: in quotes, and with invisible characters as escapes.
+pub fn excerpt(text: &str) -> String {
+    format!("{:?}", text.chars().take(80).collect::<String>())
+}
+
 /// The error is the first line that is no text.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
     let (text, is_whole) = match bytes {

@@ -5,8 +5,10 @@
 mod support;
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use support::{Node, address, program, run, wait_for};
 use tempfile::TempDir;
@@ -80,6 +82,21 @@ fn a_founder_that_lost_its_disk_waits_for_a_majority_and_replaces_itself() {
 }
 
 #[test]
+fn nodes_that_crash_at_random_moments_of_their_first_start_make_one_cluster() {
+    let (peers, random) = (Peers::new(), RandomState::new());
+    let mut nodes = [0, 1, 2].map(|at| Some(peers.spawn(at)));
+    for step in 0..20 {
+        let number = random.hash_one(step);
+        let (at, pause) = (usize::try_from(number % 3).unwrap(), Duration::from_millis(number / 3 % 250));
+        println!("node {at} is killed after {pause:?}");
+        std::thread::park_timeout(pause);
+        nodes[at] = None;
+        nodes[at] = Some(peers.spawn(at));
+    }
+    peers.wait_until_whole();
+}
+
+#[test]
 fn peers_wait_while_their_lists_differ_and_end_at_a_signal() {
     let peers = Peers::new();
     let options = ["--address", &peers.addresses[1], "--peers", &peers.addresses[..2].join(",")];
@@ -107,9 +124,13 @@ fn a_member_that_answers_is_not_replaced() {
 }
 
 #[test]
-fn a_join_that_was_interrupted_goes_on_when_the_leader_is_back() {
+fn a_founding_and_a_join_that_were_both_interrupted_go_on() {
     let peers = Peers::new();
     Node::start(&peers.directory(0), &["--new-cluster", "--address", &peers.addresses[0]]).stop();
+    // A founder leads before it fills these.
+    for name in ["server-info", "node-store"] {
+        fs::write(peers.directory(0).join(name), "").unwrap();
+    }
     // What a node has written when it asks to be added.
     fs::create_dir(peers.directory(1)).unwrap();
     fs::write(peers.directory(1).join("server-info"), format!("v1\n{}\n7\n", peers.addresses[1])).unwrap();

@@ -5,7 +5,6 @@
 //! one that outlasts its callers serves the next. IP addresses need no thread.
 
 #![forbid(unsafe_code)]
-#![expect(clippy::disallowed_methods, reason = "deadlines need the clock")]
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};

@@ -9,7 +9,7 @@ use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
 use super::directory::Member;
-use crate::text_file;
+use crate::text_file::{self, excerpt};
 
 /// Limit for nesting in the values of keys that mean nothing to a node.
 const DEPTH_MAX: usize = 16;
@@ -94,7 +94,13 @@ impl<'a> Events<'a> {
 
     /// Reads the mapping that begins with `first`.
     fn member(&mut self, first: Event, least_id: u64) -> anyhow::Result<Member> {
-        ensure!(matches!(first, Event::MappingStart(..)), "a node with ID, Address and Role expected");
+        match first {
+            Event::MappingStart(..) => {}
+            Event::Scalar(text, ..) => {
+                bail!("a node with ID, Address and Role expected, found {}", excerpt(&text))
+            }
+            _ => bail!("a node with ID, Address and Role expected, found a list"),
+        }
         let (begun, mut id, mut address, mut role) = (self.line, None, None, None);
         loop {
             let key = match self.next()? {
@@ -139,20 +145,20 @@ impl<'a> Events<'a> {
             Some(digits) => u64::from_str_radix(digits, 16).ok(),
             // Go reads these as octal.
             None if text.starts_with('0') && text.trim_start_matches('0').len() > 1 => {
-                bail!("{key}: a number without a leading zero expected, found {text:.40?}")
+                bail!("{key}: a number without a leading zero expected, found {}", excerpt(&text))
             }
             None => text.parse().ok(),
         };
         let number = number.filter(|number| (least..=most).contains(number));
         number.with_context(|| {
-            format!("{key}: a whole number from {least} to {most} expected, found {text:.40?}")
+            format!("{key}: a whole number from {least} to {most} expected, found {}", excerpt(&text))
         })
     }
 
     fn address(&mut self, key: &str) -> anyhow::Result<String> {
         let text = self.scalar(key)?;
         let is_plain = !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control());
-        ensure!(is_plain, "{key}: HOST:PORT expected, found {text:.80?}");
+        ensure!(is_plain, "{key}: HOST:PORT expected, found {}", excerpt(&text));
         Ok(text)
     }
 

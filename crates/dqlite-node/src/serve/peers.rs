@@ -6,6 +6,7 @@
 mod decision;
 mod responder;
 
+use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::net::TcpListener;
 use std::process::ExitCode;
@@ -34,6 +35,9 @@ const PAUSE_PART: u32 = 32;
 /// How often an unchanged reason to wait is logged again.
 const REMINDER: Duration = Duration::from_secs(60);
 
+/// The file with the first entry of a new cluster.
+const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
+
 /// Parts of the errors of a start that got as far as looking for the cluster.
 const NOT_JOINED: [&str; 2] = ["the node did not start", "the cluster may know the node already"];
 
@@ -55,7 +59,7 @@ pub fn check(options: &Options, peers: &[String], address: &str) -> anyhow::Resu
 pub fn run(options: &Options, mut plan: Plan, mut listener: TcpListener) -> anyhow::Result<ExitCode> {
     loop {
         if matches!(plan.start, Start::Join) {
-            plan.start = wait(&plan, &listener)?;
+            plan.start = if is_half_founded(&plan) { Start::NewCluster } else { wait(&plan, &listener)? };
         }
         // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
         let is_interrupted =
@@ -74,6 +78,14 @@ pub fn run(options: &Options, mut plan: Plan, mut listener: TcpListener) -> anyh
         plan = Plan::new(options)?;
         listener = listen(&plan)?;
     }
+}
+
+/// Whether this node was killed after it had begun the log of a new cluster, and before it wrote down who it is. Others
+/// may have seen it lead, and wait for it. A node that joins has no log until then.
+fn is_half_founded(plan: &Plan) -> bool {
+    let size = |name| fs::metadata(plan.directory.join(name)).ok().map(|found| found.len());
+    let is_first = plan.settings.peers.iter().all(|peer| canonical(peer) >= canonical(&plan.address));
+    is_first && size(FIRST_SEGMENT).is_some() && [size("server-info"), size("node-store")] == [Some(0); 2]
 }
 
 /// Returns once this node may found or join the cluster. It has stopped answering as an empty node by then.
@@ -170,9 +182,9 @@ fn follow_leader(
     }
 }
 
-/// A founder that was killed early leaves a log without a node. Its entries could pass for those of the cluster.
+/// A directory whose `server-info` was deleted counts as empty. The entries of its log could pass for the cluster's.
 fn refuse_stray_log(plan: &Plan) -> anyhow::Result<()> {
-    let names = std::fs::read_dir(&plan.directory).into_iter().flatten().flatten().map(|it| it.file_name());
+    let names = fs::read_dir(&plan.directory).into_iter().flatten().flatten().map(|it| it.file_name());
     for name in names.filter_map(|name| name.into_string().ok()) {
         if name.starts_with("0000") || name.starts_with("snapshot-") {
             bail!(

@@ -222,7 +222,14 @@ impl Settings {
 /// The message with its line; the library's own text has several lines.
 fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    anyhow!("line {}: {}", text_file::line_after(before), error.message().replace('\n', ", "))
+    let (line, message) = (text_file::line_after(before), error.message().replace('\n', ", "));
+    // Typographic quotes and spaces look like plain ones.
+    match text.lines().nth(line - 1).and_then(|line| line.chars().find(|c| !c.is_ascii())) {
+        Some(other) => {
+            anyhow!("line {line}: {message}; the line has the character {}", other.escape_unicode())
+        }
+        None => anyhow!("line {line}: {message}"),
+    }
 }
 
 #[cfg(test)]

@@ -90,8 +90,16 @@ pub struct Leader {
 /// The state of one wait.
 pub struct Survey {
     own: Candidate,
-    /// The member with this node's address, the leader and term that lack contact to it, and since when.
-    silent: Option<((u64, String, Option<u64>), Duration)>,
+    /// The member with this node's address, and since when it has been seen silent.
+    silent: Option<(LostContact, Duration)>,
+}
+
+/// A member that does not answer the leader of a term.
+#[derive(PartialEq, Eq)]
+struct LostContact {
+    member: u64,
+    leader: String,
+    term: Option<u64>,
 }
 
 impl Survey {
@@ -184,7 +192,7 @@ impl Survey {
                 return Err(format!("{waits} only when a majority of the voters runs"));
             }
         }
-        let seen = (old, leader.address.clone(), leader.term);
+        let seen = LostContact { member: old, leader: leader.address.clone(), term: leader.term };
         let since = before.filter(|(before, _)| *before == seen).map_or(now, |(_, since)| since);
         self.silent = Some((seen, since));
         if now.saturating_sub(since) < SILENCE {
