@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, ToSocketAddrs};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -67,15 +67,19 @@ pub fn parse_bind(text: &[u8]) -> Result<BindAddress, AddressError> {
 }
 
 impl Place {
-    /// Resolves the address now. A name whose look-up is slow or fails keeps its last good addresses.
+    /// Resolves the address now, on the caller's thread. Looking up a name may take as long as the system needs.
     ///
     /// # Errors
-    /// The name never had an address, and the system finds none in time.
+    /// The system knows no such name.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
-        self.resolve_within(dqlite_resolver::FIRST_TIMEOUT)
+        match self {
+            Self::Ip(address) => Ok(vec![*address]),
+            Self::Host(name, port) => (name.as_str(), *port).to_socket_addrs().map(Iterator::collect),
+        }
     }
 
-    /// As [`Self::resolve`]. A look-up that outlasts `patience` goes on for the next call.
+    /// Resolves the address of another node. A name whose look-up is slow or fails keeps its last good addresses;
+    /// one that has none is awaited for `patience`.
     pub(super) fn resolve_within(&self, patience: Duration) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Ip(address) => Ok(vec![*address]),

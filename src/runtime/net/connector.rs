@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dqlite_resolver::FIRST_TIMEOUT;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::address::parse_place;
@@ -22,10 +23,12 @@ type ConnectFunction = dyn Fn(&str) -> Result<OwnedFd, i32> + Send + Sync;
 /// Connects to an address of the cluster's configuration. The function may block for any time. So it runs on
 /// threads of its own, never on the loop thread, and several calls may run at once.
 #[derive(Clone)]
-pub struct Connector {
-    connect: Arc<ConnectFunction>,
+pub struct Connector(Arc<Shared<ConnectFunction>>);
+
+struct Shared<F: ?Sized> {
     /// Only then are addresses known to be places in the network.
     is_default: bool,
+    connect: F,
 }
 
 /// Reason why there is no connection.
@@ -53,17 +56,17 @@ impl std::error::Error for ConnectError {}
 impl Connector {
     /// A connector that calls `connect`, whose error is the return code of the program's function.
     pub fn new(connect: impl Fn(&str) -> Result<OwnedFd, i32> + Send + Sync + 'static) -> Self {
-        Self { connect: Arc::new(connect), is_default: false }
+        Self(Arc::new(Shared { is_default: false, connect }))
     }
 
     /// Waits for the first look-up of the names among these addresses, so that it does not use up the time of a
     /// request. Does nothing for a function of the program.
     pub fn look_up(&self, addresses: &[Vec<u8>]) {
-        let places = addresses.iter().filter(|_| self.is_default).filter_map(|it| parse_place(it).ok());
+        let places = addresses.iter().filter(|_| self.0.is_default).filter_map(|it| parse_place(it).ok());
         let places: Vec<_> = places.collect();
         // All begin before the first is awaited. A failure shows when the address is connected to.
         places.iter().for_each(|place| drop(place.resolve_within(Duration::ZERO)));
-        places.iter().for_each(|place| drop(place.resolve()));
+        places.iter().for_each(|place| drop(place.resolve_within(FIRST_TIMEOUT)));
     }
 
     /// Calls the function and checks the socket, which may be in blocking mode or not.
@@ -71,7 +74,7 @@ impl Connector {
     /// # Errors
     /// The function failed, or its descriptor is not a stream socket; then that is closed.
     pub fn connect(&self, address: &str) -> Result<OwnedFd, ConnectError> {
-        let fd = (self.connect)(address).map_err(ConnectError::Refused)?;
+        let fd = (self.0.connect)(address).map_err(ConnectError::Refused)?;
         if is_stream_socket(&fd) { Ok(fd) } else { Err(ConnectError::NotAStreamSocket) }
     }
 }
@@ -81,17 +84,17 @@ impl Default for Connector {
     /// come back with another address. Silent addresses time out early: the system would try for two minutes,
     /// and notice late that the machine is back.
     fn default() -> Self {
-        let connector = Self::new(|address| {
+        let connect = |address: &str| {
             let place = parse_place(address.as_bytes()).map_err(|_| NO_CONNECTION)?;
-            let found = place.resolve().map_err(|error| {
+            let found = place.resolve_within(FIRST_TIMEOUT).map_err(|error| {
                 log::debug!("'{address}' is not found: {error}");
                 NO_CONNECTION
             })?;
             let patience = CONNECT_TIMEOUT / u32::try_from(found.len()).unwrap_or(u32::MAX).max(1);
             let mut connections = found.iter().map(|address| TcpStream::connect_timeout(address, patience));
             connections.find_map(Result::ok).map(OwnedFd::from).ok_or(NO_CONNECTION)
-        });
-        Self { is_default: true, ..connector }
+        };
+        Self(Arc::new(Shared { is_default: true, connect }))
     }
 }
 
