@@ -30,7 +30,7 @@ pub fn documented(program: Command) -> Command {
         command.mut_args(|option| match variables.iter().find(|(it, _)| it.get_id() == option.get_id()) {
             Some((_, name)) => {
                 let help = option.get_help().map(ToString::to_string).unwrap_or_default();
-                option.help(format!("{help} [env: {name}]"))
+                option.help(format!("{help}\n[env: {name}]"))
             }
             None => option,
         })
@@ -170,7 +170,7 @@ mod tests {
     fn every_option_of_a_node_has_a_variable_in_its_help() {
         for option in documented(Cli::command()).get_arguments() {
             let name = variable("DQLITE_NODE_", option.get_long().unwrap());
-            assert!(option.get_help().unwrap().to_string().ends_with(&format!(" [env: {name}]")), "{name}");
+            assert!(option.get_help().unwrap().to_string().ends_with(&format!("\n[env: {name}]")), "{name}");
         }
     }
 
