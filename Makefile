@@ -89,7 +89,7 @@ REALNAME := libdqlite.so.0.0.1
 COWSQL_VERSION  := 1.15.9
 COWSQL_SONAME   := libcowsql.so.0
 COWSQL_REALNAME := libcowsql.so.0.0.1
-SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-btree crates/dqlite-protocol -name '*.rs' -o -name Cargo.toml)
+SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-btree crates/dqlite-protocol crates/dqlite-resolver -name '*.rs' -o -name Cargo.toml)
 # What a program linked with the static library needs besides SQLite; `rustc --print native-static-libs` tells. The library that
 # unwinds is left to the compiler, which takes -lgcc_s or, in a static program, -lgcc_eh.
 PRIVATE_LIBS := -lutil -lrt -lpthread -lm -ldl -lc

@@ -33,7 +33,7 @@ check: deps
 		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
 		'deny lint go-test interop-test operator-test'
 
-PROGRAM_CRATES := -p dqlite-node -p dqlite-wire
+PROGRAM_CRATES := -p dqlite-node -p dqlite-resolver -p dqlite-wire
 
 fmt:
 	$(CARGO) fmt --all --check
@@ -105,6 +105,7 @@ program-test: shared vfs
 	$(PROGRAM_CARGO) test --locked $(PROGRAM_CRATES)
 	LD_LIBRARY_PATH='$(abspath $(DIST))' crates/dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) test --locked

@@ -57,6 +57,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("crossbeam_channel", &["runtime"]),
     ("dqlite_btree", &["runtime"]),
     ("dqlite_protocol", &["codec"]),
+    ("dqlite_resolver", &["runtime"]),
     ("getrandom", &["vfs", "sqlite", "runtime", "admin"]),
     ("libc", &["ffi", "vfs", "sqlite"]),
     ("libsqlite3_sys", &["vfs", "sqlite"]),

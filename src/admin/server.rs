@@ -155,6 +155,9 @@ impl ManagedServer {
             }
             _ => (info, store),
         };
+        if store.is_none() {
+            self.connector.look_up(&self.auto_join);
+        }
         let new = info.is_none();
         let mut info = info.map_or_else(|| self.new_info(), Ok)?;
         if new && lost && !self.auto_bootstrap {

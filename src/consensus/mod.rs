@@ -66,6 +66,7 @@ mod adapter;
 mod append_results;
 mod application;
 mod commit_broadcast;
+mod contact;
 mod disk_full;
 mod disk_stall;
 mod failover;

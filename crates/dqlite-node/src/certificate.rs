@@ -1,6 +1,6 @@
 //! `certificate`: an authority for a cluster, and a certificate with its key for each machine or client.
 
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
@@ -147,7 +147,8 @@ fn number_of(dir: &Path, name: &SanType) -> anyhow::Result<u32> {
         if !path.exists() {
             return Ok(number);
         }
-        let certificate = CertificateDer::from_pem_file(&path)
+        let pem = dqlite_wire::read_small_file(&path).with_context(|| path.display().to_string())?;
+        let certificate = CertificateDer::from_pem_slice(&pem)
             .with_context(|| format!("{}: a certificate expected", path.display()))?;
         if is_for(&certificate, name) {
             return Ok(number);
@@ -194,7 +195,7 @@ impl Authority {
     }
 
     fn read(crt: &Path, key: &Path) -> anyhow::Result<Self> {
-        let read = |path: &Path| fs::read_to_string(path).with_context(|| path.display().to_string());
+        let read = |path: &Path| crate::text_file::read(path).with_context(|| path.display().to_string());
         let certificate = read(crt)?;
         let pair = KeyPair::from_pem(&read(key)?).with_context(|| key.display().to_string())?;
         let issuer =

@@ -66,7 +66,9 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Transfer(options) => members::transfer(&options),
             Command::Certificate(options) => certificate::run(&options),
             Command::Completion(options) => manual::complete(&options, Cli::command()),
-            Command::Manual(options) => manual::write(&options, Cli::command()),
+            Command::Manual(options) => {
+                manual::write(&options, crate::environment::documented(Cli::command()))
+            }
         },
     }
 }

@@ -8,12 +8,14 @@
 // They panic where nobody reads: see `stdio`.
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
+mod addresses;
 mod backup;
 mod cancel;
 mod certificate;
 mod cli;
 mod connect;
 mod database_name;
+mod environment;
 mod files;
 mod import;
 mod library;
@@ -28,13 +30,12 @@ mod sql;
 mod sqlite;
 mod status;
 mod stdio;
+mod text_file;
 mod tls;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 /// The program.
 pub fn main() -> ExitCode {
-    cli::run(cli::Cli::parse()).unwrap_or_else(|error| serve::report(&error).into())
+    cli::run(environment::parse()).unwrap_or_else(|error| serve::report(&error).into())
 }

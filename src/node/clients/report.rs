@@ -62,6 +62,8 @@ impl Core {
             ("snapshot_bytes_max", self.schedule.snapshot_bytes(self.databases.size()).to_string()),
             ("catching_up", catching_up.join(",")),
         ];
+        let in_contact: Vec<String> = self.consensus.in_contact().map(|id| id.to_string()).collect();
+        items.push(("in_contact", in_contact.join(",")));
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
         items.extend(space.free.map(|free| ("free_bytes", free.to_string())));
         let Expiry { certificate, ca, renew_by } = self.expiry;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, ToSocketAddrs};
 use std::str::FromStr;
+use std::time::Duration;
 
 /// Default port of an address without one.
 pub const DEFAULT_PORT: u16 = 8080;
@@ -66,7 +67,7 @@ pub fn parse_bind(text: &[u8]) -> Result<BindAddress, AddressError> {
 }
 
 impl Place {
-    /// Resolves the address now. Looking up a name may take as long as the system needs.
+    /// Resolves the address now, on the caller's thread. Looking up a name may take as long as the system needs.
     ///
     /// # Errors
     /// The system knows no such name.
@@ -74,6 +75,15 @@ impl Place {
         match self {
             Self::Ip(address) => Ok(vec![*address]),
             Self::Host(name, port) => (name.as_str(), *port).to_socket_addrs().map(Iterator::collect),
+        }
+    }
+
+    /// Resolves the address of another node. A name whose look-up is slow or fails keeps its last good addresses;
+    /// one that has none is awaited for `patience`.
+    pub(super) fn resolve_within(&self, patience: Duration) -> io::Result<Vec<SocketAddr>> {
+        match self {
+            Self::Ip(address) => Ok(vec![*address]),
+            Self::Host(name, port) => dqlite_resolver::resolve(&format!("{name}:{port}"), patience),
         }
     }
 }

@@ -11,7 +11,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use yaml_rust2::{Yaml, YamlLoader};
 
 use super::settings::{KEPT, Settings};
 use crate::files;
@@ -73,7 +72,7 @@ impl Content {
         let names = names(directory)?;
         let read = |name: &str| {
             let path = directory.join(name);
-            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+            crate::text_file::read(&path).with_context(|| format!("cannot read {}", path.display()))
         };
         let has = |name: &str| names.iter().any(|found| found == name);
         if has(REMOVED) {
@@ -90,9 +89,8 @@ impl Content {
             return Ok(Self::Node { id, address: address.to_owned() });
         }
         if has(APP[0]) {
-            let (own, members) = (read(APP[0])?, read(APP[1])?);
-            return app(&own, &members)
-                .with_context(|| format!("{}: info.yaml or cluster.yaml", directory.display()));
+            let (own, members) = super::app_files::read(&directory.join(APP[0]), &directory.join(APP[1]))?;
+            return Ok(Self::App { own, members });
         }
         // A start that was interrupted leaves the options first, perhaps under a temporary name.
         let temporary = format!("{KEPT}.tmp");
@@ -115,7 +113,7 @@ impl Content {
 /// The addresses of the cluster's members, as the library has them in the directory; none where they cannot be read.
 pub fn known_addresses(directory: &Path) -> Vec<String> {
     // Behind the version each member has three lines, of which the address is the first.
-    let members = fs::read_to_string(directory.join(NODE_STORE)).unwrap_or_default();
+    let members = crate::text_file::read(&directory.join(NODE_STORE)).unwrap_or_default();
     members.lines().skip(1).step_by(3).map(str::to_owned).collect()
 }
 
@@ -167,36 +165,6 @@ fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
     let names = entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>();
     // Made by the system where a disk is mounted.
     Ok(names.with_context(place)?.into_iter().filter(|name| name != "lost+found").collect())
-}
-
-fn app(own: &str, members: &str) -> anyhow::Result<Content> {
-    let first = |text| anyhow::Ok(YamlLoader::load_from_str(text)?.into_iter().next().unwrap_or(Yaml::Null));
-    let own = member(&first(own)?)?;
-    let mut members = match first(members)? {
-        Yaml::Array(members) => members.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?,
-        Yaml::Null => Vec::new(),
-        _ => bail!("a list of nodes expected"),
-    };
-    // A node that was stopped while it joined may be missing in its own list.
-    if !members.iter().any(|member| member.id == own.id) {
-        members.push(own.clone());
-    }
-    Ok(Content::App { own, members })
-}
-
-fn member(yaml: &Yaml) -> anyhow::Result<Member> {
-    let number = |key: &str| match &yaml[key] {
-        Yaml::Integer(number) => u64::try_from(*number).ok(),
-        // A number beyond 63 bits.
-        Yaml::Real(text) => text.parse().ok(),
-        _ => None,
-    };
-    let address = yaml["Address"].as_str().filter(|address| !address.is_empty());
-    Ok(Member {
-        id: number("ID").filter(|id| *id != 0).context("a number expected as ID")?,
-        address: address.context("an address expected as Address")?.to_owned(),
-        role: number("Role").context("a number expected as Role")?,
-    })
 }
 
 /// Makes the directory if it is missing, and returns whether it was. Only the node's user may look into it.
@@ -317,21 +285,6 @@ impl Drop for Restoration {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_node_of_go_dqlite_is_understood() {
-        let own = "ID: 13394524248352739267\nAddress: 127.0.0.1:9002\nRole: 2\n";
-        let first = "- ID: 3297041220608546238\n  Address: 127.0.0.1:9001\n  Role: 0\n";
-        let expected = |id, port, role| Member { id, address: format!("127.0.0.1:{port}"), role };
-        let second = expected(13_394_524_248_352_739_267, 9002, 2);
-        let members = vec![expected(3_297_041_220_608_546_238, 9001, 0), second.clone()];
-        assert_eq!(app(own, first).unwrap(), Content::App { own: second, members });
-        for (own, members) in
-            [("", first), (own, "a"), ("ID: 0\nAddress: a\nRole: 0", first), (own, "- ID: x")]
-        {
-            app(own, members).unwrap_err();
-        }
-    }
 
     #[test]
     fn a_directory_with_other_files_is_left_alone() {

@@ -21,7 +21,7 @@ use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, copy, sink, split};
 use tokio::net::unix::OwnedReadHalf;
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -154,7 +154,8 @@ impl Network {
             _ => with_port(address),
         };
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 seconds");
-        let tcp = timeout(CONNECT_TIMEOUT, connect_tcp(place)).await.map_err(late)??;
+        let addresses = super::names::resolve(place).await?;
+        let tcp = timeout(CONNECT_TIMEOUT, connect_any(addresses)).await.map_err(late)??;
         prepare(&tcp)?;
         SockRef::from(&tcp).set_tcp_user_timeout(Some(SILENCE_MAX))?;
         let Some(identity) = &self.identity else { return Ok(tcp.into_std()?.into()) };
@@ -181,7 +182,7 @@ impl Network {
 
 /// Connects to any of the addresses that `HOST:PORT` stands for.
 pub async fn connect_tcp(place: String) -> io::Result<TcpStream> {
-    connect_any(lookup_host(place).await?).await
+    connect_any(super::names::resolve(place).await?).await
 }
 
 /// The next address is tried too when one has been silent for a moment.

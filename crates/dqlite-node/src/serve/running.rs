@@ -88,6 +88,7 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     });
     let signals = signals(&runtime)?;
     super::network::renewal::watch(&network)?;
+    super::early_exit::cancel();
     // Not before: whoever waits for this may send a signal at once.
     print_error(format_args!("dqlite-node: node {id} serves at {}", plan.address));
     notify(&[NotifyState::Ready]);
@@ -148,8 +149,9 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
             server.take_over(own.id, &members)?;
         }
     }
-    let connect = Arc::clone(network);
-    server.set_connect(Box::new(move |address| connect.connect(address)))?;
+    // The function is never freed, and a start may be repeated any number of times.
+    let (connect, gone) = (Arc::downgrade(network), std::io::ErrorKind::Interrupted);
+    server.set_connect(Box::new(move |address| connect.upgrade().ok_or(gone)?.connect(address)))?;
     let id = match (server.start(), first) {
         (Ok(id), first) => {
             first.into_iter().for_each(FirstStart::keep);

@@ -99,7 +99,7 @@ impl Member {
             .flatten()
             .map(|(name, text)| {
                 let plain = || text.parse::<u64>().map_or_else(|_| Value::from(text.as_str()), Value::from);
-                (name, if name == CATCHING_UP { ids(text).into() } else { plain() })
+                (name, if name == CATCHING_UP || name == "in_contact" { ids(text).into() } else { plain() })
             })
             .collect();
         json!({
