@@ -2,15 +2,16 @@
 //!
 //! Only the leader does anything. It checks the cluster once a second. [`Effect::Ask`] requests the metadata
 //! of all servers, and [`Manager::handle_answers`] takes it. The resulting changes come out as
-//! [`Effect::Assign`], each after [`Manager::handle_ended`] for the one before.
+//! [`Effect::Assign`], each after [`Manager::handle_ended`] for the one before. A server that does not respond
+//! is awaited for the grace period, counted by each leader anew.
 //!
 //! Invariant: between an `Assign` and its end there is no other effect.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::{NodeView, RoleChange, Targets, plan};
-use crate::base::{NodeId, Time};
+use crate::base::{NodeId, Role, Time};
 
 /// Time between two checks of the cluster.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -25,6 +26,10 @@ pub enum Effect {
     Ask { round: u64 },
     /// Change a server's role, then call [`Manager::handle_ended`], whatever the result.
     Assign(RoleChange),
+    /// For the log: this voter or stand-by has ceased to respond.
+    Absent(NodeId),
+    /// For the log: it responds again.
+    Returned(NodeId),
 }
 
 /// State of role management on one node.
@@ -33,6 +38,10 @@ pub struct Manager {
     enabled: bool,
     me: NodeId,
     targets: Targets,
+    /// How long an absent server keeps its role although another could take it.
+    grace: Duration,
+    /// Voters and stand-bys that do not respond, and since when.
+    absent: BTreeMap<NodeId, Time>,
     round: u64,
     state: State,
     effects: VecDeque<Effect>,
@@ -56,7 +65,19 @@ impl Manager {
     #[must_use]
     pub fn new(enabled: bool, me: NodeId, targets: Targets) -> Self {
         let state = if enabled { State::Following } else { State::Off };
-        Self { enabled, me, targets, round: 0, state, effects: VecDeque::new() }
+        let (grace, absent) = (Duration::ZERO, BTreeMap::new());
+        Self { enabled, me, targets, grace, absent, round: 0, state, effects: VecDeque::new() }
+    }
+
+    /// The wanted numbers of voters and stand-bys; `None` unless this node manages roles.
+    #[must_use]
+    pub fn targets(&self) -> Option<Targets> {
+        self.enabled.then_some(self.targets)
+    }
+
+    /// Sets how long an absent server is awaited.
+    pub fn set_grace(&mut self, grace: Duration) {
+        self.grace = grace;
     }
 
     /// Sets the numbers of voters and stand-bys, from the next check on.
@@ -82,6 +103,7 @@ impl Manager {
     /// manager.
     pub fn handle_leading(&mut self, leading: bool, now: Time) {
         self.effects.clear();
+        self.absent.clear();
         self.state = match &self.state {
             State::Off => return,
             State::Following | State::Waiting(_) | State::Asking(_) | State::Changing(_) if !leading => {
@@ -121,9 +143,27 @@ impl Manager {
         if !matches!(self.state, State::Asking(_)) || round != self.round {
             return;
         }
-        let changes = servers.map(|servers| plan(servers, self.targets, self.me)).unwrap_or_default();
-        self.state = State::Changing(changes.into());
+        let changes = servers.map(|servers| {
+            let awaited = self.note_absences(servers, now);
+            plan(servers, &awaited, self.targets, self.me)
+        });
+        self.state = State::Changing(changes.unwrap_or_default().into());
         self.handle_ended(now);
+    }
+
+    /// Returns the servers whose grace period runs.
+    fn note_absences(&mut self, servers: &[NodeView], now: Time) -> BTreeSet<NodeId> {
+        let before = std::mem::take(&mut self.absent);
+        for server in servers.iter().filter(|server| server.role != Role::Spare) {
+            let since = before.get(&server.id).copied();
+            if server.online.is_none() {
+                self.absent.insert(server.id, since.unwrap_or(now));
+                self.effects.extend(since.is_none().then_some(Effect::Absent(server.id)));
+            } else {
+                self.effects.extend(since.map(|_| Effect::Returned(server.id)));
+            }
+        }
+        self.absent.iter().filter(|(_, since)| now.since(**since) < self.grace).map(|(id, _)| *id).collect()
     }
 
     /// The change in progress has ended, with or without success.

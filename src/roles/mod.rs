@@ -3,14 +3,16 @@
 //!
 //! This module is pure. Its input is the list of servers with the metadata of those that responded; its
 //! output is changes of roles. [`plan()`] decides a round of changes. [`Manager`] decides when to check, with
-//! at most one change in progress. [`successor`] chooses the server that gets the vote in a handover. Nothing
-//! here opens connections or changes a configuration.
+//! at most one change in progress. [`successor`] chooses the server that gets the vote in a handover.
+//! [`Readiness`] says whether a node does its part. Nothing here opens connections or changes a configuration.
 
 mod manager;
 mod plan;
+mod readiness;
 
 pub use manager::{Effect, Manager};
-pub use plan::{plan, successor};
+pub use plan::{has_majority_without, plan, successor};
+pub use readiness::{MemberRoles, Readiness, Replication};
 
 use crate::base::{NodeId, Role};
 
@@ -39,6 +41,19 @@ pub struct Targets {
     /// Number of voters, including the leader.
     pub voters: i32,
     pub standbys: i32,
+}
+
+impl Targets {
+    /// The wanted number of servers with this role; no spare is needed.
+    #[must_use]
+    pub fn of(self, role: Role) -> usize {
+        let wanted = match role {
+            Role::Voter => self.voters,
+            Role::StandBy => self.standbys,
+            Role::Spare => 0,
+        };
+        usize::try_from(wanted).unwrap_or(0)
+    }
 }
 
 /// A new role for a server.

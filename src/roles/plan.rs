@@ -1,35 +1,46 @@
 //! Rules of role management: which servers change their role, and in which order.
 //!
-//! They are those of the C library, so that a mixed cluster does not change its roles with each new leader.
-//! There are four differences. The leader always counts as online. Nothing changes while less than a majority
-//! of the voters responds: then the leader is probably cut off, and demoted voters would be missed. Weights
-//! are compared in full. Any number of failure domains is counted.
+//! The order of promotion is the C library's, and C leaves the result alone, so a mixed cluster does not change
+//! its roles with each new leader. These rules differ:
+//! - a voter loses its vote only while there are too many, so its replacement comes first. A voter that is down
+//!   costs nothing, and with its vote it can restore a majority when it returns;
+//! - an absent server keeps its role as long as it is awaited;
+//! - votes move to failure domains that have too few;
+//! - nothing changes while less than a majority of the voters responds: the leader is probably cut off;
+//! - the leader always counts as online, weights are compared in full, and all failure domains are counted.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{NodeMetadata, NodeView, RoleChange, Targets};
 use crate::base::{NodeId, Role};
 
-/// The changes that lead to the targets, to be made one after another.
+/// The changes that lead to the targets, to be made one after another. `awaited` are the servers that did not
+/// respond, but may be back soon. The others that did not respond are gone.
 ///
-/// First, servers that did not respond become spares. Then missing voters are chosen: from failure domains
-/// with few voters, with a low weight, stand-bys before spares. Surplus voters become spares in the opposite
-/// order, but never `me`, the leader. The same goes for stand-bys. No server appears twice.
+/// Missing voters are chosen from failure domains with few voters, with a low weight, stand-bys before spares.
+/// Surplus voters become spares: absent ones first, then in the opposite order, but never `me`, the leader. The
+/// same goes for stand-bys, except that one that is gone needs no replacement. No server appears twice.
 ///
 /// After each change, a majority of the voters is among the servers that responded, if that was so before.
 #[must_use]
-pub fn plan(servers: &[NodeView], targets: Targets, me: NodeId) -> Vec<RoleChange> {
-    let mut round = Round::new(servers, me);
-    if !round.has_majority() {
+pub fn plan(
+    servers: &[NodeView],
+    awaited: &BTreeSet<NodeId>,
+    targets: Targets,
+    me: NodeId,
+) -> Vec<RoleChange> {
+    let mut round = Round::new(servers, awaited, me);
+    if !has_majority(&round.servers, |_| true) {
         return Vec::new();
     }
-    round.demote_whoever_is_gone();
-    let voters = usize::try_from(targets.voters).unwrap_or(0);
-    let standbys = usize::try_from(targets.standbys).unwrap_or(0);
-    round.fill(Role::Voter, voters, |server| server.role != Role::Voter);
+    round.demote_gone_standbys();
+    let [voters, standbys] = [Role::Voter, Role::StandBy].map(|role| targets.of(role));
     round.thin_out(Role::Voter, voters);
-    round.fill(Role::StandBy, standbys, |server| server.role == Role::Spare);
+    while (round.count(Role::Voter) < voters || round.is_lopsided()) && round.promote(Role::Voter) {
+        round.thin_out(Role::Voter, voters);
+    }
+    while round.count(Role::StandBy) < standbys && round.promote(Role::StandBy) {}
     round.thin_out(Role::StandBy, standbys);
     round.changes
 }
@@ -38,59 +49,84 @@ pub fn plan(servers: &[NodeView], targets: Targets, me: NodeId) -> Vec<RoleChang
 /// and is no voter. `None` if there is none.
 #[must_use]
 pub fn successor(servers: &[NodeView], me: NodeId) -> Option<NodeId> {
-    let others = servers.iter().filter(|server| server.id != me);
-    let mut round = Round { servers: others.copied().collect(), me, changes: Vec::new() };
-    let domains = round.domains(Role::Voter);
-    round.servers.retain(|server| server.online.is_some() && server.role != Role::Voter);
-    round.servers.sort_by(|a, b| promote_first(&domains, a, b));
-    round.servers.first().map(|server| server.id)
+    let others: Vec<NodeView> = servers.iter().filter(|server| server.id != me).copied().collect();
+    let domains = domains(&others, Role::Voter);
+    let candidates = others.iter().filter(|server| is_candidate(server, Role::Voter));
+    candidates.min_by_key(|server| rank(&domains, server)).map(|server| server.id)
+}
+
+/// Whether a majority of the voters responded, without counting `leaving`.
+#[must_use]
+pub fn has_majority_without(servers: &[NodeView], leaving: NodeId) -> bool {
+    has_majority(servers, |server| server.id != leaving)
+}
+
+fn has_majority(servers: &[NodeView], counts: impl Fn(&NodeView) -> bool) -> bool {
+    let voters = || servers.iter().filter(|server| server.role == Role::Voter);
+    voters().filter(|server| server.online.is_some() && counts(server)).count() > voters().count() / 2
 }
 
 /// Number of servers with one role per failure domain.
 type Domains = BTreeMap<u64, usize>;
 
-/// Order in which servers are promoted.
-fn promote_first(domains: &Domains, a: &NodeView, b: &NodeView) -> Ordering {
-    let key = |server: &NodeView| {
-        let NodeMetadata { failure_domain, weight } = server.online.unwrap_or_default();
-        (domains.get(&failure_domain).copied().unwrap_or(0), weight, server.role)
-    };
-    key(a).cmp(&key(b))
+fn domains(servers: &[NodeView], role: Role) -> Domains {
+    let mut domains = Domains::new();
+    let having = servers.iter().filter(|server| server.role == role);
+    for NodeMetadata { failure_domain, .. } in having.filter_map(|server| server.online) {
+        *domains.entry(failure_domain).or_default() += 1;
+    }
+    domains
+}
+
+/// Whether the server responded, and `role` is a promotion for it.
+fn is_candidate(server: &NodeView, role: Role) -> bool {
+    server.online.is_some() && server.role > role
+}
+
+/// Order of promotion, lowest first: the servers in its failure domain, its weight, and its role.
+fn rank(domains: &Domains, server: &NodeView) -> (usize, u64, Role) {
+    let NodeMetadata { failure_domain, weight } = server.online.unwrap_or_default();
+    (domains.get(&failure_domain).copied().unwrap_or(0), weight, server.role)
 }
 
 /// The servers after the changes so far.
-struct Round {
+struct Round<'a> {
     servers: Vec<NodeView>,
+    awaited: &'a BTreeSet<NodeId>,
     me: NodeId,
     changes: Vec<RoleChange>,
 }
 
-impl Round {
-    fn new(servers: &[NodeView], me: NodeId) -> Self {
+impl<'a> Round<'a> {
+    fn new(servers: &[NodeView], awaited: &'a BTreeSet<NodeId>, me: NodeId) -> Self {
         let mut servers = servers.to_vec();
         for server in servers.iter_mut().filter(|server| server.id == me) {
             server.online = Some(server.online.unwrap_or_default());
         }
-        Self { servers, me, changes: Vec::new() }
+        Self { servers, awaited, me, changes: Vec::new() }
     }
 
-    fn has_majority(&self) -> bool {
-        let voters = || self.servers.iter().filter(|server| server.role == Role::Voter);
-        voters().filter(|server| server.online.is_some()).count() > voters().count() / 2
+    fn with_role(&self, role: Role) -> impl Iterator<Item = &NodeView> {
+        self.servers.iter().filter(move |server| server.role == role)
     }
 
-    /// Number of servers with this role that responded.
+    fn is_gone(&self, server: &NodeView) -> bool {
+        server.online.is_none() && !self.awaited.contains(&server.id)
+    }
+
+    /// Number of servers with this role that are not gone.
     fn count(&self, role: Role) -> usize {
-        self.servers.iter().filter(|server| server.online.is_some() && server.role == role).count()
+        self.with_role(role).filter(|server| !self.is_gone(server)).count()
     }
 
-    fn domains(&self, role: Role) -> Domains {
-        let mut domains = Domains::new();
-        let having = self.servers.iter().filter(|server| server.role == role);
-        for NodeMetadata { failure_domain, .. } in having.filter_map(|server| server.online) {
-            *domains.entry(failure_domain).or_default() += 1;
-        }
-        domains
+    /// Whether a vote could move to a failure domain with at least two voters fewer. The domains of absent voters
+    /// are unknown, so all must have responded.
+    fn is_lopsided(&self) -> bool {
+        let domains = domains(&self.servers, Role::Voter);
+        let most = domains.values().copied().max().unwrap_or(0);
+        let mut candidates = self.servers.iter().filter(|server| is_candidate(server, Role::Voter));
+        self.with_role(Role::Voter).all(|server| server.online.is_some())
+            && candidates.any(|server| rank(&domains, server).0 + 2 <= most)
     }
 
     fn change(&mut self, id: NodeId, role: Role) {
@@ -102,38 +138,31 @@ impl Round {
         }
     }
 
-    fn demote_whoever_is_gone(&mut self) {
-        let gone = self.servers.iter().filter(|server| server.online.is_none() && server.role != Role::Spare);
+    fn demote_gone_standbys(&mut self) {
+        let gone = self.with_role(Role::StandBy).filter(|server| self.is_gone(server));
         for id in gone.map(|server| server.id).collect::<Vec<_>>() {
             self.change(id, Role::Spare);
         }
     }
 
-    /// Gives `role` to servers that responded and are `eligible`, until `wanted` have it. The order is fixed
-    /// at the start: as in C, it does not follow the changes of this pass.
-    fn fill(&mut self, role: Role, wanted: usize, eligible: impl Fn(&NodeView) -> bool) {
-        let missing = wanted.saturating_sub(self.count(role));
-        if missing == 0 {
-            return;
-        }
-        let domains = self.domains(role);
-        self.servers.sort_by(|a, b| promote_first(&domains, a, b));
-        let chosen = self.servers.iter().filter(|server| server.online.is_some() && eligible(server));
-        for id in chosen.map(|server| server.id).take(missing).collect::<Vec<_>>() {
-            self.change(id, role);
-        }
+    /// Gives `role` to the first candidate. Returns whether there was one.
+    fn promote(&mut self, role: Role) -> bool {
+        let domains = domains(&self.servers, role);
+        // As in C, the order of the previous promotion decides between equals.
+        self.servers.sort_by_key(|server| rank(&domains, server));
+        let chosen = self.servers.iter().find(|server| is_candidate(server, role));
+        let Some(id) = chosen.map(|server| server.id) else { return false };
+        self.change(id, role);
+        true
     }
 
     /// Turns servers with `role` into spares, except the leader, until no more than `wanted` have it.
     fn thin_out(&mut self, role: Role, wanted: usize) {
-        let surplus = self.count(role).saturating_sub(wanted);
-        if surplus == 0 {
-            return;
-        }
-        let domains = self.domains(role);
-        self.servers.sort_by(|a, b| promote_first(&domains, b, a));
-        let chosen = self.servers.iter().filter(|server| server.role == role && server.id != self.me);
-        for id in chosen.map(|server| server.id).take(surplus).collect::<Vec<_>>() {
+        while self.with_role(role).count() > wanted {
+            let domains = domains(&self.servers, role);
+            let others = self.with_role(role).filter(|server| server.id != self.me);
+            let order = |it: &&NodeView| Reverse((self.is_gone(it), it.online.is_none(), rank(&domains, it)));
+            let Some(id) = others.min_by_key(order).map(|server| server.id) else { return };
             self.change(id, Role::Spare);
         }
     }

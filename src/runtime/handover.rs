@@ -1,5 +1,5 @@
 //! Handover of a node before it stops: the event loop transfers leadership, then the new leader gives the
-//! vote to another server. All calls may block.
+//! vote to another server, unless the node is expected back. All calls may block.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub struct Handover {
     pub id: NodeId,
     /// A healthy cluster elects a new leader within this time.
     pub election_timeout: Duration,
+    /// The node is expected back, and keeps its vote if the other voters have a majority without it.
+    pub keeps_vote: bool,
 }
 
 impl Handover {
@@ -65,6 +67,9 @@ impl Handover {
         unknown.servers.retain(|server| configuration.get(server.id).is_none());
         answers.extend(self.ask(&unknown));
         let servers = view(&led, &answers);
+        if self.keeps_vote && roles::has_majority_without(&servers, self.id) {
+            return Ok(());
+        }
         let successor = roles::successor(&servers, self.id);
         let successor = successor.ok_or("a server to take the vote expected, none answers")?;
         let others = led.servers.iter().filter(|server| server.id != self.id);

@@ -1,18 +1,42 @@
 //! `LIBDQLITE_TRACE`: log lines on stderr, for the whole process and for good. Programs of cowsql set
-//! `LIBCOWSQL_TRACE`.
+//! `LIBCOWSQL_TRACE`. `LIBDQLITE_LOG_FORMAT` chooses the form of the lines.
 //!
 //! A Rust program that has set a logger of its own keeps it; then the variable has no effect.
 #![expect(clippy::disallowed_methods, reason = "a log line carries the wall clock")]
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 /// Longer messages are cut.
 const MESSAGE_BYTES_MAX: usize = 1023;
+
+/// The form of all lines, once tracing is on.
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+/// The form of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogFormat {
+    /// As in the C library, with the process, the thread and the place in the source.
+    Trace,
+    /// The time, the level and the message.
+    Plain,
+    /// The syslog priority as journald reads it, and the message.
+    Journal,
+}
+
+impl LogFormat {
+    fn from_environment() -> Self {
+        match std::env::var("LIBDQLITE_LOG_FORMAT").as_deref() {
+            Ok("plain") => Self::Plain,
+            Ok("journal") => Self::Journal,
+            _ => Self::Trace,
+        }
+    }
+}
 
 /// Turns tracing on when one of the variables is set, even to an empty text. Called at start and recover, and
 /// when an earlier call fails.
@@ -23,16 +47,25 @@ pub fn install_from_environment() {
         INSTALLED.call_once(|| {
             // Fails where the program has set a logger: that one gets the lines then.
             if log::set_logger(&Stderr).is_ok() {
+                FORMAT.get_or_init(LogFormat::from_environment);
                 log::set_max_level(level(&value.to_string_lossy()));
             }
         });
     }
 }
 
-/// Logs a call that failed before a start turned tracing on: else the reason would be lost.
+/// Logs a call that failed before a start turned tracing on: else the reason would be lost. A program that
+/// chooses a format knows this library, and reports the error itself.
 pub fn log_refusal(text: impl std::fmt::Display) {
     install_from_environment();
-    log::warn!("{text}");
+    match format() {
+        LogFormat::Trace => log::warn!("{text}"),
+        LogFormat::Plain | LogFormat::Journal => log::debug!("{text}"),
+    }
+}
+
+fn format() -> LogFormat {
+    FORMAT.get().copied().unwrap_or(LogFormat::Trace)
 }
 
 /// The number at the start of the text is the lowest level that is shown: 1 debug to 5 fatal. Any other text
@@ -61,7 +94,7 @@ impl Log for Stderr {
         if self.enabled(record.metadata()) {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let thread = std::thread::current();
-            let line = line(now, std::process::id(), thread.name().unwrap_or("-"), record);
+            let line = line(format(), now, std::process::id(), thread.name().unwrap_or("-"), record);
             // If stderr is closed, the line is lost.
             drop(std::io::stderr().write_all(line.as_bytes()));
         }
@@ -70,33 +103,41 @@ impl Log for Stderr {
     fn flush(&self) {}
 }
 
-fn line(now: Duration, pid: u32, thread: &str, record: &Record<'_>) -> String {
+fn line(format: LogFormat, now: Duration, pid: u32, thread: &str, record: &Record<'_>) -> String {
     let seconds = now.as_secs();
     let (year, month, day) = civil_date(seconds / 86_400);
     let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    let level = match record.level() {
-        Level::Error => "ERROR",
-        Level::Warn => "WARN",
-        Level::Info => "INFO",
-        Level::Debug => "DEBUG",
-        Level::Trace => "TRACE",
+    let time = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
+    let (level, priority) = match record.level() {
+        Level::Error => ("ERROR", 3),
+        Level::Warn => ("WARN", 4),
+        Level::Info => ("INFO", 6),
+        Level::Debug => ("DEBUG", 7),
+        Level::Trace => ("TRACE", 7),
     };
-    let mut line = format!(
-        "LIBDQLITE[{pid:06}] {year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:09} {thread:<15} \
-         {level:<7} {:<20} {}:{:<3} ",
-        now.subsec_nanos(),
-        record.target().rsplit("::").next().unwrap_or_default(),
-        record.file().unwrap_or("-"),
-        record.line().unwrap_or(0),
-    );
-    let message_at = line.len();
+    let head = match format {
+        LogFormat::Trace => format!(
+            "LIBDQLITE[{pid:06}] {time}.{:09} {thread:<15} {level:<7} {:<20} {}:{:<3} ",
+            now.subsec_nanos(),
+            record.target().rsplit("::").next().unwrap_or_default(),
+            record.file().unwrap_or("-"),
+            record.line().unwrap_or(0),
+        ),
+        LogFormat::Plain => format!("{time}.{:03}Z {level:<5} ", now.subsec_millis()),
+        LogFormat::Journal => format!("<{priority}>"),
+    };
+    let mut message = String::new();
     // Writing to a string cannot fail, but a Display of the message may; then the line ends there.
-    let _ = write!(line, "{}", record.args());
-    let mut end = line.len().min(message_at + MESSAGE_BYTES_MAX);
-    while !line.is_char_boundary(end) {
-        end -= 1;
+    let _ = write!(message, "{}", record.args());
+    let mut line = head;
+    for (_, found) in message.char_indices().take_while(|(at, it)| at + it.len_utf8() <= MESSAGE_BYTES_MAX) {
+        // Clients choose names and addresses, which must neither forge a line nor control a terminal.
+        if found.is_control() && format != LogFormat::Trace {
+            line.extend(found.escape_default());
+        } else {
+            line.push(found);
+        }
     }
-    line.truncate(end);
     line.push('\n');
     line
 }
@@ -122,7 +163,7 @@ mod tests {
 
     use log::{Level, LevelFilter, Record};
 
-    use super::{civil_date, level, line};
+    use super::{LogFormat, civil_date, level, line};
 
     #[test]
     fn the_value_is_the_lowest_level_shown_and_anything_else_shows_all() {
@@ -167,16 +208,26 @@ mod tests {
             .line(Some(7))
             .build();
         assert_eq!(
-            line(now, 42, "loop", &record),
+            line(LogFormat::Trace, now, 42, "loop", &record),
             "LIBDQLITE[000042] 2023-11-14T22:13:20.123456789 loop            DEBUG   shell                \
              src/a.rs:7   hello\n"
         );
     }
 
     #[test]
+    fn short_lines_have_the_level_and_no_control_characters() {
+        let now = Duration::new(1_700_000_000, 123_456_789);
+        let record = Record::builder().args(format_args!("a\n<0>\u{1b}b")).level(Level::Warn).build();
+        let line = |format| line(format, now, 42, "loop", &record);
+        assert_eq!(line(LogFormat::Plain), "2023-11-14T22:13:20.123Z WARN  a\\n<0>\\u{1b}b\n");
+        assert_eq!(line(LogFormat::Journal), "<4>a\\n<0>\\u{1b}b\n");
+    }
+
+    #[test]
     fn a_long_message_is_cut() {
         let long = "é".repeat(600);
         let cut = line(
+            LogFormat::Trace,
             Duration::ZERO,
             1,
             "t",

@@ -15,6 +15,8 @@
 //! | `LIBDQLITE_DEFENSIVE` | `0`, `1`: whether SQL is refused that could damage its database | 0 |
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
+//! | `LIBDQLITE_ROLE_GRACE_MS` | milliseconds an absent node keeps its role although another could take it; unless 0, a handover keeps the vote | 0 |
+//! | `LIBDQLITE_FAILURE_DOMAIN` | the failure domain, unless the program sets one | 0 |
 //!
 //! Four variables are also read under an older name, see [`ALIASES`].
 
@@ -104,6 +106,10 @@ pub struct Settings {
     pub metrics: Option<String>,
     /// Time between two refreshes of a managed server's list of servers.
     pub server_refresh: Duration,
+    /// How long an absent node keeps its role although another could take it.
+    pub role_grace: Duration,
+    /// The failure domain, unless the program sets one.
+    pub failure_domain: u64,
 }
 
 impl Default for Settings {
@@ -120,6 +126,8 @@ impl Default for Settings {
             defensive: false,
             metrics: None,
             server_refresh: Duration::from_secs(30),
+            role_grace: Duration::ZERO,
+            failure_domain: 0,
         }
     }
 }
@@ -176,6 +184,10 @@ impl Settings {
         if let Some(ms) = number(&lookup, "LIBDQLITE_SERVER_REFRESH_MS", 1, 86_400_000)? {
             settings.server_refresh = Duration::from_millis(ms);
         }
+        if let Some(ms) = number(&lookup, "LIBDQLITE_ROLE_GRACE_MS", 0, 86_400_000)? {
+            settings.role_grace = Duration::from_millis(ms);
+        }
+        settings.failure_domain = number(&lookup, "LIBDQLITE_FAILURE_DOMAIN", 0, u64::MAX)?.unwrap_or(0);
         Ok(settings)
     }
 

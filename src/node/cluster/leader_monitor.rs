@@ -1,10 +1,11 @@
-//! Leader monitor: logs each leader change. While there is no leader, it logs the state of every voter each
-//! 30 seconds. Clients get the same short failure either way.
+//! Leader monitor: logs each change of the leader or the members. While there is no leader, it logs the state of
+//! every voter each 30 seconds. Clients get the same short failure either way.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use super::member_log::MemberLog;
 use crate::base::{NodeId, Role, Term, Time};
 use crate::codec::membership::Configuration;
 use crate::node::core::Core;
@@ -40,10 +41,11 @@ pub(in crate::node) struct LeaderMonitor {
     /// Since when there is no leader.
     missing_since: Option<Time>,
     next: Option<Time>,
+    members: MemberLog,
 }
 
 impl Core {
-    /// Logs the current leader, or why there is none.
+    /// Logs changes of the members, and the current leader or why there is none.
     pub(in crate::node) fn log_leader(&mut self, now: Time) {
         if self.unavailable().is_some() {
             // The failure has been logged, and the leader no longer concerns this node.
@@ -57,6 +59,11 @@ impl Core {
             leader,
             configuration: self.consensus.configuration(),
         };
+        if log::log_enabled!(log::Level::Info) && !self.consensus.has_pending_change() {
+            for line in self.leader_monitor.members.poll_lines(view.configuration) {
+                log::info!("{line}");
+            }
+        }
         // Longer than a usual election takes.
         match self.leader_monitor.poll_line(view, 2 * self.config.consensus.election_timeout, now) {
             Some(Ok(line)) => log::info!("{line}"),

@@ -2,15 +2,16 @@
 //! as changes of members, like those of clients.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::membership::{ChangeRequester, Pending};
-use crate::base::{NodeId, Role, Time};
+use crate::base::{NodeId, Role, Time, limits};
 use crate::codec::membership::Configuration;
 use crate::consensus::membership::is_voter;
 use crate::consensus::{Change, Started};
 use crate::node::core::Core;
 use crate::node::effect::{Effect, HandoverStep};
-use crate::roles::{self, Manager, NodeMetadata, Targets};
+use crate::roles::{self, Manager, NodeMetadata, Readiness, Replication, Targets};
 
 /// State of role management on this node.
 pub(in crate::node) struct Roles {
@@ -36,6 +37,37 @@ impl Core {
     /// Sets the numbers of voters and stand-bys that role management aims at.
     pub fn set_role_targets(&mut self, targets: Targets) {
         self.roles.manager.set_targets(targets);
+    }
+
+    /// Sets how long role management waits for an absent server before it gives its role to another.
+    pub fn set_role_grace(&mut self, grace: Duration) {
+        self.roles.manager.set_grace(grace);
+    }
+
+    /// The targets as items of the report, from which a new node takes its own.
+    pub(in crate::node) fn report_targets(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let items = |it: Targets| [("target_voters", it.voters), ("target_standbys", it.standbys)];
+        self.roles.manager.targets().into_iter().flat_map(items).map(|(name, it)| (name, it.to_string()))
+    }
+
+    /// This node's place in the cluster, for health checks.
+    #[must_use]
+    pub fn readiness(&self, now: Time) -> Readiness {
+        let limit = self.config.consensus.election_timeout * limits::READ_AGE_MAX_ELECTION_TIMEOUTS;
+        let is_fresh = self.consensus.up_to_date_at().is_some_and(|at| now.since(at) <= limit);
+        let caught_up = if self.is_leading() { self.is_ready() } else { is_fresh && !self.is_installing() };
+        let replication = match self.consensus.leader() {
+            None => Replication::NoLeader,
+            Some(_) if caught_up => Replication::CaughtUp,
+            Some(_) => Replication::Behind,
+        };
+        let members = self.consensus.configuration().servers.iter().map(|it| (it.id, it.role)).collect();
+        Readiness {
+            id: self.config.consensus.id,
+            replication,
+            members,
+            targets: self.roles.manager.targets(),
+        }
     }
 
     /// Metadata of the servers that answered in this round; the others are left out.
@@ -72,13 +104,30 @@ impl Core {
                     self.effects.push_back(Effect::Describe { round, servers });
                 }
                 roles::Effect::Assign(roles::RoleChange { id, role }) => self.assign_role(id, role, now),
+                roles::Effect::Absent(id) => {
+                    log::warn!("node {id} at {} does not answer", self.address_of(id))
+                }
+                roles::Effect::Returned(id) => {
+                    log::info!("node {id} at {} answers again", self.address_of(id))
+                }
             }
         }
         progressed
     }
 
+    fn address_of(&self, id: NodeId) -> &str {
+        self.roles.asked.get(id).map_or("an unknown address", |server| &server.address)
+    }
+
     fn assign_role(&mut self, id: NodeId, role: Role, now: Time) {
-        log::info!("role management: node {id} becomes {role:?}");
+        let members = self.consensus.configuration();
+        let wanted = self.roles.manager.targets().map_or(0, |targets| targets.of(Role::Voter));
+        // The promotion before this change may have failed, or a client may have removed a voter meanwhile.
+        if is_voter(members, id) && members.voters().count() <= wanted {
+            log::info!("role management: node {id} keeps its vote: it has no replacement");
+            return self.roles.manager.handle_ended(now);
+        }
+        log::info!("role management: node {id} is to become a {}", role.name());
         let pending = match self.consensus.request_change(&Change::Assign { id, role }) {
             Ok(Started::Entry(index, term)) => Pending::Entry(index, term),
             Ok(Started::Promotion) => Pending::Promotion(id),

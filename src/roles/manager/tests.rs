@@ -106,3 +106,27 @@ fn switched_off_it_stays_off() {
         assert_eq!((drain(&mut manager), manager.poll_timeout()), (vec![], None));
     }
 }
+
+#[test]
+fn an_absent_voter_is_replaced_after_the_grace_period_which_begins_anew_when_it_returns() {
+    let mut manager = manager();
+    manager.set_grace(SECOND * 60);
+    manager.handle_leading(true, at(0));
+    let mut servers = cluster(4);
+    servers.iter_mut().take(3).for_each(|server| server.role = Role::Voter);
+    let mut check = |answers: bool, seconds| {
+        servers[2].online = answers.then(NodeMetadata::default);
+        manager.handle_timeout(at(seconds));
+        let [Effect::Ask { round }] = drain(&mut manager)[..] else { panic!("a request expected") };
+        manager.handle_answers(round, Some(&servers), at(seconds));
+        drain(&mut manager)
+    };
+    assert_eq!(check(false, 10), [Effect::Absent(NodeId(3))]);
+    assert_eq!(check(false, 69), []);
+    assert_eq!(check(true, 70), [Effect::Returned(NodeId(3))]);
+    assert_eq!(check(false, 80), [Effect::Absent(NodeId(3))]);
+    assert_eq!(check(false, 139), []);
+    assert_eq!(check(false, 140), [assign(4, Role::Voter)]);
+    manager.handle_ended(at(141));
+    assert_eq!(drain(&mut manager), [assign(3, Role::Spare)]);
+}

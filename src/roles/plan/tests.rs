@@ -2,13 +2,13 @@ use super::*;
 use crate::base::Prng;
 
 /// Parses servers: `1v@2+3` is server 1, a voter in failure domain 2 with weight 3. `s` is a stand-by, `p` a
-/// spare, and `!` at the end one that did not respond. The first is the leader.
+/// spare, `!` at the end one that is gone, and `?` one that is awaited. The first is the leader.
 fn servers(text: &str) -> Vec<NodeView> {
     text.split_whitespace().map(server).collect()
 }
 
 fn server(text: &str) -> NodeView {
-    let (text, online) = text.strip_suffix('!').map_or((text, true), |text| (text, false));
+    let (text, online) = text.strip_suffix(['!', '?']).map_or((text, true), |text| (text, false));
     let (text, weight) = text.split_once('+').unwrap_or((text, "0"));
     let (text, domain) = text.split_once('@').unwrap_or((text, "0"));
     let (id, role) = text.split_at(text.len() - 1);
@@ -31,7 +31,8 @@ fn letter(role: Role) -> char {
 
 fn planned(text: &str, voters: i32, standbys: i32) -> String {
     let servers = servers(text);
-    let changes = plan(&servers, Targets { voters, standbys }, servers[0].id);
+    let awaited = text.split_whitespace().filter(|word| word.ends_with('?')).map(|word| server(word).id);
+    let changes = plan(&servers, &awaited.collect(), Targets { voters, standbys }, servers[0].id);
     let words: Vec<_> =
         changes.iter().map(|change| format!("{}{}", change.id, letter(change.role))).collect();
     words.join(" ")
@@ -71,12 +72,27 @@ fn roles_follow_the_targets() {
         ("1v 2s 3s", 1, 0, "2p 3p"),
         // A surplus voter becomes a stand-by.
         ("1v 2v 3v", 2, 1, "2s"),
-        // A server that does not respond becomes a spare, and is not chosen.
-        ("1v 2v 3v!", 3, 0, "3p"),
-        ("1v 2v 3v! 4p", 3, 0, "3p 4v"),
+        // A voter that is gone becomes a spare after its replacement votes, and only then.
+        ("1v 2v 3v!", 3, 0, ""),
+        ("1v 2v 3v! 4p!", 3, 0, ""),
+        ("1v 2v 3v! 4p", 3, 0, "4v 3p"),
+        ("1v 2v 3v! 4v", 3, 0, "3p"),
+        ("1v 2v 3v! 4p", 5, 0, "4v"),
+        ("1v 2v 3v 4v! 5v! 6s", 5, 1, "6v 4p"),
         ("1v 2v 3v 4s!", 3, 1, "4p"),
         ("1v 2p! 3p", 3, 2, "3v"),
-        ("1v 2v 3v 4v! 5v! 6s 7p", 5, 1, "4p 5p 6v 7v"),
+        ("1v 2v 3v 4v! 5v! 6s 7p", 5, 1, "6v 4p 7v 5p"),
+        // A server that is awaited keeps its role, unless too many have it.
+        ("1v 2v 3v? 4s 5p", 3, 1, ""),
+        ("1v 2v 3v 4s? 5p", 3, 1, ""),
+        ("1v 2v 3v 4v? 5v! 6s", 5, 0, "6v 5p"),
+        ("1v 2v 3v? 4v", 3, 0, "3p"),
+        // Votes spread over the failure domains, while all voters respond.
+        ("1v@1 2v@1 3v@2 4s@3", 3, 1, "4v 2s"),
+        ("1v@1 2v@1 3v@1 4s@2 5s@3", 3, 0, "4v 2p 5v 3p"),
+        ("1v@1 2p@2 3p@2 4p@3", 3, 0, "2v 4v"),
+        ("1v@1 2v@1 3v@2 4s@2", 3, 1, ""),
+        ("1v@1 2v@1 3v? 4s@3", 3, 1, ""),
     ] {
         assert_eq!(planned(cluster, voters, standbys), changes, "{cluster}, {voters} and {standbys}");
     }
@@ -117,6 +133,15 @@ fn the_vote_goes_to_whoever_would_be_promoted_first() {
     }
 }
 
+#[test]
+fn a_voter_may_leave_with_its_vote_while_the_others_have_a_majority() {
+    for (cluster, may) in
+        [("1v 2v 3v", true), ("1v 2v", false), ("1v 2v 3v! 4s", false), ("1v 2v 3v 4v 5v!", true)]
+    {
+        assert_eq!(has_majority_without(&servers(cluster), NodeId(1)), may, "{cluster}");
+    }
+}
+
 fn random_server(prng: &mut Prng, id: u64) -> NodeView {
     let role = [Role::Voter, Role::StandBy, Role::Spare][usize::try_from(prng.below(3)).unwrap()];
     let metadata = NodeMetadata { failure_domain: prng.below(3), weight: prng.below(3) };
@@ -133,13 +158,15 @@ fn has_majority(servers: &[NodeView]) -> bool {
 }
 
 /// Makes one change after another, as the leader would, and checks the rules after each.
-fn carry_out(servers: &mut [NodeView], changes: &[RoleChange], me: NodeId, about: &str) {
+fn carry_out(servers: &mut [NodeView], changes: &[RoleChange], (me, voters): (NodeId, usize), about: &str) {
     for (at, change) in changes.iter().enumerate() {
         assert!(
             changes[..at].iter().all(|other| other.id != change.id),
             "{about}: one change for each server"
         );
+        let surplus = servers.iter().filter(|server| server.role == Role::Voter).count() > voters;
         let server = servers.iter_mut().find(|server| server.id == change.id).unwrap();
+        assert!(server.role != Role::Voter || surplus, "{about}: {change:?} without a replacement");
         assert_ne!(server.role, change.role, "{about}: {change:?} changes something");
         assert!(
             change.role == Role::Spare || server.online.is_some(),
@@ -165,13 +192,14 @@ fn any_cluster_with_a_majority_keeps_it_and_gets_what_it_should_have_in_one_roun
         let targets = Targets { voters, standbys };
         let about = format!("seed {seed}, {targets:?}, leader {me}");
         for _ in 0..4 {
-            let changes = plan(&cluster, targets, me);
+            let changes = plan(&cluster, &BTreeSet::new(), targets, me);
             if !has_majority(&cluster) {
                 assert_eq!(changes, [], "{about}");
                 break;
             }
-            carry_out(&mut cluster, &changes, me, &about);
-            assert_eq!(plan(&cluster, targets, me), [], "{about}: {cluster:?} after {changes:?}");
+            carry_out(&mut cluster, &changes, (me, targets.of(Role::Voter)), &about);
+            let again = plan(&cluster, &BTreeSet::new(), targets, me);
+            assert_eq!(again, [], "{about}: {cluster:?} after {changes:?}");
 
             let online = cluster.iter().filter(|server| server.online.is_some()).count();
             let voters = usize::try_from(voters).unwrap().clamp(1, online);

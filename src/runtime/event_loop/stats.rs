@@ -66,6 +66,7 @@ impl EventLoop {
         let open = self.sockets.sql.values().filter(|place| !matches!(place, SqlOwner::Opening));
         StatsReport {
             stats: self.core.stats(),
+            readiness: self.core.readiness(self.clock.now()),
             sql_connections: open.count() as u64,
             snapshots_running: self.snapshots_running as u64,
             sent: self.peers.transfers().collect(),

@@ -11,8 +11,10 @@ pub enum HttpTarget {
     Metrics,
     /// The checksums of the databases.
     Checksums,
-    /// Whether clients can use the nodes.
+    /// Whether the nodes do their part for the cluster.
     Readiness,
+    /// Whether the nodes work at all.
+    Liveness,
     /// An invalid request, with the status of its response.
     Refused(&'static str),
 }
@@ -36,6 +38,14 @@ impl HttpRequest {
             (false, false) => Some(HttpTarget::Refused("431 Request Header Fields Too Large")),
         }
     }
+
+    /// The part of a response that this client gets: HEAD asks for no body.
+    #[must_use]
+    pub fn part_of<'a>(&self, answer: &'a [u8]) -> &'a [u8] {
+        let is_head = self.bytes.trim_ascii_start().starts_with(b"HEAD");
+        let end = answer.windows(4).position(|window| window == b"\r\n\r\n").filter(|_| is_head);
+        end.and_then(|end| answer.get(..end + 4)).unwrap_or(answer)
+    }
 }
 
 fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
@@ -49,13 +59,14 @@ fn read(bytes: &[u8]) -> HttpTarget {
     if version.is_none_or(|version| !version.starts_with(b"HTTP/1.")) || words.next().is_some() {
         return HttpTarget::Refused("400 Bad Request");
     }
-    if method != Some(b"GET") {
+    if !matches!(method, Some(b"GET" | b"HEAD")) {
         return HttpTarget::Refused("405 Method Not Allowed");
     }
     match target.and_then(|target| target.split(|byte| *byte == b'?').next()) {
         Some(b"/" | b"/metrics") => HttpTarget::Metrics,
         Some(b"/checksums") => HttpTarget::Checksums,
         Some(b"/readyz") => HttpTarget::Readiness,
+        Some(b"/livez") => HttpTarget::Liveness,
         _ => HttpTarget::Refused("404 Not Found"),
     }
 }
@@ -133,6 +144,17 @@ mod tests {
                 }
                 assert!(request.bytes.len() <= REQUEST_BYTES_MAX);
             }
+        }
+    }
+
+    #[test]
+    fn head_is_answered_like_get_without_the_body() {
+        let whole = answer("200 OK", "abc\n");
+        for (method, left_out) in [("GET", 0), ("HEAD", 4)] {
+            let mut request = HttpRequest::default();
+            let asked = request.push(format!("{method} /livez HTTP/1.1\r\n\r\n").as_bytes());
+            assert_eq!(asked, Some(HttpTarget::Liveness));
+            assert_eq!(request.part_of(&whole), &whole[..whole.len() - left_out]);
         }
     }
 

@@ -4,6 +4,7 @@
 //! does not respond, the other metrics are exposed all the same.
 
 pub mod checksum;
+pub mod health;
 pub mod http;
 pub mod server;
 pub mod table;
@@ -23,8 +24,10 @@ use crate::base::histogram::Latency;
 use crate::base::{NodeId, Role};
 use crate::node::stats::{MessageCounts, NodeStats, Snapshots};
 use crate::pages::PageStore;
+use crate::roles::Readiness;
 use checksum::Checksums;
-use text::Exposition;
+use health::LeaderList;
+use text::{Exposition, label_value};
 
 /// Time limit for the event loop's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,6 +56,7 @@ pub struct Meters {
     pub snapshot_bytes: AtomicU64,
     /// Checksums of the databases that were computed on request.
     pub checksums: Mutex<Checksums>,
+    pub leader_list: LeaderList,
 }
 
 impl Default for Meters {
@@ -69,6 +73,7 @@ impl Default for Meters {
             snapshot_latency: Latency::default(),
             snapshot_bytes: AtomicU64::new(0),
             checksums: Mutex::default(),
+            leader_list: LeaderList::default(),
         }
     }
 }
@@ -78,6 +83,7 @@ impl Default for Meters {
 pub struct StatsReport {
     /// Statistics of the core.
     pub stats: NodeStats,
+    pub readiness: Readiness,
     pub sql_connections: u64,
     /// Snapshots that are being written or received.
     pub snapshots_running: u64,
@@ -106,25 +112,26 @@ impl StatsSource {
         report.recv_timeout(TIMEOUT).ok()
     }
 
-    /// Adds all metrics of the node to the page.
-    pub fn collect(&self, page: &mut Exposition) {
+    /// Adds all metrics of the node to the page, with `id` as the value of the label `node`.
+    pub fn collect(&self, id: &str, page: &mut Exposition) {
         let report = self.ask();
-        let (id, meters) = (self.id.to_string(), &self.meters);
-        let node: &[(&str, &str)] = &[("node", &id)];
+        let meters = &self.meters;
+        let node: &[(&str, &str)] = &[("node", id)];
         page.add("dqlite_up", node, u64::from(report.is_some()));
+        page.add("dqlite_ready", node, u64::from(self.ready_by(report.as_ref()).is_ok()));
         if let Some(report) = &report {
-            add_state(page, &id, &report.stats);
-            add_work(page, &id, report);
-            add_peers(page, &id, report);
+            add_state(page, id, &report.stats);
+            add_work(page, id, report);
+            add_peers(page, id, report);
         }
         page.add_latencies("dqlite_loop_turn_seconds", node, &meters.turns.read());
-        add_disk(page, &id, &["log"], &meters.log);
+        add_disk(page, id, &["log"], &meters.log);
         // Earlier releases have one of the two labels each.
-        add_disk(page, &id, &["preallocate", "ahead"], &meters.ahead);
-        add_disk(page, &id, &["snapshot"], &meters.snapshots);
+        add_disk(page, id, &["preallocate", "ahead"], &meters.ahead);
+        add_disk(page, id, &["snapshot"], &meters.snapshots);
         if let Some(store) = report.as_ref().and_then(|report| report.page_store.as_deref()) {
-            add_pages(page, &id, store, &meters.page_reads);
-            add_disk(page, &id, &["pages"], &meters.pages);
+            add_pages(page, id, store, &meters.page_reads);
+            add_disk(page, id, &["pages"], &meters.pages);
         }
         page.add_sizes("dqlite_append_entries", node, &meters.batches);
         page.add_latencies("dqlite_snapshot_seconds", node, &meters.snapshot_latency.read());
@@ -136,6 +143,9 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
     let node: &[(&str, &str)] = &[("node", id)];
     let role = stats.role.map_or("none", Role::name);
     page.add("dqlite_role", &[("node", id), ("role", role)], 1);
+    if let Some(leader) = stats.leader {
+        page.add("dqlite_leader_info", &[("node", id), ("leader", &leader.to_string())], 1);
+    }
     for (name, value) in [
         ("dqlite_available", u64::from(stats.unavailable.is_none())),
         ("dqlite_leader", u64::from(stats.leads)),
@@ -156,7 +166,7 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
         page.add(name, node, value);
     }
     for (database, version) in stats.databases.iter().take(DATABASE_SIZES_MAX) {
-        let name = String::from_utf8_lossy(database.name());
+        let name = label_value(database.name());
         let labels: &[(&str, &str)] = &[("node", id), ("database", &name)];
         page.add("dqlite_database_bytes", labels, version.bytes());
     }
@@ -272,7 +282,7 @@ mod tests {
         let meters = Arc::<Meters>::default();
         meters.log.bytes.add(4096);
         let mut page = Exposition::default();
-        StatsSource { id: NodeId(7), request: Arc::new(drop), meters }.collect(&mut page);
+        StatsSource { id: NodeId(7), request: Arc::new(drop), meters }.collect("7", &mut page);
         let text = page.render(table::METRICS);
         assert!(text.contains("dqlite_up{node=\"7\"} 0\n"), "{text}");
         assert!(text.contains("dqlite_written_bytes_total{node=\"7\",use=\"log\"} 4096\n"), "{text}");

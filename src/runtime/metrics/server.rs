@@ -16,10 +16,9 @@ use std::time::Duration;
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::http::{self, HttpRequest, HttpTarget};
-use super::text::Exposition;
+use super::text::{Exposition, label_value};
 use super::{StatsSource, table};
 use crate::base::{Time, lock};
-use crate::node::stats::NodeStats;
 use crate::runtime::net::listener::Listener;
 use crate::runtime::net::{ACCEPT_RETRY, Acceptor, Connection, ReadOutcome, WriteOutcome};
 use crate::runtime::os::clock::Clock;
@@ -281,7 +280,7 @@ impl MetricsServer {
                 Received::Request(asked) => {
                     let answer = self.shared.answer(asked);
                     if let Some(client) = self.clients.get_mut(at) {
-                        client.answer = Some(answer.into());
+                        client.answer = Some(client.request.part_of(&answer).to_vec().into());
                     }
                 }
             }
@@ -319,7 +318,8 @@ impl MetricsServer {
         let waiting = self.clients.iter_mut().filter(|client| client.until.is_none());
         let tokens: Vec<Token> = waiting
             .map(|client| {
-                (client.answer, client.until) = (Some(answer.to_vec().into()), Some(until));
+                client.answer = Some(client.request.part_of(answer).to_vec().into());
+                client.until = Some(until);
                 client.token
             })
             .collect();
@@ -334,52 +334,60 @@ impl MetricsServer {
 
 impl Shared {
     fn answer(&self, asked: HttpTarget) -> Vec<u8> {
-        let sources: Vec<StatsSource> = lock(&self.sources).values().cloned().collect();
+        let sources = self.labelled_sources();
         let mut page = Exposition::default();
         match asked {
             HttpTarget::Refused(status) => http::answer(status, &format!("{status}\n")),
             HttpTarget::Metrics => {
-                sources.iter().for_each(|source| source.collect(&mut page));
+                sources.iter().for_each(|(id, source)| source.collect(id, &mut page));
                 http::answer("200 OK", &page.render(table::METRICS))
             }
             HttpTarget::Checksums => {
-                sources.iter().for_each(|source| add_checksums(source, &mut page, &self.stop));
+                sources.iter().for_each(|(id, source)| add_checksums(id, source, &mut page, &self.stop));
                 http::answer("200 OK", &page.render(table::CHECKSUMS))
             }
-            HttpTarget::Readiness => {
-                let reasons: String = sources.iter().filter_map(not_ready).collect();
-                let ready = reasons.is_empty();
-                let status = if ready { "200 OK" } else { "503 Service Unavailable" };
-                http::answer(status, if ready { "ready\n" } else { &reasons })
-            }
+            HttpTarget::Readiness => health(&sources, StatsSource::check_ready, "ready\n"),
+            HttpTarget::Liveness => health(&sources, StatsSource::check_live, "live\n"),
         }
+    }
+
+    /// The nodes with their labels. Nodes of different clusters may have one ID; the second is then `ID#2`.
+    fn labelled_sources(&self) -> Vec<(String, StatsSource)> {
+        let mut counts = BTreeMap::new();
+        let label =
+            |source: &StatsSource| match counts.entry(source.id).and_modify(|it| *it += 1).or_insert(1) {
+                1 => (source.id.to_string(), source.clone()),
+                count => (format!("{}#{count}", source.id), source.clone()),
+            };
+        lock(&self.sources).values().map(label).collect()
     }
 }
 
-/// A line with the reason why clients cannot use the node, if there is one.
-fn not_ready(source: &StatsSource) -> Option<String> {
-    let reason = match source.ask().map(|report| report.stats) {
-        None => "it does not answer".to_owned(),
-        Some(NodeStats { unavailable: Some(text), .. }) => text,
-        Some(NodeStats { role: None, .. }) => "it is not a member of a cluster".to_owned(),
-        Some(NodeStats { leader: None, .. }) => "it knows no leader".to_owned(),
-        Some(_) => return None,
-    };
-    Some(format!("node {}: {reason}\n", source.id))
+/// The response to a health check: `passed`, or a line for each node that fails it.
+fn health(
+    sources: &[(String, StatsSource)],
+    check: fn(&StatsSource) -> Result<(), String>,
+    passed: &str,
+) -> Vec<u8> {
+    let line =
+        |(id, source): &(String, _)| check(source).err().map(|reason| format!("node {id}: {reason}\n"));
+    match sources.iter().filter_map(line).collect::<String>().as_str() {
+        "" => http::answer("200 OK", passed),
+        reasons => http::answer("503 Service Unavailable", reasons),
+    }
 }
 
-fn add_checksums(source: &StatsSource, page: &mut Exposition, cancelled: &AtomicBool) {
+fn add_checksums(id: &str, source: &StatsSource, page: &mut Exposition, cancelled: &AtomicBool) {
     let mut known = lock(&source.meters.checksums);
     let Some(report) = source.ask() else { return };
     let stats = &report.stats;
     let sums = known.of(&stats.databases, cancelled);
-    let id = source.id.to_string();
     for (name, sum) in sums.into_iter().flatten() {
-        let name = String::from_utf8_lossy(name);
-        let labels: &[(&str, &str)] = &[("node", &id), ("database", &name)];
+        let name = label_value(name);
+        let labels: &[(&str, &str)] = &[("node", id), ("database", &name)];
         page.add("dqlite_database_checksum", labels, u64::from(sum));
     }
-    page.add("dqlite_database_checksum_index", &[("node", &id)], stats.applied.0);
+    page.add("dqlite_database_checksum_index", &[("node", id)], stats.applied.0);
 }
 
 /// Result of a read from a client.

@@ -128,6 +128,16 @@ impl Exposition {
     }
 }
 
+/// A name as the value of a label, which must be UTF-8. Each invalid byte becomes U+FFFD and two hexadecimal digits.
+/// So do the bytes of U+FFFD itself: different names get different values.
+#[must_use]
+pub fn label_value(name: &[u8]) -> String {
+    let escape =
+        |bytes: &[u8]| bytes.iter().flat_map(|byte| ["\u{fffd}".to_owned(), format!("{byte:02X}")]).collect();
+    let mark: String = escape("\u{fffd}".as_bytes());
+    name.utf8_chunks().flat_map(|it| [it.valid().replace('\u{fffd}', &mark), escape(it.invalid())]).collect()
+}
+
 fn push_escaped(out: &mut String, text: &str) {
     for found in text.chars() {
         match found {
@@ -143,7 +153,7 @@ fn push_escaped(out: &mut String, text: &str) {
 mod tests {
     use std::time::Duration;
 
-    use super::{Exposition, Metric, MetricKind};
+    use super::{Exposition, Metric, MetricKind, label_value};
     use crate::base::counters::Sizes;
     use crate::base::histogram::Latency;
 
@@ -179,6 +189,14 @@ mod tests {
             "# HELP b Second.\n# TYPE b counter\nb{database=\"b\"} 1\nb{database=\"c\"} 2\n\
              # HELP old Alias of b.\n# TYPE old counter\nold{database=\"b\"} 1\nold{database=\"c\"} 2\n"
         );
+    }
+
+    #[test]
+    fn different_names_get_different_labels() {
+        assert_eq!(label_value("café".as_bytes()), "café");
+        assert_eq!(label_value(b"caf\xe9"), "caf\u{fffd}E9");
+        assert_eq!(label_value(b"caf\xe8"), "caf\u{fffd}E8");
+        assert_eq!(label_value("caf\u{fffd}E9".as_bytes()), "caf\u{fffd}EF\u{fffd}BF\u{fffd}BDE9");
     }
 
     #[test]

@@ -88,3 +88,16 @@ fn a_forked_process_exposes_the_metrics_of_its_own_nodes() {
     drop(second);
     assert!(!lock(&ENDPOINTS).contains_key(text.as_bytes()));
 }
+
+#[test]
+fn nodes_of_two_clusters_with_one_id_have_different_series_and_a_stopped_one_is_not_live() {
+    let nodes = [1, 1].map(|id| Registration::new("127.0.1.249:0", stopped(id)).unwrap());
+    let ask = |path: &str| {
+        let mut client = TcpStream::connect(nodes[0].address().unwrap()).unwrap();
+        client.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).unwrap();
+        std::io::read_to_string(client).unwrap()
+    };
+    let (metrics, live) = (ask("/metrics"), ask("/livez"));
+    assert!(metrics.contains("dqlite_up{node=\"1\"} 0\ndqlite_up{node=\"1#2\"} 0\n"), "{metrics}");
+    assert!(live.starts_with("HTTP/1.0 503 ") && live.ends_with("node 1#2: it does not answer\n"), "{live}");
+}

@@ -1,0 +1,114 @@
+//! Readiness: whether a node does its part for the cluster, so that an operator may stop the next one.
+
+use super::Targets;
+use crate::base::{NodeId, Role};
+
+/// The members of a cluster and their roles.
+pub type MemberRoles = Vec<(NodeId, Role)>;
+
+/// How far the leader's entries have reached a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replication {
+    /// It knows no leader.
+    NoLeader,
+    /// It lacks committed entries, or has heard nothing for a while.
+    Behind,
+    /// It has applied what was committed a moment ago, or serves as the leader.
+    CaughtUp,
+}
+
+/// What a node knows of its own place in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Readiness {
+    pub id: NodeId,
+    pub replication: Replication,
+    /// The members by its own log. A spare gets no entries, so this may be empty or old.
+    pub members: MemberRoles,
+    /// `None` if it does not manage roles.
+    pub targets: Option<Targets>,
+}
+
+impl Readiness {
+    /// Checks that the node has a leader, is caught up, and waits for no promotion. `listed` are the members by
+    /// the leader's last answer, if the node asks for them and reached it.
+    ///
+    /// # Errors
+    /// The reason why the node is not ready.
+    pub fn check(&self, listed: Option<&MemberRoles>) -> Result<(), &'static str> {
+        let caught_up = self.replication == Replication::CaughtUp;
+        let members = listed.filter(|_| !caught_up).unwrap_or(&self.members);
+        let role = members.iter().find(|(id, _)| *id == self.id).map(|(_, role)| *role);
+        let lacks = |role| {
+            let count = members.iter().filter(|(_, found)| *found == role).count();
+            self.targets.is_some_and(|targets| count < targets.of(role))
+        };
+        match role {
+            None if members.is_empty() => Err("it has not heard from a cluster"),
+            None => Err("it is not a member of a cluster"),
+            Some(Role::Voter | Role::StandBy) if self.replication == Replication::Behind => {
+                Err("it has not caught up with a leader")
+            }
+            Some(Role::Voter | Role::StandBy) if !caught_up => Err("it knows no leader"),
+            Some(Role::Spare) if !caught_up && listed.is_none() => Err("it knows no leader"),
+            Some(Role::StandBy | Role::Spare) if lacks(Role::Voter) => Err("it waits to become a voter"),
+            Some(Role::Spare) if lacks(Role::StandBy) => Err("it waits to become a stand-by"),
+            Some(Role::Voter | Role::StandBy | Role::Spare) => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Replication::{Behind, CaughtUp, NoLeader};
+    use super::*;
+
+    /// Parses the roles of servers 1, 2 and so on: `v` is a voter, `s` a stand-by, `p` a spare.
+    fn members(text: &str) -> MemberRoles {
+        let role = |letter| match letter {
+            'v' => Role::Voter,
+            's' => Role::StandBy,
+            _ => Role::Spare,
+        };
+        (1..).map(NodeId).zip(text.chars().map(role)).collect()
+    }
+
+    #[test]
+    fn a_node_is_ready_when_it_is_caught_up_and_has_its_role() {
+        for (replication, own, listed, expected) in [
+            (CaughtUp, "v", None, Ok(())),
+            (CaughtUp, "svvv", None, Ok(())),
+            // Its log is newer than the list.
+            (CaughtUp, "vvv", Some("pvv"), Ok(())),
+            (Behind, "vvv", Some("vvv"), Err("it has not caught up with a leader")),
+            (Behind, "svvv", None, Err("it has not caught up with a leader")),
+            (NoLeader, "vvv", Some("vvv"), Err("it knows no leader")),
+            (CaughtUp, "svv", None, Err("it waits to become a voter")),
+            (CaughtUp, "pvv", None, Err("it waits to become a voter")),
+            // Spares know only what the leader answers.
+            (NoLeader, "", Some("pvvvs"), Ok(())),
+            (NoLeader, "", Some("pvv"), Err("it waits to become a voter")),
+            (NoLeader, "", Some("pvvv"), Err("it waits to become a stand-by")),
+            (NoLeader, "", Some("svvv"), Err("it knows no leader")),
+            (NoLeader, "", None, Err("it has not heard from a cluster")),
+            (Behind, "pvvvs", None, Err("it knows no leader")),
+            // It was replaced while it was down.
+            (NoLeader, "vvvsp", Some("pvvvs"), Ok(())),
+        ] {
+            let targets = Some(Targets { voters: 3, standbys: 1 });
+            let node = Readiness { id: NodeId(1), replication, members: members(own), targets };
+            assert_eq!(
+                node.check(listed.map(members).as_ref()),
+                expected,
+                "{replication:?} {own} {listed:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_removed_node_is_not_ready_and_one_without_targets_waits_for_no_role() {
+        let node = Readiness { id: NodeId(2), replication: CaughtUp, members: members("vs"), targets: None };
+        assert_eq!(node.check(None), Ok(()));
+        let node = Readiness { replication: Behind, ..node };
+        assert_eq!(node.check(Some(&members("v"))), Err("it is not a member of a cluster"));
+    }
+}

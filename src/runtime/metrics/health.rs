@@ -1,0 +1,47 @@
+//! Health checks: the answers to `/livez` and `/readyz`.
+
+use std::sync::{Arc, Mutex};
+
+use super::{StatsReport, StatsSource};
+use crate::base::{NodeId, Role, lock};
+use crate::roles::MemberRoles;
+
+/// The members as the leader listed them at a managed server's last refresh. A spare gets no messages, and has no
+/// other sign of a leader.
+#[derive(Clone, Debug, Default)]
+pub struct LeaderList(Arc<Mutex<Option<MemberRoles>>>);
+
+impl LeaderList {
+    /// Stores the leader's answer; `None` if no leader was reached.
+    pub fn set(&self, members: Option<impl Iterator<Item = (NodeId, Role)>>) {
+        *lock(&self.0) = members.map(Iterator::collect);
+    }
+}
+
+impl StatsSource {
+    /// Checks that the node works, with or without its cluster.
+    ///
+    /// # Errors
+    /// The reason why it needs a restart.
+    pub fn check_live(&self) -> Result<(), String> {
+        available(self.ask().as_ref()).map(drop)
+    }
+
+    /// Checks that the node does its part for the cluster.
+    ///
+    /// # Errors
+    /// The reason why it does not.
+    pub fn check_ready(&self) -> Result<(), String> {
+        self.ready_by(self.ask().as_ref())
+    }
+
+    pub(super) fn ready_by(&self, report: Option<&StatsReport>) -> Result<(), String> {
+        let listed = lock(&self.meters.leader_list.0);
+        available(report)?.readiness.check(listed.as_ref()).map_err(str::to_owned)
+    }
+}
+
+fn available(report: Option<&StatsReport>) -> Result<&StatsReport, String> {
+    let report = report.ok_or("it does not answer")?;
+    report.stats.unavailable.clone().map_or(Ok(report), Err)
+}
