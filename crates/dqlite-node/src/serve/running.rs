@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use anyhow::Context;
 use dqlite_wire::tls::now;
+use dqlite_wire::{Cluster, Role};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use sd_notify::NotifyState;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::directory::{REMOVED, Removed};
+use super::directory::{Member, REMOVED, Removed};
 use super::network::accept;
-use super::{FirstStart, Inside, Network, Plan, STANDBYS, Start, VOTERS, cluster, report};
-use crate::files;
+use super::notify::{READY, STOPPING, notify};
+use super::{FirstStart, Inside, Network, Plan, Start, cluster, log, report};
 use crate::library::{self, Server};
-use crate::stdio::print_error;
+use crate::{files, tls};
 
 /// How often the library is asked whether it still serves.
 const CHECK: Duration = Duration::from_secs(2);
@@ -50,8 +50,9 @@ impl ExpiryWatch {
     }
 }
 
-pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
+pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     allow_many_connections();
+    adopt_targets(&mut plan);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("dqlite-network")
@@ -67,7 +68,7 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
             let accept = accept(listener, Arc::clone(identity), name);
             runtime.spawn(async move {
                 if let Err(error) = accept.await {
-                    print_error(format_args!("dqlite-node: no connections are accepted: {error}"));
+                    log::error(format_args!("no connections are accepted: {error}"));
                 }
             });
         }
@@ -82,16 +83,17 @@ pub fn run(plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     };
     // Not before: the directory may be that of a node that runs.
     let kept = plan.settings.keep(&plan.directory).inspect_err(|error| {
-        print_error(format_args!(
-            "dqlite-node: the options are not saved yet, so the next start needs them again: {error:#}"
+        log::warn(format_args!(
+            "the options are not saved yet, so the next start needs them again: {error:#}"
         ));
     });
     let signals = signals(&runtime)?;
     // Not before: whoever waits for this may send a signal at once.
-    print_error(format_args!("dqlite-node: node {id} serves at {}", plan.address));
-    notify(&[NotifyState::Ready]);
+    log::notice(format_args!("node {id} serves at {}", plan.address));
+    notify(READY);
     let ended = serve(&plan, &mut server, &signals, kept.is_ok());
-    notify(&[NotifyState::Stopping]);
+    notify(STOPPING);
+    log::info("the node stops");
     // Before the end, which may not come: the process then ends with this status, too.
     let status = ended.as_ref().map_or_else(report, |()| 0);
     end(&plan, server, &network, &runtime, &signals, status);
@@ -105,6 +107,21 @@ fn allow_many_connections() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses, fewer clients can connect at a time.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
+/// Gives a node that is new to this program its cluster's numbers of voters and stand-bys.
+fn adopt_targets(plan: &mut Plan) {
+    let policy = &mut plan.settings.policy;
+    if let Start::TakeOver(_, members) = &plan.start {
+        let roles = [Role::Voter, Role::StandBy, Role::Spare];
+        let role = |member: &Member| roles.get(usize::try_from(member.role).ok()?).copied();
+        policy.adopt_roles(&members.iter().filter_map(role).collect::<Vec<_>>());
+    } else if matches!(plan.start, Start::Join)
+        && let Err(error) =
+            policy.adopt_from(&Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join))
+    {
+        log::warn(format_args!("the cluster's --voters and --standbys are not known: {error}"));
+    }
 }
 
 /// Where the library is to listen: a socket of its own, or the address itself.
@@ -137,7 +154,8 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
         Inside::Abstract(name) => server.set_addresses(&plan.address, &format!("@{name}"))?,
         Inside::Tcp(_) => server.set_addresses(&plan.address, &plan.bind)?,
     }
-    server.set_role_targets(VOTERS, STANDBYS)?;
+    let (voters, standbys) = plan.settings.policy.counts();
+    server.set_role_targets(voters.try_into()?, standbys.try_into()?)?;
     match &plan.start {
         Start::NewCluster => server.found_cluster()?,
         Start::Join | Start::Again => server.join(&plan.settings.join)?,
@@ -168,13 +186,6 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
     Ok((server, id))
 }
 
-fn notify(states: &[NotifyState<'_>]) {
-    // Without a service manager there is nobody to tell.
-    if let Err(error) = sd_notify::notify(states) {
-        print_error(format_args!("dqlite-node: the service manager was not notified: {error}"));
-    }
-}
-
 /// Reports each SIGTERM and SIGINT.
 fn signals(runtime: &Runtime) -> anyhow::Result<Receiver<()>> {
     let (report, signals) = channel();
@@ -201,9 +212,7 @@ fn serve(plan: &Plan, server: &mut Server, signals: &Receiver<()>, mut kept: boo
         if let Some(identity) = &plan.identity
             && expiry.is_due(identity.current().expires, now())
         {
-            print_error(format_args!(
-                "dqlite-node: the certificate expires within a month: renew it (dqlite-node certificate)"
-            ));
+            log::warn("the certificate expires within a month: renew it (dqlite-node certificate)");
         }
     }
     Ok(())
@@ -219,7 +228,7 @@ fn removed(plan: &Plan) -> Removed {
     let path = plan.directory.join(REMOVED);
     if let Err(error) = files::replace(&path, format!("{text}\n").as_bytes(), 0o600) {
         // The exit status says so to the service manager.
-        print_error(format_args!("dqlite-node: {error:#}: do not start the node again"));
+        log::error(format_args!("{error:#}: do not start the node again"));
     }
     Removed(text)
 }
@@ -239,11 +248,12 @@ fn end(
     let (closing, others) =
         (Arc::clone(network), hand_over && runtime.block_on(cluster::others_answer(network, &plan.address)));
     let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
-        // Voters only: then leadership has moved, and the library says that nobody takes the vote.
+        // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
         let _ = others.then(|| server.hand_over());
         closing.close();
-        if let Err(error) = server.stop() {
-            print_error(format_args!("dqlite-node: {error}"));
+        match server.stop() {
+            Ok(()) => log::info("the node has stopped"),
+            Err(error) => log::error(error),
         }
         drop(done);
     });
@@ -259,7 +269,7 @@ fn end(
             library::exit_now(AT_ONCE);
         }
     }
-    print_error(format_args!("dqlite-node: the node did not stop in time, the process exits anyway"));
+    log::warn("the node did not stop in time, the process exits anyway");
     library::exit_now(status.into());
 }
 

@@ -1,0 +1,77 @@
+//! The node's log on the standard error: the level and format of the library's lines, and the program's own lines.
+
+use std::env;
+use std::fmt::Display;
+use std::sync::OnceLock;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use crate::library;
+use crate::stdio::print_error;
+
+/// The least severe lines that are logged.
+static LEVEL: OnceLock<Level> = OnceLock::new();
+
+/// The severity of a line. The number is that of `LIBDQLITE_TRACE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Level {
+    Trace = 0,
+    Debug = 1,
+    Info = 2,
+    #[value(alias = "warning")]
+    #[serde(alias = "warning")]
+    Warn = 3,
+    Error = 4,
+}
+
+/// Sets the level. Without one, `LIBDQLITE_TRACE` has its usual effect. Call this before there are threads.
+pub fn configure(given: Option<Level>) {
+    let level = *LEVEL.get_or_init(|| given.unwrap_or(Level::Info));
+    let traced = ["LIBDQLITE_TRACE", "LIBCOWSQL_TRACE"].iter().any(|name| env::var_os(name).is_some());
+    if is_journal() {
+        library::set_default("LIBDQLITE_LOG_FORMAT", "journal");
+    }
+    if given.is_some() || !traced {
+        library::set_variable("LIBDQLITE_TRACE", &(level as u8).to_string());
+        library::set_default("LIBDQLITE_LOG_FORMAT", "plain");
+    }
+}
+
+/// Whether the standard error leads to journald. A process may have inherited the variable without the stream.
+fn is_journal() -> bool {
+    let stream = rustix::fs::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    stream.is_ok_and(|stream| env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
+/// Logs a line at every level, because scripts wait for it.
+pub fn notice(text: impl Display) {
+    write(5, text);
+}
+
+pub fn info(text: impl Display) {
+    if is_logged(Level::Info) {
+        write(6, text);
+    }
+}
+
+pub fn warn(text: impl Display) {
+    if is_logged(Level::Warn) {
+        write(4, text);
+    }
+}
+
+pub fn error(text: impl Display) {
+    write(3, text);
+}
+
+fn is_logged(level: Level) -> bool {
+    LEVEL.get().is_none_or(|least| level >= *least)
+}
+
+/// `priority` is that of syslog.
+fn write(priority: u8, text: impl Display) {
+    let prefix = if is_journal() { format!("<{priority}>") } else { String::new() };
+    print_error(format_args!("{prefix}dqlite-node: {text}"));
+}
