@@ -117,7 +117,8 @@ impl LeaderMonitor {
     ) -> Option<Result<String, String>> {
         if let Some(leader) = view.leader {
             (self.missing_since, self.next) = (None, None);
-            if self.last_logged == Some((view.term, leader)) {
+            // A new node hears its leader before it gets the members.
+            if self.last_logged == Some((view.term, leader)) || view.configuration.servers.is_empty() {
                 return None;
             }
             self.last_logged = Some((view.term, leader));
@@ -214,6 +215,7 @@ mod tests {
         let line = poll_line(&mut leader_monitor, &servers, 2, 1).unwrap().unwrap();
         assert_eq!(line, "term 4: node 2 at host2:9000 leads 3 voters, this one is a voter");
         assert_eq!(poll_line(&mut leader_monitor, &servers, 2, 100), None);
+        assert_eq!(poll_line(&mut leader_monitor, &configuration(&[]), 3, 100), None, "not without members");
         assert!(poll_line(&mut leader_monitor, &servers, 3, 101).unwrap().is_ok());
         assert_eq!(leader_monitor.poll_timeout(), None);
     }
