@@ -11,6 +11,7 @@ use super::recover::{self, LastEntry};
 use super::restore::{self, DatabaseFile};
 use crate::base::NodeId;
 use crate::disk::DirectoryLock;
+use crate::runtime::metrics::health::LeaderList;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::listener::Listener;
 use crate::runtime::settings::Settings;
@@ -73,6 +74,7 @@ impl Node {
             }
             Ok(settings)
         });
+        options.failure_domain = settings.as_ref().map_or(0, |settings| settings.failure_domain);
         match settings {
             Ok(settings) => options.settings = settings,
             Err(text) => invalid = invalid.or(Some(text)),
@@ -211,6 +213,12 @@ impl Node {
             log::info!("node {}: nothing more to hand over: {text}", self.options.id);
             AdminError::silent(Code::Error)
         })
+    }
+
+    /// Takes the leader's list of members, for the health checks of a running node.
+    #[must_use]
+    pub fn leader_list(&self) -> LeaderList {
+        self.running("leader list").map(RunningNode::leader_list).unwrap_or_default()
     }
 
     /// Checks that the node still serves. Blocks for a moment.

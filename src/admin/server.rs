@@ -171,6 +171,7 @@ impl ManagedServer {
             .and_then(|()| self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()))
             .and_then(|(client, members)| {
                 let mut cluster = Cluster::new(self.directory.clone(), describe.clone(), client, members);
+                cluster.share_list(node.leader_list());
                 match cluster.save() {
                     // The old list leads to the cluster, too, and the next refresh tries again.
                     Err(text) if has_list => log::info!("the list of servers was not written: {text}"),
@@ -200,7 +201,9 @@ impl ManagedServer {
     pub fn start_logged(&mut self) -> Result<(), String> {
         // Errors before the node is created must be logged as well.
         logging::install_from_environment();
-        self.start().inspect_err(|text| log::warn!("server '{}': {text}", self.directory.display()))
+        self.start().inspect_err(|text| {
+            logging::log_refusal(format_args!("server '{}': {text}", self.directory.display()));
+        })
     }
 
     /// Identity of a server that was never started.

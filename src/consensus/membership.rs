@@ -140,11 +140,11 @@ pub fn remove(current: &Configuration, id: NodeId) -> Result<Configuration, Chan
 /// # Errors
 /// [`ChangeError::BadId`] when `wanted` is not another voter; [`ChangeError::NotFound`] when there is none at
 /// all.
-pub fn transfer_target(
+pub fn transfer_target<K: Ord>(
     current: &Configuration,
     me: NodeId,
     wanted: NodeId,
-    stored: impl Fn(NodeId) -> Index,
+    stored: impl Fn(NodeId) -> K,
 ) -> Result<NodeId, ChangeError> {
     let mut others = current.voters().map(|server| server.id).filter(|&id| id != me);
     if wanted == NodeId(0) {

@@ -202,7 +202,9 @@ impl Consensus {
                 Err(ChangeError::InProgress)
             };
         }
-        let target = transfer_target(self.configuration(), self.config.id, wanted, |id| self.stored_by(id))?;
+        // In an idle cluster a voter that is down has all entries, too.
+        let rank = |id| (self.is_up(id), self.stored_by(id));
+        let target = transfer_target(self.configuration(), self.config.id, wanted, rank)?;
         self.may_propose()?;
         let until = self.now.after(self.config.election_timeout);
         let releases_until = Some(self.now.after(self.config.heartbeat));
@@ -217,9 +219,7 @@ impl Consensus {
     pub(super) fn advance_transfer(&mut self) {
         let Some(Transfer { target, releases_until: Some(until), .. }) = self.transfer else { return };
         // A voter that is down would make a majority that gives no votes.
-        let heard = |id| self.leadership.as_ref()?.known_peer(id)?.heard;
-        let is_up = |id| heard(id).is_some_and(|at| self.now.since(at) < 2 * self.config.heartbeat);
-        let is_free = |id| self.peers.is_free(id) && is_up(id);
+        let is_free = |id| self.peers.is_free(id) && self.is_up(id);
         if self.config.reads == Reads::Quorum
             || self.now >= until
             || (is_free(target) && self.is_majority(is_free))
@@ -229,6 +229,12 @@ impl Consensus {
                 self.call("transfer", |raw| raw.transfer_leader(target.0));
             }
         }
+    }
+
+    /// Whether the peer has answered this leader a moment ago.
+    fn is_up(&self, id: NodeId) -> bool {
+        let heard = self.leadership.as_ref().and_then(|it| it.known_peer(id)?.heard);
+        heard.is_some_and(|at| self.now.since(at) < 2 * self.config.heartbeat)
     }
 
     /// Checks whether a transfer has ended: another node leads, or the time is over.

@@ -19,6 +19,7 @@ use super::event_loop::{self, EventLoop, LISTEN, LoopHandle, Message, Phase, Pol
 use super::handover::Handover;
 use super::load::{self, LoadedNode, StartOptions};
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
+use super::metrics::health::LeaderList;
 use super::metrics::server::Registration;
 use super::metrics::{Meters, StatsReport, StatsSource};
 use super::net::Acceptor;
@@ -139,8 +140,8 @@ pub struct RunningNode {
     /// Registration with the metrics endpoint; dropping it ends the node's part there.
     registration: Mutex<Option<Box<Registration>>>,
     describe: DescribeClient,
-    id: NodeId,
     election_timeout: Duration,
+    keeps_vote: bool,
     /// The log writer, the thread that prepares segments, and that of the page file. The latter two end when all
     /// their senders are dropped.
     disk: Mutex<Vec<JoinHandle<()>>>,
@@ -202,6 +203,7 @@ impl RunningNode {
         if options.role_management {
             let targets = Targets { voters: options.target_voters, standbys: options.target_standbys };
             core.enable_role_management(targets, clock.now());
+            core.set_role_grace(options.settings.role_grace);
         }
         let writer_config = WriterConfig { block_size: options.block_size, ..WriterConfig::default() };
         let writer = DirectoryWriter::new(directory.metered(&meters.log), writer_state, writer_config);
@@ -287,8 +289,8 @@ impl RunningNode {
             handle,
             dials,
             describe,
-            id: options.id,
             election_timeout: options.election_timeout,
+            keeps_vote: !options.settings.role_grace.is_zero(),
             source,
             registration,
             disk: Mutex::new(disk_threads.into_handles()),
@@ -328,6 +330,12 @@ impl RunningNode {
         lock(&self.registration).as_ref()?.address()
     }
 
+    /// Takes the leader's list of members, for health checks.
+    #[must_use]
+    pub fn leader_list(&self) -> LeaderList {
+        self.source.meters.leader_list.clone()
+    }
+
     /// Sets the numbers of voters and stand-bys that role management aims at.
     pub fn set_role_targets(&self, voters: i32, standbys: i32) {
         self.handle.mailbox.post(Message::RoleTargets(Targets { voters, standbys }));
@@ -339,7 +347,8 @@ impl RunningNode {
     /// No other node can take over leadership, or none the vote.
     pub fn hand_over(&self) -> Result<(), String> {
         let (handle, describe) = (self.handle.clone(), self.describe.clone());
-        let handovers = Handover { handle, describe, id: self.id, election_timeout: self.election_timeout };
+        let (id, election_timeout, keeps_vote) = (self.source.id, self.election_timeout, self.keeps_vote);
+        let handovers = Handover { handle, describe, id, election_timeout, keeps_vote };
         let (report, result) = bounded(1);
         // The program's connect function is never called on a thread of the program.
         let started = threads::start("dqlite-leave", move || {

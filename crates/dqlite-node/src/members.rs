@@ -1,5 +1,7 @@
 //! Changes of the cluster: which servers belong to it, and who leads.
 
+mod quorum;
+
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
@@ -52,6 +54,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
             node.address
         );
     }
+    quorum::check_removal(&options.cluster.cluster()?, &servers, node)?;
     if leader.address() == node.address {
         // Its clients would wait for an election otherwise.
         changed(leader.transfer(0), "let another node lead first")?;

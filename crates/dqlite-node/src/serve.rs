@@ -7,9 +7,12 @@ mod app_files;
 mod cluster;
 pub mod directory;
 mod early_exit;
+mod log;
 mod names;
 mod network;
+mod notify;
 mod peers;
+mod policy;
 mod running;
 pub mod settings;
 
@@ -29,10 +32,6 @@ use crate::{addresses, environment, library};
 use directory::{Content, FirstStart, Removed};
 use network::{Inside, Network};
 use settings::{KEPT, Settings, Sources};
-
-/// What go-dqlite's `app` package aims at.
-const VOTERS: i32 = 3;
-const STANDBYS: i32 = 3;
 
 /// The exit status of a node that was removed: the service manager must not start it again.
 const NOT_AGAIN: u8 = 3;
@@ -77,13 +76,14 @@ struct Plan {
 
 /// Says why the program fails, and returns its exit status.
 pub fn report(error: &anyhow::Error) -> u8 {
-    print_error(format_args!("dqlite-node: {error:#}"));
+    log::error(format_args!("{error:#}"));
     if error.is::<Removed>() { NOT_AGAIN } else { 1 }
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     network::renewal::survive_hangups()?;
     let plan = Plan::new(options)?;
+    plan.settings.policy.apply()?;
     library::set_default("LIBDQLITE_SERVER_REFRESH_MS", "5000");
     if let Some(metrics) = &plan.settings.metrics {
         let metrics = if metrics == "off" { "" } else { metrics };

@@ -12,6 +12,7 @@ use crate::admin::server_files::{NODE_STORE, encode_store, replace};
 use crate::base::{NodeId, Role};
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 use crate::runtime::cluster::describe::{DescribeClient, Known};
+use crate::runtime::metrics::health::LeaderList;
 use crate::runtime::os::threads::{self, DIAL_TIMEOUT};
 
 /// Delay before the next request to a leader that is busy with another change.
@@ -78,6 +79,7 @@ pub struct Cluster {
     members: Vec<Member>,
     /// Whether the file has this list.
     saved: bool,
+    shared: LeaderList,
 }
 
 impl Cluster {
@@ -88,7 +90,17 @@ impl Cluster {
         client: Option<Client>,
         members: Vec<Member>,
     ) -> Self {
-        Self { directory, describe, client, members, saved: false }
+        Self { directory, describe, client, members, saved: false, shared: LeaderList::default() }
+    }
+
+    /// Keeps `list` up to date from now on.
+    pub fn share_list(&mut self, list: LeaderList) {
+        self.shared = list;
+    }
+
+    /// There is a client only if the last attempt has reached the leader.
+    fn publish(&self) {
+        self.shared.set(self.client.as_ref().map(|_| self.members.iter().map(|it| (it.id, it.role))));
     }
 
     /// Writes the list of servers to its file, unless it is there.
@@ -180,6 +192,7 @@ impl Refresh {
         let thread = threads::start("dqlite-refresh", move || {
             let (mut missed, mut wanted) = (0, targets);
             loop {
+                cluster.publish();
                 match wanted.map(|targets| cluster.claim_role(own, targets)) {
                     Some(Err(text)) => log::info!("server {own} waits for a role: {text}"),
                     Some(Ok(())) | None => wanted = None,

@@ -64,6 +64,7 @@ impl Core {
         ];
         let in_contact: Vec<String> = self.consensus.in_contact().map(|id| id.to_string()).collect();
         items.push(("in_contact", in_contact.join(",")));
+        items.extend(self.report_targets());
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
         items.extend(space.free.map(|free| ("free_bytes", free.to_string())));
         let Expiry { certificate, ca, renew_by } = self.expiry;

@@ -58,7 +58,7 @@ pub struct Settings {
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure: Option<bool>,
-    /// The HTTP address for /metrics (Prometheus) and /readyz, or off. Choose a local address
+    /// The HTTP address for /metrics (Prometheus), /readyz and /livez, or off. Choose a local address
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics: Option<String>,
@@ -82,6 +82,9 @@ pub struct Settings {
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub defensive: Option<bool>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub policy: super::policy::Options,
 }
 
 /// How a leader confirms reads.
@@ -129,6 +132,7 @@ impl Settings {
             Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
+        let text = if text.starts_with(HEAD) { super::policy::uncomment(&text) } else { text };
         Self::parse(&text).with_context(|| path.display().to_string())
     }
 
@@ -193,6 +197,7 @@ impl Settings {
             memory: self.memory.or(other.memory),
             reads: self.reads.or(other.reads),
             defensive: self.defensive.or(other.defensive),
+            policy: self.policy.or(other.policy),
         }
     }
 
@@ -210,7 +215,8 @@ impl Settings {
         // A member needs them no more, `join` has them, and earlier releases refuse this key, too.
         kept.peers.clear();
         kept.tls.make_absolute()?;
-        let text = format!("{HEAD}{}{}", kept.origins.comments(), toml::to_string(&kept)?);
+        let policy = std::mem::take(&mut kept.policy).kept_lines()?;
+        let text = format!("{HEAD}{}{}{policy}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
         if text_file::read(&path).is_ok_and(|before| before == text) {
             return Ok(());
