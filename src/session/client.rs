@@ -199,13 +199,6 @@ impl Client {
         ))
     }
 
-    fn pages(&mut self, body: &[u8]) -> Result<Next, Failure> {
-        self.statements(0_u64)?;
-        let request = decode_pages(body)?;
-        self.rights.check_pages(&request)?;
-        Next::other(SessionEvent::Sql(Sql::Pages(request)))
-    }
-
     fn prepare(&mut self, schema: Schema, db: u64, sql: &[u8]) -> Result<Next, Failure> {
         let stmt = self.statements(db)?.next_id().ok_or_else(too_many_statements)?;
         let event = SessionEvent::Sql(Sql::Prepare { schema, stmt, sql: copied(sql)? });
@@ -218,7 +211,9 @@ impl Client {
         decode: fn(&[u8]) -> Result<PagesRequest, Failure>,
     ) -> Result<Next, Failure> {
         self.statements(0_u64)?;
-        Next::other(SessionEvent::Sql(Sql::Pages(decode(body)?)))
+        let request = decode(body)?;
+        self.rights.check_pages(&request)?;
+        Next::other(SessionEvent::Sql(Sql::Pages(request)))
     }
 
     /// The statements of database `db`; only number 0 exists.
