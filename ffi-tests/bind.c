@@ -22,7 +22,7 @@ static const struct {
     {"[::1:0", 1, NULL},
     {"[::1]x:0", 1, NULL},
     {"[]:0", 1, NULL},
-    {"no-such-host.invalid:1", 1, NULL},
+    {"no..such.host:1", 1, NULL},
     {"localhost:http", 1, NULL},
     {"127.0.0.1:http", 1, NULL},
     {"127.0.0.1:0x50", 1, NULL},

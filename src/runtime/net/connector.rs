@@ -140,7 +140,7 @@ mod tests {
     fn the_default_answers_16_to_whatever_it_cannot_reach() {
         let refused = Err(ConnectError::Refused(NO_CONNECTION));
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        for address in [free.as_str(), "localhost:1", "no-such-host.invalid:1", "@name", ""] {
+        for address in [free.as_str(), "localhost:1", "no..such.host:1", "@name", ""] {
             assert_eq!(Connector::default().connect(address).map(drop), refused, "{address}");
         }
     }
