@@ -3,27 +3,26 @@
 //! Invariants: SQLite writes only with the write lock. The change counter that it is shown never names two contents,
 //! and grows when the version in hand is not the one that it saw last.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+mod exclusive;
+mod header;
+mod locks;
+mod pragmas;
 
-use dqlite_wire::Access;
+use std::collections::BTreeMap;
 
 use crate::cookie::{COOKIE, Cookie};
-use crate::link::Link;
-use crate::trouble::{Trouble, code};
+use crate::link::{Link, Probe};
+use crate::trouble::{self, Trouble, code};
 use crate::version::Version;
-
-/// How long one try waits for the write lock. Then the program's busy handler is asked.
-const TRY: Duration = Duration::from_millis(50);
+use exclusive::Exclusive;
+use header::{COUNTERS, number, present};
+pub use pragmas::Answer;
 
 /// The largest transaction, in bytes: leaders close the connection of a longer request.
 const COMMIT_BYTES_MAX: usize = 1 << 30;
 
 /// The place of the locks in an SQLite file: nothing is stored in the page that has it.
 const LOCK_BYTE: u32 = 1 << 30;
-
-/// The change counter in page 1, and its copy that says for which one the header is valid.
-const COUNTERS: [usize; 2] = [24, 92];
 
 /// SQLite's lock levels, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +36,8 @@ pub enum Lock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     Read,
+    /// It is the first read of an explicit transaction, which may write later.
+    Deferred,
     Write {
         /// It commits by itself, and returns no row before that.
         shows_no_row: bool,
@@ -50,6 +51,9 @@ pub trait Program {
 
     /// Asks its busy handler whether to go on waiting; false if it has none.
     fn busy(&mut self) -> bool;
+
+    /// Tells whether a statement is running, until the write lock is given up.
+    fn probe(&self) -> Probe;
 }
 
 /// Pages that the transaction has written.
@@ -78,6 +82,17 @@ pub struct MainFile {
     has_handler: bool,
     /// A failure that SQLite had no way to report: the next transaction fails with it.
     unreported: Option<Trouble>,
+    /// The last failure that SQLite was told, and whether it ended the open transaction: later ones follow from it.
+    failure: (String, bool),
+    is_read_only: bool,
+    /// SQLite takes no locks: `immutable=1` or `nolock=1`.
+    is_lockless: bool,
+    /// Whether the link watches the write transaction.
+    is_watched: bool,
+    /// The journal mode that is only answered; `None` for one that SQLite really has.
+    journal_mode: Option<&'static str>,
+    /// With `PRAGMA locking_mode=EXCLUSIVE`.
+    exclusive: Option<Exclusive>,
 }
 
 impl MainFile {
@@ -85,6 +100,7 @@ impl MainFile {
     pub fn new(link: Link) -> Self {
         let page_size = link.version().map_or(4096, |version| version.page_size);
         Self {
+            is_read_only: link.target().is_read_only,
             link: Some(link),
             page_size,
             lock: Lock::None,
@@ -97,6 +113,27 @@ impl MainFile {
             last: None,
             has_handler: false,
             unreported: None,
+            failure: (String::new(), false),
+            is_lockless: false,
+            is_watched: false,
+            journal_mode: Some("wal"),
+            exclusive: None,
+        }
+    }
+
+    /// SQLite will take no locks on this file.
+    pub fn set_lockless(&mut self) {
+        self.is_lockless = true;
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// SQLite is told of a failure: `PRAGMA dqlite_status` has its reason.
+    pub fn note_failure(&mut self, trouble: &Trouble) {
+        if !self.failure.1 {
+            self.failure = (trouble.text.clone(), trouble.code & 0xff != code::BUSY);
         }
     }
 
@@ -109,104 +146,23 @@ impl MainFile {
         self.writes.as_ref().map_or_else(below, |writes| writes.n_pages)
     }
 
-    pub fn size(&self) -> u64 {
-        u64::from(self.n_pages()) * u64::from(self.page_size)
-    }
-
-    // -- Locks ---------------------------------------------------------------------------------------------------------
-
-    pub fn lock(&mut self, level: Lock, program: &mut dyn Program) -> Result<(), Trouble> {
-        if self.lock == Lock::None && level > Lock::None {
-            self.unreported.take().map_or(Ok(()), Err)?;
-            let access = match program.intent() {
-                Intent::Read => Access::Read,
-                Intent::Write { shows_no_row } => Access::Write { shows_no_row },
-            };
-            if access != Access::Read || !self.link()?.is_fresh() {
-                self.begin(access, program)?;
-            }
-            self.writer = access != Access::Read;
-            self.lock = Lock::Shared;
-            let version = self.link()?.version();
-            if version.is_some_and(|version| version.page_size != self.page_size) {
-                return Err(Trouble::new(code::IOERR, "the database has another page size now: reopen it"));
-            }
-            self.check_cookie();
-            let id = version.map(|version| version.id);
-            if self.seen != id {
-                (self.seen, self.counter) = (id, self.counter.wrapping_add(1));
-            }
-        }
-        if level >= Lock::Reserved && !self.writer {
-            self.begin(Access::Upgrade, program)?;
-            self.writer = true;
-        }
-        self.lock = self.lock.max(level);
-        Ok(())
-    }
-
-    /// The version in hand, with the number of the connection that it came on.
-    fn origin(&self) -> Option<(u64, Version)> {
-        let link = self.link.as_ref()?;
-        Some((link.counts.connects, link.version()?))
-    }
-
-    /// A transaction begins. Only on one connection to a leader does a schema cookie stand for one schema.
-    fn check_cookie(&mut self) {
-        let Some((connection, version)) = self.origin() else { return };
-        if let Some((before, last)) = self.last.replace((connection, version))
-            && before != connection
-            && version.has_content_of(&last) != Some(true)
-        {
-            self.cookie.doubt();
-        }
-    }
-
-    /// Begins a transaction on the leader. SQLite asks a busy handler between its tries by itself; for a program
-    /// without one this waits.
-    fn begin(&mut self, access: Access, program: &mut dyn Program) -> Result<(), Trouble> {
-        let since = Instant::now();
-        loop {
-            let link = self.link()?;
-            let wait = link.target().wait;
-            match link.begin(access, TRY) {
-                Err(trouble) if trouble.code == code::BUSY => {
-                    self.has_handler |= program.busy();
-                    if self.has_handler || since.elapsed() >= wait {
-                        return Err(trouble);
-                    }
-                }
-                outcome => return outcome,
-            }
-        }
-    }
-
-    pub fn unlock(&mut self, level: Lock) {
-        if level <= Lock::Shared {
-            (self.writes, self.ignores_writes) = (None, false);
-            // SQLite has rolled back, most likely since a constraint failed, and will say just that.
-            if let Err(trouble) = self.end_write() {
-                let text = format!("the last statement failed on a version that is lost: {}", trouble.text);
-                self.unreported = Some(Trouble::new(code::IOERR, text));
-            }
-        }
-        self.lock = self.lock.min(level);
-        if self.lock == Lock::None
-            && let Some(link) = &mut self.link
-        {
-            link.release();
-        }
-    }
-
-    /// Ends a transaction that has changed nothing. Fails if what it found is lost.
-    pub fn end_write(&mut self) -> Result<(), Trouble> {
-        if std::mem::take(&mut self.writer) { self.link()?.end() } else { Ok(()) }
+    pub fn size(&mut self) -> Result<u64, Trouble> {
+        self.lock_unasked(Lock::Shared)?;
+        Ok(u64::from(self.n_pages()) * u64::from(self.page_size))
     }
 
     // -- Reading and writing -------------------------------------------------------------------------------------------
 
     /// Fills `out` from `offset` on. Returns whether all of it lies within the file; the rest is zeros.
     pub fn read(&mut self, offset: u64, out: &mut [u8]) -> Result<bool, Trouble> {
+        self.link()?.note_use();
+        // Without locks, only the check of its cache shows that SQLite begins a transaction.
+        if self.is_lockless && (offset, out.len()) == header::CACHE_CHECK {
+            self.unlock(Lock::None);
+        }
+        if (offset, out.len()) != header::READ_AT_OPEN {
+            self.lock_unasked(Lock::Shared)?;
+        }
         // SQLite asks for the lock to write after it has read page 1 alone: this statement writes another database.
         if self.lock == Lock::Shared && offset >= u64::from(self.page_size) {
             self.end_write()?;
@@ -276,10 +232,17 @@ impl MainFile {
         if self.ignores_writes {
             return Ok(());
         }
+        self.link()?.note_use();
+        self.lock_unasked(Lock::Reserved)?;
+        if !self.writer {
+            let text = "a write without the write lock: an attached stub cannot have locking_mode=EXCLUSIVE of a local \
+                        main database";
+            return Err(Trouble::new(code::IOERR, text));
+        }
         let (page, within) = self.locate(offset);
         let size = self.page_size as usize;
-        let (Some(page), true, true) = (page, self.writer, within + bytes.len() <= size) else {
-            return Err(Trouble::new(code::IOERR, "a write of one page within a write transaction expected"));
+        let (Some(page), true) = (page, within + bytes.len() <= size) else {
+            return Err(Trouble::new(code::IOERR, "a write within one page expected"));
         };
         let image = if bytes.len() == size {
             Box::from(bytes)
@@ -338,6 +301,14 @@ impl MainFile {
 
     /// SQLite has written all pages of a transaction, or of its rollback.
     pub fn commit(&mut self, program: &dyn Program) -> Result<(), Trouble> {
+        let committed = self.commit_writes(program);
+        if self.is_lockless && committed.is_ok() && self.writer {
+            self.unlock(Lock::Shared);
+        }
+        committed
+    }
+
+    fn commit_writes(&mut self, program: &dyn Program) -> Result<(), Trouble> {
         // Fails the rollback, so that SQLite drops its cache: with several databases, that may still have the new pages.
         if self.ignores_writes {
             return Err(Trouble::new(code::IOERR, "a rollback after the commit"));
@@ -349,12 +320,9 @@ impl MainFile {
         if counter == self.counter {
             return Ok(());
         }
-        let size = first
-            .get(16..18)
-            .map_or(0, |bytes| bytes.iter().fold(0, |size, byte| size << 8 | u32::from(*byte)));
-        if size != self.page_size & 0xffff && (size, self.page_size) != (1, 65536) {
-            let text =
-                format!("the page size of a database in a cluster is {} and cannot change", self.page_size);
+        if let Err(text) = header::check_layout(first, self.page_size) {
+            // SQLite has only "disk I/O error" for it, and no retry helps.
+            trouble::print(&text);
             return Err(Trouble::new(code::IOERR, text));
         }
         // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.
@@ -368,12 +336,14 @@ impl MainFile {
         pages.entry(1).and_modify(|first| self.cookie.store(first));
         // The leader ends the transaction, whatever comes of it.
         (self.writer, self.ignores_writes) = (false, true);
+        self.unwatch();
         // The counter stands for these pages, also if they are never committed.
         (self.counter, self.seen) = (counter, None);
         if let Err(trouble) = self.link()?.commit(n_pages, pages) {
             // After a COMMIT that finds the database locked, SQLite keeps the transaction open, and the program may
             // repeat the COMMIT. But this transaction is lost.
-            let repeats = trouble.code & 0xff == code::BUSY && program.intent() == Intent::Read;
+            let repeats =
+                trouble.code & 0xff == code::BUSY && !matches!(program.intent(), Intent::Write { .. });
             let code = if repeats { code::ABORT_ROLLBACK } else { trouble.code };
             return Err(Trouble { code, ..trouble });
         }
@@ -386,7 +356,7 @@ impl MainFile {
     }
 
     /// Facts for `PRAGMA dqlite_status`.
-    pub fn status(&self) -> String {
+    fn status(&self) -> String {
         let Some(link) = &self.link else { return String::new() };
         let counts = link.counts;
         let mut text = format!(
@@ -398,9 +368,10 @@ impl MainFile {
             counts.reads,
             counts.commits
         );
-        if !link.trouble.is_empty() {
+        let reason = if self.failure.0.is_empty() { &link.trouble } else { &self.failure.0 };
+        if !reason.is_empty() {
             text.push_str("; last error: ");
-            text.push_str(&link.trouble);
+            text.push_str(reason);
         }
         text
     }
@@ -415,29 +386,9 @@ impl Drop for MainFile {
     }
 }
 
-fn number(image: &[u8], at: usize) -> u32 {
-    let bytes = image.get(at..at + 4).and_then(|bytes| bytes.try_into().ok());
-    bytes.map_or(0, u32::from_be_bytes)
-}
-
 fn copy(from: &[u8], to: &mut [u8]) {
     to.fill(0);
     to.iter_mut().zip(from).for_each(|(to, from)| *to = *from);
-}
-
-/// Shows the header of page 1 as SQLite expects it here: with a rollback journal, and with the connection's own change
-/// counter and schema cookie. `part` begins at `at` of the page.
-fn present(counter: u32, cookie: u32, at: usize, part: &mut [u8]) {
-    let mut put = |place: usize, bytes: &[u8]| {
-        for (place, byte) in (place..).zip(bytes) {
-            if let Some(to) = place.checked_sub(at).and_then(|place| part.get_mut(place)) {
-                *to = *byte;
-            }
-        }
-    };
-    put(18, &[1, 1]);
-    put(COOKIE.start, &cookie.to_be_bytes());
-    COUNTERS.iter().for_each(|place| put(*place, &counter.to_be_bytes()));
 }
 
 #[cfg(test)]

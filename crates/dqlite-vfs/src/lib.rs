@@ -4,11 +4,11 @@
 //! for a database of the cluster: SQLite runs here, over pages that the leader serves, and a commit sends the changed
 //! pages to it. All other files go to the VFS that was there before.
 //!
-//! From the bottom up: `certificate` is for clusters with TLS, `target` reads stubs, `cache` keeps pages of one
-//! `version`, `link` is a connection to the leader with its cache, `file` the main file of one SQLite connection,
-//! `cookie` the number of its schema, `journal` a rollback journal in memory, `names` tells to which files such
-//! journals belong. They are safe code.
-//! `sqlite`, `vfs` and `preload` are the C side.
+//! From the bottom up: `certificate` is for clusters with TLS, `stub` and `target` read stubs, `marker` remembers where
+//! they were, `cache` keeps pages of one `version`, `read_ahead` chooses those to fetch, `link` is a connection to the
+//! leader with its cache, `file` the main file of one SQLite connection, `cookie` the number of its schema, `journal` a
+//! rollback journal in memory, `names` tells to which files such journals belong. They are safe code.
+//! `process`, `sqlite`, `vfs` and `preload` are the C side.
 
 mod cache;
 mod certificate;
@@ -18,9 +18,13 @@ mod divert;
 mod file;
 mod journal;
 mod link;
+mod marker;
 mod names;
 mod preload;
+mod process;
+mod read_ahead;
 mod sqlite;
+mod stub;
 mod target;
 mod trouble;
 mod uptime;

@@ -5,25 +5,30 @@
 //! told when a transaction is over, unless the next one may begin without asking it.
 
 mod commit;
+mod connect;
+mod early;
+mod idle;
+mod line;
 
 use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, Cluster, Connection, Error, PageSet, code as server_code};
+use dqlite_wire::{Access, Cluster, Connection, Error, PageSet};
 
 use crate::cache::Cache;
+use crate::read_ahead::{Limits, ReadAhead};
 use crate::target::Target;
 use crate::trouble::{Trouble, code};
 use crate::uptime::Uptime;
 use crate::version::Version;
+use connect::is_another_leaders;
+use early::Forecast;
+use line::Line;
+pub use line::Probe;
 
-/// How long to look for a leader: several elections.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The pause before a server is asked again that leads and does not serve yet.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The access of a statement that commits by itself, and shows no row before that.
+const HIDDEN: Access = Access::Write { shows_no_row: true };
 
 /// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
 const TRY_AGAIN: Duration = Duration::from_secs(2);
@@ -31,24 +36,8 @@ const TRY_AGAIN: Duration = Duration::from_secs(2);
 /// Images that come along with the start of a transaction.
 const BEGIN_IMAGES: u64 = 16;
 
-/// Pages that are asked for at once, at most.
-const WINDOW_MAX: u32 = 64;
-
 /// Pages that one link keeps, in KiB, unless `DQLITE_CACHE_KIB` says otherwise.
 const CACHE_KIB: usize = 64 << 10;
-
-/// Links that a process keeps for later connections.
-const IDLE_MAX: usize = 16;
-
-static IDLE: Mutex<Vec<Link>> = Mutex::new(Vec::new());
-
-/// The idle links of this process. Copies that it got when it was forked are closed here: while one is open, the leader
-/// does not notice that the other process has ended.
-fn idle() -> MutexGuard<'static, Vec<Link>> {
-    let mut idle = IDLE.lock().unwrap_or_else(PoisonError::into_inner);
-    idle.retain(Link::is_own);
-    idle
-}
 
 /// Counts the commits of this process: it always sees its own writes.
 static COMMITS: AtomicU64 = AtomicU64::new(0);
@@ -67,13 +56,24 @@ pub struct Counts {
     pub commits: u64,
 }
 
+/// What a transaction finds on the next leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resumed {
+    /// Its version: it goes on.
+    Same,
+    /// Another program has written since.
+    Overtaken,
+    /// A version whose relation to its own is not known.
+    Lost,
+}
+
 /// A connection to the leader, with pages of one version.
 pub struct Link {
     target: Target,
+    /// One of the two names that the target may stand for.
+    database: String,
     cluster: Cluster,
-    /// The process that made the connection. After a fork, the child must not use it.
-    pid: u32,
-    connection: Option<Connection>,
+    line: Line,
     version: Option<Version>,
     /// How the current transaction began. All but reads have the write lock.
     access: Access,
@@ -84,8 +84,8 @@ pub struct Link {
     /// When the version was known to be the newest one that is committed, and `COMMITS` at that time.
     validated: Option<(Uptime, u64)>,
     cache: Cache,
-    /// The page behind the last ones that were asked for, and how many those were.
-    ahead: (u32, u32),
+    read_ahead: ReadAhead,
+    forecast: Forecast,
     pub counts: Counts,
     /// The last failure, in words.
     pub trouble: String,
@@ -95,20 +95,14 @@ impl Link {
     /// A link of this process to the target: one that is idle, or a new one. It has page 1, whose header SQLite reads
     /// before it begins a transaction.
     pub fn open(target: &Target) -> Result<Self, Trouble> {
-        let idle = Self::take_from(&mut idle(), target);
-        let mut link = idle.map_or_else(|| Self::new(target, std::process::id()), Ok)?;
+        let idle = Self::take_from(&mut idle::links(), target);
+        let mut link = idle.map_or_else(|| Self::choose_database(target), Ok)?;
         if link.cache.get(1).is_none() {
             link.forget();
             link.begin(Access::Read, Duration::ZERO)?;
             link.release();
         }
         Ok(link)
-    }
-
-    /// The idle link to the target that was closed last: older ones may have given up their pages.
-    fn take_from(idle: &mut Vec<Self>, target: &Target) -> Option<Self> {
-        let at = idle.iter().rposition(|link| link.target == *target)?;
-        Some(idle.remove(at))
     }
 
     /// A link of the process `pid`, without a connection.
@@ -119,46 +113,24 @@ impl Link {
         Ok(Self {
             target: target.clone(),
             cluster: Cluster::new(connector, &target.servers),
-            pid,
-            connection: None,
+            database: target.database.clone(),
+            line: Line::new(pid),
             version: None,
             access: Access::Read,
             can_release: false,
             is_pinned: false,
             validated: None,
             cache: Cache::new(kib.unwrap_or(CACHE_KIB).saturating_mul(1 << 10)),
-            ahead: (0, 1),
+            read_ahead: ReadAhead::default(),
+            forecast: Forecast::default(),
             counts: Counts::default(),
             trouble: String::new(),
         })
     }
 
-    /// Keeps the link for a later connection of this process.
-    pub fn close(self) {
-        let mut idle = idle();
-        if self.connection.is_some() && self.is_own() {
-            Self { trouble: String::new(), ..self }.keep_in(&mut idle);
-        }
-    }
-
-    /// Adds the link. All idle ones together keep as many pages as one that is open: the oldest give theirs up.
-    fn keep_in(self, idle: &mut Vec<Self>) {
-        let mut room = self.cache.bytes_max();
-        if idle.len() == IDLE_MAX {
-            idle.remove(0);
-        }
-        idle.push(self);
-        for link in idle.iter_mut().rev() {
-            match room.checked_sub(link.cache.bytes()) {
-                Some(rest) => room = rest,
-                None => link.forget(),
-            }
-        }
-    }
-
     /// Whether this process may use the connection: not one that was forked since.
     pub fn is_own(&self) -> bool {
-        self.pid == std::process::id()
+        self.line.is_own()
     }
 
     pub fn target(&self) -> &Target {
@@ -174,7 +146,25 @@ impl Link {
     }
 
     pub fn leader(&self) -> &str {
-        self.connection.as_ref().map_or("none", Connection::address)
+        self.line.address().unwrap_or("none")
+    }
+
+    pub fn database(&self) -> &str {
+        &self.database
+    }
+
+    fn is_connected(&self) -> bool {
+        self.line.address().is_some()
+    }
+
+    /// Keeps the leader from taking the transaction for an idle one while the probe shows work. `None` ends that.
+    pub fn watch(&self, probe: Option<Probe>) {
+        self.line.watch(probe);
+    }
+
+    /// SQLite reads or writes a page: that is work too.
+    pub fn note_use(&self) {
+        self.line.note_use();
     }
 
     /// Fails in a process that was forked since: the connection belongs to the parent.
@@ -182,7 +172,8 @@ impl Link {
         if self.is_own() {
             return Ok(());
         }
-        Err(self.failed(Trouble::new(code::IOERR, "the process was forked: reopen the database")))
+        let text = "the process was forked within this transaction: begin it again";
+        Err(self.failed(Trouble::new(code::IOERR, text)))
     }
 
     /// Whether the version in hand may be read without asking the leader.
@@ -190,16 +181,36 @@ impl Link {
         let stale = self.target.stale;
         !stale.is_zero()
             && self.is_own()
-            && self.connection.is_some()
+            && self.is_connected()
             && self.version.is_some()
             && self.validated.is_some_and(|(at, commits)| {
                 at.elapsed() < stale && commits == COMMITS.load(Ordering::Acquire)
             })
     }
 
-    /// Begins a transaction. A leader that was lost since the last one is replaced.
+    /// Begins a transaction. A leader that was lost since the last one is replaced, and so is the connection of a parent
+    /// process.
     pub fn begin(&mut self, access: Access, wait: Duration) -> Result<(), Trouble> {
-        self.begin_by(access, wait, || Instant::now() + LEADER_TIMEOUT)
+        if access != Access::Upgrade && !self.is_own() {
+            (self.line, self.forecast) = (Line::new(std::process::id()), Forecast::default());
+            self.drop_connection();
+        }
+        if self.begin_early(access) {
+            return Ok(());
+        }
+        let (asked, before, limit) =
+            (Instant::now(), self.version.map(|version| version.id), self.target.connect);
+        let begun = self.begin_by(access, wait, || Instant::now() + limit);
+        match &begun {
+            Ok(()) => {
+                self.forecast.handle_begin(access, asked, before == self.version.map(|version| version.id))
+            }
+            Err(trouble) if access == Access::Upgrade && trouble.code & 0xff == code::BUSY => {
+                self.forecast.handle_conflict(Instant::now());
+            }
+            Err(_) => {}
+        }
+        begun
     }
 
     /// As [`Link::begin`]. The deadline to find a leader is asked for once there is none: noticing that the machine of the
@@ -217,18 +228,28 @@ impl Link {
             return Err(self.lost());
         }
         loop {
-            if self.connection.is_none() {
+            if !self.is_connected() {
                 if access == Access::Upgrade {
-                    return if self.begin_again(base, true)? { Ok(()) } else { Err(self.lost()) };
+                    return match self.begin_again(base, true)? {
+                        Resumed::Same => Ok(()),
+                        // As it would have on the last leader.
+                        Resumed::Overtaken => {
+                            let text =
+                                "another program has written since the transaction began: begin it again";
+                            Err(self.failed(Trouble::new(code::BUSY_SNAPSHOT, text)))
+                        }
+                        Resumed::Lost => Err(self.lost()),
+                    };
                 }
                 self.connect(*deadline)?;
             }
             let (known, releases) = (self.version.map(|version| version.id), self.releases());
-            let Some(connection) = &mut self.connection else { continue };
             let asked = now();
             self.counts.begins += 1;
             self.is_pinned = true;
-            match connection.begin_pages(access, known, wait, BEGIN_IMAGES, releases) {
+            let answer =
+                self.line.ask(|leader| leader.begin_pages(access, known, wait, BEGIN_IMAGES, releases));
+            match answer.ok_or_else(|| self.lost())? {
                 Ok(set) => {
                     self.take(&set);
                     self.access = access;
@@ -246,18 +267,19 @@ impl Link {
         }
     }
 
-    /// Begins a transaction anew that was lost with its leader. False: another program may have written since `base`, so
-    /// that it cannot go on.
-    fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<bool, Trouble> {
-        let Some(base) = base.filter(Version::is_committed) else { return Ok(false) };
+    /// Begins a transaction anew that was lost with its leader.
+    fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<Resumed, Trouble> {
+        let Some(base) = base.filter(Version::is_committed) else { return Ok(Resumed::Lost) };
         let access = if writes { Access::Write { shows_no_row: false } } else { Access::Read };
         self.begin(access, TRY_AGAIN)?;
-        let is_same = self.version.is_some_and(|version| version.is_same_as(&base));
-        if !is_same {
-            self.end()?;
-            self.forget();
-        }
-        Ok(is_same)
+        let resumed = match self.version {
+            Some(version) if version.is_same_as(&base) => return Ok(Resumed::Same),
+            Some(version) if version.was_changed_after(&base) => Resumed::Overtaken,
+            _ => Resumed::Lost,
+        };
+        self.end()?;
+        self.forget();
+        Ok(resumed)
     }
 
     /// The image of a page of the version in hand.
@@ -276,25 +298,27 @@ impl Link {
         self.check_own()?;
         let (base, writes) = (self.version, self.access != Access::Read);
         match self.ask_for(page) {
-            Err(_) if self.connection.is_none() && self.begin_again(base, writes).unwrap_or(false) => {
+            Err(_) if !self.is_connected() && self.begin_again(base, writes) == Ok(Resumed::Same) => {
                 self.ask_for(page)
             }
             done => done,
         }
     }
 
-    /// Asks for a page, and for those behind it while they are asked for in order.
+    /// Asks for a page, and for those that are likely to be read next.
     fn ask_for(&mut self, page: u32) -> Result<(), Trouble> {
         let Some(version) = self.version else { return Err(self.lost()) };
-        let (expected, window) = self.ahead;
-        let window = if page == expected { (window * 2).min(WINDOW_MAX) } else { 1 };
-        let end = page.saturating_add(window).min(version.n_pages.saturating_add(1));
-        self.ahead = (end, window);
-        let pages: Vec<u32> = (page..end).filter(|page| self.cache.get(*page).is_none()).collect();
-        let Some(connection) = &mut self.connection else { return Err(self.lost()) };
+        let page_size = version.page_size as usize;
+        let capacity = self.cache.bytes_max() / page_size;
+        let room = capacity.saturating_sub(self.cache.bytes() / page_size);
+        let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
+        let is_wanted =
+            |other: &u32| *other != page && *other <= version.n_pages && self.cache.get(*other).is_none();
+        let pages: Vec<u32> = std::iter::once(page).chain(ahead.filter(is_wanted)).collect();
         self.counts.reads += 1;
         self.is_pinned = true;
-        match connection.read_pages(&pages) {
+        let answer = self.line.ask(|leader| leader.read_pages(&pages));
+        match answer.ok_or_else(|| self.lost())? {
             Ok(set) => {
                 self.keep(&set);
                 Ok(())
@@ -311,21 +335,19 @@ impl Link {
 
     /// Whether the version in hand may never be committed: nothing that depends on it may be shown before the end.
     pub fn is_hidden(&self) -> bool {
-        self.access == Access::Write { shows_no_row: true }
+        self.access == HIDDEN
     }
 
     /// Gives the write lock back. Fails if the version was hidden until now, and is lost.
     pub fn end(&mut self) -> Result<(), Trouble> {
         let (hidden, base) = (self.is_hidden(), self.version);
         self.access = Access::Read;
-        let is_own = self.is_own();
         // Whoever lost the connection has reported that.
-        let Some(connection) = self.connection.as_mut().filter(|_| is_own) else { return Ok(()) };
-        let Err(error) = connection.end_pages() else { return Ok(()) };
+        let Some(Err(error)) = self.line.ask(Connection::end_pages) else { return Ok(()) };
         // The server ends the transaction of a connection that is closed.
         self.drop_connection();
         let trouble = self.failed(error.into());
-        if !hidden || self.begin_again(base, false)? { Ok(()) } else { Err(trouble) }
+        if !hidden || self.begin_again(base, false)? == Resumed::Same { Ok(()) } else { Err(trouble) }
     }
 
     /// Whether the leader is told of the end of each transaction. With `stale`, the next one may need the same version.
@@ -335,11 +357,14 @@ impl Link {
 
     /// No transaction is open: the leader need not keep the version in hand. This takes no round trip.
     pub fn release(&mut self) {
+        if self.line.claim_reserved() {
+            let _nothing_was_hidden = self.end();
+        }
         if std::mem::take(&mut self.is_pinned)
             && self.can_release
             && self.releases()
-            && self.is_own()
-            && self.connection.as_mut().is_some_and(|connection| connection.release_pages().is_err())
+            && !self.line.awaits_next()
+            && matches!(self.line.ask(Connection::release_pages), Some(Err(_)))
         {
             self.drop_connection();
         }
@@ -349,7 +374,7 @@ impl Link {
     fn take(&mut self, set: &PageSet) {
         match &set.changed {
             Some(changed) => changed.iter().for_each(|page| self.cache.remove(*page)),
-            None => self.cache.clear(),
+            None => self.clear_cache(),
         }
         if self.version.is_some_and(|old| set.n_pages < old.n_pages) {
             self.cache.truncate(set.n_pages);
@@ -369,11 +394,17 @@ impl Link {
     /// Forgets the version, and so its pages.
     fn forget(&mut self) {
         (self.version, self.validated) = (None, None);
+        self.clear_cache();
+    }
+
+    fn clear_cache(&mut self) {
         self.cache.clear();
+        self.read_ahead = ReadAhead::default();
     }
 
     fn drop_connection(&mut self) {
-        (self.connection, self.can_release) = (None, false);
+        self.line.set(None);
+        self.can_release = false;
         self.forget();
     }
 
@@ -388,56 +419,6 @@ impl Link {
         trouble.text.clone_into(&mut self.trouble);
         trouble
     }
-
-    /// Finds the leader and opens the database there.
-    fn connect(&mut self, deadline: Instant) -> Result<(), Trouble> {
-        self.forget();
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let opened = self.cluster.leader(left).and_then(|leader| open(leader, &self.target.database));
-            match opened {
-                Ok(connection) => {
-                    self.connection = Some(connection);
-                    self.counts.connects += 1;
-                    return Ok(());
-                }
-                // It has ceased to lead since.
-                Err(error)
-                    if is_another_leaders(&error)
-                        && !error.is_refusal_for_good()
-                        && Instant::now() + PAUSE < deadline =>
-                {
-                    std::thread::sleep(PAUSE);
-                }
-                Err(error) => return Err(self.failed(error.into())),
-            }
-        }
-    }
-}
-
-/// Whether another server leads now, or this one cannot be reached.
-fn is_another_leaders(error: &Error) -> bool {
-    match error {
-        Error::Io { .. } => true,
-        // 12: the database was closed with the end of the leadership.
-        Error::Refused { code, .. } => {
-            matches!(*code, server_code::NOT_LEADER | server_code::LEADERSHIP_LOST | 12)
-        }
-        _ => false,
-    }
-}
-
-/// Opens the database on the leader.
-fn open(mut leader: Connection, database: &str) -> Result<Connection, Error> {
-    if !leader.has_extensions()? {
-        let text = format!(
-            "the leader at {} is a server of the C library, which serves no pages to programs",
-            leader.address()
-        );
-        return Err(Error::Invalid(text));
-    }
-    leader.open(database)?;
-    Ok(leader)
 }
 
 #[cfg(test)]

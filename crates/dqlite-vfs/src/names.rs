@@ -4,14 +4,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// One for each connection; those of closed ones are dead.
-static OPEN: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
+static OPEN: Mutex<Vec<Weak<[u8]>>> = Mutex::new(Vec::new());
 
-fn names() -> MutexGuard<'static, Vec<Weak<str>>> {
+fn names() -> MutexGuard<'static, Vec<Weak<[u8]>>> {
     OPEN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Notes that a main file is open, for as long as the result lives.
-pub fn note(name: &str) -> Arc<str> {
+pub fn note(name: &[u8]) -> Arc<[u8]> {
     let name = Arc::from(name);
     let mut names = names();
     names.retain(|name| name.strong_count() > 0);
@@ -20,13 +20,13 @@ pub fn note(name: &str) -> Arc<str> {
 }
 
 /// Whether a main file of this name is open.
-pub fn is_open(name: &str) -> bool {
+pub fn is_open(name: &[u8]) -> bool {
     names().iter().filter_map(Weak::upgrade).any(|open| *open == *name)
 }
 
 /// Whether this is the name of a journal of an open main file.
-pub fn is_journal(name: &str) -> bool {
-    ["-journal", "-wal"].iter().any(|suffix| name.strip_suffix(suffix).is_some_and(is_open))
+pub fn is_journal(name: &[u8]) -> bool {
+    ["-journal", "-wal"].iter().any(|suffix| name.strip_suffix(suffix.as_bytes()).is_some_and(is_open))
 }
 
 #[cfg(test)]
@@ -35,12 +35,12 @@ mod tests {
 
     #[test]
     fn a_name_is_known_until_its_last_connection_is_closed() {
-        let first = note("/a");
-        let second = note("/a");
+        let first = note(b"/a");
+        let second = note(b"/a");
         drop(first);
-        assert!(is_open("/a") && is_journal("/a-journal") && is_journal("/a-wal"));
-        assert!(!is_open("/a-journal") && !is_journal("/a") && !is_journal("/b-journal"));
+        assert!(is_open(b"/a") && is_journal(b"/a-journal") && is_journal(b"/a-wal"));
+        assert!(!is_open(b"/a-journal") && !is_journal(b"/a") && !is_journal(b"/b-journal"));
         drop(second);
-        assert!(!is_open("/a") && !is_journal("/a-journal"));
+        assert!(!is_open(b"/a") && !is_journal(b"/a-journal"));
     }
 }

@@ -2,6 +2,13 @@
 //! extension, at once.
 #![expect(unsafe_code, reason = "functions of the program's SQLite are found by their names")]
 
+#[cfg(all(
+    target_env = "gnu",
+    target_pointer_width = "64",
+    any(target_arch = "x86_64", target_arch = "aarch64")
+))]
+mod dlsym;
+
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::mem::{MaybeUninit, transmute};
 use std::path::Path;
@@ -13,8 +20,6 @@ use crate::{sqlite, trouble, vfs};
 
 const LIBRARY: &CStr = c"libsqlite3.so.0";
 
-type Entry =
-    unsafe extern "C" fn(*mut ffi::sqlite3, *mut *mut c_char, *mut ffi::sqlite3_api_routines) -> c_int;
 type OpenV2 = unsafe extern "C" fn(*const c_char, *mut *mut ffi::sqlite3, c_int, *const c_char) -> c_int;
 type Open = unsafe extern "C" fn(*const c_void, *mut *mut ffi::sqlite3) -> c_int;
 
@@ -40,15 +45,25 @@ pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
     }
 }
 
-/// Takes the table that SQLite gives to automatic extensions.
-unsafe extern "C" fn take_table(
-    _db: *mut ffi::sqlite3,
-    _error: *mut *mut c_char,
-    table: *mut ffi::sqlite3_api_routines,
-) -> c_int {
-    // SAFETY: SQLite gives its table, which stays.
-    let _is_first = unsafe { sqlite::set_table(table) };
-    ffi::SQLITE_OK
+/// A function of a library. Unlike this library's `dlsym`, it gives the real ones.
+///
+/// # Safety
+/// `library` is a handle of `dlopen`.
+unsafe fn of_library(library: *mut c_void, name: &CStr) -> *mut c_void {
+    #[cfg(all(
+        target_env = "gnu",
+        target_pointer_width = "64",
+        any(target_arch = "x86_64", target_arch = "aarch64")
+    ))]
+    let find = dlsym::real();
+    #[cfg(not(all(
+        target_env = "gnu",
+        target_pointer_width = "64",
+        any(target_arch = "x86_64", target_arch = "aarch64")
+    )))]
+    let find = libc::dlsym;
+    // SAFETY: by the contract above, and a C string.
+    unsafe { find(library, name.as_ptr()) }
 }
 
 /// A function of the system's SQLite; null if there is none.
@@ -59,7 +74,7 @@ fn of_system(name: &CStr) -> *mut c_void {
         if library.is_null() {
             library = libc::dlopen(LIBRARY.as_ptr(), libc::RTLD_LAZY);
         }
-        if library.is_null() { library } else { libc::dlsym(library, name.as_ptr()) }
+        if library.is_null() { library } else { of_library(library, name) }
     }
 }
 
@@ -87,7 +102,7 @@ fn of_caller(name: &CStr) -> *mut c_void {
         if object.is_null() {
             return object;
         }
-        let found = libc::dlsym(object, name.as_ptr());
+        let found = of_library(object, name);
         libc::dlclose(object);
         found
     }
@@ -115,28 +130,11 @@ fn called(name: &CStr) -> *mut c_void {
 fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let functions = [
-            c"sqlite3_auto_extension",
-            c"sqlite3_cancel_auto_extension",
-            c"sqlite3_open_v2",
-            c"sqlite3_close",
-        ];
-        let [auto, cancel, open, close] = functions.map(of_system);
-        if [auto, cancel, open, close].iter().any(|function| function.is_null()) {
-            return;
-        }
-        // SAFETY: these are the functions of these names, with the types that SQLite documents.
-        unsafe {
-            let auto = transmute::<*mut c_void, unsafe extern "C" fn(Entry) -> c_int>(auto);
-            let cancel = transmute::<*mut c_void, unsafe extern "C" fn(Entry) -> c_int>(cancel);
-            let open = transmute::<*mut c_void, OpenV2>(open);
-            let close = transmute::<*mut c_void, unsafe extern "C" fn(*mut ffi::sqlite3) -> c_int>(close);
-            let mut db = std::ptr::null_mut();
-            auto(take_table);
-            open(c":memory:".as_ptr(), &raw mut db, ffi::SQLITE_OPEN_READWRITE, std::ptr::null());
-            cancel(take_table);
-            close(db);
-        }
+        // SQLite gives its own table only to an extension, and opening a connection for that would run the program's.
+        // SAFETY: these are SQLite's functions, and its library is never closed.
+        let Some(table) = (unsafe { sqlite::table_of(of_system) }) else { return };
+        // SAFETY: the table is never freed.
+        let _is_first = unsafe { sqlite::set_table(Box::into_raw(table)) };
         // In here, so that no other thread opens a stub before the VFS is known.
         vfs::register();
     });

@@ -1,13 +1,14 @@
 //! The program's SQLite, through the table of functions that extensions get.
 #![expect(unsafe_code, reason = "SQLite is called through pointers")]
 
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
 use libsqlite3_sys as ffi;
 
 use crate::file::Intent;
+use crate::link::Probe;
 
 static TABLE: AtomicPtr<ffi::sqlite3_api_routines> = AtomicPtr::new(ptr::null_mut());
 
@@ -29,8 +30,48 @@ fn makes_temporary(text: &[u8]) -> bool {
 /// # Safety
 /// `table` is the one that SQLite gave: it stays as long as the process.
 pub unsafe fn set_table(table: *mut ffi::sqlite3_api_routines) -> bool {
-    let before = TABLE.compare_exchange(ptr::null_mut(), table, Ordering::AcqRel, Ordering::Acquire);
-    before.is_ok() || before == Err(table)
+    if TABLE.compare_exchange(ptr::null_mut(), table, Ordering::AcqRel, Ordering::Acquire).is_ok() {
+        return true;
+    }
+    // One SQLite may have two tables, but has one default VFS.
+    // SAFETY: by the contract above; a null name asks for that VFS.
+    unsafe { (*table).vfs_find.is_some_and(|find| find(ptr::null()) == find_vfs(None)) }
+}
+
+/// A table with the functions that this library calls. `None` if there is no SQLite.
+///
+/// # Safety
+/// `find` gives SQLite's function of a name, or null.
+pub unsafe fn table_of(find: fn(&CStr) -> *mut c_void) -> Option<Box<ffi::sqlite3_api_routines>> {
+    // SAFETY: each field is an optional function.
+    let mut table: Box<ffi::sqlite3_api_routines> = Box::new(unsafe { std::mem::zeroed() });
+    macro_rules! fill {
+        ($($field:ident)*) => {$(
+            let name = CStr::from_bytes_with_nul(concat!("sqlite3_", stringify!($field), "\0").as_bytes()).ok()?;
+            // SAFETY: the field has the type of the function of its name, and null is none.
+            unsafe { (&raw mut table.$field).cast::<*mut c_void>().write(find(name)) };
+        )*};
+    }
+    fill!(vfs_find vfs_register malloc exec errmsg file_control uri_boolean db_mutex mutex_try mutex_leave);
+    fill!(next_stmt stmt_busy stmt_readonly sql get_autocommit column_count);
+    table.vfs_find.is_some().then_some(table)
+}
+
+/// The VFS of this name, or the default one; null if there is none.
+pub fn find_vfs(name: Option<&CStr>) -> *mut ffi::sqlite3_vfs {
+    let find = table().and_then(|table| table.vfs_find);
+    // SAFETY: a C string or null.
+    find.map_or(ptr::null_mut(), |find| unsafe { find(name.map_or(ptr::null(), CStr::as_ptr)) })
+}
+
+/// Whether the URI of a database switches this parameter on.
+///
+/// # Safety
+/// `name` is that of a main file, as SQLite passed it to `xOpen`.
+pub unsafe fn has_parameter(name: ffi::sqlite3_filename, parameter: &CStr) -> bool {
+    let boolean = table().and_then(|table| table.uri_boolean);
+    // SAFETY: by the contract above.
+    boolean.is_some_and(|boolean| unsafe { boolean(name, parameter.as_ptr(), 0) } != 0)
 }
 
 /// The table, once SQLite gave it.
@@ -75,12 +116,136 @@ pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
             }
             statement = next(db, statement);
         }
+        if autocommit(db) == 0 { Intent::Deferred } else { Intent::Read }
     }
-    Intent::Read
+}
+
+/// Tells whether a connection that takes the write lock is within a call of SQLite: then its mutex is held. A connection
+/// without a mutex is known to be, only if its statement commits by itself.
+///
+/// # Safety
+/// As for [`intent`], and the probe is dropped before the connection is closed.
+pub unsafe fn probe(db: *mut ffi::sqlite3) -> Probe {
+    if let Some(&ffi::sqlite3_api_routines {
+        db_mutex: Some(of), mutex_try: Some(enter), mutex_leave: Some(leave), ..
+    }) = table().filter(|_| !db.is_null())
+        // SAFETY: by the contract above.
+        && let mutex = unsafe { of(db) }.expose_provenance()
+        && mutex != 0
+    {
+        return Box::new(move || {
+            let mutex = ptr::with_exposed_provenance_mut(mutex);
+            // SAFETY: the mutex lives as long as its connection, and any thread may try it.
+            unsafe {
+                let is_held = enter(mutex) != ffi::SQLITE_OK;
+                if !is_held {
+                    leave(mutex);
+                }
+                is_held
+            }
+        });
+    }
+    // SAFETY: by the contract above.
+    let commits_by_itself = unsafe { writes_alone(db) };
+    Box::new(move || commits_by_itself)
+}
+
+/// Whether a statement runs that writes outside a transaction and returns no row: SQLite commits before it returns.
+///
+/// # Safety
+/// As for [`intent`].
+unsafe fn writes_alone(db: *mut ffi::sqlite3) -> bool {
+    let Some(ffi::sqlite3_api_routines {
+        next_stmt: Some(next),
+        stmt_busy: Some(is_busy),
+        sql: Some(sql),
+        get_autocommit: Some(autocommit),
+        column_count: Some(columns),
+        ..
+    }) = table().filter(|_| !db.is_null())
+    else {
+        return false;
+    };
+    // SAFETY: as in `intent`.
+    unsafe {
+        let found = |statement: *mut ffi::sqlite3_stmt| Some(statement).filter(|it| !it.is_null());
+        let statements =
+            std::iter::successors(found(next(db, ptr::null_mut())), |last| found(next(db, *last)));
+        // BEGIN IMMEDIATE takes the lock before it ends autocommit.
+        let begins = |text: *const c_char| {
+            text.is_null()
+                || CStr::from_ptr(text).to_bytes().windows(5).any(|word| word.eq_ignore_ascii_case(b"BEGIN"))
+        };
+        let mut running = statements.filter(|it| is_busy(*it) != 0).peekable();
+        autocommit(db) != 0
+            && running.peek().is_some()
+            && running.all(|it| columns(it) == 0 && !begins(sql(it)))
+    }
+}
+
+/// The names of a connection's databases.
+///
+/// # Safety
+/// As for [`intent`], and no file is borrowed: SQLite may call it.
+pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
+    unsafe extern "C" fn add(
+        names: *mut c_void,
+        count: c_int,
+        row: *mut *mut c_char,
+        _: *mut *mut c_char,
+    ) -> c_int {
+        // SAFETY: the list below, and a row of so many texts.
+        unsafe {
+            if count > 1 && !row.add(1).read().is_null() {
+                (*names.cast::<Vec<CString>>()).push(CStr::from_ptr(row.add(1).read()).to_owned());
+            }
+        }
+        ffi::SQLITE_OK
+    }
+    let mut names = Vec::new();
+    if let Some(exec) = table().and_then(|table| table.exec).filter(|_| !db.is_null()) {
+        // SAFETY: by the contract above; the list outlives the call.
+        unsafe {
+            exec(db, c"PRAGMA database_list".as_ptr(), Some(add), (&raw mut names).cast(), ptr::null_mut())
+        };
+    }
+    names
+}
+
+/// Whether `file` is the main file of this database of the connection.
+///
+/// # Safety
+/// As for [`intent`].
+pub unsafe fn has_file(db: *mut ffi::sqlite3, schema: &CStr, file: *mut ffi::sqlite3_file) -> bool {
+    let mut found: *mut ffi::sqlite3_file = ptr::null_mut();
+    if let Some(control) = table().and_then(|table| table.file_control).filter(|_| !db.is_null()) {
+        // SAFETY: by the contract above, and a place for a pointer.
+        unsafe { control(db, schema.as_ptr(), ffi::SQLITE_FCNTL_FILE_POINTER, (&raw mut found).cast()) };
+    }
+    found == file
+}
+
+/// Runs a PRAGMA on one database of a connection. Fails with SQLite's code and text.
+///
+/// # Safety
+/// As for [`schemas`], and `db` is not null.
+pub unsafe fn run_pragma(db: *mut ffi::sqlite3, schema: &CStr, pragma: &str) -> Result<(), (c_int, String)> {
+    let Some(ffi::sqlite3_api_routines { exec: Some(exec), errmsg: Some(message), .. }) = table() else {
+        return Ok(());
+    };
+    let quoted = schema.to_bytes().split(|byte| *byte == b'"').collect::<Vec<_>>().join(&b"\"\""[..]);
+    let sql = [&b"PRAGMA \""[..], &quoted, b"\".", pragma.as_bytes(), b"\0"].concat();
+    // SAFETY: by the contract above, and C strings.
+    unsafe {
+        match exec(db, sql.as_ptr().cast(), None, ptr::null_mut(), ptr::null_mut()) {
+            ffi::SQLITE_OK => Ok(()),
+            code => Err((code, CStr::from_ptr(message(db)).to_string_lossy().into_owned())),
+        }
+    }
 }
 
 /// A copy of the text in memory of SQLite's, which frees it; null without memory.
-pub fn text(text: &str) -> *mut std::ffi::c_char {
+pub fn text(text: &str) -> *mut c_char {
     let Some(ffi::sqlite3_api_routines { malloc: Some(malloc), .. }) = table() else {
         return ptr::null_mut();
     };

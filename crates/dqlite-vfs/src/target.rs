@@ -1,41 +1,49 @@
 //! Targets: which database of which cluster a file stands for.
 //!
 //! `dqlite://SERVER[,SERVER...]/DATABASE`, as the name of a file or as its content. Options may follow, as in a query:
-//! `?stale=MS&wait=MS&cert=FILE&key=FILE&ca=FILE`.
+//! `?stale=MS&wait=MS&connect=MS&mode=ro&cert=FILE&key=FILE&ca=FILE`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use percent_encoding::percent_decode_str;
+
 use crate::certificate::Certificate;
+use crate::stub::{self, SCHEME};
 
-/// How each name of this kind begins.
-pub const SCHEME: &str = "dqlite://";
+/// How long to look for a leader, unless the URL says otherwise: several elections.
+pub const CONNECT: Duration = Duration::from_secs(15);
 
-/// The longest stub: SQLite's files are empty or longer. One of them must not even be opened here: with the close this
-/// process would lose all its locks on it.
-pub const STUB_BYTES_MAX: u64 = 511;
+/// The least time to look for a leader, which lets each server answer once, and the longest that a clock has room for.
+const CONNECT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(1 << 32));
 
 /// A database of a cluster, and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub servers: Vec<String>,
     pub database: String,
+    /// The name as earlier releases read it, without comments and escapes, if that is another one.
+    pub literal: Option<String>,
     /// How old a version may be that is read without asking the leader.
     pub stale: Duration,
     /// How long to wait for the write lock where the program has no busy handler.
     pub wait: Duration,
+    /// How long to look for a leader.
+    pub connect: Duration,
+    pub is_read_only: bool,
     pub certificate: Certificate,
 }
 
 impl Target {
     /// Reads a name or the content of a stub. Files that it names are looked for from `folder` on.
     pub fn parse(text: &str, folder: &Path) -> Result<Self, String> {
-        let expected = |what: &str| format!("dqlite://SERVER:PORT,.../DATABASE expected, {what} in '{text}'");
-        let rest = text.trim().strip_prefix(SCHEME).ok_or_else(|| expected("found something else"))?;
-        let (place, options) = rest.split_once('?').unwrap_or((rest, ""));
-        let (servers, database) = place.rsplit_once('/').ok_or_else(|| expected("no database"))?;
-        let servers: Vec<String> =
-            servers.split(',').filter(|server| !server.is_empty()).map(str::to_owned).collect();
+        let url = stub::url(text)?;
+        let expected = |what: &str| format!("dqlite://SERVER:PORT,.../DATABASE expected, {what} in {url:?}");
+        let rest = url.get(SCHEME.len()..).filter(|_| stub::is_url(url.as_bytes()));
+        let rest = rest.ok_or_else(|| expected("found something else"))?;
+        let (servers, database, options) = split(rest).ok_or_else(|| expected("no database"))?;
+        let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
+        let (servers, database) = (servers.map(str::to_owned).collect::<Vec<_>>(), unescape(database.trim()));
         if servers.is_empty() {
             return Err(expected("no server"));
         }
@@ -44,43 +52,75 @@ impl Target {
         }
         let mut target = Self {
             servers,
-            database: database.to_owned(),
+            literal: literal(text).filter(|literal| *literal != database).map(str::to_owned),
+            database,
             stale: Duration::ZERO,
             wait: Duration::from_secs(10),
+            connect: CONNECT,
+            is_read_only: false,
             certificate: Certificate::default(),
         };
-        for option in options.split('&').filter(|option| !option.is_empty()) {
-            let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            let ms = || {
-                let ms = value.parse().map(Duration::from_millis);
-                ms.map_err(|_| format!("{name}: milliseconds expected, found '{value}' in '{text}'"))
-            };
-            let file = Some(value).filter(|value| !value.is_empty()).map(|value| folder.join(value));
-            match name {
-                "stale" => target.stale = ms()?,
-                "wait" => target.wait = ms()?,
-                "cert" => target.certificate.cert = file,
-                "key" => target.certificate.key = file,
-                "ca" => target.certificate.ca = file,
-                _ => return Err(format!("stale, wait, cert, key or ca expected, found '{option}'")),
-            }
+        for option in options.split('&').map(str::trim).filter(|option| !option.is_empty()) {
+            target.set(option, folder)?;
         }
         Ok(target)
     }
 
-    /// What the file of this name stands for; `None` if it is an ordinary one.
-    pub fn of(name: &str) -> Option<Result<Self, String>> {
-        if name.starts_with(SCHEME) {
-            return Some(Self::parse(name, Path::new("")));
+    fn set(&mut self, option: &str, folder: &Path) -> Result<(), String> {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let expected = |what: &str| format!("{name}: {what} expected, found {value:?}");
+        let ms = |what: &str| value.parse().map(Duration::from_millis).map_err(|_| expected(what));
+        match (name, value) {
+            ("stale", _) => self.stale = ms("milliseconds")?,
+            ("wait", _) => self.wait = ms("milliseconds")?,
+            ("connect", "forever") => self.connect = CONNECT_RANGE.1,
+            ("connect", _) => {
+                self.connect = ms("milliseconds or 'forever'")?.clamp(CONNECT_RANGE.0, CONNECT_RANGE.1);
+            }
+            ("mode", "ro" | "rw") => self.is_read_only = value == "ro",
+            ("mode", _) => return Err(expected("'ro' or 'rw'")),
+            ("cert", _) => self.certificate.cert = file(folder, value),
+            ("key", _) => self.certificate.key = file(folder, value),
+            ("ca", _) => self.certificate.ca = file(folder, value),
+            _ => {
+                let option = option.escape_debug();
+                return Err(format!(
+                    "stale, wait, connect, mode, cert, key or ca expected, found '{option}'"
+                ));
+            }
         }
-        let path = Path::new(name);
-        let found = std::fs::metadata(path).ok()?;
-        if !found.is_file() || !(SCHEME.len() as u64..=STUB_BYTES_MAX).contains(&found.len()) {
-            return None;
-        }
-        let text = std::fs::read(path).ok().filter(|text| text.starts_with(SCHEME.as_bytes()))?;
-        Some(Self::parse(&String::from_utf8_lossy(&text), path.parent().unwrap_or(path)))
+        Ok(())
     }
+}
+
+/// Servers, database and options.
+fn split(rest: &str) -> Option<(&str, &str, &str)> {
+    let (place, options) = rest.split_once('?').unwrap_or((rest, ""));
+    place.rsplit_once('/').map(|(servers, database)| (servers, database, options))
+}
+
+/// The name of the database if nothing is a comment or an escape, unless servers refuse it.
+fn literal(text: &str) -> Option<&str> {
+    let (_, name, _) = split(text.trim().strip_prefix(SCHEME)?)?;
+    let is_refused = name.is_empty()
+        || name == ":memory:"
+        || name.contains('\0')
+        || name.ends_with("-wal")
+        || name.ends_with("-journal")
+        || (name.starts_with("file:") && name.contains('%'));
+    (!is_refused).then_some(name)
+}
+
+/// A text whose escapes make no UTF-8 has none.
+fn unescape(text: &str) -> String {
+    percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), String::from)
+}
+
+/// The file that an option names. One that has a `%` in its name needs no escape.
+fn file(folder: &Path, value: &str) -> Option<PathBuf> {
+    let literal = folder.join(value);
+    let is_literal = value.contains('%') && literal.exists();
+    (!value.is_empty()).then(|| if is_literal { literal } else { folder.join(unescape(value)) })
 }
 
 #[cfg(test)]
@@ -88,7 +128,7 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::time::Duration;
 
-    use super::Target;
+    use super::{CONNECT, CONNECT_RANGE, Target};
 
     fn parse(text: &str) -> Result<Target, String> {
         Target::parse(text, Path::new("/app"))
@@ -100,12 +140,34 @@ mod tests {
             parse("dqlite://10.0.0.1:9001,b:9/app?stale=100&wait=0&cert=1.crt&key=/etc/1.key\n").unwrap();
         assert_eq!((target.servers.len(), target.database.as_str()), (2, "app"));
         assert_eq!((target.stale, target.wait), (Duration::from_millis(100), Duration::ZERO));
+        assert_eq!((target.connect, target.is_read_only), (CONNECT, false));
         let files = [target.certificate.cert, target.certificate.key, target.certificate.ca];
         assert_eq!(
             files,
             ["/app/1.crt", "/etc/1.key", ""]
                 .map(|file| Some(PathBuf::from(file)).filter(|_| !file.is_empty()))
         );
+        let target = parse("DQLite://a:1, b:2/app ?mode=ro&connect=forever&ca=my%20ca # note").unwrap();
+        assert_eq!((target.connect, target.is_read_only), (CONNECT_RANGE.1, true));
+        assert_eq!(target.servers, ["a:1", "b:2"]);
+        assert_eq!(target.certificate.ca, Some("/app/my ca".into()));
+    }
+
+    #[test]
+    fn a_name_that_earlier_releases_read_differently_is_kept() {
+        for (text, database, literal) in [
+            ("dqlite://a/app\n", "app", None),
+            ("dqlite://a/app#1", "app#1", None),
+            ("dqlite://a/100%", "100%", None),
+            ("dqlite://a/%ff", "%ff", None),
+            ("dqlite://a/my%20app", "my app", Some("my%20app")),
+            ("dqlite://a/app #1\n", "app", Some("app #1")),
+            ("dqlite://a/app\n# no-wal", "app", None),
+            ("# note\ndqlite://a/a%2Fb", "a/b", None),
+        ] {
+            let target = parse(text).unwrap();
+            assert_eq!((&*target.database, target.literal.as_deref()), (database, literal), "{text}");
+        }
     }
 
     #[test]
@@ -114,32 +176,15 @@ mod tests {
             ("dqlite://10.0.0.1:9001", "no database"),
             ("dqlite:///app", "no server"),
             ("dqlite://a:1/", "no database"),
+            ("dqlite://a:1/ # app", "no database"),
             ("dqlite://a:1/app?stale=x", "stale: milliseconds expected"),
-            ("dqlite://a:1/app?old=1", "stale, wait, cert, key or ca expected"),
+            ("dqlite://a:1/app?connect=-1", "connect: milliseconds or 'forever' expected"),
+            ("dqlite://a:1/app?mode=r", "mode: 'ro' or 'rw' expected"),
+            ("dqlite://a:1/app?old=1", "stale, wait, connect, mode, cert, key or ca expected"),
             ("http://a", "something else"),
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(missing), "{error}");
         }
-    }
-
-    #[test]
-    fn ordinary_files_and_missing_ones_are_no_stubs() {
-        let path = std::env::temp_dir().join(format!("stub-{}", std::process::id()));
-        let name = path.to_str().unwrap();
-        assert!(Target::of(name).is_none());
-        let long = |bytes| format!("{:b<bytes$}", "dqlite://a/");
-        for (content, stub) in [
-            ("", false),
-            ("dqlite:/", false),
-            ("SQLite format 3\0", false),
-            ("dqlite://a/b", true),
-            (&long(511), true),
-            (&long(512), false),
-        ] {
-            std::fs::write(&path, content).unwrap();
-            assert_eq!(Target::of(name).is_some(), stub, "{content}");
-        }
-        std::fs::remove_file(&path).unwrap();
     }
 }

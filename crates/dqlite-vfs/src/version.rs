@@ -40,6 +40,11 @@ impl Version {
         Some(self.identity?.digest == other.identity?.digest)
     }
 
+    /// Whether a log entry has changed the database that the last leader had not applied.
+    pub fn was_changed_after(&self, last: &Self) -> bool {
+        self.entry > last.applied
+    }
+
     /// Whether a transaction on the last leader's version can go on with this one of the next leader.
     ///
     /// Log entries show that nothing has changed the database since what the last leader had applied, if the next one has

@@ -1,113 +1,121 @@
 //! The VFS: SQLite's calls with raw pointers become calls of safe code here, and panics stop here.
 #![expect(unsafe_code, reason = "SQLite calls these functions with raw pointers")]
 
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::{CStr, OsStr, c_char, c_int};
+use std::os::unix::ffi::OsStrExt;
 use std::panic::catch_unwind;
+use std::path::Path;
 use std::ptr;
-use std::sync::atomic::{AtomicPtr, Ordering};
 
 use libsqlite3_sys as ffi;
 
 use crate::file::MainFile;
 use crate::journal::Journal;
 use crate::link::Link;
-use crate::names;
-use crate::sqlite;
-use crate::target::{SCHEME, STUB_BYTES_MAX, Target};
-use crate::trouble::{self, Trouble};
+use crate::target::Target;
+use crate::trouble;
+use crate::{marker, names, sqlite, stub};
 
+mod below;
 mod methods;
+mod pragma;
 
 use methods::{Busy, File, METHODS, RawFile};
 
 /// The name under which the VFS can be asked for.
 const NAME: &CStr = c"dqlite";
 
-/// The VFS that was the default before; set once.
-static UNDER: AtomicPtr<ffi::sqlite3_vfs> = AtomicPtr::new(ptr::null_mut());
+/// How much of a file that is too long for a stub is searched for a URL.
+const START_BYTES: usize = 4096;
 
 /// Makes the VFS the default one of the program's SQLite. Returns SQLite's code.
 pub fn register() -> c_int {
-    let Some(ffi::sqlite3_api_routines { vfs_find: Some(find), vfs_register: Some(register), .. }) =
-        sqlite::table()
+    let default = sqlite::find_vfs(None);
+    let Some(register) = sqlite::table().and_then(|table| table.vfs_register).filter(|_| !default.is_null())
     else {
         return ffi::SQLITE_ERROR;
     };
-    // SAFETY: a VFS that SQLite knows stays; a null name asks for the default one.
-    let Some(under) = (unsafe { find(ptr::null()).as_ref() }) else { return ffi::SQLITE_ERROR };
-    let raw = ptr::from_ref(under).cast_mut();
-    // SAFETY: a C string.
-    let known = unsafe { find(NAME.as_ptr()) };
-    if !known.is_null() && raw == UNDER.load(Ordering::Acquire) {
+    let known = sqlite::find_vfs(Some(NAME));
+    if !known.is_null() {
         // After `sqlite3_shutdown`, SQLite makes its own VFS the default one again.
         // SAFETY: a VFS that SQLite knows.
-        return unsafe { register(known, 1) };
+        return if default == below::find() { unsafe { register(known, 1) } } else { ffi::SQLITE_OK };
     }
-    if UNDER.compare_exchange(ptr::null_mut(), raw, Ordering::AcqRel, Ordering::Acquire).is_err() {
-        return ffi::SQLITE_OK;
-    }
+    // SAFETY: SQLite has just found it.
+    let Some(wrapper) = (unsafe { below::wrap(default) }) else { return ffi::SQLITE_OK };
     let size = c_int::try_from(size_of::<RawFile>()).unwrap_or(c_int::MAX);
     let vfs = Box::new(ffi::sqlite3_vfs {
-        pNext: ptr::null_mut(),
         zName: NAME.as_ptr(),
-        szOsFile: under.szOsFile.max(size),
+        szOsFile: wrapper.szOsFile.max(size),
         xOpen: Some(open),
         xDelete: Some(delete),
         xAccess: Some(access),
         xFullPathname: Some(full_pathname),
-        ..*under
+        ..wrapper
     });
     // SAFETY: the VFS lives as long as the process.
     unsafe { register(Box::into_raw(vfs), 1) }
 }
 
-fn under() -> Option<&'static ffi::sqlite3_vfs> {
-    // SAFETY: null, or a VFS that SQLite keeps.
-    unsafe { UNDER.load(Ordering::Acquire).as_ref() }
-}
-
-/// Text of a name from SQLite.
+/// The bytes of a name from SQLite: a path need not be UTF-8.
 ///
 /// # Safety
 /// Null or a C string.
-unsafe fn name_of<'a>(name: *const c_char) -> Option<&'a str> {
+unsafe fn name_of<'a>(name: *const c_char) -> Option<&'a [u8]> {
     // SAFETY: by the contract above.
-    (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) }).and_then(|name| name.to_str().ok())
+    (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) }.to_bytes())
 }
 
-fn explain(name: &str, trouble: &Trouble) {
-    // SQLite has no text of its own for this, and nobody could guess the reason.
-    trouble::print(format_args!("{name}: {}", trouble.text));
+fn path_of(name: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(name))
+}
+
+/// SQLite has no text of its own for this, and nobody could guess the reason.
+fn refuse(name: &[u8], reason: &str) -> c_int {
+    trouble::print(format_args!("{}: {reason}", path_of(name).display()));
+    ffi::SQLITE_CANTOPEN
 }
 
 unsafe extern "C" fn open(
-    _vfs: *mut ffi::sqlite3_vfs,
+    vfs: *mut ffi::sqlite3_vfs,
     name: ffi::sqlite3_filename,
     to: *mut ffi::sqlite3_file,
-    flags: c_int,
+    mut flags: c_int,
     out_flags: *mut c_int,
 ) -> c_int {
     // SAFETY: SQLite passes a C string or null.
     let text = unsafe { name_of(name) };
-    let opened = catch_unwind(|| open_ours(text, flags));
-    let file = match opened {
+    let mut file = match catch_unwind(|| open_ours(text, flags)) {
         Ok(None) => {
-            let Some(ffi::sqlite3_vfs { xOpen: Some(open), .. }) = under() else {
-                return ffi::SQLITE_CANTOPEN;
-            };
             // SAFETY: the arguments are SQLite's own; `to` has room for a file of the VFS below.
-            let code = unsafe { open(UNDER.load(Ordering::Acquire), name, to, flags, out_flags) };
+            let code = unsafe { below::open(vfs, name, to, flags, out_flags) };
+            let Some(text) = text.filter(|_| code == ffi::SQLITE_OK && flags & ffi::SQLITE_OPEN_MAIN_DB != 0)
+            else {
+                return code;
+            };
             // SAFETY: that VFS has just opened the file.
-            if code != ffi::SQLITE_OK || flags & ffi::SQLITE_OPEN_MAIN_DB == 0 || !unsafe { close_stub(to) } {
+            if !unsafe { close_stub(path_of(text), to) } {
                 return code;
             }
-            let what = format!("a stub of at most {STUB_BYTES_MAX} bytes expected, found a longer one");
-            explain(text.unwrap_or_default(), &Trouble::new(ffi::SQLITE_CANTOPEN, what));
-            Err(ffi::SQLITE_CANTOPEN)
+            Err(refuse(
+                text,
+                &format!("a stub of at most {} bytes expected, found a longer one", stub::BYTES_MAX),
+            ))
         }
         Ok(Some(file)) => file,
         Err(_) => Err(ffi::SQLITE_CANTOPEN),
     };
+    if let Ok(File::Main { file, .. }) = &mut file {
+        // SAFETY: the name of a main file, as SQLite passed it.
+        if [c"immutable", c"nolock"].iter().any(|parameter| unsafe { sqlite::has_parameter(name, parameter) })
+        {
+            file.set_lockless();
+        }
+        if file.is_read_only() {
+            flags =
+                flags & !(ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_CREATE) | ffi::SQLITE_OPEN_READONLY;
+        }
+    }
     let (raw, code) = match file {
         Ok(file) => {
             let base = ffi::sqlite3_file { pMethods: &METHODS };
@@ -131,8 +139,12 @@ unsafe extern "C" fn open(
 ///
 /// # Safety
 /// The VFS below has opened `file`.
-unsafe fn close_stub(file: *mut ffi::sqlite3_file) -> bool {
-    let mut start = [0; SCHEME.len()];
+unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
+    // A database is made of pages: the VFS below, which may be the program's, gets no call about one.
+    if !std::fs::metadata(path).is_ok_and(|found| found.len() > stub::BYTES_MAX && found.len() % 1024 != 0) {
+        return false;
+    }
+    let mut start = vec![0; START_BYTES];
     // SAFETY: the file's own methods, and a buffer of that length. They close a descriptor only when no lock is lost with
     // it.
     unsafe {
@@ -141,39 +153,50 @@ unsafe fn close_stub(file: *mut ffi::sqlite3_file) -> bool {
         else {
             return false;
         };
-        let length = c_int::try_from(start.len()).unwrap_or_default();
-        let whole = read(file, start.as_mut_ptr().cast(), length, 0) == ffi::SQLITE_OK;
-        whole && start == *SCHEME.as_bytes() && close(file) == ffi::SQLITE_OK
+        let code = read(file, start.as_mut_ptr().cast(), c_int::try_from(start.len()).unwrap_or_default(), 0);
+        [ffi::SQLITE_OK, ffi::SQLITE_IOERR_SHORT_READ].contains(&code)
+            && stub::begins_like_one(&start)
+            && close(file) == ffi::SQLITE_OK
     }
 }
 
+/// What a main file stands for; `None` if it is an ordinary one.
+fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
+    let path = path_of(name);
+    if stub::is_url(name) {
+        return Target::parse(&String::from_utf8_lossy(name), Path::new("")).map(Some);
+    }
+    if let Some(content) = stub::read(path) {
+        // Before the cluster is asked: programs take its absence for a damaged file.
+        marker::note_stub(path, &content);
+        return Target::parse(&stub::decode(&content), path.parent().unwrap_or(path)).map(Some);
+    }
+    marker::check_local(path)?;
+    // Its journal would be taken for one of ours.
+    if names::is_open(name) {
+        return Err("the stub that had this name is still in use here: close its database first".to_owned());
+    }
+    Ok(None)
+}
+
 /// Opens the file if it is one of ours.
-fn open_ours(name: Option<&str>, flags: c_int) -> Option<Result<File, c_int>> {
+fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     let name = name?;
     if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
-        let target = match Target::of(name) {
-            // Its journal would be taken for one of ours.
-            None if names::is_open(name) => {
-                Err("the stub that had this name is still in use here: close its database first".to_owned())
-            }
-            found => found?,
-        };
-        let opened =
-            target.map_err(|text| Trouble::new(ffi::SQLITE_CANTOPEN, text)).and_then(|it| Link::open(&it));
+        let target = target_of(name).transpose()?;
+        let opened = target.and_then(|target| Link::open(&target).map_err(|trouble| trouble.text));
         return Some(match opened {
             Ok(link) => Ok(File::Main {
                 file: Box::new(MainFile::new(link)),
                 db: ptr::null_mut(),
                 busy: Busy { function: None, argument: ptr::null_mut() },
+                is_shared: flags & ffi::SQLITE_OPEN_SHAREDCACHE != 0,
                 _name: names::note(name),
             }),
-            Err(trouble) => {
-                explain(name, &trouble);
-                Err(ffi::SQLITE_CANTOPEN)
-            }
+            Err(reason) => Err(refuse(name, &reason)),
         });
     }
-    if flags & ffi::SQLITE_OPEN_SUPER_JOURNAL != 0 && name.starts_with(SCHEME) {
+    if flags & ffi::SQLITE_OPEN_SUPER_JOURNAL != 0 && stub::is_url(name) {
         return Some(Ok(File::SuperJournal));
     }
     // Others are files, also beside a stub: after a crash, ordinary databases of the transaction look for them.
@@ -181,22 +204,19 @@ fn open_ours(name: Option<&str>, flags: c_int) -> Option<Result<File, c_int>> {
         .then(|| Ok(File::Journal(Journal::default())))
 }
 
-unsafe extern "C" fn delete(_vfs: *mut ffi::sqlite3_vfs, name: *const c_char, sync: c_int) -> c_int {
+unsafe extern "C" fn delete(vfs: *mut ffi::sqlite3_vfs, name: *const c_char, sync: c_int) -> c_int {
     // SAFETY: SQLite passes a C string.
     let text = unsafe { name_of(name) }.unwrap_or_default();
     // What lies beside a stub is no journal of it. A failure here would be one of a COMMIT that has succeeded.
-    if text.starts_with(SCHEME) || names::is_journal(text) {
+    if stub::is_url(text) || names::is_journal(text) {
         return ffi::SQLITE_OK;
     }
-    let Some(ffi::sqlite3_vfs { xDelete: Some(delete), .. }) = under() else {
-        return ffi::SQLITE_IOERR_DELETE;
-    };
     // SAFETY: as SQLite called.
-    unsafe { delete(UNDER.load(Ordering::Acquire), name, sync) }
+    unsafe { below::delete(vfs, name, sync) }
 }
 
 unsafe extern "C" fn access(
-    _vfs: *mut ffi::sqlite3_vfs,
+    vfs: *mut ffi::sqlite3_vfs,
     name: *const c_char,
     flags: c_int,
     out: *mut c_int,
@@ -204,26 +224,23 @@ unsafe extern "C" fn access(
     // SAFETY: SQLite passes a C string and a place for the answer.
     let (text, answer) = unsafe { (name_of(name).unwrap_or_default(), out.as_mut()) };
     let Some(answer) = answer else { return ffi::SQLITE_IOERR_ACCESS };
-    if text.starts_with(SCHEME) || names::is_journal(text) {
+    if stub::is_url(text) || names::is_journal(text) {
         *answer = 0;
         return ffi::SQLITE_OK;
     }
-    let Some(ffi::sqlite3_vfs { xAccess: Some(access), .. }) = under() else {
-        return ffi::SQLITE_IOERR_ACCESS;
-    };
     // SAFETY: as SQLite called.
-    unsafe { access(UNDER.load(Ordering::Acquire), name, flags, answer) }
+    unsafe { below::access(vfs, name, flags, answer) }
 }
 
 unsafe extern "C" fn full_pathname(
-    _vfs: *mut ffi::sqlite3_vfs,
+    vfs: *mut ffi::sqlite3_vfs,
     name: *const c_char,
     room: c_int,
     out: *mut c_char,
 ) -> c_int {
     // SAFETY: SQLite passes a C string.
     let text = unsafe { name_of(name) }.unwrap_or_default();
-    if text.starts_with(SCHEME) {
+    if stub::is_url(text) {
         if usize::try_from(room).unwrap_or(0) <= text.len() {
             return ffi::SQLITE_CANTOPEN;
         }
@@ -234,11 +251,9 @@ unsafe extern "C" fn full_pathname(
         }
         return ffi::SQLITE_OK;
     }
-    let Some(ffi::sqlite3_vfs { xFullPathname: Some(full), .. }) = under() else {
-        return ffi::SQLITE_CANTOPEN;
-    };
+    let _must_not_reach_c = catch_unwind(|| marker::note_link(path_of(text)));
     // SAFETY: as SQLite called.
-    unsafe { full(UNDER.load(Ordering::Acquire), name, room, out) }
+    unsafe { below::full_pathname(vfs, name, room, out) }
 }
 
 #[cfg(test)]
@@ -249,13 +264,13 @@ mod tests {
 
     #[test]
     fn the_journal_of_a_stub_is_in_memory_and_a_super_journal_is_a_file() {
-        let main = names::note("/folder/stub");
+        let _open = names::note(b"/folder/stub");
         for (suffix, flags, ours) in [
             ("-journal", ffi::SQLITE_OPEN_MAIN_JOURNAL, true),
             ("-mj0A1B2C912", ffi::SQLITE_OPEN_SUPER_JOURNAL, false),
         ] {
-            let name = format!("{main}{suffix}");
-            assert_eq!(open_ours(Some(&name), flags).is_some(), ours, "{name}");
+            let name = format!("/folder/stub{suffix}");
+            assert_eq!(open_ours(Some(name.as_bytes()), flags).is_some(), ours, "{name}");
         }
     }
 }

@@ -85,6 +85,24 @@ fn numbers(r: &mut Decoder<'_>, count: u32) -> Decoded<Vec<u32>> {
     Ok(numbers)
 }
 
+fn begin(access: Access, known: Option<(u64, u64)>, wait: Duration, images: u64, releases: bool) -> Encoder {
+    let (instance, version) = known.unwrap_or((0, NO_VERSION));
+    let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+    let request = Encoder::new(request::PAGES).u64(BEGIN).u64(instance).u64(version).u64(access.flags());
+    request.u64(wait).u64(images).u64(if releases { RELEASES } else { 0 })
+}
+
+fn commit<'a>(
+    id: CommitId,
+    n_pages: u32,
+    pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
+) -> Encoder {
+    let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
+    let request = Encoder::new(request::PAGES).u64(COMMIT).bytes(&id).u32(n_pages).u32(count);
+    let request = pages.clone().fold(request, |request, (page, _)| request.u32(page)).pad();
+    pages.fold(request, |request, (_, image)| request.bytes(image))
+}
+
 impl Connection {
     /// Begins a transaction. `known`: the version whose pages the program has. `wait`: how long to wait for the
     /// write lock. At most `images` pages are sent along. `releases`: [`Self::release_pages`] follows when the
@@ -97,10 +115,7 @@ impl Connection {
         images: u64,
         releases: bool,
     ) -> Result<PageSet, Error> {
-        let (instance, version) = known.unwrap_or((0, NO_VERSION));
-        let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let request = Encoder::new(request::PAGES).u64(BEGIN).u64(instance).u64(version).u64(access.flags());
-        self.ask_pages(request.u64(wait).u64(images).u64(if releases { RELEASES } else { 0 }))
+        self.ask_pages(begin(access, known, wait, images, releases))
     }
 
     /// Pages of the version that the transaction began with.
@@ -117,10 +132,27 @@ impl Connection {
         n_pages: u32,
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
     ) -> Result<PageSet, Error> {
-        let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
-        let request = Encoder::new(request::PAGES).u64(COMMIT).bytes(&id).u32(n_pages).u32(count);
-        let request = pages.clone().fold(request, |request, (page, _)| request.u32(page)).pad();
-        self.ask_pages(pages.fold(request, |request, (_, image)| request.bytes(image)))
+        self.ask_pages(commit(id, n_pages, pages))
+    }
+
+    /// As [`Self::commit_pages`], and begins the next transaction in the same round trip if the write lock is free.
+    /// After a result or a refusal, [`Self::next_begun`] must be called before any other request.
+    pub fn commit_pages_and_begin<'a>(
+        &mut self,
+        id: CommitId,
+        n_pages: u32,
+        pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
+        next: Access,
+    ) -> Result<PageSet, Error> {
+        self.tell(commit(id, n_pages, pages))?;
+        // Servers answer in order: this reads the answer to the commit.
+        self.ask_pages(begin(next, None, Duration::ZERO, 0, true))
+    }
+
+    /// The version of the transaction that [`Self::commit_pages_and_begin`] began, without changes or images.
+    pub fn next_begun(&mut self) -> Result<PageSet, Error> {
+        let answer = self.receive(answer::PAGES)?;
+        PageSet::decode(answer.body).map_err(|text| self.malformed(text))
     }
 
     /// Gives the write lock back. The answer comes when the version that the transaction began with is committed.

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Intent, Link, Lock, MainFile, Program, Writes, code, number};
+use super::{Intent, Link, Lock, MainFile, Probe, Program, Writes, code, number};
 use crate::link::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
 
 impl Program for Intent {
@@ -12,6 +12,10 @@ impl Program for Intent {
 
     fn busy(&mut self) -> bool {
         false
+    }
+
+    fn probe(&self) -> Probe {
+        Box::new(|| false)
     }
 }
 
@@ -45,8 +49,9 @@ fn sqlite_keeps_no_page_of_a_commit_that_failed() {
     let mut page = [0; 4096];
     file.read(0, &mut page).unwrap();
     let failed = number(&page, 24) + 1;
-    // Page size, change counter and page count.
+    // Page size, reserved bytes, change counter and page count.
     page[16..18].copy_from_slice(&[16, 0]);
+    page[20] = 0;
     page[24..28].copy_from_slice(&failed.to_be_bytes());
     page[28..32].copy_from_slice(&[0, 0, 0, 1]);
     file.write(0, &page).unwrap();

@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use dqlite_wire::{Access, Error};
 
-use super::{COMMITS, LEADER_TIMEOUT, Link, is_another_leaders, now};
+use super::line::Early;
+use super::{COMMITS, HIDDEN, Link, Resumed, is_another_leaders, now};
 use crate::trouble::{Trouble, code};
 use crate::uptime::Uptime;
 use crate::version::Version;
@@ -29,10 +30,21 @@ impl Link {
         };
         let (base, asked) = (self.version, now());
         self.access = Access::Read;
-        let Some(connection) = &mut self.connection else { return Err(self.lost()) };
         let images = pages.iter().map(|(page, image)| (*page, &**image));
-        let error = match connection.commit_pages(id, n_pages, images) {
+        let next = self.expects_next().then_some(HIDDEN);
+        let mut is_next_due = false;
+        let answer = self.line.ask(|leader| {
+            let Some(next) = next else { return leader.commit_pages(id, n_pages, images) };
+            let answer = leader.commit_pages_and_begin(id, n_pages, images, next);
+            is_next_due = matches!(answer, Ok(_) | Err(Error::Refused { .. }));
+            answer
+        });
+        if is_next_due {
+            self.line.keep_early(Early::Next);
+        }
+        let error = match answer.ok_or_else(|| self.lost())? {
             Ok(set) => {
+                self.forecast.handle_commit(Instant::now());
                 self.take(&set);
                 pages.into_iter().for_each(|(page, image)| self.cache.insert(page, image));
                 self.note_commit(asked);
@@ -83,7 +95,7 @@ impl Link {
         error: &Error,
         offers: u32,
     ) -> Result<(), Trouble> {
-        if self.begin_again(base, true)? {
+        if self.begin_again(base, true)? == Resumed::Same {
             return self.offer(n_pages, pages, offers);
         }
         let text = format!("not committed, and another program has written since: {error}");
@@ -95,11 +107,11 @@ impl Link {
     fn is_committed(&mut self, id: [u8; 16], base: Option<Version>) -> Result<bool, Trouble> {
         let (entry, identity) = base.as_ref().map_or((0, None), Version::position);
         self.drop_connection();
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let deadline = Instant::now() + self.target.connect;
         loop {
             self.connect(deadline)?;
-            let Some(connection) = &mut self.connection else { continue };
-            match connection.commit_outcome(id, entry, identity) {
+            let answer = self.line.ask(|leader| leader.commit_outcome(id, entry, identity));
+            match answer.ok_or_else(|| self.lost())? {
                 Ok(committed) => return Ok(committed),
                 Err(again) if is_another_leaders(&again) && Instant::now() < deadline => {
                     self.drop_connection()

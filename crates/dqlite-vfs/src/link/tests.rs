@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use dqlite_wire::Access;
 
 use super::commit::OFFERS_MAX;
-use super::{Cache, IDLE, IDLE_MAX, LEADER_TIMEOUT, Link, Target, Uptime, code};
+use super::idle::{IDLE, IDLE_MAX};
+use super::{Cache, Link, Target, Uptime, code};
 
 fn target(server: &str) -> Target {
     Target::parse(&format!("dqlite://{server}/db"), Path::new("/")).unwrap()
@@ -23,7 +24,7 @@ fn a_forked_process_keeps_its_own_links_and_closes_the_copies() {
     // That of a database that the parent had open.
     Link::new(&target, parent).unwrap().close();
     let idle = IDLE.lock().unwrap();
-    let kept = idle.iter().filter(|link| link.target == target).map(|link| link.pid);
+    let kept = idle.iter().filter(|link| link.target == target).map(|link| link.line.pid);
     assert_eq!(kept.collect::<Vec<_>>(), [own]);
 }
 
@@ -167,6 +168,14 @@ fn a_transaction_goes_on_with_the_next_leader_unless_another_program_has_written
 }
 
 #[test]
+fn a_reader_that_another_program_has_overtaken_on_the_next_leader_is_refused_as_on_the_same() {
+    let (target, _) = leader(|number| Plan { entry: if number == 0 { 7 } else { APPLIED + 1 }, ..PLAN });
+    let mut link = Link::open(&target).unwrap();
+    link.line.set(None);
+    assert_eq!(link.begin(Access::Upgrade, Duration::ZERO).unwrap_err().code, code::BUSY_SNAPSHOT);
+}
+
+#[test]
 fn a_transaction_does_not_go_on_with_a_cluster_that_has_other_pages_at_the_same_entries() {
     // The leader is lost when the transaction reads, begins to write, or commits.
     for (last, digest) in [READ, BEGIN, COMMIT].into_iter().flat_map(|last| [(last, 5), (last, 6)]) {
@@ -215,9 +224,9 @@ fn what_a_write_without_a_change_found_is_true_or_the_write_fails() {
 fn a_forked_process_sends_nothing_on_the_connection_of_its_parent() {
     let (target, _) = leader(|_| PLAN);
     let mut link = Link::open(&target).unwrap();
-    link.pid += 1;
+    link.line.pid += 1;
     let outcomes = [
-        link.begin(Access::Read, Duration::ZERO),
+        link.begin(Access::Upgrade, Duration::ZERO),
         link.page(1).map(drop),
         link.commit(1, BTreeMap::from([(1, vec![7; 4096].into())])),
     ];
@@ -225,7 +234,7 @@ fn a_forked_process_sends_nothing_on_the_connection_of_its_parent() {
         assert!(outcome.unwrap_err().text.contains("forked"));
     }
     link.end().unwrap();
-    assert!(link.connection.is_some(), "{}", link.trouble);
+    assert!(link.is_connected(), "{}", link.trouble);
     assert_eq!((link.counts.begins, link.counts.reads, link.counts.commits), (1, 0, 0));
 }
 
@@ -260,7 +269,7 @@ fn a_transaction_that_a_leader_refuses_since_it_hands_over_is_offered_to_the_nex
 fn the_time_to_find_a_leader_begins_when_the_old_one_is_lost() {
     let (target, lost) = leader(|number| Plan { last: (number == 0).then_some(BEGIN), ..PLAN });
     let mut link = Link::new(&target, std::process::id()).unwrap();
-    let deadline = || Instant::now() + LEADER_TIMEOUT;
+    let deadline = || Instant::now() + target.connect;
     link.connect(deadline()).unwrap();
     let begun = link.begin_by(Access::Read, Duration::ZERO, || {
         assert_eq!(lost.load(Ordering::Relaxed), 1);

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use libsqlite3_sys as ffi;
 
-use super::name_of;
+use super::{name_of, pragma};
 use crate::file::{Intent, Lock, MainFile, Program};
 use crate::journal::Journal;
+use crate::link::Probe;
 use crate::trouble::{self, Trouble};
 use crate::{names, sqlite};
 
@@ -20,8 +21,10 @@ pub enum File {
         file: Box<MainFile>,
         db: *mut *mut ffi::sqlite3,
         busy: Busy,
+        /// Several connections may share the file, and one may be closed while it has a lock.
+        is_shared: bool,
         /// Tells its journals from those of other files, as long as it lives.
-        _name: Arc<str>,
+        _name: Arc<[u8]>,
     },
     Journal(Journal),
     /// The list of journals of one transaction, beside a main database that is named by a URL.
@@ -45,6 +48,17 @@ pub struct RawFile {
 struct Caller {
     db: *mut ffi::sqlite3,
     busy: Busy,
+    is_shared: bool,
+}
+
+impl File {
+    /// A main file, with the connection that calls it.
+    fn main(&mut self) -> Option<(&mut MainFile, Caller)> {
+        let Self::Main { file, db, busy, is_shared, .. } = self else { return None };
+        // SAFETY: SQLite told where the connection stands, which outlives its file.
+        let db = unsafe { db.as_ref() }.copied().unwrap_or(ptr::null_mut());
+        Some((file, Caller { db, busy: *busy, is_shared: *is_shared }))
+    }
 }
 
 impl Program for Caller {
@@ -56,6 +70,11 @@ impl Program for Caller {
     fn busy(&mut self) -> bool {
         // SAFETY: SQLite lends function and argument for as long as the file is open.
         self.busy.function.is_some_and(|function| unsafe { function(self.busy.argument) } != 0)
+    }
+
+    fn probe(&self) -> Probe {
+        // SAFETY: as above. A connection that shares no file closes it before it frees its mutex.
+        unsafe { sqlite::probe(if self.is_shared { ptr::null_mut() } else { self.db }) }
     }
 }
 
@@ -97,8 +116,21 @@ unsafe fn with_file(
     catch_unwind(AssertUnwindSafe(|| body(file))).unwrap_or(failure)
 }
 
-fn code(outcome: Result<(), Trouble>) -> c_int {
-    outcome.map_or_else(|trouble| failed(&trouble), |()| ffi::SQLITE_OK)
+/// Runs `body` on a main file, and returns SQLite's code. The reason of a failure is kept, and printed if `DQLITE_TRACE`
+/// is set.
+fn run(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<c_int, Trouble>) -> c_int {
+    body(file).unwrap_or_else(|trouble| {
+        file.note_failure(&trouble);
+        if std::env::var_os("DQLITE_TRACE").is_some() {
+            trouble::print(format_args!("{}: {}", trouble.code, trouble.text));
+        }
+        trouble.code
+    })
+}
+
+/// As [`run`], for a method without a result.
+fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), Trouble>) -> c_int {
+    run(file, |file| body(file).map(|()| ffi::SQLITE_OK))
 }
 
 fn complete(complete: bool) -> c_int {
@@ -130,7 +162,7 @@ unsafe extern "C" fn read(
     // SAFETY: SQLite gives a buffer of `amount` bytes.
     let out = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
-        File::Main { file, .. } => file.read(offset, out).map_or_else(|trouble| failed(&trouble), complete),
+        File::Main { file, .. } => run(file, |file| file.read(offset, out).map(complete)),
         File::Journal(journal) => complete(journal.read(offset, out)),
         File::SuperJournal => ffi::SQLITE_IOERR_READ,
     };
@@ -150,13 +182,18 @@ unsafe extern "C" fn write(
     // SAFETY: SQLite gives `amount` bytes.
     let bytes = unsafe { std::slice::from_raw_parts(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
-        File::Main { file, .. } => code(file.write(offset, bytes)),
+        File::Main { file, .. } => code(file, |file| file.write(offset, bytes)),
         File::Journal(journal) => match journal.write(offset, bytes) {
             true => ffi::SQLITE_OK,
             false => ffi::SQLITE_NOMEM,
         },
         File::SuperJournal if lists_ours(bytes) => ffi::SQLITE_OK,
-        File::SuperJournal => ffi::SQLITE_CANTOPEN,
+        File::SuperJournal => {
+            trouble::print(
+                "a transaction cannot write a local file along with a main database that is named by a URL: use a stub",
+            );
+            ffi::SQLITE_CANTOPEN
+        }
     };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, ffi::SQLITE_IOERR_WRITE, body) }
@@ -165,7 +202,7 @@ unsafe extern "C" fn write(
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int {
     let Ok(size) = u64::try_from(size) else { return ffi::SQLITE_IOERR_TRUNCATE };
     let body = |file: &mut File| match file {
-        File::Main { file, .. } => code(file.truncate(size)),
+        File::Main { file, .. } => code(file, |file| file.truncate(size)),
         File::Journal(journal) => {
             journal.truncate(size);
             ffi::SQLITE_OK
@@ -182,20 +219,18 @@ unsafe extern "C" fn sync(_file: *mut ffi::sqlite3_file, _flags: c_int) -> c_int
 }
 
 unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, out: *mut i64) -> c_int {
-    let body = |file: &mut File| {
-        let size = match file {
-            File::Main { file, .. } => file.size(),
-            File::Journal(journal) => journal.size(),
-            File::SuperJournal => 0,
-        };
-        // SAFETY: SQLite gives a place for the size.
-        match (i64::try_from(size), unsafe { out.as_mut() }) {
-            (Ok(size), Some(out)) => {
-                *out = size;
-                ffi::SQLITE_OK
-            }
-            _ => ffi::SQLITE_IOERR_FSTAT,
+    // SAFETY: SQLite gives a place for the size.
+    let tell = |size: u64| match (i64::try_from(size), unsafe { out.as_mut() }) {
+        (Ok(size), Some(out)) => {
+            *out = size;
+            ffi::SQLITE_OK
         }
+        _ => ffi::SQLITE_IOERR_FSTAT,
+    };
+    let body = |file: &mut File| match file {
+        File::Main { file, .. } => run(file, |file| file.size().map(tell)),
+        File::Journal(journal) => tell(journal.size()),
+        File::SuperJournal => tell(0),
     };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, ffi::SQLITE_IOERR_FSTAT, body) }
@@ -211,13 +246,9 @@ fn level(number: c_int) -> Lock {
 }
 
 unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, number: c_int) -> c_int {
-    let body = |file: &mut File| match file {
-        File::Main { file, db, busy, .. } => {
-            // SAFETY: SQLite told where the connection stands, which outlives its file.
-            let db = unsafe { db.as_ref() }.copied().unwrap_or(ptr::null_mut());
-            code(file.lock(level(number), &mut Caller { db, busy: *busy }))
-        }
-        File::Journal(_) | File::SuperJournal => ffi::SQLITE_OK,
+    let body = |file: &mut File| match file.main() {
+        Some((file, mut caller)) => code(file, |file| file.lock(level(number), &mut caller)),
+        None => ffi::SQLITE_OK,
     };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, ffi::SQLITE_IOERR_LOCK, body) }
@@ -247,16 +278,18 @@ unsafe extern "C" fn file_control(
     operation: c_int,
     argument: *mut c_void,
 ) -> c_int {
+    if operation == ffi::SQLITE_FCNTL_PRAGMA {
+        // SAFETY: an open file, and an array of three texts, as SQLite documents it.
+        return unsafe { handle_pragma(file, argument.cast()) };
+    }
     let body = |raw: &mut File| {
+        if let (ffi::SQLITE_FCNTL_SYNC, Some((file, caller))) = (operation, raw.main()) {
+            return code(file, |file| file.commit(&caller));
+        }
         let File::Main { file, db, busy, .. } = raw else { return ffi::SQLITE_NOTFOUND };
         match operation {
-            ffi::SQLITE_FCNTL_SYNC => {
-                // SAFETY: as in `lock`.
-                let db = unsafe { db.as_ref() }.copied().unwrap_or(ptr::null_mut());
-                code(file.commit(&Caller { db, busy: *busy }))
-            }
             // After a commit there is nothing left to end.
-            ffi::SQLITE_FCNTL_COMMIT_PHASETWO => code(file.end_write()),
+            ffi::SQLITE_FCNTL_COMMIT_PHASETWO => code(file, MainFile::end_write),
             ffi::SQLITE_FCNTL_PDB => {
                 *db = argument.cast();
                 ffi::SQLITE_OK
@@ -275,8 +308,6 @@ unsafe extern "C" fn file_control(
                 unsafe { argument.cast::<*mut c_char>().write(sqlite::text("dqlite")) };
                 ffi::SQLITE_OK
             }
-            // SAFETY: an array of three texts, as SQLite documents it.
-            ffi::SQLITE_FCNTL_PRAGMA => unsafe { pragma(file, argument.cast()) },
             _ => ffi::SQLITE_NOTFOUND,
         }
     };
@@ -287,21 +318,26 @@ unsafe extern "C" fn file_control(
 /// Answers a PRAGMA, or leaves it to SQLite.
 ///
 /// # Safety
-/// `texts` has places for the answer, the name and the value, which may be null.
-unsafe fn pragma(file: &MainFile, texts: *mut *mut c_char) -> c_int {
+/// `file` is open. `texts` has places for the answer, the name and the value, which may be null.
+unsafe fn handle_pragma(file: *mut ffi::sqlite3_file, texts: *mut *mut c_char) -> c_int {
     // SAFETY: by the contract above.
-    let (name, value) = unsafe { (name_of(texts.add(1).read()), name_of(texts.add(2).read())) };
-    let answer = match name.unwrap_or_default().to_ascii_lowercase().as_str() {
-        // Commits are atomic whatever it says; programs that ask see what they have set.
-        "journal_mode" => value.unwrap_or("wal").to_ascii_lowercase(),
-        // With an exclusive lock the change counter would stay as it is.
-        "locking_mode" => "normal".to_owned(),
-        "dqlite_status" => file.status(),
-        _ => return ffi::SQLITE_NOTFOUND,
+    let text = |at| unsafe { name_of(texts.add(at).read()) }.map(String::from_utf8_lossy);
+    let mut answered = None;
+    let body = |raw: &mut File| {
+        let Some((file, mut caller)) = raw.main() else { return ffi::SQLITE_NOTFOUND };
+        code(file, |file| {
+            let answer = file.pragma(&text(1).unwrap_or_default(), text(2).as_deref(), &mut caller);
+            // SAFETY: by the contract above. SQLite shows the text of this failure.
+            let answer = answer.inspect_err(|trouble| unsafe { texts.write(sqlite::text(&trouble.text)) })?;
+            answered = Some((answer, caller.db));
+            Ok(())
+        })
     };
     // SAFETY: by the contract above.
-    unsafe { texts.write(sqlite::text(&answer)) };
-    ffi::SQLITE_OK
+    let code = unsafe { with_file(file, ffi::SQLITE_IOERR, body) };
+    let Some((answer, db)) = answered else { return code };
+    // SAFETY: by the contract above; the file is not borrowed any more.
+    catch_unwind(|| unsafe { pragma::finish(answer, db, file, texts) }).unwrap_or(ffi::SQLITE_IOERR)
 }
 
 unsafe extern "C" fn sector_size(_file: *mut ffi::sqlite3_file) -> c_int {
@@ -318,14 +354,5 @@ unsafe extern "C" fn device_characteristics(_file: *mut ffi::sqlite3_file) -> c_
 /// Whether a name that SQLite writes into a super-journal is that of a journal in memory: its database does not look for
 /// the super-journal after a crash.
 fn lists_ours(name: &[u8]) -> bool {
-    let name = CStr::from_bytes_with_nul(name).ok().and_then(|name| name.to_str().ok());
-    name.is_some_and(names::is_journal)
-}
-
-/// Logs a failure if `DQLITE_TRACE` is set.
-fn failed(trouble: &Trouble) -> c_int {
-    if std::env::var_os("DQLITE_TRACE").is_some() {
-        trouble::print(format_args!("{}: {}", trouble.code, trouble.text));
-    }
-    trouble.code
+    CStr::from_bytes_with_nul(name).is_ok_and(|name| names::is_journal(name.to_bytes()))
 }

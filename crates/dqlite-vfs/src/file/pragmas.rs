@@ -1,0 +1,117 @@
+//! PRAGMAs that mean something else for a database in a cluster than for a file.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dqlite_wire::Access;
+
+use super::{Lock, MainFile, Program, header};
+use crate::trouble::{self, Trouble};
+
+/// In the order in which SQLite matches abbreviations.
+const JOURNAL_MODES: [&str; 6] = ["delete", "persist", "off", "truncate", "memory", "wal"];
+
+/// What becomes of a PRAGMA.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// SQLite runs it.
+    Pass,
+    /// SQLite runs it with the value 0, which changes nothing.
+    PassZero,
+    /// SQLite runs it once it has read the header again.
+    PassReloaded,
+    Text(String),
+    /// The answer is `wal`, and attached files get that mode.
+    Wal,
+}
+
+impl MainFile {
+    pub fn pragma(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+        program: &mut dyn Program,
+    ) -> Result<Answer, Trouble> {
+        let value = value.map(str::to_ascii_lowercase);
+        Ok(match (name.to_ascii_lowercase().as_str(), value.as_deref()) {
+            ("journal_mode", value) => self.set_journal_mode(value),
+            ("locking_mode", value) => self.set_locking_mode(value),
+            ("page_size", Some(value)) => self.set_page_size(value),
+            ("auto_vacuum", Some(value)) => self.set_auto_vacuum(value, program)?,
+            ("dqlite_status", _) => Answer::Text(self.status()),
+            _ => Answer::Pass,
+        })
+    }
+
+    /// The journal is in memory, and commits are atomic, whatever the mode. SQLite cannot have `wal` here, and with `off`
+    /// a failed statement could damage the database for all programs: those two are only answered.
+    fn set_journal_mode(&mut self, value: Option<&str>) -> Answer {
+        match value.and_then(|value| JOURNAL_MODES.into_iter().find(|mode| mode.starts_with(value))) {
+            Some("wal") => {
+                self.journal_mode = Some("wal");
+                return Answer::Wal;
+            }
+            Some(mode) => self.journal_mode = Some(mode).filter(|mode| *mode == "off"),
+            None => {}
+        }
+        self.journal_mode.map_or(Answer::Pass, |mode| Answer::Text(mode.to_owned()))
+    }
+
+    /// SQLite never learns of it: in exclusive mode it would leave the change counter as it is.
+    fn set_locking_mode(&mut self, value: Option<&str>) -> Answer {
+        match value {
+            Some("exclusive") => drop(self.exclusive.get_or_insert_default()),
+            Some("normal") => self.exclusive = None,
+            _ => {}
+        }
+        Answer::Text(if self.exclusive.is_some() { "exclusive" } else { "normal" }.to_owned())
+    }
+
+    /// Another size is ignored, as in WAL mode. SQLite would keep the wish for the next VACUUM, which would fail.
+    fn set_page_size(&mut self, value: &str) -> Answer {
+        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+        let is_valid = |size: &u32| size.is_power_of_two() && (512..=65536).contains(size);
+        if let Some(size) = integer(value).filter(is_valid).filter(|size| *size != self.page_size) {
+            let text = format!("the page size {size} is ignored: that of the cluster is {}", self.page_size);
+            if !HAS_WARNED.swap(true, Ordering::Relaxed) {
+                trouble::print(&text);
+            }
+            self.failure.0 = text;
+        }
+        Answer::PassZero
+    }
+
+    /// SQLite switches auto-vacuum on only in an empty file, and a new database of a cluster has a page already. So this
+    /// commits the header that SQLite would have.
+    fn set_auto_vacuum(&mut self, value: &str, program: &mut dyn Program) -> Result<Answer, Trouble> {
+        let is_incremental = match (value, integer(value)) {
+            ("full", _) | (_, Some(1)) => false,
+            ("incremental", _) | (_, Some(2)) => true,
+            _ => return Ok(Answer::Pass),
+        };
+        if self.lock > Lock::None || self.is_read_only || self.n_pages() > 1 {
+            return Ok(Answer::Pass);
+        }
+        self.failure.1 = false;
+        self.begin(Access::Write { shows_no_row: false }, program)?;
+        let is_one_page = self.n_pages() == 1;
+        let link = self.link()?;
+        let changed = link.page(1).map(Box::<[u8]>::from).and_then(|mut first| {
+            if is_one_page && header::set_auto_vacuum(&mut first, is_incremental) {
+                link.commit(1, BTreeMap::from([(1, first)])).map(|()| Answer::PassReloaded)
+            } else {
+                Ok(Answer::Pass)
+            }
+        });
+        let ended = link.end();
+        link.release();
+        changed.and_then(|answer| ended.map(|()| answer))
+    }
+}
+
+/// The number with which a value begins, as SQLite reads it.
+fn integer(value: &str) -> Option<u32> {
+    let value = value.strip_prefix('+').unwrap_or(value);
+    let (digits, radix) = value.strip_prefix("0x").map_or((value, 10), |digits| (digits, 16));
+    u32::from_str_radix(digits.split(|digit: char| !digit.is_digit(radix)).next()?, radix).ok()
+}

@@ -1,0 +1,29 @@
+//! The program's process: threads that leave its signals alone, and its forks.
+#![expect(unsafe_code, reason = "the standard library has neither signal masks nor fork handlers")]
+
+use std::mem::MaybeUninit;
+use std::thread::{Builder, Thread};
+
+const STACK_BYTES: usize = 256 << 10;
+
+/// Starts a thread that gets no signals: programs expect them on their own threads. `None` if the system refuses.
+pub fn spawn(body: impl FnOnce() + Send + 'static) -> Option<Thread> {
+    let (mut all, mut before) = (MaybeUninit::uninit(), MaybeUninit::uninit());
+    // SAFETY: each call fills the set that the next one reads. The new thread inherits the mask.
+    unsafe {
+        libc::sigfillset(all.as_mut_ptr());
+        if libc::pthread_sigmask(libc::SIG_SETMASK, all.as_ptr(), before.as_mut_ptr()) != 0 {
+            return None;
+        }
+    }
+    let spawned = Builder::new().name("dqlite".to_owned()).stack_size(STACK_BYTES).spawn(body);
+    // SAFETY: the call above has filled the set.
+    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), std::ptr::null_mut()) };
+    spawned.ok().map(|handle| handle.thread().clone())
+}
+
+/// Has a function called before each fork, on the thread that forks. Returns whether it will be.
+pub fn before_fork(function: extern "C" fn()) -> bool {
+    // SAFETY: this library is never unloaded.
+    unsafe { libc::pthread_atfork(Some(function), None, None) == 0 }
+}

@@ -1,0 +1,115 @@
+"""Stubs as people save them, and what programs do to their database file."""
+
+import os
+import shutil
+
+from harness import free_address
+from support import Case, Setup
+
+CREATE = "print(attempt(lambda: connect().execute('CREATE TABLE t(a)')))"
+REFUSED = "unable to open database file"
+
+
+class Stubs(Case):
+    def test_each_way_to_save_a_stub_opens_the_same_database(self):
+        self.client().execute("CREATE TABLE t(a)")
+        url = self.url
+        contents = [
+            f"{url}\r\n",
+            f"{url}\n# production\n",
+            f"{url}  # see docs/a?b\n",
+            f"{url}\n#{url}-old\n",
+            f"{url} ?stale=100\n",
+            f"{url[:-1]}%{ord(url[-1]):x}\n",
+            f"# caf\xe9\n\n {url}\n".encode("latin-1"),
+            f"\ufeff{url}\r\n",
+            f"{url}\r\n".encode("utf-16"),
+            f"{url}\r\n".encode("utf-16-be"),
+            url.replace("dqlite", "DQLITE"),
+        ]
+        stubs = [self.stub(content, f"{at}.db") for at, content in enumerate(contents)]
+        code = "print(*(one(connect(name), 'SELECT count(*) FROM sqlite_master') for name in sys.argv[1:]))"
+        self.assertEqual(self.python(code, *stubs), (" ".join("1" * len(stubs)), ""))
+
+    def test_a_faulty_stub_is_refused_with_the_cause(self):
+        for content, cause in [
+            (f"# {self.url}\n", "only comments"),
+            (f"{self.url}\n{self.url}2\n", "a second one"),
+            (f"'{self.url}'\n", "found something else"),
+            (f"# {'long ' * 120}\n{self.url}\n", "at most 511 bytes"),
+        ]:
+            out, err = self.python(CREATE, self.stub(content))
+            self.assertEqual(out, REFUSED)
+            self.assertIn(cause, err)
+
+    def test_a_database_that_has_an_escape_or_a_comment_in_its_name_still_opens(self):
+        for suffix, escaped in [("%20a", "%2520a"), (" #1", "%20%231"), ("#2", "%232")]:
+            self.client(self.name + suffix).execute("CREATE TABLE t(a)")
+            code = "print(one(connect(), 'SELECT count(*) FROM t'))"
+            out, err = self.python(code, self.stub(self.url + suffix))
+            self.assertEqual((out, escaped in err), ("0", suffix != "#2"), err)
+            self.assertEqual(self.python(code, self.stub(self.url + escaped)), ("0", ""))
+
+    def test_a_stub_works_in_a_folder_whose_name_is_no_utf8(self):
+        folder = os.fsdecode(b"caf\xe9")
+        (self.folder / folder).mkdir()
+        self.assertEqual(self.python(CREATE, self.stub(name=f"{folder}/app.db")), ("ok", ""))
+        self.assertEqual(self.client().query("SELECT count(*) FROM t"), [[0]])
+
+    def test_a_read_only_stub_refuses_writes(self):
+        self.client().execute("CREATE TABLE u(a)")
+        code = CREATE + "; db = connect(); db.execute('CREATE TEMP TABLE x AS SELECT * FROM u'); print(one(db, 'SELECT count(*) FROM u'))"
+        self.assertEqual(self.python(code, self.stub(self.url + "?mode=ro")), ("attempt to write a readonly database\n0", ""))
+
+
+class Places(Case):
+    def test_no_local_database_is_created_where_a_stub_was_deleted_or_emptied(self):
+        for damage in ["os.remove(sys.argv[1])", "open(sys.argv[1], 'w').close()"]:
+            said = [self.python(f"connect().close(); {damage}; {CREATE}", self.stub()), self.python(CREATE, "app.db")]
+            for out, err in said:
+                self.assertEqual(out, REFUSED)
+                self.assertIn(".app.db.dqlite", err)
+        shutil.copy(self.folder / ".app.db.dqlite", self.folder / "app.db")
+        self.assertEqual(self.python(CREATE, "app.db"), ("ok", ""))
+        for name in ["app.db", ".app.db.dqlite"]:
+            (self.folder / name).unlink()
+        self.assertEqual(self.python(CREATE, "app.db"), ("ok", ""), "on purpose")
+
+    def test_a_process_remembers_a_stub_whose_folder_it_has_replaced(self):
+        (self.folder / "db").mkdir()
+        code = f"import shutil; connect().close(); shutil.rmtree('db'); os.mkdir('db'); {CREATE}"
+        out, err = self.python(code, self.stub(name="db/app.db"))
+        self.assertEqual(out, REFUSED)
+        self.assertIn("this was a stub", err)
+
+    def test_a_link_to_a_stub_is_guarded_too(self):
+        (self.folder / "link.db").symlink_to(self.stub())
+        self.assertEqual(self.python("connect().close(); os.remove('link.db')", "link.db"), ("", ""))
+        self.assertEqual(self.python(CREATE, "link.db")[0], REFUSED)
+
+    def test_a_stub_that_is_moved_away_during_an_outage_does_not_become_local(self):
+        code = f"print(attempt(connect)); os.rename('app.db', 'app.db.damaged'); {CREATE}"
+        out, err = self.python(code, self.stub(f"dqlite://{free_address()}/app?connect=1000"))
+        self.assertEqual(out, f"{REFUSED}\n{REFUSED}")
+        self.assertRegex(err, "(?s)no leader found.*this was a stub")
+
+    def test_an_open_waits_for_a_cluster_that_starts_later(self):
+        address = free_address()
+        program = self.start_python(f"print(flush=True); {CREATE}", self.stub(f"dqlite://{address}/app?connect=forever"))
+        program.stdout.readline()
+        with Setup.serve(self.folder / "node", address, "--new-cluster"):
+            self.assertEqual(self.finish(program)[0], "ok")
+
+    def test_a_database_that_was_put_in_place_of_a_stub_opens_with_a_warning(self):
+        self.python("connect().close(); connect('other.db').execute('CREATE TABLE u(a)')", self.stub())
+        (self.folder / "other.db").rename(self.folder / "app.db")
+        out, err = self.python(f"connect(); {CREATE}", "app.db")
+        self.assertEqual((out, err.count("is a local database now")), ("ok", 1))
+
+    def test_a_copy_of_a_stub_is_reported_as_no_backup(self):
+        self.assertEqual(self.python("connect()", self.stub())[1], "")
+        shutil.copy(self.folder / "app.db", self.folder / "app.db.bak")
+        self.assertEqual(self.python("connect(); connect()", "app.db")[1].count("Neither is a backup"), 1)
+        (self.folder / "backups").mkdir()
+        (self.folder / "app.db.bak").rename(self.folder / "backups/app.db")
+        self.assertIn("Neither is a backup", self.python("connect(); connect('backups/app.db')", "app.db")[1])

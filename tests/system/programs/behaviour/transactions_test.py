@@ -1,0 +1,123 @@
+"""Transactions that last, cross a fork, or meet a planned change of the leader."""
+
+import json
+from contextlib import closing
+
+from harness import Client, free_address, until
+from support import Case, Setup
+
+
+class Forks(Case):
+    def test_a_daemon_and_workers_go_on_with_the_connection_of_their_parent(self):
+        code = """
+            db = connect()
+            db.executescript("CREATE TABLE t(a);" + "INSERT INTO t VALUES(1);" * 20)
+            if os.fork():
+                os._exit(0)
+            # Not the inherited one: its socket stays open, and must not have the write lock.
+            print(attempt(lambda: connect(timeout=20).execute("INSERT INTO t VALUES(1)")), flush=True)
+            for _ in range(3):
+                if not os.fork():
+                    db.execute("INSERT INTO t VALUES(1)")
+                    os._exit(0)
+                os.wait()
+                print(one(db, "SELECT count(*) FROM t"), flush=True)
+        """
+        self.assertEqual(self.python(code, self.stub())[0].split(), ["ok", "22", "23", "24"])
+
+    def test_a_transaction_stays_with_the_parent(self):
+        code = """
+            db = connect()
+            db.executescript("CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES(1)")
+            if not os.fork():
+                print(attempt(lambda: db.execute("COMMIT")), one(db, "PRAGMA dqlite_status"), flush=True)
+                print(one(db, "SELECT count(*) FROM t"), flush=True)
+                os._exit(0)
+            os.wait()
+            db.execute("COMMIT")
+            print(one(db, "SELECT count(*) FROM t"))
+        """
+        self.assertRegex(self.python(code, self.stub())[0], "^disk I/O error .*forked.*\n0\n1$")
+
+
+class LongStatements(Case):
+    def test_a_statement_that_works_is_not_rolled_back_as_idle(self):
+        code = """
+            db = connect()
+            db.executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1)")
+            others = []
+            def convert(value):
+                others.append(elsewhere("INSERT INTO t VALUES(10)"))
+                time.sleep(4)
+                return -value
+            db.create_function("convert", 1, convert)
+            db.executescript(sys.argv[2])
+            others[0].wait()
+            print(one(db, "SELECT sum(a) FROM t"))
+        """
+        address, update = free_address(), "UPDATE t SET a = convert(a)"
+        with Setup.serve(self.folder / "node", address, "--new-cluster", LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="2500"):
+            scripts = enumerate([update, f"BEGIN; {update}; COMMIT"])
+            programs = [self.start_python(code, f"dqlite://{address}/{at}", script) for at, script in scripts]
+            self.assertEqual([self.finish(program) for program in programs], [("9", "")] * 2)
+
+
+class Handovers(Case):
+    WORKER = """
+        db, done = connect(timeout=50), 0
+        db.execute("PRAGMA cache_size=2")
+        while not os.path.exists("stop"):
+            db.executescript(sys.argv[2])
+            done += 1
+        print(done)
+    """
+
+    def test_programs_notice_neither_a_handover_nor_a_rolling_restart(self):
+        addresses = [free_address() for _ in range(3)]
+        servers = ",".join(addresses)
+
+        def serve(at, *options):
+            return self.enter(Setup.serve(self.folder / f"node{at}", addresses[at], *options))
+
+        def status():
+            out, _ = self.start(Setup.node_program, "status", "--json", "--servers", servers).communicate()
+            return json.loads(out or "{}")
+
+        def is_healthy():
+            found = status()
+            return found.get("state") == "healthy" and [member["role"] for member in found["members"]] == ["voter"] * 3
+
+        def rows():
+            with closing(Client(status().get("leader") or addresses[0])) as leader:
+                leader.call("open", filename="app")
+                return leader.query("SELECT count(DISTINCT a), count(*) FROM t")[0]
+
+        def wait_for_writes():
+            before = until("the rows", rows)[1]
+            until("more rows", lambda: any(it.poll() is not None for it in programs) or (found := rows())[0] == 4 and found[1] > before)
+
+        nodes = [serve(0, "--new-cluster"), serve(1, "--join", addresses[0]), serve(2, "--join", addresses[0])]
+        until("three voters", is_healthy)
+        stub = self.stub(f"dqlite://{servers}/app")
+        self.python("connect().executescript('CREATE TABLE t(a); CREATE TABLE u AS SELECT zeroblob(200000) AS b')", stub)
+        scripts = [
+            "INSERT INTO t VALUES(0)",
+            "INSERT INTO t VALUES(1)",
+            "BEGIN IMMEDIATE; SELECT count(*) FROM t; INSERT INTO t VALUES(2); COMMIT",
+            "BEGIN; INSERT INTO t VALUES(3); SELECT b FROM u; COMMIT",
+            "SELECT b FROM u",
+        ]
+        programs = [self.start_python(self.WORKER, stub, script, DQLITE_CACHE_KIB="40", DQLITE_TRACE="1") for script in scripts]
+        for at in [1, 2, 0]:
+            wait_for_writes()
+            self.start(Setup.node_program, "transfer", "--servers", servers, addresses[at]).communicate()
+        for _ in range(2):
+            wait_for_writes()
+            at = addresses.index(until("a leader", lambda: status().get("leader") or False))
+            nodes[at].stop()
+            nodes[at] = serve(at)
+            until("three voters", is_healthy)
+        wait_for_writes()
+        (self.folder / "stop").touch()
+        done = [int(self.finish(program)[0]) for program in programs]
+        self.assertEqual(until("the rows", rows), [4, sum(done[:4])])
