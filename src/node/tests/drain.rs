@@ -1,0 +1,103 @@
+//! A planned transfer of leadership waits for the transactions of programs.
+
+use super::*;
+use crate::codec::client::pages::{Access, PagesRequest};
+use crate::node::clients::pages::PagesAccess;
+
+const STEP: Duration = Duration::from_millis(100);
+
+impl World {
+    /// A leader of two voters, on which program A has the write lock and C has asked for a transfer.
+    fn draining() -> Self {
+        let mut world = Self::with_two_voters();
+        world.core.set_pages_access(PagesAccess::Write);
+        world.open(A);
+        world.open(B);
+        world.ask_to_begin(A, Access::Write { shows_no_row: true });
+        let database = &world.databases[&A];
+        database.reserve(WriterId(A.0), &database.pin(View::Head)).unwrap();
+        world.answer_program(true);
+        world.connect(C);
+        world.send(C, &Request::Transfer { id: NodeId(2) });
+        world
+    }
+
+    fn ask_to_begin(&mut self, conn: ConnectionId, access: Access) {
+        let begin = PagesRequest::Begin { access, known: None, wait: STEP, images_max: 0, releases: true };
+        self.send(conn, &Request::Pages { body: &begin.encode() });
+    }
+
+    fn answer_program(&mut self, holds_lock: bool) {
+        let conn = self.end_job(Outcome { reply: Some(Reply::Empty), holds_lock, ..Outcome::default() });
+        assert_eq!(self.answers(conn), ["empty"]);
+    }
+
+    fn program_reads(&mut self, holds_lock: bool) {
+        self.send(A, &Request::Pages { body: &PagesRequest::Read { pages: Vec::new() }.encode() });
+        if !holds_lock {
+            self.databases[&A].release(WriterId(A.0));
+        }
+        self.answer_program(holds_lock);
+    }
+
+    fn step(&mut self) {
+        self.pass(STEP);
+        self.stores_all();
+    }
+
+    fn transfers(&self) -> bool {
+        !self.core.consensus.takes_proposals()
+    }
+}
+
+#[test]
+fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_ones_wait_until_it_has_failed() {
+    let mut world = World::draining();
+    world.ask_to_begin(B, Access::Read);
+    world.step();
+    assert!(!world.transfers() && world.jobs.is_empty());
+    world.program_reads(false);
+    assert!(world.transfers() && world.jobs.is_empty());
+    while world.transfers() {
+        assert!(world.jobs.is_empty());
+        world.step();
+    }
+    assert!(world.answers(C)[0].starts_with("failure"));
+    assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+}
+
+#[test]
+fn a_transfer_waits_two_seconds_for_a_silent_transaction_and_five_for_one_that_works() {
+    for (works, expected) in [(false, 20), (true, 50)] {
+        let (mut world, mut steps) = (World::draining(), 0);
+        while !world.transfers() {
+            assert!(steps < 100);
+            if works {
+                world.program_reads(true);
+            }
+            world.step();
+            steps += 1;
+        }
+        assert_eq!(steps, expected);
+    }
+}
+
+#[test]
+fn clients_that_send_sql_are_not_held_up() {
+    let mut world = World::draining();
+    world.exec(B, "SELECT 1");
+    assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+}
+
+#[test]
+fn all_who_wait_are_answered_when_the_leadership_is_lost_meanwhile() {
+    let mut world = World::draining();
+    world.ask_to_begin(B, Access::Read);
+    let other = ConnectionId(9);
+    world.connect(other);
+    world.send(other, &Request::Add { id: NodeId(3), address: b"c" });
+    let ticket = world.disk.pop_front().unwrap();
+    world.core.handle_persist_failed(ticket, false, "input/output error", world.now);
+    world.collect();
+    assert_eq!([B, C].map(|conn| world.answers(conn).len()), [1, 1]);
+}
