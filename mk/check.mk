@@ -110,6 +110,7 @@ program-test: shared vfs
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) test --locked
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/programs/behaviour/run '$(DIST)' '$(DIST)/dqlite-run' $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # The data directories and the interfaces of earlier releases.
 release-test: shared vfs

@@ -21,6 +21,7 @@ mod apply;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::clients::drain::Drain;
 use super::clients::pages::PagesAccess;
 use super::clients::reader_limits::Readers;
 use super::clients::{Client, Closed};
@@ -91,6 +92,7 @@ pub struct Core {
     pub(super) readers: Readers,
     /// What clients may do with pages.
     pub(super) pages_access: PagesAccess,
+    pub(super) drain: Drain,
     pub(super) leader_monitor: LeaderMonitor,
     /// Lines about other servers, which must not keep out those about a full disk.
     pub(super) logged: Logged,
@@ -148,6 +150,7 @@ impl Core {
             early_interrupts: VecDeque::new(),
             readers: Readers::default(),
             pages_access: PagesAccess::Off,
+            drain: Drain::None,
             leader_monitor: LeaderMonitor::default(),
             logged: Logged::default(),
             logged_full: Logged::default(),
@@ -192,6 +195,7 @@ impl Core {
             self.databases.poll_timeout(),
             self.leader_monitor.poll_timeout(),
             self.readers.poll_timeout(),
+            self.drain.poll_timeout(),
             self.roles.manager.poll_timeout(),
             self.intake_timeout(),
             interrupt,
@@ -313,7 +317,7 @@ impl Core {
             still_serves &= !followed;
             self.follow_disk_space();
             let released = self.release(now);
-            let managed = self.manage_roles(now) || self.begin_next_change(now);
+            let managed = self.manage_roles(now) || self.begin_next_change(now) || self.advance_drain(now);
             if !followed && !released && !managed && !self.databases.has_touched() {
                 break;
             }

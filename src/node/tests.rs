@@ -1,6 +1,7 @@
 //! Tests of the core with real page stores and consensus; they simulate the log writer and the SQL threads.
 
 mod bursts;
+mod drain;
 mod follower_reads;
 mod interrupts;
 mod leftovers;

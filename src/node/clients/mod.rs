@@ -5,6 +5,7 @@
 //! commit is that of the version which the request made or read. Rows in several messages return to "run"
 //! after each message.
 
+pub(in crate::node) mod drain;
 pub(in crate::node) mod dump;
 pub(in crate::node) mod follower_reads;
 mod idle_programs;
@@ -368,6 +369,9 @@ impl Core {
 
     fn handle_session_event(&mut self, conn: ConnectionId, event: SessionEvent, now: Time) {
         match event {
+            SessionEvent::Sql(sql) if self.is_ready() && self.drain.holds(&sql) => {
+                self.queue_request(conn, Queued::Sql(sql));
+            }
             SessionEvent::Sql(sql) if self.is_ready() || matches!(sql, Sql::Finalize { .. }) => {
                 self.run_sql(conn, sql, now);
             }

@@ -6,6 +6,7 @@ use crate::consensus::membership::ChangeError;
 use crate::consensus::{self, Change, Started};
 use crate::engine::ConnectionId;
 use crate::node::clients::Queued;
+use crate::node::clients::drain::PlannedTransfer;
 use crate::node::core::Core;
 use crate::session::{MemberInfo, Reply, SessionEvent};
 
@@ -168,6 +169,9 @@ impl Core {
     }
 
     fn transfer(&mut self, conn: ConnectionId, id: NodeId, now: Time) {
+        if self.defers_transfer(PlannedTransfer::Client(conn, id), now) {
+            return;
+        }
         match self.consensus.transfer(id) {
             Ok(target) => self.wait_for_change(ChangeRequester::Client(conn), Pending::Transfer(target)),
             Err(refusal) => self.fail(conn, &refusal.into(), now),

@@ -9,6 +9,7 @@ use crate::base::{NodeId, Role, Time, limits};
 use crate::codec::membership::Configuration;
 use crate::consensus::membership::is_voter;
 use crate::consensus::{Change, Started};
+use crate::node::clients::drain::PlannedTransfer;
 use crate::node::core::Core;
 use crate::node::effect::{Effect, HandoverStep};
 use crate::roles::{self, Manager, NodeMetadata, Readiness, Replication, Targets};
@@ -143,6 +144,9 @@ impl Core {
     /// [`Effect::Handover`] reports the progress.
     pub fn handle_handover(&mut self, now: Time) {
         self.roles.manager.switch_off();
+        if self.defers_transfer(PlannedTransfer::Handover, now) {
+            return;
+        }
         let me = self.config.consensus.id;
         let configuration = self.consensus.configuration().clone();
         let alone = configuration.voters().all(|server| server.id == me);
