@@ -142,6 +142,12 @@ impl Session {
         self.client.rights.access()
     }
 
+    /// Whether the client may use this database, or know of it.
+    #[must_use]
+    pub fn may_use(&self, database: &[u8]) -> bool {
+        self.client.rights.check_database(database).is_ok()
+    }
+
     /// Whether to read from the socket. False only if the client sent many bytes before its replies.
     #[must_use]
     pub fn wants_read(&self) -> bool {

@@ -6,7 +6,7 @@ use crate::codec::client::front_end::Expiry;
 use crate::engine::ConnectionId;
 use crate::node::core::Core;
 use crate::node::effect::Effect;
-use crate::session::{Access, Reply};
+use crate::session::{Access, Reply, Session};
 
 /// What only the file system knows; `None` where it does not tell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +27,7 @@ impl Core {
     pub fn handle_space(&mut self, conn: ConnectionId, space: DirectorySpace, now: Time) {
         if let Some(client) = self.clients.get(&conn).filter(|client| !client.gone) {
             let mut items = self.report_items(space);
+            items.push(("databases", self.database_names(&client.session)));
             if client.session.access() != Access::Full {
                 // Sizes tell of the databases of others.
                 items.retain(|(name, _)| !name.contains("bytes"));
@@ -36,15 +37,20 @@ impl Core {
         }
     }
 
+    /// The names of the databases that this client may use, separated by commas.
+    fn database_names(&self, session: &Session) -> String {
+        let existing = self.databases.iter().filter(|(_, state)| !state.is_new() && !state.is_deleted());
+        let names = existing.map(|(_, state)| state.database.name()).filter(|name| session.may_use(name));
+        let escaped = |name| String::from_utf8_lossy(name).replace('%', "%25").replace(',', "%2C");
+        names.map(escaped).collect::<Vec<_>>().join(",")
+    }
+
     fn report_items(&self, space: DirectorySpace) -> Vec<(&'static str, String)> {
         let stats = self.stats();
         let sqlite = self.config.sqlite_version;
         let role = stats.role.map_or("none", Role::name);
         let bytes = self.databases.size().bytes;
         let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
-        let databases = self.databases.iter().filter(|(_, state)| !state.is_new() && !state.is_deleted());
-        let escaped = |name| String::from_utf8_lossy(name).replace('%', "%25").replace(',', "%2C");
-        let databases: Vec<String> = databases.map(|(_, state)| escaped(state.database.name())).collect();
         let mut items = vec![
             ("version", env!("CARGO_PKG_VERSION").to_owned()),
             ("sqlite", format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000)),
@@ -57,7 +63,6 @@ impl Core {
             ("commit_index", stats.commit.to_string()),
             ("applied_index", stats.applied.to_string()),
             ("snapshot_index", stats.snapshot.to_string()),
-            ("databases", databases.join(",")),
             ("database_bytes", bytes.to_string()),
             ("snapshot_bytes_max", self.schedule.snapshot_bytes(self.databases.size()).to_string()),
             ("catching_up", catching_up.join(",")),

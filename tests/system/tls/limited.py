@@ -43,6 +43,8 @@ def a_client_uses_only_its_databases(scene):
     report = json.loads(scene.tool("status", "--json", *cluster))["members"][0]["report"]
     if "term" not in report or any("bytes" in name for name in report):
         raise Failure(f"a report without sizes expected, found {report}")
+    if sorted(report["databases"].split(",")) != ["app", "second"]:
+        raise Failure(f"only the client's own databases expected, found {report['databases']}")
     connection = scene.connect(node, "writer", "ca")
     for request in ("connect", "add", "assign", "remove", "transfer", "weight"):
         expect(connection.call(request)["message"], "not authorized")
