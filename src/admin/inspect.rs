@@ -15,6 +15,7 @@ use crate::pages::{Database, PageError, StoredPage, View};
 use crate::runtime::os::clock;
 use crate::runtime::snapshot::check;
 use crate::runtime::snapshot::replay::replay;
+use crate::storage::identity::{self, LoadedLog};
 use crate::storage::loader::{self, LoadOptions, Loaded};
 use scratch::{Scratch, discarding_store};
 
@@ -28,6 +29,8 @@ pub enum Subject {
     Log,
     Database,
     Member,
+    /// The identity of the cluster.
+    Cluster,
     /// Damage that a start mends, and what is lost with that.
     Repair,
     /// A page that stays unreadable after a start.
@@ -44,6 +47,7 @@ impl Subject {
             Self::Log => c"log",
             Self::Database => c"database",
             Self::Member => c"member",
+            Self::Cluster => c"cluster",
             Self::Repair => c"repair",
             Self::Damage => c"damage",
             Self::Error => c"error",
@@ -81,6 +85,11 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     let entries = (before.next(), loaded.last_index);
     let databases = replay(&mut disk, databases, entries, Some(&store), &AtomicBool::new(false))?;
     describe(&loaded, &databases, report);
+    let configuration = (&loaded.configuration, loaded.configuration_index);
+    let cluster = identity::settle(&mut disk, LoadedLog { entries: &loaded.entries, configuration });
+    if let Some(cluster) = cluster.map_err(|error| format!("io: {error}"))? {
+        report(Subject::Cluster, format!("{}, {}", cluster.id, cluster.origin.name()));
+    }
     if has_table { check_pages(&mut disk, &databases, last_slot, report) } else { Ok(()) }
 }
 

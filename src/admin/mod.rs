@@ -5,6 +5,7 @@ mod backup;
 pub mod config;
 pub mod directory;
 pub mod failure;
+mod identity;
 pub mod inspect;
 pub mod member;
 pub mod node;

@@ -11,6 +11,7 @@ use super::recover::{self, LastEntry};
 use super::restore::{self, DatabaseFile};
 use crate::base::NodeId;
 use crate::disk::DirectoryLock;
+use crate::runtime::event_loop::IdentityHandle;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::listener::Listener;
 use crate::runtime::settings::Settings;
@@ -219,6 +220,14 @@ impl Node {
     /// `DQLITE_MISUSE` if the node does not run, `DQLITE_ERROR` with the reason if it gave up.
     pub fn check(&self) -> Result<(), AdminError> {
         self.running("check")?.failure().map_or(Ok(()), |text| Err(AdminError::error(text)))
+    }
+
+    /// The identity of the node's cluster.
+    ///
+    /// # Errors
+    /// `DQLITE_MISUSE` if the node does not run.
+    pub fn identity(&self) -> Result<IdentityHandle, AdminError> {
+        Ok(self.running("identity")?.identity())
     }
 
     /// Makes `members` the whole cluster, from the end of this node's log on.

@@ -2,17 +2,18 @@
 
 use std::io;
 
-use super::backup;
 use super::failure::AdminError;
 use super::member::{self, Member};
+use super::{backup, identity};
 use crate::base::{Entry, EntryKind, Index, Payload, Term};
 use crate::codec::membership::{Configuration, Server};
 use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
-use crate::format::names::{FileName, METADATA, closed_name, temporary_name};
+use crate::format::names::{CLUSTER_ID_AFTER_RECOVER, FileName, METADATA, closed_name, temporary_name};
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use crate::runtime::NodeOptions;
 use crate::runtime::os::clock;
+use crate::storage::identity::after_recover;
 use crate::storage::loader::{self, LoadOptions, Loaded};
 
 /// Start of error texts, as in C.
@@ -81,7 +82,7 @@ fn in_words(configuration: &Configuration) -> String {
     configuration.servers.iter().map(server).collect::<Vec<_>>().join(", ")
 }
 
-/// Writes the backup file, then appends the entry.
+/// Writes the backup file and the new identity, then appends the entry.
 fn change<D: Disk>(disk: &mut D, loaded: &Loaded<()>, configuration: &Configuration) -> io::Result<()> {
     let next = loaded.last_index.next();
     let name = closed_name(next, next);
@@ -94,8 +95,10 @@ fn change<D: Disk>(disk: &mut D, loaded: &Loaded<()>, configuration: &Configurat
     let before = before.first().map(|(_, bytes)| bytes.as_slice());
     let content = backup::content(before, loaded, &metadata, &name);
     if before != Some(content.as_bytes()) {
-        write(disk, backup::NAME, content.as_bytes())?;
+        place(disk, backup::NAME, content.as_bytes())?;
     }
+    let identity = after_recover(&identity::recovered(disk, configuration)?, configuration, next);
+    write(disk, CLUSTER_ID_AFTER_RECOVER, identity.as_bytes())?;
     append(disk, next, &name, configuration)?;
     // Lost entries are no part of the log that begins here.
     let lacking = files.iter().filter(|(name, _)| matches!(FileName::parse(name), FileName::Lacking(..)));
@@ -119,21 +122,29 @@ fn append<D: Disk>(disk: &mut D, index: Index, name: &str, configuration: &Confi
 
 /// Writes a file; it is durable with its name when this returns.
 fn write<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
-    write_and_sync(disk, name, bytes)
-        .map_err(|error| io::Error::new(error.kind(), format!("write {name}: {error}")))
+    place(disk, name, bytes)?;
+    // Before the entry: else a crash can keep the new members and lose the old ones, or the new identity. And before
+    // success is reported: the directory is copied to other machines next.
+    disk.sync_dir().map_err(|error| named(name, &error))
 }
 
-fn write_and_sync<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
+/// Writes a file; its name is not durable yet.
+fn place<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
+    write_and_rename(disk, name, bytes).map_err(|error| named(name, &error))
+}
+
+fn named(name: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("write {name}: {error}"))
+}
+
+fn write_and_rename<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary_name(name);
     let mut file = disk.create(&temporary)?;
     disk.write_at(&mut file, 0, bytes)?;
     // Before the rename: else a crash can leave an empty or torn segment at the end of the log, or an empty
-    // backup file.
+    // backup file or identity.
     disk.sync(&mut file)?;
-    disk.rename(&temporary, name)?;
-    // Before the next file: else a crash can keep the new members and lose the old ones. And before success
-    // is reported: the directory is copied to other machines next.
-    disk.sync_dir()
+    disk.rename(&temporary, name)
 }
 
 /// Loads the log and returns its last entry.
@@ -172,6 +183,7 @@ mod tests {
     use crate::base::{NodeId, Role};
     use crate::disk::SimulatedDisk;
     use crate::disk::simulated::{Fault, Survival};
+    use crate::storage::identity::{LoadedLog, settle};
 
     fn servers(ids: &[u64]) -> Configuration {
         let server = |&id: &u64| Server { id: NodeId(id), address: id.to_string(), role: Role::Voter };
@@ -228,6 +240,11 @@ mod tests {
                     return Err(format!("a log up to {} after operation {number}", loaded.last_index));
                 }
                 check_backup(&disk, loaded.last_index, number)?;
+                let configuration = (&loaded.configuration, loaded.configuration_index);
+                let log = LoadedLog { entries: &loaded.entries, configuration };
+                if new && settle(&mut disk.fork(seed), log).unwrap().is_none() {
+                    return Err(format!("new members without an identity after operation {number}"));
+                }
                 // The operator repeats an interrupted recovery.
                 recover(&mut disk)?;
                 let again = load(&mut disk)?.last_index;

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::member::{self, Member};
@@ -21,9 +22,11 @@ use crate::runtime::os::threads::DIAL_TIMEOUT;
 use crate::runtime::settings::Settings;
 
 mod cluster;
+mod own_cluster;
 
 pub use cluster::RoleTargets;
 use cluster::{Cluster, Refresh, join};
+use own_cluster::OwnCluster;
 
 /// Time limit for finding the cluster, at start and at each refresh.
 const BUDGET: Duration = Duration::from_secs(5);
@@ -150,7 +153,10 @@ impl ManagedServer {
         }
         let (info, store) = match &self.taken_over {
             // An earlier start may have failed between the two files.
-            Some((id, members)) if store.is_none() && info.as_ref().is_none_or(|info| info.id == *id) => {
+            Some((id, members))
+                if (store.is_none() || self.moves(members, info.as_ref()))
+                    && info.as_ref().is_none_or(|info| info.id == *id) =>
+            {
                 (Some(known(*id, members)?), Some(members.clone()))
             }
             _ => (info, store),
@@ -162,7 +168,7 @@ impl ManagedServer {
         }
         self.id = info.id;
         let mut node = self.start_node(&info)?;
-        let describe = DescribeClient::new(self.connector.clone());
+        let describe = self.own_cluster(&node, &info, store.clone().unwrap_or_default())?;
         let found = replace(&self.directory, SERVER_INFO, &info.encode())
             .map_err(|error| format!("{SERVER_INFO}: {error}"))
             .and_then(|()| self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()))
@@ -198,6 +204,27 @@ impl ManagedServer {
         // Errors before the node is created must be logged as well.
         logging::install_from_environment();
         self.start().inspect_err(|text| log::warn!("server '{}': {text}", self.directory.display()))
+    }
+
+    /// Whether the program has made the server its cluster's only member, at a new address.
+    fn moves(&self, members: &[Member], info: Option<&ServerInfo>) -> bool {
+        let [only] = members else { return false };
+        self.address.as_ref() == Some(&only.address)
+            && info.is_some_and(|it| it.address.as_bytes() != only.address)
+    }
+
+    /// A client that finds no leader but that of this node's cluster.
+    fn own_cluster(
+        &self,
+        node: &Node,
+        info: &ServerInfo,
+        store: Vec<Member>,
+    ) -> Result<DescribeClient, String> {
+        let own = Member { id: info.id, address: info.address.clone().into_bytes(), role: Role::Voter };
+        let identity = node.identity().map_err(|failure| failure.to_string())?;
+        let cluster = OwnCluster::new(self.directory.clone(), own, store, identity);
+        let filter = Arc::new(move |leader: &mut Client, budget: &_| cluster.is_led_by(leader, budget));
+        Ok(DescribeClient::new(self.connector.clone()).with_leader_filter(filter))
     }
 
     /// Identity of a server that was never started.
@@ -238,7 +265,7 @@ impl ManagedServer {
         }
         if let Some(targets) = self.role_targets {
             node.adjust(|config| {
-                config.role_management = true;
+                (config.role_management, config.founds_cluster) = (true, true);
                 (config.target_voters, config.target_standbys) = (targets.voters, targets.standbys);
             });
         }
@@ -276,8 +303,9 @@ impl ManagedServer {
         if addresses.is_empty() {
             addresses.clone_from(&self.auto_join);
         }
-        if store.is_empty() && BOOTSTRAP_IDS.contains(&info.id) {
-            // The start that created the cluster did not get as far as writing this file.
+        let has_moved = store.iter().any(|member| member.id == info.id && member.address != own().address);
+        if has_moved || (store.is_empty() && BOOTSTRAP_IDS.contains(&info.id)) {
+            // The start that moved the server, or created the cluster, did not get as far as writing this file.
             addresses.push(own().address);
         }
         // If it was removed meanwhile, joining would give it its vote back. Its refresh notices the removal.

@@ -27,6 +27,7 @@ use super::timer::PinnedTimeout;
 use super::{Config, ConsensusError, Effect, Restored, logger};
 use crate::base::{EntryKind, Index, NodeId, Payload, Prng, Term, Time, limits};
 use crate::codec::membership::SnapshotMeta;
+use crate::codec::moves::Moves;
 
 /// The role that was announced last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,8 @@ pub struct Consensus {
     pub(super) intake: Option<PendingInstall>,
     /// The addresses that connected nodes gave for their answers.
     pub(super) callers: BTreeMap<NodeId, String>,
+    /// New addresses of members that the configuration may not have yet.
+    pub(super) moves: Moves,
     /// The leader with a conflicting history that was logged last, and its term.
     pub(super) logged_conflict: Option<(NodeId, Term)>,
     /// The term in which another node took over leadership without raising it.
@@ -151,6 +154,7 @@ impl Consensus {
             failover: Failover::default(),
             intake: None,
             callers: BTreeMap::new(),
+            moves: Moves::default(),
             logged_conflict: None,
             taken_over: None,
             staleness: super::staleness::Staleness::default(),

@@ -172,8 +172,9 @@ impl Consensus {
                 self.failover.set_step(Step::Probe(at.after(self.tick)));
                 let voters = self.membership.in_force().configuration.voters();
                 let others = voters.filter(|voter| voter.id != leader && voter.id != self.config.id);
-                self.effects
-                    .extend(others.map(|it| Effect::Connect { to: it.id, address: it.address.clone() }));
+                self.effects.extend(
+                    others.map(|it| Effect::Connect { to: it.id, address: self.moves.address(it).clone() }),
+                );
             }
             Step::Probe(_) if self.votes_under(leader) => {
                 self.failover.set_step(Step::AwaitProbe);

@@ -16,6 +16,7 @@ use super::seeded_bugs::SeededBug;
 use super::{ConsensusError, Effect, Reads};
 use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::membership::{Configuration, Server};
+use crate::codec::moves::Moves;
 
 /// A membership change that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,17 +112,35 @@ impl Consensus {
         })
     }
 
-    /// Corrects the address of a node that is its cluster's only member and has moved: clients keep that list
-    /// and look for the cluster there. In a larger cluster, the other members may have reasons to use another
+    /// Dials these members at their new addresses, and commits those once this node leads.
+    pub fn set_moves(&mut self, moves: Moves) {
+        self.moves = moves;
+    }
+
+    /// The address at which this member is now.
+    #[must_use]
+    pub fn address_of<'a>(&'a self, server: &'a Server) -> &'a str {
+        self.moves.address(server)
+    }
+
+    /// Corrects the addresses of a renumbered cluster, or that of an only member that has moved: clients keep that
+    /// list and look for the cluster there. In a larger cluster, the other members may have reasons to use another
     /// address than the node's own.
     pub fn correct_own_address(&mut self) {
-        let [member] = self.configuration().servers.as_slice() else { return };
-        if member.id != self.config.id || member.address == self.config.address {
-            return;
+        let next = match self.configuration().servers.as_slice() {
+            [member] if member.id == self.config.id => {
+                let moved = Server { address: self.config.address.clone(), ..member.clone() };
+                (moved != *member).then(|| Configuration { servers: vec![moved] })
+            }
+            _ => self.moves.apply(self.configuration()),
+        };
+        let Some(next) = next else { return };
+        for (old, new) in
+            self.configuration().servers.iter().zip(&next.servers).filter(|(old, new)| old != new)
+        {
+            log::info!("node {} has moved from {} to {}", old.id, old.address, new.address);
         }
-        let moved = Server { address: self.config.address.clone(), ..member.clone() };
-        log::info!("the cluster's only member has moved from {} to {}", member.address, moved.address);
-        if let Err(refusal) = self.propose_change(&Configuration { servers: vec![moved] }) {
+        if let Err(refusal) = self.propose_change(&next) {
             log::warn!("the members in this directory keep its old address: {}", refusal.text());
         }
     }

@@ -219,7 +219,7 @@ impl Consensus {
                 _ => None,
             };
             let servers = &self.membership.in_force().configuration;
-            let address = address.or_else(|| servers.get(to).map(|server| &server.address));
+            let address = address.or_else(|| servers.get(to).map(|server| self.moves.address(server)));
             match address.cloned() {
                 Some(address) => match message {
                     Message::InstallSnapshot(head) => self.send_snapshot(to, address, &head),

@@ -69,7 +69,8 @@ pub unsafe extern "C" fn dqlite_server_set_role_targets(
 /// Let the first start continue a node that another program ran in the directory, one with go-dqlite's app package for
 /// example: the node has this id, and these are the members of its cluster, itself included, as the program knew them.
 ///
-/// Later starts take both from the directory. The list is as for dqlite_node_recover_ext().
+/// Later starts take both from the directory, unless the server is the only member and both the list and
+/// dqlite_server_set_address() give it a new address: then it moves there. The list is as for dqlite_node_recover_ext().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_take_over(
     server: *mut dqlite_server,

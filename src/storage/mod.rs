@@ -1,6 +1,7 @@
 //! Data directory: the order of disk operations. Formats are in `format`, system calls in `disk`.
 
 pub mod entries;
+pub mod identity;
 mod io;
 pub mod loader;
 pub mod page_file;

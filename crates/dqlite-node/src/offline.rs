@@ -1,5 +1,7 @@
 //! Looks after the directory of a node that does not run.
 
+mod renumber;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -9,6 +11,7 @@ use clap::Args;
 use crate::library::offline::{OfflineNode, inspect};
 use crate::serve::directory::{Content, check_owner, keep_only_member};
 use crate::stdio::print;
+pub use renumber::{Renumber, moved, renumber};
 
 #[derive(Args)]
 pub struct Check {

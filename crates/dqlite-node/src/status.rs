@@ -1,22 +1,27 @@
 //! Shows how the cluster is: its members, who leads, who lags, and whose disk is nearly full.
 
+mod agreement;
 mod member;
 
 use std::io;
 use std::process::ExitCode;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use dqlite_wire::{Cluster, Connection, Role, Server};
 use serde_json::json;
 
-use crate::connect;
 use crate::stdio::print;
+use crate::{connect, identity};
 use member::Member;
 
 /// Entries that a member may lack before that is a problem: more than are on their way under load.
 const LAG_MAX: u64 = 10_000;
+
+/// How long members may take to agree after a change, and the time between two looks.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+const AGREEMENT_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 #[group(skip)]
@@ -34,15 +39,18 @@ enum State {
     Healthy = 0,
     /// It serves, and something needs care.
     Degraded = 1,
-    /// No leader was found, so nothing can be read or written.
+    /// No leader or no majority was found, so nothing can be read or written.
     Down = 2,
 }
 
 struct Status {
     state: State,
+    cluster: Option<String>,
     leader: Option<String>,
     members: Vec<Member>,
     problems: Vec<String>,
+    /// All problems are differences between members.
+    may_pass: bool,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
@@ -51,9 +59,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         // An expired certificate for example. As an error its exit status would say that the cluster serves.
         Err(error) => Status {
             state: State::Down,
+            cluster: None,
             leader: None,
             members: Vec::new(),
             problems: vec![format!("{error:#}")],
+            may_pass: false,
         },
     };
     if options.json {
@@ -66,7 +76,20 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 
 impl Status {
     fn ask(cluster: &Cluster, patience: Duration) -> Self {
-        match connect::leader(cluster, patience).and_then(|mut leader| Ok((leader.servers()?, leader))) {
+        let mut end = None;
+        loop {
+            let status = Self::ask_once(cluster, patience);
+            if !status.may_pass
+                || Instant::now() >= *end.get_or_insert_with(|| Instant::now() + AGREEMENT_TIMEOUT)
+            {
+                return status;
+            }
+            thread::park_timeout(AGREEMENT_POLL);
+        }
+    }
+
+    fn ask_once(cluster: &Cluster, patience: Duration) -> Self {
+        match connect::any_leader(cluster, patience).and_then(|mut leader| Ok((leader.servers()?, leader))) {
             Ok((servers, leader)) => Self::of(cluster, Some(leader), servers),
             Err(error) => {
                 // Any server that runs still knows the members.
@@ -102,21 +125,33 @@ impl Status {
             let asked: Vec<_> = others.into_iter().map(ask).collect();
             asked.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<_>>()
         }));
+        agreement::mark_foreign(&mut members);
         for member in &mut members {
             member.compare(committed);
             member.catches_up = catching_up.contains(&member.server.id);
         }
+        let disagreements = if address.is_some() { agreement::disagreements(&members) } else { Vec::new() };
+        let cluster_id = members.iter().find_map(Member::cluster).map(|cluster| cluster.id);
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
         if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
-        let state = match (&address, problems.is_empty()) {
-            (None, _) => State::Down,
-            (Some(_), false) => State::Degraded,
-            (Some(_), true) => State::Healthy,
+        // A given server that is no member may be what is left of an earlier cluster.
+        let strangers = address.as_ref().and_then(|leader| identity::check_leader(cluster, leader).err());
+        problems.extend(
+            strangers.filter(|_| members.iter().all(|it| it.foreign.is_none())).map(|it| it.to_string()),
+        );
+        let lost = address.as_ref().and_then(|_| agreement::lost_majority(&members));
+        let is_down = address.is_none() || lost.is_some();
+        let may_pass = !is_down && problems.is_empty() && !disagreements.is_empty();
+        let problems: Vec<String> = lost.into_iter().chain(problems).chain(disagreements).collect();
+        let state = match (is_down, problems.is_empty()) {
+            (true, _) => State::Down,
+            (false, false) => State::Degraded,
+            (false, true) => State::Healthy,
         };
-        Self { state, leader: address, members, problems }
+        Self { state, cluster: cluster_id, leader: address, members, problems, may_pass }
     }
 
     fn print(&self) -> io::Result<()> {
@@ -147,8 +182,7 @@ impl Status {
             State::Down => "down",
         };
         let members: Vec<_> = self.members.iter().map(Member::json).collect();
-        let status =
-            json!({ "state": state, "leader": self.leader, "problems": self.problems, "members": members });
+        let status = json!({ "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "members": members });
         print(format_args!("{status:#}"))
     }
 }
@@ -163,7 +197,7 @@ mod tests {
     fn member(report: &[(&str, &str)], lag: u64) -> Member {
         let server = Server { id: 1, address: "a:1".to_owned(), role: Role::Voter };
         let report = report.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Member { server, answer: Ok(report), lag: Some(lag), catches_up: false }
+        Member { server, answer: Ok(report), view: None, foreign: None, lag: Some(lag), catches_up: false }
     }
 
     #[test]

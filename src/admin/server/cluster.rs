@@ -108,7 +108,9 @@ impl Cluster {
         // counts.
         let kept = self.client.take().and_then(|mut client| {
             let leader = client.leader(&soon).ok().flatten()?;
-            (leader.1 == client.address()).then_some(client)
+            // A leader may get its identity after this connection was made.
+            (leader.1 == client.address() && self.describe.is_wanted(&mut client, &budget).ok()?)
+                .then_some(client)
         });
         let mut client = match kept {
             Some(client) => client,

@@ -51,7 +51,7 @@ impl Core {
             SessionEvent::Cluster => {
                 let servers = self.consensus.configuration().servers.iter().map(|server| MemberInfo {
                     id: server.id,
-                    address: server.address.clone().into(),
+                    address: self.consensus.address_of(server).into(),
                     role: server.role,
                 });
                 let reply = Reply::Servers(servers.collect());

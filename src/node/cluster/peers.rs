@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::base::limits::{ADDRESS_BYTES_MAX, PEER_INBOUND_PER_ID_MAX, STRANGER_INBOUND_MAX};
 use crate::base::{Event, NodeId, Time};
+use crate::codec::identity::ClusterIdentity;
 use crate::codec::peer::{Incoming, Message, PeerReader};
 use crate::consensus::Probed;
 use crate::engine::ConnectionId;
@@ -18,6 +19,8 @@ use crate::node::effect::Effect;
 pub(in crate::node) struct Inbound {
     id: NodeId,
     address: Arc<str>,
+    /// The identity of its cluster, if it has sent one.
+    identity: Option<Box<ClusterIdentity>>,
     reader: PeerReader,
     /// The same server has opened a newer connection.
     superseded: bool,
@@ -26,9 +29,12 @@ pub(in crate::node) struct Inbound {
 }
 
 impl Inbound {
-    #[cfg(test)]
     pub(in crate::node) fn id(&self) -> NodeId {
         self.id
+    }
+
+    pub(in crate::node) fn identity(&self) -> Option<&ClusterIdentity> {
+        self.identity.as_deref()
     }
 
     /// Whether the connection claims this id and address.
@@ -47,8 +53,8 @@ impl Core {
     pub(in crate::node) fn become_peer(
         &mut self,
         conn: ConnectionId,
-        id: NodeId,
-        address: Vec<u8>,
+        (id, address): (NodeId, Vec<u8>),
+        identity: Option<Box<ClusterIdentity>>,
         rest: &[u8],
         now: Time,
     ) -> Result<(), String> {
@@ -66,10 +72,12 @@ impl Core {
         let address = String::from_utf8(address)
             .map_err(|error| format!("a UTF-8 address expected, found {:?}", error.as_bytes()))?;
         self.check_claim(id, &address, now)?;
+        self.admit((id, &address), identity.as_deref(), now)?;
         log::debug!("node {id} at {address} connected");
         self.inbound.values_mut().filter(|other| other.id == id).for_each(|other| other.superseded = true);
         let reader = PeerReader::new();
-        let inbound = Inbound { id, address: address.into(), reader, superseded: false, last_received: now };
+        let inbound =
+            Inbound { id, address: address.into(), identity, reader, superseded: false, last_received: now };
         self.inbound.insert(conn, inbound);
         self.limit_inbound(id, now);
         self.recorder.note(now, Event::PeerConnected, [id.0, 0]);
@@ -199,7 +207,11 @@ impl Core {
                 self.handle_snapshot_head(conn, (from, address), head, now);
             }
             Incoming::Message(message) if self.has_no_room_for(&message) => {}
-            Incoming::Message(message) => self.consensus.handle_peer(from, address, message, now),
+            Incoming::Message(message) => {
+                let acknowledges = matches!(message, Message::AppendResult(result) if result.rejected == 0);
+                self.consensus.handle_peer(from, address, message, now);
+                self.learn_identity(conn, from, acknowledges, now);
+            }
             Incoming::SnapshotBytes(bytes) => self.handle_snapshot_bytes(conn, bytes, now),
             Incoming::SnapshotEnd => self.handle_snapshot_end(conn),
         }

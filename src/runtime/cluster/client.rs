@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::base::{NodeId, Role, Time};
-use crate::codec::client::{Context, Format, FrameReader, PROTOCOL_VERSION, Request, Response};
+use crate::codec::client::{
+    Context, Format, Frame, FrameReader, PROTOCOL_VERSION, Request, Response, extension,
+};
+use crate::codec::identity::{self, ClusterIdentity};
 use crate::roles::NodeMetadata;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::clock::Clock;
@@ -158,6 +161,18 @@ impl Client {
         })
     }
 
+    /// The identity of the node's cluster; `None` if it has none, or its library knows of none.
+    ///
+    /// # Errors
+    /// As [`AskError`] says.
+    pub fn identity(&mut self, budget: &Budget) -> Result<Option<ClusterIdentity>, AskError> {
+        let welcome = Request::Client { id: extension::ASK };
+        if !self.exchange(welcome, budget, |frame| Ok(identity::offers_report(&frame)))? {
+            return Ok(None);
+        }
+        self.exchange(Request::Report, budget, |frame| Ok(ClusterIdentity::of_report(&frame)))
+    }
+
     /// The node's failure domain and weight.
     ///
     /// # Errors
@@ -198,16 +213,26 @@ impl Client {
         budget: &Budget,
         answer: impl FnOnce(Response<'_>) -> Result<R, AskError>,
     ) -> Result<R, AskError> {
+        let context = Context { legacy: false, format: Format::Roles };
+        self.exchange(request, budget, |frame| {
+            answer(Response::decode(frame, context).map_err(|error| AskError::Broken(error.to_string()))?)
+        })
+    }
+
+    fn exchange<R>(
+        &mut self,
+        request: Request<'_>,
+        budget: &Budget,
+        answer: impl FnOnce(Frame<'_>) -> Result<R, AskError>,
+    ) -> Result<R, AskError> {
         let message =
             request.encode().ok_or_else(|| broken("a request that fits into a message expected"))?;
         self.write(&message, budget)?;
         let mut chunk = [0; 4096];
-        let context = Context { legacy: false, format: Format::Roles };
         loop {
             let frame = self.frames.next_frame().map_err(|error| AskError::Broken(error.to_string()))?;
             if let Some(frame) = frame {
-                let response = Response::decode(frame, context);
-                return answer(response.map_err(|error| AskError::Broken(error.to_string()))?);
+                return answer(frame);
             }
             let len = self.read(&mut chunk, budget)?;
             self.frames.feed(chunk.get(..len).unwrap_or_default());

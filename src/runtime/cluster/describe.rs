@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use super::client::{Budget, Client};
+use super::client::{AskError, Budget, Client};
 use crate::base::limits::{INQUIRIES_PER_SERVER_MAX, INQUIRY_THREADS_MAX};
 use crate::base::{NodeId, lock};
 use crate::codec::membership::Server;
@@ -17,6 +17,7 @@ use crate::roles::NodeMetadata;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::{self, Calls};
 
+mod confirm;
 mod leader;
 mod probe;
 
@@ -35,7 +36,11 @@ pub struct DescribeClient {
     cancelled: Arc<AtomicBool>,
     calls: Calls,
     under_way: Arc<Mutex<UnderWay>>,
+    is_wanted: Arc<LeaderFilter>,
 }
+
+/// Tells whether a leader is that of the wanted cluster.
+pub type LeaderFilter = dyn Fn(&mut Client, &Budget) -> Result<bool, AskError> + Send + Sync;
 
 /// Running requests per address; some may hang for long. Not per server: a server that hung may have moved,
 /// or another one may have its id.
@@ -76,7 +81,28 @@ impl DescribeClient {
     /// A client that connects with this connector.
     #[must_use]
     pub fn new(connector: Connector) -> Self {
-        Self { connector, cancelled: Arc::default(), calls: Calls::default(), under_way: Arc::default() }
+        let (cancelled, under_way) = (Arc::default(), Arc::default());
+        Self {
+            connector,
+            cancelled,
+            calls: Calls::default(),
+            under_way,
+            is_wanted: Arc::new(|_, _| Ok(true)),
+        }
+    }
+
+    /// The same client, whose search passes over the leaders that `is_wanted` rejects.
+    #[must_use]
+    pub fn with_leader_filter(self, is_wanted: Arc<LeaderFilter>) -> Self {
+        Self { is_wanted, ..self }
+    }
+
+    /// Whether the filter accepts this leader.
+    ///
+    /// # Errors
+    /// The leader does not answer.
+    pub fn is_wanted(&self, leader: &mut Client, budget: &Budget) -> Result<bool, AskError> {
+        (self.is_wanted)(leader, budget)
     }
 
     /// The connector to other servers.

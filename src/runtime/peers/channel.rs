@@ -338,6 +338,19 @@ impl Channel {
         }
     }
 
+    /// Replaces the connection, or the running dial, by a new one at once.
+    pub fn reconnect(&mut self) {
+        match self.state {
+            State::Open { .. } => self.actions.push_back(Action::HangUp),
+            State::Dialing => {}
+            State::Idle | State::Waiting(_) | State::Closed(_) => return,
+        }
+        if self.begun {
+            self.drop_at(0);
+        }
+        self.dial();
+    }
+
     /// Schedules the next dial after a failure; the pause grows each time.
     fn wait(&mut self, now: Time) {
         self.state = State::Waiting(now.after(self.pause));

@@ -4,11 +4,12 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::base::NodeId;
 use crate::base::limits::{PEER_DIALS_MAX, STRANGER_DIALS_MAX};
+use crate::base::{NodeId, lock};
+use crate::codec::identity::ClusterIdentity;
 use crate::codec::peer::encode_connect;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::{self, Calls};
@@ -20,9 +21,9 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Dials {
     connector: Connector,
-    /// The first bytes of a connection: protocol version, then id and address of this node. Two writes, as
-    /// from C.
-    opening: Arc<([u8; 8], Vec<u8>)>,
+    /// What the first bytes of a connection say: id and address of this node, and the identity of its cluster.
+    own: (NodeId, Arc<str>),
+    identity: Arc<Mutex<Option<ClusterIdentity>>>,
     calls: Calls,
 }
 
@@ -30,7 +31,18 @@ impl Dials {
     /// Dials of the node with this id and address.
     #[must_use]
     pub fn new(connector: Connector, id: NodeId, address: &str) -> Self {
-        Self { connector, opening: Arc::new(encode_connect(id, address)), calls: Calls::default() }
+        Self { connector, own: (id, address.into()), identity: Arc::default(), calls: Calls::default() }
+    }
+
+    /// The identity that new connections begin with.
+    #[must_use]
+    pub fn identity(&self) -> Option<ClusterIdentity> {
+        lock(&self.identity).clone()
+    }
+
+    /// Sets it, for all clones.
+    pub fn set_identity(&self, identity: Option<ClusterIdentity>) {
+        *lock(&self.identity) = identity;
     }
 
     /// Connects to `address` on a new thread. At its end it calls `report` with a non-blocking socket, on
@@ -70,9 +82,12 @@ impl Dials {
         let mut stream = TcpStream::from(socket);
         stream.set_nonblocking(false)?;
         stream.set_write_timeout(Some(OPENING_TIMEOUT))?;
-        let (word, connect) = &*self.opening;
-        write_quietly(&mut stream, word)?;
-        write_quietly(&mut stream, connect)?;
+        let (id, address) = &self.own;
+        let (word, plain) = encode_connect(*id, address);
+        let connect = self.identity().map_or(plain, |identity| identity.encode_connect(*id, address));
+        // Two writes, as from C.
+        write_quietly(&mut stream, &word)?;
+        write_quietly(&mut stream, &connect)?;
         stream.set_nonblocking(true)?;
         Ok(stream.into())
     }

@@ -66,6 +66,14 @@ impl Peers {
         }
     }
 
+    /// Replaces all connections, whose opening bytes are out of date.
+    pub fn reconnect(&mut self) {
+        for (id, peer) in &mut self.peers {
+            peer.channel.reconnect();
+            self.touched.insert(*id);
+        }
+    }
+
     fn use_peer(&mut self, to: NodeId, address: &str) -> Option<&mut Peer> {
         if self.closed {
             return None;

@@ -25,6 +25,7 @@ unsafe extern "C" {
         directory: *const c_char,
         node: *mut *mut DqliteNode,
     ) -> c_int;
+    fn dqlite_generate_node_id(address: *const c_char) -> u64;
     fn dqlite_node_restore(
         node: *mut DqliteNode,
         names: *const *const c_char,
@@ -60,6 +61,17 @@ impl OfflineNode {
         let node = Self { node, id, address };
         node.check(code)?;
         Ok(node)
+    }
+
+    /// A node with an id that no cluster has: nodes of an old one must not take it for one of theirs.
+    pub fn with_new_id(address: &str, directory: &Path) -> anyhow::Result<Self> {
+        let name = text(address)?;
+        // SAFETY: a string.
+        Self::new(unsafe { dqlite_generate_node_id(name.as_ptr()) }, address, directory)
+    }
+
+    pub fn id(&self) -> u64 {
+        self.id
     }
 
     /// Makes the empty directory that of a new cluster with these databases: names, and SQLite files.

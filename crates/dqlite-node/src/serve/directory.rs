@@ -26,8 +26,11 @@ const NODE_STORE: &str = "node-store";
 /// The files of go-dqlite's `app` package: the node itself, and the members.
 const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];
 
+/// The names of the roles in the library's list, by their numbers.
+const ROLES: [&str; 3] = ["voter", "standby", "spare"];
+
 /// The file that the library locks.
-const LOCK: &str = "dqlite-lock";
+pub const LOCK: &str = "dqlite-lock";
 
 /// The file that says that the node was removed from its cluster.
 pub const REMOVED: &str = "removed";
@@ -91,6 +94,7 @@ impl Content {
         }
         if has(APP[0]) {
             let (own, members) = (read(APP[0])?, read(APP[1])?);
+            check_joined(directory, &members)?;
             return app(&own, &members)
                 .with_context(|| format!("{}: info.yaml or cluster.yaml", directory.display()));
         }
@@ -110,13 +114,58 @@ impl Content {
             Self::App { own, .. } => Some((own.id, &own.address)),
         }
     }
+
+    /// The members as the node last knew them; none where they cannot be read.
+    pub fn members(&self, directory: &Path) -> Vec<Member> {
+        match self {
+            Self::Nothing => Vec::new(),
+            Self::Node { .. } => stored_members(directory),
+            Self::App { members, .. } => members.clone(),
+        }
+    }
+
+    /// Writes down new addresses, in the files that have the old ones.
+    pub fn keep_addresses(&self, directory: &Path, address: &str, members: &[Member]) -> anyhow::Result<()> {
+        match self {
+            Self::Nothing => Ok(()),
+            Self::App { own, .. } => {
+                keep_app(directory, &Member { address: address.to_owned(), ..own.clone() }, members)
+            }
+            Self::Node { id, .. } => {
+                let role = |member: &Member| {
+                    (0..).zip(ROLES).find(|(code, _)| *code == member.role).map_or("", |it| it.1)
+                };
+                let lines: Vec<_> =
+                    members.iter().map(|it| format!("{}\n{}\n{}\n", it.address, it.id, role(it))).collect();
+                files::replace(
+                    &directory.join(NODE_STORE),
+                    format!("v1\n{}", lines.concat()).as_bytes(),
+                    0o600,
+                )?;
+                files::replace(
+                    &directory.join(SERVER_INFO),
+                    format!("v1\n{address}\n{id}\n").as_bytes(),
+                    0o600,
+                )
+            }
+        }
+    }
 }
 
 /// The addresses of the cluster's members, as the library has them in the directory; none where they cannot be read.
 pub fn known_addresses(directory: &Path) -> Vec<String> {
-    // Behind the version each member has three lines, of which the address is the first.
-    let members = fs::read_to_string(directory.join(NODE_STORE)).unwrap_or_default();
-    members.lines().skip(1).step_by(3).map(str::to_owned).collect()
+    stored_members(directory).into_iter().map(|member| member.address).collect()
+}
+
+fn stored_members(directory: &Path) -> Vec<Member> {
+    let text = fs::read_to_string(directory.join(NODE_STORE)).unwrap_or_default();
+    // Behind the version each member has three lines.
+    let mut lines = text.lines().skip(1);
+    let member = || {
+        let (address, id, role) = (lines.next()?.to_owned(), lines.next()?.parse().ok()?, lines.next()?);
+        Some(Member { id, address, role: (0..).zip(ROLES).find(|(_, name)| *name == role)?.0 })
+    };
+    std::iter::from_fn(member).collect()
 }
 
 /// Refuses to change the directory of another user's node, which could not open the new files.
@@ -137,12 +186,20 @@ pub fn check_owner(directory: &Path) -> anyhow::Result<()> {
 
 /// Writes down that the directory's node is the only member of its cluster.
 pub fn keep_only_member(directory: &Path, id: u64, address: &str) -> anyhow::Result<()> {
-    // In quotes, as in JSON.
-    let address = serde_json::Value::from(address);
-    let members = format!("- Address: {address}\n  ID: {id}\n  Role: 0\n");
-    files::replace(&directory.join(APP[1]), members.as_bytes(), 0o600)?;
-    let own = format!("Address: {address}\nID: {id}\nRole: 0\n");
-    files::replace(&directory.join(APP[0]), own.as_bytes(), 0o600)?;
+    let own = Member { id, address: address.to_owned(), role: 0 };
+    keep_app(directory, &own, std::slice::from_ref(&own))
+}
+
+/// Writes the files of go-dqlite's `app` package, in place of the library's.
+fn keep_app(directory: &Path, own: &Member, members: &[Member]) -> anyhow::Result<()> {
+    let yaml = |Member { id, address, role }: &Member, indent: &str| {
+        // In quotes, as in JSON.
+        let address = serde_json::Value::from(address.as_str());
+        format!("Address: {address}\n{indent}ID: {id}\n{indent}Role: {role}\n")
+    };
+    let members: Vec<String> = members.iter().map(|member| format!("- {}", yaml(member, "  "))).collect();
+    files::replace(&directory.join(APP[1]), members.concat().as_bytes(), 0o600)?;
+    files::replace(&directory.join(APP[0]), yaml(own, "").as_bytes(), 0o600)?;
     // The members are the first: without them the other file does not count.
     for name in [NODE_STORE, SERVER_INFO] {
         let path = directory.join(name);
@@ -167,6 +224,22 @@ fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
     let names = entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>();
     // Made by the system where a disk is mounted.
     Ok(names.with_context(place)?.into_iter().filter(|name| name != "lost+found").collect())
+}
+
+/// Refuses a node whose list has only the addresses that it was told to join: go-dqlite gives these the id 0.
+fn check_joined(directory: &Path, members: &str) -> anyhow::Result<()> {
+    let documents = YamlLoader::load_from_str(members).unwrap_or_default();
+    let members = documents.first().and_then(Yaml::as_vec).into_iter().flatten();
+    let unknown = members.filter(|member| member["ID"].as_i64() == Some(0));
+    let addresses: Vec<&str> = unknown.filter_map(|member| member["Address"].as_str()).collect();
+    ensure!(
+        addresses.is_empty(),
+        "{} has a node of go-dqlite that has not joined its cluster yet: let its program join first, or use an empty \
+         directory with --join {}",
+        directory.display(),
+        addresses.join(",").escape_debug()
+    );
+    Ok(())
 }
 
 fn app(own: &str, members: &str) -> anyhow::Result<Content> {

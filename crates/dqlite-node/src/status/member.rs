@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 
+use crate::identity::ClusterId;
 use crate::members::{CATCHING_UP, ids};
 
 /// Room that a node needs beside that for its next snapshot.
@@ -14,20 +15,48 @@ pub struct Member {
     pub server: Server,
     /// What the member reports; nothing from one of the C library. The error says why there is no answer.
     pub answer: Result<BTreeMap<String, String>, String>,
+    /// What it knows of its cluster, if it answers.
+    pub view: Option<View>,
+    /// Why the node that answers is not this member.
+    pub foreign: Option<String>,
     /// Committed entries that it has not applied.
     pub lag: Option<u64>,
     /// The leader promotes it, or sends it a snapshot.
     pub catches_up: bool,
 }
 
+/// What nodes of all libraries tell.
+pub struct View {
+    /// The id of the leader; only voters name one.
+    pub leader: Option<u64>,
+    pub servers: Vec<Server>,
+}
+
 impl Member {
     /// Asks the member over its connection.
     pub fn of(server: Server, connection: Result<Connection, Error>) -> Self {
         let ask = |mut connection: Connection| {
-            if connection.has_extensions()? { connection.report() } else { Ok(Vec::new()) }
+            let report = if connection.has_extensions()? { connection.report()? } else { Vec::new() };
+            Ok((
+                report,
+                View { leader: connection.leader()?.map(|(id, _)| id), servers: connection.servers()? },
+            ))
         };
-        let answer = connection.and_then(ask).map(|items| items.into_iter().collect());
-        Self { server, answer: answer.map_err(|error| error.to_string()), lag: None, catches_up: false }
+        let (answer, view) = match connection.and_then(ask) {
+            Ok((report, view)) => (Ok(report.into_iter().collect()), Some(view)),
+            Err(error) => (Err(error.to_string()), None),
+        };
+        Self { server, answer, view, foreign: None, lag: None, catches_up: false }
+    }
+
+    /// The identity of its cluster, if it has one.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        ClusterId::of(|name| self.value(name))
+    }
+
+    /// Whether its vote can count.
+    pub fn serves(&self) -> bool {
+        self.answer.is_ok() && self.foreign.is_none() && self.value("available") != Some("0")
     }
 
     fn value(&self, name: &str) -> Option<&str> {
@@ -46,13 +75,16 @@ impl Member {
 
     /// Sets the lag behind a leader that has committed so many entries. A spare gets none, and cannot lag.
     pub fn compare(&mut self, committed: Option<u64>) {
-        let committed = committed.filter(|_| self.server.role != Role::Spare);
+        let committed = committed.filter(|_| self.server.role != Role::Spare && self.foreign.is_none());
         self.lag = committed.zip(self.number("applied_index")).map(|(all, has)| all.saturating_sub(has));
     }
 
     /// What needs care.
     pub fn problems(&self, lag_max: u64) -> Vec<String> {
         let address = &self.server.address;
+        if let Some(foreign) = &self.foreign {
+            return vec![format!("{address} {foreign}")];
+        }
         let mut problems = Vec::new();
         if let Err(error) = &self.answer {
             problems.push(format!(
@@ -80,6 +112,7 @@ impl Member {
     pub fn cells(&self, leader: Option<&str>) -> [String; 8] {
         let state = match &self.answer {
             Err(_) => "unreachable",
+            Ok(_) if self.foreign.is_some() => "foreign",
             Ok(_) if leader == Some(&self.server.address) => "leader",
             Ok(_) => "running",
         };
@@ -98,7 +131,9 @@ impl Member {
             .iter()
             .flatten()
             .map(|(name, text)| {
-                let plain = || text.parse::<u64>().map_or_else(|_| Value::from(text.as_str()), Value::from);
+                // An identity may happen to have no letters.
+                let number = text.parse::<u64>().ok().filter(|_| name != "cluster");
+                let plain = || number.map_or_else(|| Value::from(text.as_str()), Value::from);
                 (name, if name == CATCHING_UP { ids(text).into() } else { plain() })
             })
             .collect();

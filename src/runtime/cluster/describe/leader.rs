@@ -23,6 +23,8 @@ pub enum Known<'a> {
 /// Response of a server.
 enum Answer {
     Leads(Client),
+    /// The server at this address leads another cluster.
+    Foreign(String),
     /// The address of the leader, as far as this server knows; or of a voter, if it knows no leader.
     Names(String),
     /// The server knows of no leader.
@@ -52,6 +54,7 @@ impl DescribeClient {
         let (report, reports) = unbounded();
         let (mut running, mut answered, mut hanging) = (0, false, VecDeque::new());
         let mut last = "a server to ask expected, none is known".to_owned();
+        let mut foreign = None;
         loop {
             while running < SERVERS_ASKED_MAX
                 && let Some(address) = queue.pop_front()
@@ -69,6 +72,7 @@ impl DescribeClient {
             let Some(left) = left else { break };
             match reports.recv_timeout(left.min(CANCEL_DELAY)) {
                 Ok(Answer::Leads(client)) => return Ok(client),
+                Ok(Answer::Foreign(address)) => (running, foreign) = (running - 1, Some(address)),
                 Ok(Answer::Names(address)) => {
                     answered = true;
                     if asked.insert(address.clone()) {
@@ -84,7 +88,10 @@ impl DescribeClient {
                 Err(_) => {}
             }
         }
-        Err(if answered { "a leader expected, none is known".to_owned() } else { last })
+        let text = if answered { "a leader expected, none is known".to_owned() } else { last };
+        Err(foreign.map_or(text, |address| {
+            format!("'{address}' leads another cluster, and no other leader is known")
+        }))
     }
 
     fn ask_for_leader(
@@ -96,7 +103,7 @@ impl DescribeClient {
         budget: Budget,
     ) -> Result<(), String> {
         let begun = self.calls.begin(usize::MAX).and_then(|call| {
-            let connector = self.connector.clone();
+            let describe = self.clone();
             threads::start("dqlite-ask", move || {
                 // Counted until the request ends.
                 let _call = call;
@@ -104,14 +111,19 @@ impl DescribeClient {
                     // The node may have stopped before this thread began; then the connect function must not
                     // be called.
                     budget.left().ok_or_else(|| format!("'{address}': not asked, it is too late"))?;
-                    let connected = Client::connect(&connector, &address, &budget);
+                    let connected = Client::connect(&describe.connector, &address, &budget);
                     drop(request);
-                    follow(connected?, wants_voters, &report, &budget)
+                    let mut leader = follow(connected?, wants_voters, &report, &budget)?;
+                    match describe.is_wanted(&mut leader, &budget) {
+                        Ok(true) => Ok(Answer::Leads(leader)),
+                        Ok(false) => Ok(Answer::Foreign(address.clone())),
+                        Err(error) => Err(format!("'{address}': {error}")),
+                    }
                 };
                 let end = catch_unwind(AssertUnwindSafe(ask))
                     .unwrap_or_else(|_| Err(format!("'{address}': the thread that asked it panicked")));
                 // Another thread may have found the leader.
-                let _ = report.send(end.map_or_else(|text| Answer::Ended { address, text }, Answer::Leads));
+                let _ = report.send(end.unwrap_or_else(|text| Answer::Ended { address, text }));
             })
         });
         begun.map(drop).map_err(|error| format!("no thread to ask other servers: {error}"))

@@ -1,0 +1,132 @@
+//! Whether the members agree on who they are, on their cluster, on the leader and on the members.
+
+use dqlite_wire::{Role, Server};
+
+use super::member::Member;
+use crate::identity::ClusterId;
+
+/// Marks the members at whose addresses a node of another cluster answers. The leader comes first.
+pub fn mark_foreign(members: &mut [Member]) {
+    let own = members.iter().find_map(Member::cluster).filter(ClusterId::is_binding);
+    for member in members {
+        let other = member.cluster().filter(ClusterId::is_binding).zip(own.as_ref());
+        member.foreign = match (other.filter(|(theirs, own)| theirs.id != own.id), member.number("id")) {
+            (Some((theirs, own)), _) => {
+                Some(format!("belongs to another cluster: to {}, not to {}", theirs.id, own.id))
+            }
+            (None, Some(id)) if id != member.server.id => Some(format!(
+                "is node {id}, not node {}: it is new, or belongs to another cluster",
+                member.server.id
+            )),
+            (None, _) => None,
+        };
+    }
+}
+
+/// Where members differ from the leader, which comes first. This passes within a moment after each change.
+pub fn disagreements(members: &[Member]) -> Vec<String> {
+    let Some(leader) = members.first() else { return Vec::new() };
+    let own = members.iter().find_map(Member::cluster);
+    let listed: Vec<&Server> = members.iter().map(|member| &member.server).collect();
+    let disagreement = |member: &Member| {
+        let view = member.view.as_ref().filter(|_| member.foreign.is_none())?;
+        if let Some((theirs, own)) =
+            member.cluster().zip(own.as_ref()).filter(|(theirs, own)| theirs.id != own.id)
+        {
+            return Some(format!("has the cluster identity {}, not {}", theirs.id, own.id));
+        }
+        // A spare hears nothing of the cluster; a stand-by of the C library names no leader.
+        let (role, named) =
+            (member.server.role, member.number("leader").or(view.leader).filter(|id| *id != 0));
+        let is_silent = role == Role::StandBy && member.number("leader").is_none();
+        match named {
+            Some(id) if id == member.server.id && id != leader.server.id => {
+                Some("says that it leads, too".to_owned())
+            }
+            _ if role == Role::Spare || member.catches_up => None,
+            Some(id) if id != leader.server.id => Some(format!("follows another leader, node {id}")),
+            None if !is_silent => Some("knows no leader".to_owned()),
+            _ if view.servers.len() != listed.len()
+                || !view.servers.iter().all(|it| listed.contains(&it)) =>
+            {
+                let servers = view
+                    .servers
+                    .iter()
+                    .map(|it| format!("{} ({})", it.address.escape_debug(), it.role.name()));
+                Some(format!(
+                    "lists other members than the leader: {}",
+                    servers.collect::<Vec<_>>().join(", ")
+                ))
+            }
+            _ => None,
+        }
+    };
+    members.iter().filter_map(|it| Some(format!("{} {}", it.server.address, disagreement(it)?))).collect()
+}
+
+/// What is wrong if no more than half of the voters serve. A leader takes seconds to notice that.
+pub fn lost_majority(members: &[Member]) -> Option<String> {
+    let voters = || members.iter().filter(|member| member.server.role == Role::Voter);
+    let (all, serving) = (voters().count(), voters().filter(|member| member.serves()).count());
+    (2 * serving <= all)
+        .then(|| format!("{serving} of {all} voters can be reached, and more than half are needed"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::member::View;
+    use super::*;
+
+    fn server(id: u64, role: Role) -> Server {
+        Server { id, address: format!("host{id}"), role }
+    }
+
+    /// Two voters and a third member of this role, which reports these items in place of the usual ones.
+    fn three(role: Role, items: &[(&str, &str)]) -> Vec<Member> {
+        let servers = vec![server(1, Role::Voter), server(2, Role::Voter), server(3, role)];
+        let member = |server: &Server| {
+            let id = server.id.to_string();
+            let usual =
+                [("id", id.as_str()), ("leader", "1"), ("cluster", "a"), ("cluster_origin", "founded")];
+            let report = usual.iter().chain(items.iter().filter(|_| server.id == 3));
+            let answer = Ok(report.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect());
+            let view = Some(View { leader: None, servers: servers.clone() });
+            Member { server: server.clone(), answer, view, foreign: None, lag: None, catches_up: false }
+        };
+        let mut members: Vec<Member> = servers.iter().map(member).collect();
+        mark_foreign(&mut members);
+        members
+    }
+
+    #[test]
+    fn each_difference_is_named_and_a_spare_need_not_know_the_leader() {
+        for (role, items, expected) in [
+            (Role::Voter, &[][..], ""),
+            (Role::Spare, &[("leader", "2")], ""),
+            (Role::Spare, &[("leader", "3")], "host3 says that it leads, too"),
+            (Role::StandBy, &[("leader", "2")], "host3 follows another leader, node 2"),
+            (Role::Voter, &[("leader", "0")], "host3 knows no leader"),
+            (
+                Role::Spare,
+                &[("cluster", "b"), ("cluster_origin", "assigned")],
+                "host3 has the cluster identity b, not a",
+            ),
+        ] {
+            assert_eq!(disagreements(&three(role, items)).concat(), expected);
+        }
+        let mut members = three(Role::Voter, &[]);
+        members[2].view.as_mut().unwrap().servers.truncate(1);
+        assert_eq!(disagreements(&members), ["host3 lists other members than the leader: host1 (voter)"]);
+    }
+
+    #[test]
+    fn a_voter_of_another_cluster_is_no_part_of_the_majority() {
+        for item in [("cluster", "b"), ("id", "9")] {
+            let mut members = three(Role::Voter, &[item]);
+            assert!(members[2].foreign.as_ref().is_some_and(|text| text.contains("another cluster")));
+            assert_eq!(lost_majority(&members), None);
+            members[1].answer = Err("refused".to_owned());
+            assert!(lost_majority(&members).unwrap().starts_with("1 of 3 voters"));
+        }
+    }
+}

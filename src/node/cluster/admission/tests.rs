@@ -1,0 +1,131 @@
+use super::*;
+use crate::base::{Entry, EntryKind, Payload, Term};
+use crate::codec::client::PROTOCOL_VERSION;
+use crate::codec::membership::Configuration;
+use crate::codec::peer::{AppendEntries, Message, encode};
+use crate::consensus;
+use crate::engine::Timeouts;
+use crate::node::core::{CoreConfig, RestoredNode};
+use crate::node::snapshots::policy::SnapshotPolicy;
+
+const NOW: Time = Time(0);
+
+fn identity(id: u64, origin: Origin) -> ClusterIdentity {
+    ClusterIdentity::new(ClusterId(id), origin)
+}
+
+/// Node 1 with these voters in its only entry; without any it has no log.
+fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
+    let server = |&id: &u64| Server { id: NodeId(id), address: format!("host{id}"), role: Role::Voter };
+    let configuration = Configuration { servers: voters.iter().map(server).collect() };
+    let payload = Payload::from_bytes(&configuration.encode());
+    let entry = Entry { index: Index(1), term: Term(1), kind: EntryKind::Change, payload };
+    let log = consensus::Restored {
+        term: Term(1),
+        first_index: Index(1),
+        entries: voters.iter().take(1).map(|_| entry.clone()).collect(),
+        configuration,
+        configuration_index: Index(u64::from(!voters.is_empty())),
+        configuration_committed: true,
+        ..consensus::Restored::default()
+    };
+    let config = CoreConfig {
+        consensus: consensus::Config {
+            id: NodeId(1),
+            address: "host1".to_owned(),
+            heartbeat: Duration::from_millis(500),
+            election_timeout: Duration::from_millis(3000),
+            reads: consensus::Reads::Lease,
+            seed: 1,
+        },
+        failure_domain: 0,
+        snapshots: SnapshotPolicy::Default,
+        timeouts: Timeouts { wait: Duration::from_secs(1), idle: None },
+        page_size: 4096,
+        sqlite_version: 3_040_001,
+    };
+    let restored = RestoredNode { consensus: log, snapshot: (Index(0), Term(0)), databases: Vec::new() };
+    let mut core = Core::new(config, restored, NOW).unwrap();
+    core.set_cluster_files(ClusterFiles { identity, moves: Moves::default() }, false, NOW);
+    core
+}
+
+/// Node `id` connects with this identity, and sends a heartbeat as the leader of term `id`.
+fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
+    let mut bytes = PROTOCOL_VERSION.to_le_bytes().to_vec();
+    bytes.extend(identity.encode_connect(NodeId(id), &format!("host{id}")));
+    let (prev_index, prev_term, commit) = (Index(1), Term(1), Index(1));
+    let append =
+        AppendEntries { term: Term(id), prev_index, prev_term, commit, entries: Vec::new(), tag: None };
+    encode(&Message::AppendEntries(append), &mut bytes).unwrap();
+    core.handle_connected(ConnectionId(id));
+    core.handle_bytes(ConnectionId(id), &bytes, NOW);
+}
+
+fn effects(core: &mut Core) -> Vec<Effect> {
+    std::iter::from_fn(|| core.poll_effect()).collect()
+}
+
+#[test]
+fn a_member_is_refused_only_for_another_binding_identity() {
+    use Origin::{Assigned, Bootstrapped, Founded, Recovered, Restored};
+    let origins = [None, Some(Assigned), Some(Bootstrapped), Some(Founded), Some(Restored), Some(Recovered)];
+    for (ours, theirs) in origins.into_iter().flat_map(|ours| origins.map(|theirs| (ours, theirs))) {
+        let mut core = node(&[1, 2], ours.map(|origin| identity(7, origin)));
+        let mut admits = |id, cluster| {
+            core.admit((NodeId(id), "a"), theirs.map(|origin| identity(cluster, origin)).as_ref(), NOW)
+                .is_ok()
+        };
+        let both_bind = [ours, theirs].iter().all(|origin| !matches!(origin, None | Some(Assigned)));
+        assert_eq!(admits(2, 8), !both_bind, "a member: {ours:?}, {theirs:?}");
+        let is_open = ours.is_none() || (theirs.is_none() && !matches!(ours, Some(Restored | Recovered)));
+        assert_eq!(admits(3, 8), is_open, "no member: {ours:?}, {theirs:?}");
+        assert!(theirs.is_none() || admits(3, 7), "the same identity: {ours:?}, {theirs:?}");
+    }
+}
+
+#[test]
+fn a_founder_without_other_voters_admits_no_unknown_node_and_an_empty_node_any() {
+    assert!(node(&[1], Some(identity(7, Origin::Founded))).admit((NodeId(2), "a"), None, NOW).is_err());
+    assert!(node(&[], Some(identity(7, Origin::Restored))).admit((NodeId(2), "a"), None, NOW).is_ok());
+}
+
+#[test]
+fn an_unknown_node_is_admitted_once_another_member_lists_it() {
+    let mut core = node(&[1, 2], Some(identity(7, Origin::Recovered)));
+    for _ in 0..3 {
+        core.admit((NodeId(3), "a"), None, NOW).unwrap_err();
+    }
+    let asked = effects(&mut core).into_iter().filter_map(|effect| match effect {
+        Effect::Identity(IdentityEffect::Confirm { peer, servers, .. }) => Some((peer, servers.len())),
+        _ => None,
+    });
+    assert_eq!(asked.collect::<Vec<_>>(), [(NodeId(3), 1)]);
+    core.handle_identity_event(IdentityEvent::Confirmed(NodeId(3)), NOW);
+    core.admit((NodeId(3), "a"), None, NOW).unwrap();
+    core.admit((NodeId(4), "a"), None, NOW).unwrap_err();
+}
+
+#[test]
+fn a_follower_takes_its_leaders_identity_until_it_has_a_binding_one() {
+    let mut core = node(&[1, 2, 3, 4, 5], None);
+    let (first, second, binding) =
+        (identity(7, Origin::Assigned), identity(8, Origin::Assigned), identity(9, Origin::Founded));
+    for (id, theirs, expected) in
+        [(2, &first, &first), (3, &second, &second), (4, &binding, &binding), (5, &first, &binding)]
+    {
+        lead(&mut core, id, theirs);
+        assert_eq!((core.consensus.leader(), core.cluster_identity()), (Some(NodeId(id)), Some(expected)));
+    }
+}
+
+#[test]
+fn an_empty_node_takes_nothing_from_heartbeats_and_drops_their_sender_when_it_has_joined() {
+    let mut core = node(&[], None);
+    lead(&mut core, 2, &identity(7, Origin::Founded));
+    assert_eq!(core.cluster_identity(), None);
+    core.handle_identity_event(IdentityEvent::Reported(identity(8, Origin::Restored)), NOW);
+    assert!(
+        effects(&mut core).iter().any(|effect| matches!(effect, Effect::Close { conn: ConnectionId(2) }))
+    );
+}

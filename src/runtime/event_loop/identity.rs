@@ -1,0 +1,73 @@
+//! Cluster identity: stores it, tells it to peers, and asks members about unknown ones.
+
+use std::sync::Arc;
+
+use super::{EventLoop, LoopHandle, Message};
+use crate::base::lock;
+use crate::codec::identity::ClusterIdentity;
+use crate::node::cluster::admission::{IdentityEffect, IdentityEvent};
+use crate::runtime::os::threads;
+use crate::runtime::peers::dial::Dials;
+use crate::storage::identity;
+
+/// The identity of a running node, for other threads. Cheap to clone.
+#[derive(Clone)]
+pub struct IdentityHandle {
+    dials: Dials,
+    handle: LoopHandle,
+}
+
+impl IdentityHandle {
+    #[must_use]
+    pub fn new(dials: Dials, handle: LoopHandle) -> Self {
+        Self { dials, handle }
+    }
+
+    #[must_use]
+    pub fn get(&self) -> Option<ClusterIdentity> {
+        self.dials.identity()
+    }
+
+    /// The leader of the node's cluster has reported this identity.
+    pub fn report(&self, identity: ClusterIdentity) {
+        self.handle.mailbox.post(Message::Identity(IdentityEvent::Reported(identity)));
+    }
+}
+
+impl EventLoop {
+    pub(super) fn execute_identity(&mut self, effect: IdentityEffect) {
+        match effect {
+            IdentityEffect::Changed(identity) => {
+                self.dials.set_identity(Some(identity));
+                self.peers.reconnect();
+                self.store_identity();
+            }
+            IdentityEffect::Confirm { peer, own, servers } => {
+                for server in servers {
+                    let mailbox = self.handle.mailbox.clone();
+                    let report = move || mailbox.post(Message::Identity(IdentityEvent::Confirmed(peer)));
+                    if let Err(error) = self.describe.confirm_members(server.address, [peer, own], report) {
+                        log::debug!("node {} cannot be asked about node {peer}: {error}", server.id);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Nothing waits for this: a node that loses a new identity in a crash is admitted as a member, and learns it again.
+    fn store_identity(&self) {
+        let (mut directory, dials) = (self.directory.clone(), self.dials.clone());
+        let (directory_lock, writing) = (Arc::clone(&self.lock), Arc::clone(&self.identity_file));
+        let store = move || {
+            // One thread after the other, each with the newest identity.
+            let _held = (directory_lock, lock(&writing));
+            let stored = dials.identity().map_or(Ok(()), |newest| identity::write(&mut directory, &newest));
+            stored.unwrap_or_else(|error| identity::report_not_stored(&error));
+        };
+        match threads::start("dqlite-identity", store) {
+            // A stop waits for it.
+            Ok(thread) => lock(&self.handle.threads).push(thread),
+            Err(error) => identity::report_not_stored(&error),
+        }
+    }
+}

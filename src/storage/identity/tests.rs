@@ -1,0 +1,74 @@
+use super::*;
+use crate::base::{NodeId, Payload, Role, Term};
+use crate::codec::identity::ClusterId;
+use crate::codec::membership::Server;
+use crate::disk::SimulatedDisk;
+use crate::disk::simulated::{Fault, Survival};
+
+fn identity(id: u64) -> ClusterIdentity {
+    ClusterIdentity::new(ClusterId(id), Origin::Founded)
+}
+
+fn only(id: u64) -> Configuration {
+    Configuration { servers: vec![Server { id: NodeId(id), address: "a".to_owned(), role: Role::Voter }] }
+}
+
+/// The directory of cluster 1, which a recovery at entry 5 has made cluster 2.
+fn recovered() -> SimulatedDisk {
+    let mut disk = SimulatedDisk::new(1);
+    write(&mut disk, &identity(1)).unwrap();
+    disk.put(CLUSTER_ID_AFTER_RECOVER, after_recover(&identity(2), &only(1), Index(5)).as_bytes());
+    disk
+}
+
+#[test]
+fn the_identity_of_a_recovery_counts_only_with_its_entry_and_then_for_good() {
+    let payload = Payload::from_bytes(&only(1).encode());
+    let entry = [Entry { index: Index(5), term: Term(1), kind: EntryKind::Change, payload }];
+    for (entries, newest, index, expected, what) in [
+        (&[][..], only(1), 5, 2, "as it was left"),
+        (&entry[..], only(2), 9, 2, "another library has changed the members since"),
+        (&[][..], only(1), 3, 1, "undone"),
+        (&[][..], only(2), 5, 1, "undone, and another library has changed the members"),
+    ] {
+        let mut disk = recovered();
+        let found = settle(&mut disk, LoadedLog { entries, configuration: (&newest, Index(index)) });
+        assert_eq!(found.unwrap(), Some(identity(expected)), "{what}");
+        assert_eq!(disk.content(CLUSTER_ID_AFTER_RECOVER), None, "{what}");
+        disk.crash(Survival::Nothing);
+        assert_eq!(read(&mut disk).unwrap(), Some(identity(expected)), "{what}");
+    }
+}
+
+#[test]
+fn without_a_log_an_identity_no_longer_binds() {
+    let mut disk = SimulatedDisk::new(1);
+    write(&mut disk, &identity(1)).unwrap();
+    let log = LoadedLog { entries: &[], configuration: (&Configuration::default(), Index(0)) };
+    let found = settle(&mut disk, log).unwrap().unwrap();
+    assert_eq!((found.id, found.is_binding()), (ClusterId(1), false));
+    assert_eq!(read(&mut disk).unwrap(), Some(found));
+}
+
+#[test]
+fn a_damaged_file_is_no_identity() {
+    for content in [&b""[..], b"\xff\0", b"0000000000000001 founded - 0 - 00000000\n", &[b'1'; 1 << 20]] {
+        let mut disk = SimulatedDisk::new(1);
+        disk.put(CLUSTER_ID, content);
+        assert_eq!(read(&mut disk).unwrap(), None);
+    }
+}
+
+#[test]
+fn a_power_failure_leaves_the_old_identity_or_the_new_one() {
+    let mut begun = SimulatedDisk::new(1);
+    write(&mut begun, &identity(1)).unwrap();
+    for (number, seed) in (0..8).flat_map(|number| (0..16).map(move |seed| (number, seed))) {
+        let mut disk = begun.fork(seed);
+        disk.fail_at(number, Fault::PowerOff);
+        let done = write(&mut disk, &identity(2)).is_ok();
+        disk.crash(if seed == 0 { Survival::Nothing } else { Survival::Torn });
+        let found = read(&mut disk.fork(seed)).unwrap();
+        assert!(found == Some(identity(2)) || (!done && found == Some(identity(1))), "{number}: {found:?}");
+    }
+}

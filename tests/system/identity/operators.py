@@ -1,0 +1,167 @@
+"""What operators do with dqlite-node: restore, recover, move, and look at the status."""
+
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+
+from harness import free_address, until
+from scene import expect
+
+FOREIGN = "another cluster"
+
+
+def lose_two(scene, upgraded):
+    """Three stopped nodes with a row and a backup, after some elections."""
+    first, *others = machines = scene.found()
+    if upgraded:
+        for machine in machines:
+            machine.kill()
+            (machine.directory / "cluster-id").unlink(missing_ok=True)
+        serve_together(scene, machines)
+        expect(scene.common_cluster(machines)[1] == "assigned", "an assigned identity expected")
+    scene.sql(first, "CREATE TABLE t(a); INSERT INTO t VALUES('old')")
+    scene.succeed("backup", "--servers", first.address, "--all", scene.folder / "backup")
+    for machine in (*others, others[0]):
+        until("a transfer", lambda machine=machine: scene.tool("transfer", "--servers", first.address, machine.address)[0] == 0)
+    for machine in machines:
+        machine.kill()
+    return machines
+
+
+def serve_together(scene, machines):
+    """A start waits some seconds for a leader, so a majority starts at once."""
+    with ThreadPoolExecutor(len(machines)) as pool:
+        list(pool.map(scene.serve, machines))
+
+
+def old_nodes_return(scene, first, others):
+    scene.serve(first)
+    scene.sql(first, "INSERT INTO t VALUES('acknowledged')")
+    serve_together(scene, others)
+    first.wait_for_line(FOREIGN)
+    for machine in others:
+        machine.wait_for_line("the leader of another cluster is ignored")
+    status = scene.wait_for_status(others[0], lambda status: status["leader"] in [machine.address for machine in others])
+    expect(status["code"] == 1 and any(first.address in problem for problem in status["problems"]), f"a problem expected: {status}")
+    expect(scene.sql(first, "SELECT a FROM t") == ["old", "acknowledged"], "the new cluster has lost its row")
+    expect(scene.status(first)["state"] == "healthy", "the new cluster is healthy")
+
+    both = f"{first.address},{others[0].address}"
+    # A command does not wait long for servers besides the leader.
+    until("a refused statement", lambda: FOREIGN in scene.tool("sql", "--servers", both, "app", "SELECT 1")[1])
+    until("a status with problems", lambda: scene.status(first, others[0])["code"] != 0)
+    scene.refuse(FOREIGN, "--data", scene.folder / "new", "--address", free_address(), "--join", both)
+    for machine in others:
+        expect(machine.cluster() != first.cluster() and not (machine.directory / "removed").exists(), "an old node has changed")
+
+    # The manual's way to bring a machine back, while the other old node still runs.
+    emptied = others[0]
+    emptied.kill()
+    shutil.rmtree(emptied.directory)
+    scene.serve(emptied, *scene.documented("--data /var/lib/dqlite --address 10.0.0.2", emptied, _0_1=first.address, _0_2=emptied.address)[2:])
+    expect(scene.common_cluster([first, emptied]) == first.cluster(), "the new identity expected")
+
+
+def old_nodes_do_not_undo_a_restore(scene, upgraded=False):
+    first, *others = lose_two(scene, upgraded)
+    old_id = (first.directory / "server-info").read_text().split()[2]
+    shutil.rmtree(first.directory)
+    scene.succeed("restore", "--new", first.directory, "--address", first.address, scene.folder / "backup")
+    expect(old_id not in (first.directory / "info.yaml").read_text(), "a new node id expected")
+    old_nodes_return(scene, first, others)
+
+
+def old_nodes_do_not_undo_a_recovery(scene, upgraded=False):
+    first, *others = lose_two(scene, upgraded)
+    scene.succeed(*scene.documented("recover", first))
+    expect(", recovered\n" in scene.tool(*scene.documented("check", first))[1], "check shows no new identity")
+    old_nodes_return(scene, first, others)
+
+
+def old_nodes_of_an_upgraded_cluster_do_not_undo_a_recovery(scene):
+    old_nodes_do_not_undo_a_recovery(scene, upgraded=True)
+
+
+def a_node_with_data_joins_no_other_cluster(scene):
+    (one,), (other,) = scene.found(1), scene.found(1)
+    scene.common_cluster([one])
+    one.kill()
+    scene.refuse("to join it, empty the directory", "--data", one.directory, "--join", other.address)
+
+
+def the_status_is_down_as_soon_as_a_majority_is_unreachable(scene):
+    machines = scene.found()
+    address = scene.status(machines[0])["leader"]
+    (leader,) = [machine for machine in machines if machine.address == address]
+    for machine in machines:
+        if machine is not leader:
+            machine.kill()
+    code, text = scene.tool("status", "--servers", leader.address, "--timeout", "1")
+    expect(code == 2 and "down: " in text, f"down expected, found exit status {code}: {text}")
+
+
+def an_only_member_moves(scene):
+    (node,) = scene.found(1)
+    scene.sql(node, "CREATE TABLE t(a); INSERT INTO t VALUES('kept')")
+    for recovers in (False, True):
+        node.kill()
+        if recovers:
+            scene.succeed("recover", node.directory)
+        node.address = free_address()
+        scene.serve(node, *scene.documented("--data /var/lib/dqlite --address 10.0.1.1", node, _1_1=node.address)[2:])
+        expect(scene.sql(node, "SELECT a FROM t") == ["kept"], "the row is lost")
+    node.kill()
+    scene.serve(node)
+    other = scene.machine()
+    scene.serve(other, "--address", other.address, "--join", node.address)
+    expect({member["address"] for member in scene.status(other)["members"]} == {node.address, other.address}, "the new address expected")
+    node.kill()
+    scene.refuse("dqlite-node renumber", "--data", node.directory, "--address", free_address())
+
+
+def a_stopped_cluster_is_renumbered(scene):
+    """Two nodes swap their addresses. One of them has missed a write, which it must not take from the others."""
+    one, two, three = machines = scene.found()
+    scene.sql(one, "CREATE TABLE t(a)")
+    before = scene.common_cluster(machines)
+    scene.refuse("in use", "renumber", one.directory, f"{one.address}={free_address()}")
+    three.kill()
+    scene.sql(one, "INSERT INTO t VALUES('kept')")
+    one.kill()
+    two.kill()
+    scene.refuse("two members would have the address", "renumber", one.directory, f"{one.address}={two.address}")
+    scene.refuse("no member has the address", "renumber", one.directory, f"{free_address()}={free_address()}")
+    addresses = {}
+    for number, (machine, new) in enumerate(zip(machines, (free_address(), three.address, two.address)), 1):
+        addresses.update({f"_0_{number}": machine.address, f"_1_{number}": new})
+        machine.address = new
+    for machine in machines:
+        scene.succeed(*scene.documented("renumber", machine, **addresses))
+    serve_together(scene, machines)
+    expect(scene.sql(three, "SELECT a FROM t") == ["kept"], "the row is lost")
+    status = scene.wait_for_status(one, lambda status: status["state"] == "healthy" and scene.count(status, "voter") == 3)
+    expect({member["address"] for member in status["members"]} == {machine.address for machine in machines}, f"new addresses expected: {status}")
+    expect(scene.common_cluster(machines) == before, "it is the same cluster")
+    one.kill()
+    scene.serve(one)
+    expect(not (one.directory / "moved-members").exists(), "the log has the addresses, so their file is obsolete")
+
+
+def a_node_of_go_dqlite_that_has_not_joined_is_told_so(scene):
+    node, seed = scene.machine(), free_address()
+    node.directory.mkdir()
+    (node.directory / "info.yaml").write_text(f"ID: 77\nAddress: {node.address}\nRole: 0\n")
+    (node.directory / "cluster.yaml").write_text(f"- ID: 0\n  Address: {seed}\n  Role: 0\n")
+    (node.directory / "join").touch()
+    scene.refuse(f"has not joined its cluster yet: let its program join first, or use an empty directory with --join {seed}", "--data", node.directory)
+
+
+SCENARIOS = [
+    old_nodes_of_an_upgraded_cluster_do_not_undo_a_recovery,
+    old_nodes_do_not_undo_a_restore,
+    old_nodes_do_not_undo_a_recovery,
+    a_stopped_cluster_is_renumbered,
+    the_status_is_down_as_soon_as_a_majority_is_unreachable,
+    an_only_member_moves,
+    a_node_with_data_joins_no_other_cluster,
+    a_node_of_go_dqlite_that_has_not_joined_is_told_so,
+]
