@@ -341,6 +341,9 @@ COWSQL_API int cowsql_node_recover(struct cowsql_node *n, struct cowsql_node_inf
  * After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory records the
  * previous members, and how to undo the recovery as long as no node has been started.
  *
+ * The cluster gets a new identity, and refuses the nodes that are not in the list. Calls with the same list on each
+ * of its nodes give all the same identity.
+ *
  * The size of each struct must be set. Returns COWSQL_MISUSE for a list that is empty, names an id or an address
  * twice, or holds an id of 0, a NULL address or a wrong size, or no voter, and then changes nothing. Whatever goes
  * wrong, cowsql_node_errmsg() tells what, and what to do.

@@ -398,6 +398,9 @@ DQLITE_API int dqlite_node_recover(struct dqlite_node *n, struct dqlite_node_inf
  * After this, make new nodes and start them. The file cluster-before-recover.yaml in the directory records the
  * previous members, and how to undo the recovery as long as no node has been started.
  *
+ * The cluster gets a new identity, and refuses the nodes that are not in the list. Calls with the same list on each
+ * of its nodes give all the same identity.
+ *
  * The size of each struct must be set. Returns DQLITE_MISUSE for a list that is empty, names an id or an address
  * twice, or holds an id of 0, a NULL address or a wrong size, or no voter, and then changes nothing. Whatever goes
  * wrong, dqlite_node_errmsg() tells what, and what to do.
@@ -551,7 +554,8 @@ int dqlite_server_set_role_targets(struct dqlite_server *server,
  * Let the first start continue a node that another program ran in the directory, one with go-dqlite's app package for
  * example: the node has this id, and these are the members of its cluster, itself included, as the program knew them.
  *
- * Later starts take both from the directory. The list is as for dqlite_node_recover_ext().
+ * Later starts take both from the directory, unless the server is the only member and both the list and
+ * dqlite_server_set_address() give it a new address: then it moves there. The list is as for dqlite_node_recover_ext().
  */
 DQLITE_API
 int dqlite_server_take_over(struct dqlite_server *server,
@@ -579,8 +583,8 @@ int dqlite_node_restore(struct dqlite_node *n,
  * Tell what a node would start with in a data directory, and what it would repair or lose. Nothing changes there.
  *
  * The function gets arg, and two strings for each finding, which are valid until it returns. The first is the kind
- * of finding: "log", "database", "member", "repair" for damage that a start repairs, "damage" for pages on disk that
- * stay unreadable, or "error".
+ * of finding: "log", "database", "member", "cluster" for its identity, "repair" for damage that a start repairs,
+ * "damage" for pages on disk that stay unreadable, or "error".
  *
  * Returns DQLITE_ERROR if no node can start, or one is running; then "error" says why. The id is that of the node,
  * or 0 if it is not known.

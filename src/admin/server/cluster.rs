@@ -41,7 +41,7 @@ pub fn join(
 ) -> Result<(Client, Vec<Member>), String> {
     loop {
         let mut client = describe.find_leader(known, budget)?;
-        let text = match try_join(&mut client, own, budget) {
+        let text = match try_join(describe, &mut client, own, budget) {
             Ok(members) => return Ok((client, members)),
             Err(AskError::Refused { code, text }) if PASSING.contains(&code) => text,
             Err(error @ AskError::Refused { .. }) => return Err(format!("joining the cluster: {error}")),
@@ -52,11 +52,18 @@ pub fn join(
     }
 }
 
-fn try_join(client: &mut Client, own: Option<&Member>, budget: &Budget) -> Result<Vec<Member>, AskError> {
+fn try_join(
+    describe: &DescribeClient,
+    client: &mut Client,
+    own: Option<&Member>,
+    budget: &Budget,
+) -> Result<Vec<Member>, AskError> {
     let members = client.cluster(budget)?;
     match own {
         Some(own) if members.iter().all(|member| member.id != own.id) => {
             client.add(own.id, &own.address, budget)?;
+            // A new cluster may get its identity only with this entry, and the filter passes it on.
+            describe.is_wanted(client, budget)?;
             client.cluster(budget)
         }
         _ => Ok(members),
