@@ -33,7 +33,7 @@ enum Phase {
     Failed,
     /// The node is not started; it may have an address.
     Created(Option<Listener>),
-    Running(RunningNode),
+    Running(Box<RunningNode>),
     /// The node was stopped; another start needs a new node.
     Stopped,
 }
@@ -171,7 +171,7 @@ impl Node {
         };
         let running = RunningNode::start(self.options.clone(), listener)
             .map_err(|error| AdminError { code: start_code(error.code), text: Some(error.text) })?;
-        self.phase = Phase::Running(running);
+        self.phase = Phase::Running(Box::new(running));
         log::debug!("node {}: started in '{}'", self.options.id, self.options.directory.display());
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Cluster identity: stores it, tells it to peers, and asks members about unknown ones.
 
 use std::sync::Arc;
+use std::thread::JoinHandle;
 
 use super::{EventLoop, LoopHandle, Message};
 use crate::base::lock;
@@ -9,6 +10,9 @@ use crate::node::cluster::admission::{IdentityEffect, IdentityEvent};
 use crate::runtime::os::threads;
 use crate::runtime::peers::dial::Dials;
 use crate::storage::identity;
+
+/// The name of the thread that stores the identity.
+const THREAD: &str = "dqlite-identity";
 
 /// The identity of a running node, for other threads. Cheap to clone.
 #[derive(Clone)]
@@ -57,16 +61,18 @@ impl EventLoop {
     /// Nothing waits for this: a node that loses a new identity in a crash is admitted as a member, and learns it again.
     fn store_identity(&self) {
         let (mut directory, dials) = (self.directory.clone(), self.dials.clone());
-        let (directory_lock, writing) = (Arc::clone(&self.lock), Arc::clone(&self.identity_file));
+        let (directory_lock, mut threads) = (Arc::clone(&self.lock), lock(&self.handle.threads));
+        let earlier =
+            threads.iter().position(|it| it.thread().name() == Some(THREAD)).map(|at| threads.remove(at));
         let store = move || {
-            // One thread after the other, each with the newest identity.
-            let _held = (directory_lock, lock(&writing));
+            // One thread after the other, each with the newest identity. A panic of that one has been logged.
+            let _held = (directory_lock, earlier.map(JoinHandle::join));
             let stored = dials.identity().map_or(Ok(()), |newest| identity::write(&mut directory, &newest));
             stored.unwrap_or_else(|error| identity::report_not_stored(&error));
         };
-        match threads::start("dqlite-identity", store) {
+        match threads::start(THREAD, store) {
             // A stop waits for it.
-            Ok(thread) => lock(&self.handle.threads).push(thread),
+            Ok(thread) => threads.push(thread),
             Err(error) => identity::report_not_stored(&error),
         }
     }

@@ -34,6 +34,13 @@ impl Dials {
         Self { connector, own: (id, address.into()), identity: Arc::default(), calls: Calls::default() }
     }
 
+    /// The same dials, in the cluster with this identity.
+    #[must_use]
+    pub fn of(self, identity: Option<&ClusterIdentity>) -> Self {
+        self.set_identity(identity.cloned());
+        self
+    }
+
     /// The identity that new connections begin with.
     #[must_use]
     pub fn identity(&self) -> Option<ClusterIdentity> {
