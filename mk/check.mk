@@ -106,6 +106,7 @@ program-test: shared vfs
 	LD_LIBRARY_PATH='$(abspath $(DIST))' crates/dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) test --locked
@@ -192,7 +193,14 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator
+	soak-operator soak-identity
+
+# Cluster identity beside every library that has none.
+.PHONY: soak-identity
+soak-identity: shared
+	$(PROGRAM_CARGO) build --locked -p dqlite-node
+	older=$$(PROFILE='$(PROFILE)' tools/build-commit bd4d8c1) && tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node \
+		--other bookworm --other trixie --other sid $${older:+--other "$$older"}
 
 # The packages as they are given out, in three releases of Debian.
 soak-packages: deb

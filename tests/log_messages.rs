@@ -22,10 +22,10 @@ const ABBREVIATION_MIN: usize = 20;
 const INDIRECT: &[(&str, &[&str])] = &[
     ("src/admin/recover.rs", NOTES),
     ("src/admin/recover.rs", NOTES),
+    ("src/node/cluster/admission.rs", &["started as node"]),
     ("src/node/cluster/leader_monitor.rs", &["no leader is known"]),
     ("src/node/cluster/peers.rs", &["a silent connection"]),
     ("src/node/cluster/peers.rs", &["connection of node"]),
-    ("src/node/core.rs", &["started as node"]),
     ("src/node/core/apply.rs", &["cannot apply"]),
     // The rate limiter behind `.warn(`, whose callers are checked.
     ("src/node/logged.rs", &[]),

@@ -11,6 +11,7 @@ use super::recover::{self, LastEntry};
 use super::restore::{self, DatabaseFile};
 use crate::base::NodeId;
 use crate::disk::DirectoryLock;
+use crate::runtime::event_loop::IdentityHandle;
 use crate::runtime::metrics::health::LeaderList;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::listener::Listener;
@@ -33,7 +34,7 @@ enum Phase {
     Failed,
     /// The node is not started; it may have an address.
     Created(Option<Listener>),
-    Running(RunningNode),
+    Running(Box<RunningNode>),
     /// The node was stopped; another start needs a new node.
     Stopped,
 }
@@ -172,7 +173,7 @@ impl Node {
         };
         let running = RunningNode::start(self.options.clone(), listener)
             .map_err(|error| AdminError { code: start_code(error.code), text: Some(error.text) })?;
-        self.phase = Phase::Running(running);
+        self.phase = Phase::Running(Box::new(running));
         log::debug!("node {}: started in '{}'", self.options.id, self.options.directory.display());
         Ok(())
     }
@@ -227,6 +228,14 @@ impl Node {
     /// `DQLITE_MISUSE` if the node does not run, `DQLITE_ERROR` with the reason if it gave up.
     pub fn check(&self) -> Result<(), AdminError> {
         self.running("check")?.failure().map_or(Ok(()), |text| Err(AdminError::error(text)))
+    }
+
+    /// The identity of the node's cluster.
+    ///
+    /// # Errors
+    /// `DQLITE_MISUSE` if the node does not run.
+    pub fn identity(&self) -> Result<IdentityHandle, AdminError> {
+        Ok(self.running("identity")?.identity())
     }
 
     /// Makes `members` the whole cluster, from the end of this node's log on.

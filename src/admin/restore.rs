@@ -76,7 +76,7 @@ fn write(options: &NodeOptions, databases: &[DatabaseFile]) -> Result<(), String
         let place = options.directory.display();
         return Err(format!("an empty directory expected, '{place}' has a node, or a part of one"));
     }
-    begin(&mut disk, options, &sources)
+    super::identity::restoring(&mut disk, |disk| begin(disk, options, &sources))
 }
 
 fn begin<D: SharedDisk>(disk: &mut D, options: &NodeOptions, sources: &[SourceFile]) -> Result<(), String> {

@@ -2,5 +2,7 @@
 
 pub mod client;
 pub mod command;
+pub mod identity;
 pub mod membership;
+pub mod moves;
 pub mod peer;

@@ -9,6 +9,7 @@
 //! - here: `handle_time`, `handle_*_waits`, `handle_persisted`, `handle_persist_failed`, `.._send_failed`
 //! - `clients/mod.rs`: `handle_connected`, `_bytes`, `_written`, `_gone`, `_sql_opened`, `_sql_closed`
 //! - `clients/statements.rs`: `handle_sql_ran`
+//! - `cluster/admission.rs`: `handle_identity_event`
 //! - `cluster/membership.rs`: `handle_node_request`
 //! - `cluster/peers.rs`: `handle_peer_bytes`, `handle_unreachable`, `handle_probed`, `handle_stop`
 //! - `cluster/roles.rs`: `handle_described`, `handle_handover`
@@ -25,7 +26,8 @@ use super::clients::drain::Drain;
 use super::clients::pages::PagesAccess;
 use super::clients::reader_limits::Readers;
 use super::clients::{Client, Closed};
-use super::cluster::identity::{self, Impostor};
+use super::cluster::admission::ClusterAdmission;
+use super::cluster::identity::Impostor;
 use super::cluster::leader_monitor::LeaderMonitor;
 use super::cluster::membership::{ChangeRequester, Pending};
 use super::cluster::peers::Inbound;
@@ -100,6 +102,7 @@ pub struct Core {
     pub(super) shortage: Shortage,
     /// Servers that use the id of a member, by id and address.
     pub(super) impostors: BTreeMap<(NodeId, String), Impostor>,
+    pub(super) admission: ClusterAdmission,
     pub(super) counters: Counters,
     pub(super) recorder: FlightRecorder,
     pub(super) proposer: Proposer,
@@ -156,6 +159,7 @@ impl Core {
             logged_full: Logged::default(),
             shortage: Shortage::default(),
             impostors: BTreeMap::new(),
+            admission: ClusterAdmission::default(),
             counters: Counters::default(),
             recorder: FlightRecorder::default(),
             proposer: Proposer::default(),
@@ -170,10 +174,6 @@ impl Core {
             full: false,
             failed: None,
         };
-        let (id, address) = (core.config.consensus.id, &core.config.consensus.address);
-        if let Some(text) = identity::identity_warning(id, address, core.consensus.configuration()) {
-            log::warn!("{text}");
-        }
         core.run_until_idle(now);
         Ok(core)
     }
@@ -425,6 +425,7 @@ impl Core {
             }
         }
         self.check_ready(now);
+        self.make_identity(now);
         progressed
     }
 

@@ -87,6 +87,8 @@ pub enum Effect {
     },
     /// Another server has connected: it can be reached again.
     PeerConnected { id: NodeId },
+    /// Work for the cluster's identity.
+    Identity(super::cluster::admission::IdentityEffect),
     /// Connect to this peer, unless there is a connection.
     ConnectPeer { to: NodeId, address: String },
     /// Ask this node on a new connection whether it leads, for at most `patience`. Result: `handle_probed`.

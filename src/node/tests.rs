@@ -208,6 +208,7 @@ impl World {
                 | Effect::TakeSnapshot(..)
                 | Effect::SnapshotBytes { .. }
                 | Effect::DropSnapshot
+                | Effect::Identity(_)
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),
                 Effect::Flush { .. } | Effect::ConnectPeer { .. } | Effect::ProbeLeader { .. } => {}

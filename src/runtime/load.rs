@@ -1,5 +1,7 @@
 //! Loading at a start: from a directory to the state of the core and of the writer, with or without a page file.
 
+pub mod cluster;
+
 use std::sync::Arc;
 
 use super::page_file;

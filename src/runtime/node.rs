@@ -79,6 +79,8 @@ pub struct NodeOptions {
     pub target_voters: i32,
     /// How many stand-bys role management aims at.
     pub target_standbys: i32,
+    /// Whether an only member takes a cluster identity at its start, not with its second entry.
+    pub founds_cluster: bool,
     /// Connects to other nodes.
     pub connector: Connector,
     /// Values of the environment variables.
@@ -103,6 +105,7 @@ impl Default for NodeOptions {
             role_management: false,
             target_voters: 3,
             target_standbys: 0,
+            founds_cluster: false,
             connector: Connector::default(),
             settings: Settings::default(),
         }
@@ -187,6 +190,8 @@ impl RunningNode {
             // The lists of all pages, from which their trees were built.
             crate::sqlite::memory::reclaim();
         }
+        let files = load::cluster::load(&mut directory.clone(), &restored.consensus)
+            .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         listener.listen().map_err(StartError::new)?;
         let acceptor = Acceptor::from(listener);
         let clock = Clock::start();
@@ -195,6 +200,7 @@ impl RunningNode {
         // The loader read whole segments; their memory is free now.
         memory::reclaim();
         let memory = NodeMemory::begin();
+        core.set_cluster_files(files, options.founds_cluster, clock.now());
         core.set_reader_limits(options.settings.readers);
         core.set_pages_access(options.settings.pages);
         if let Some(file) = &page_file {
@@ -228,7 +234,7 @@ impl RunningNode {
         let Parts { memory, options, lock, directory, mut acceptor, .. } = parts;
         let Parts { clock, core, writer, snapshot_time, meters, page_file, .. } = parts;
         let describe = DescribeClient::new(options.connector.clone());
-        let dials = Dials::new(options.connector, options.id, &options.address);
+        let dials = Dials::new(options.connector, options.id, &options.address).of(core.cluster_identity());
         let poll = Poll::new()?;
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), WAKE)?);
         poll.registry().register(acceptor.source(), LISTEN, Interest::READABLE)?;
@@ -301,6 +307,12 @@ impl RunningNode {
     /// Moves the node to another failure domain; DESCRIBE reports it from now on.
     pub fn set_failure_domain(&self, code: u64) {
         self.handle.mailbox.post(Message::FailureDomain(code));
+    }
+
+    /// The identity of the node's cluster.
+    #[must_use]
+    pub fn identity(&self) -> event_loop::IdentityHandle {
+        event_loop::IdentityHandle::new(self.dials.clone(), self.handle.clone())
     }
 
     /// Histogram: durations of the event loop's iterations since the start.

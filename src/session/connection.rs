@@ -288,6 +288,7 @@ impl Session {
             self.out.push(Response::from(&NO_MEMORY).encode());
             return Some(None);
         }
+        let identity = crate::codec::identity::ClusterIdentity::of_connect(&frame).map(Box::new);
         let allowed = self.client.rights.check_type(frame.header.kind).map_err(RequestError::Answer);
         let next = match allowed.and_then(|()| Request::decode(frame)) {
             Ok(request) => self.client.dispatch(request, leading),
@@ -309,7 +310,8 @@ impl Session {
             Next::Upgrade { id, address } => {
                 let frames = std::mem::replace(&mut self.frames, FrameReader::new(0));
                 self.state = State::Over;
-                return Some(Some(SessionEvent::PeerUpgrade { id, address, rest: frames.into_rest() }));
+                let rest = frames.into_rest();
+                return Some(Some(SessionEvent::PeerUpgrade { id, address, identity, rest }));
             }
         }
         Some(None)

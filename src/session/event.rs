@@ -68,6 +68,7 @@ pub enum SessionEvent {
     PeerUpgrade {
         id: NodeId,
         address: Vec<u8>,
+        identity: Option<Box<crate::codec::identity::ClusterIdentity>>,
         /// Bytes of the peer protocol that arrived with it.
         rest: Vec<u8>,
     },

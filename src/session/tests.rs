@@ -457,7 +457,10 @@ fn a_connect_hands_the_rest_of_the_bytes_to_the_peer_protocol() {
     bytes[5] = 3;
     client.session.handle_bytes(&[bytes.as_slice(), &[9, 9, 9]].concat());
     let (id, address, rest) = (NodeId(5), b"1.2.3.4:5".to_vec(), vec![9, 9, 9]);
-    assert_eq!(client.settle(), (vec![SessionEvent::PeerUpgrade { id, address, rest }], vec![]));
+    assert_eq!(
+        client.settle(),
+        (vec![SessionEvent::PeerUpgrade { id, address, identity: None, rest }], vec![])
+    );
     assert!(!client.session.wants_read());
 }
 

@@ -203,7 +203,7 @@ fn receive<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Option<(NodeId, Strin
             session.handle_bytes(piece);
             match session.poll_event(true) {
                 None => {}
-                Some(SessionEvent::PeerUpgrade { id, address, rest }) => {
+                Some(SessionEvent::PeerUpgrade { id, address, rest, .. }) => {
                     who = Some((id, String::from_utf8(address).unwrap()));
                     reader.push(&rest);
                 }

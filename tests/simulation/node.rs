@@ -235,6 +235,7 @@ impl Node {
                 | Effect::ConnectPeer { .. }
                 | Effect::Describe { .. }
                 | Effect::Handover(_)
+                | Effect::Identity(_)
                 | Effect::MeasureSpace { .. }
                 | Effect::Drop(_) => {}
             }

@@ -141,6 +141,8 @@ fn a_recovery_appends_what_the_c_library_appends() {
     // A file of ours alone: the state before the recovery.
     let kept = String::from_utf8(found.remove("cluster-before-recover.yaml").unwrap()).unwrap();
     assert!(kept.contains("# last entry: index 16, term 2\n"), "{kept}");
+    let identity = String::from_utf8(found.remove("cluster-id-after-recover").unwrap()).unwrap();
+    assert!(identity.contains(" recovered - 1 1,77 ") && identity.contains("\nentry 17 "), "{identity}");
     let names = |files: &BTreeMap<String, Vec<u8>>| {
         files.keys().filter(|name| *name != LOCK).cloned().collect::<Vec<_>>()
     };

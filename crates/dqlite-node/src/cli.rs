@@ -20,7 +20,7 @@ pub struct Cli {
 enum Command {
     /// Run SQL on a database: statements, a script, or a shell
     Sql(sql::Options),
-    /// Show the members, the leader and any problems; exit status 1 if there are problems, 2 without a leader
+    /// Show the members, the leader and any problems; exit status 1 if there are problems, 2 without a leader or a majority
     Status(status::Options),
     /// Write a database of the running cluster to an SQLite file, or all to a directory
     Backup(backup::Options),
@@ -33,6 +33,8 @@ enum Command {
     Check(offline::Check),
     /// Make a node the only member of its cluster, when a majority is permanently lost. Stop all nodes first
     Recover(offline::Recover),
+    /// Give the members of a stopped cluster new addresses. Run it on every node
+    Renumber(offline::Renumber),
     /// Remove a node from the cluster
     Remove(members::Remove),
     /// Make another node the leader
@@ -62,6 +64,7 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Load(options) => load::run(&options),
             Command::Check(options) => offline::check(&options),
             Command::Recover(options) => offline::recover(&options),
+            Command::Renumber(options) => offline::renumber(&options),
             Command::Remove(options) => members::remove(&options),
             Command::Transfer(options) => members::transfer(&options),
             Command::Certificate(options) => certificate::run(&options),

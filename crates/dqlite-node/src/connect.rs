@@ -62,6 +62,13 @@ impl Options {
 
 /// Connects to the leader; the error says what a cluster needs to have one.
 pub fn leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connection> {
+    let leader = any_leader(cluster, patience)?;
+    crate::identity::check_leader(cluster, leader.address())?;
+    Ok(leader)
+}
+
+/// As [`leader`], even if some of the servers belong to another cluster.
+pub fn any_leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connection> {
     cluster.leader(patience).map_err(|error| match error {
         Error::NoLeader(reports) => anyhow!(
             "no leader found in {} s, for which more than half of the voters must run and reach each other: {}",

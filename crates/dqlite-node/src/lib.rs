@@ -17,6 +17,7 @@ mod connect;
 mod database_name;
 mod environment;
 mod files;
+mod identity;
 mod import;
 mod library;
 mod load;

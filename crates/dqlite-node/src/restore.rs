@@ -21,9 +21,6 @@ use crate::serve::directory::{Restoration, keep_only_member};
 use crate::serve::settings::Settings;
 use crate::stdio::print;
 
-/// The id that go-dqlite gives the first node of each cluster.
-const FIRST_ID: u64 = 3_297_041_220_608_546_238;
-
 #[derive(Args)]
 pub struct Options {
     /// The directory for the new cluster's first node; it must be empty, and is created if missing
@@ -48,7 +45,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let (target, place) = (&options.new, options.new.display());
     let made = Restoration::begin(target)?;
     // Says whether a node can be there at all.
-    OfflineNode::new(FIRST_ID, &options.address, target)?;
+    OfflineNode::with_new_id(&options.address, target)?;
     let (directory, address, count) =
         (made.unfinished().to_owned(), options.address.clone(), databases.len());
     Progress::during("copying", |progress| {
@@ -66,7 +63,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 fn restore(target: &Path, address: &str, databases: &[Source], progress: &Progress) -> anyhow::Result<()> {
-    let mut node = OfflineNode::new(FIRST_ID, address, target)?;
+    let mut node = OfflineNode::with_new_id(address, target)?;
     // On the disk that needs room for the databases anyway.
     let mode = Permissions::from_mode(0o700);
     let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
@@ -92,5 +89,5 @@ fn restore(target: &Path, address: &str, databases: &[Source], progress: &Progre
     progress.stage("writing the node's data", None);
     node.restore(&closed)?;
     copies.close()?;
-    keep_only_member(target, FIRST_ID, address)
+    keep_only_member(target, node.id(), address)
 }

@@ -7,7 +7,7 @@ mod app_files;
 mod cluster;
 pub mod directory;
 mod early_exit;
-mod log;
+pub mod log;
 mod names;
 mod network;
 mod notify;
@@ -27,7 +27,6 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
-use crate::stdio::print_error;
 use crate::{addresses, environment, library};
 use directory::{Content, FirstStart, Removed};
 use network::{Inside, Network};
@@ -108,11 +107,13 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     early_exit::install()?;
     let listener = listen(&plan)?;
     for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
-        print_error(format_args!("dqlite-node: {note}"));
+        log::warn(note);
     }
     if !plan.settings.peers.is_empty() {
         return peers::run(options, plan, listener);
     }
+    let join = dqlite_wire::Cluster::new(crate::tls::connector(plan.identity.clone()), &plan.settings.join);
+    crate::identity::check_join(&plan.directory, &join)?;
     if matches!(plan.start, Start::Join) {
         cluster::check_join(&plan)?;
     }
@@ -149,6 +150,7 @@ impl Plan {
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
         }
+        let content = crate::offline::moved(&directory, content, settings.address.as_deref())?;
         let start = start(options.new_cluster, &settings, &directory, &content)?;
         let address = address(&settings, &directory, &content)?;
         if !settings.peers.is_empty() && content == Content::Nothing {
@@ -201,7 +203,7 @@ fn address(settings: &Settings, directory: &Path, content: &Content) -> anyhow::
     match (known, &settings.address) {
         (Some(known), Some(given)) if known != given => bail!(
             "{} has the node {known}, not {given}: to move it, remove it from the cluster (dqlite-node remove {known}) \
-             and join again with an empty directory and --address {given}",
+             and join again with an empty directory and --address {given}; to move a stopped cluster, use dqlite-node renumber",
             directory.display()
         ),
         (Some(known), _) => Ok(known.clone()),

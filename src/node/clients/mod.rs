@@ -392,10 +392,10 @@ impl Core {
             SessionEvent::MoreRows => self.resume(conn),
             SessionEvent::RowsAbandoned => self.clean_up(conn, SqlRequest::Abandon),
             SessionEvent::PagesReleased => self.release_version(conn),
-            SessionEvent::PeerUpgrade { id, address, rest } => {
+            SessionEvent::PeerUpgrade { id, address, identity, rest } => {
                 // The connection stays open, but belongs to a peer now.
                 self.remove_client(conn, now);
-                if let Err(text) = self.become_peer(conn, id, address, &rest, now) {
+                if let Err(text) = self.become_peer(conn, (id, address), identity, &rest, now) {
                     self.log_refused_server(&text, now);
                     self.effects.push_back(Effect::Close { conn });
                 }

@@ -1,5 +1,6 @@
 //! The cluster as one node sees it: members, roles, connections, leader.
 
+pub mod admission;
 pub(in crate::node) mod identity;
 pub(in crate::node) mod leader_monitor;
 mod member_log;

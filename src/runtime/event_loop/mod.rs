@@ -39,7 +39,6 @@ use super::snapshot::receive::Arrived;
 use super::sql::cost::StatementCosts;
 use super::sql::pool::{SqlDone, SqlPool, SqlWork};
 use crate::base::{Entry, Event, Index, NodeId, PageNo, Time, Unread};
-use crate::codec::peer;
 use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
@@ -56,6 +55,7 @@ use single_writer::SingleWriterDetector;
 pub(in crate::runtime::event_loop) mod clients;
 mod evicted_pages;
 mod handle;
+mod identity;
 pub mod inline;
 pub mod mailbox;
 pub mod parked;
@@ -71,6 +71,7 @@ pub use clients::Sockets;
 use clients::SqlOwner;
 use evicted_pages::PagesWanted;
 pub use handle::LoopHandle;
+pub use identity::IdentityHandle;
 pub use run::{LISTEN, Poller, WAKE, start};
 pub use snapshots::SnapshotTransfers;
 
@@ -111,6 +112,7 @@ pub enum Message {
         round: u64,
         answers: BTreeMap<NodeId, NodeMetadata>,
     },
+    Identity(crate::node::cluster::admission::IdentityEvent),
     /// The program requests a handover.
     Handover(Sender<HandoverStep>),
     /// The handover has failed, and the program may let the node go on.
@@ -338,6 +340,7 @@ impl EventLoop {
             Message::Dialed { to, attempt, result } => self.handle_dialed((to, attempt), result, now),
             Message::Probed { probe, found } => self.core.handle_probed(probe, found, now),
             Message::Described { round, answers } => self.core.handle_described(round, &answers, now),
+            Message::Identity(event) => self.core.handle_identity_event(event, now),
             Message::Handover(sender) => self.begin_handover(sender, now),
             Message::HandoverFailed => self.core.handle_handover_failed(now),
             Message::RoleTargets(targets) => self.core.set_role_targets(targets),
@@ -452,12 +455,8 @@ impl EventLoop {
                 self.submit(DiskWork::Persist { ticket, truncate_from, entries, metadata });
             }
             Effect::PeerConnected { id } => self.peers.handle_heard(id, now),
-            Effect::SendPeer { to, address, message } => {
-                if matches!(&message, peer::Message::AppendResult(result) if result.rejected > 0) {
-                    self.single_writer.handle_question();
-                }
-                self.send_peer(to, &address, &message, now);
-            }
+            Effect::SendPeer { to, address, message } => self.send_peer(to, &address, &message, now),
+            Effect::Identity(effect) => self.execute_identity(effect),
             Effect::ConnectPeer { to, address } => self.peers.connect(to, &address),
             Effect::ProbeLeader { probe, id, address, patience } => {
                 self.probe_leader(probe, (id, address), patience, now);

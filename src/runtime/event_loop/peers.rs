@@ -13,6 +13,9 @@ use crate::runtime::peers::channel::EncodedMessage;
 impl EventLoop {
     /// Queues a message; it is sent after all effects are carried out.
     pub(super) fn send_peer(&mut self, to: NodeId, address: &str, message: &peer::Message, now: Time) {
+        if matches!(message, peer::Message::AppendResult(result) if result.rejected > 0) {
+            self.single_writer.handle_question();
+        }
         match EncodedMessage::encode(message) {
             Ok(outgoing) => self.peers.send(to, address, outgoing),
             Err(error) => {

@@ -10,9 +10,9 @@ use anyhow::bail;
 use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Server, Socket, Stream, with_port};
 
 use super::Plan;
+use super::log;
 use super::network::{Network, connect_tcp};
 use crate::members::catching_up;
-use crate::stdio::print_error;
 use crate::tls;
 
 /// How long a new node looks for the leader of the cluster that it is to join.
@@ -67,10 +67,7 @@ pub fn wait_for_catch_up(plan: &Plan) -> bool {
         leader.servers().ok()?.into_iter().find(|it| ids.contains(&it.id) && it.address != plan.address)
     };
     let Some(other) = busy() else { return false };
-    print_error(format_args!(
-        "dqlite-node: {} is getting the databases: this node joins after it",
-        other.address
-    ));
+    log::info(format_args!("{} is getting the databases: this node joins after it", other.address));
     while busy().is_some() {
         std::thread::park_timeout(CATCH_UP_POLL);
     }

@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::stdio::print_error;
+use super::log;
 use front_end::Refusals;
 
 /// How long a connection to another node may take, TLS included.
@@ -130,13 +130,13 @@ impl Network {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(failure) = failure else {
             if failures.remove(address).is_some() {
-                print_error(format_args!("dqlite-node: {address} can be reached again"));
+                log::info(format_args!("{address} can be reached again"));
             }
             return;
         };
         let text = failure.to_string();
         if failure.kind() != io::ErrorKind::Interrupted && failures.get(address) != Some(&text) {
-            print_error(format_args!("dqlite-node: {address} cannot be reached: {text}"));
+            log::warn(format_args!("{address} cannot be reached: {text}"));
             if failures.len() >= FAILURES_MAX {
                 // Some are addresses of nodes that were removed. The others are told once more.
                 failures.clear();

@@ -17,10 +17,9 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
-use super::{Options, Plan, Start, directory, listen, running};
+use super::{Options, Plan, Start, directory, listen, log, running};
 use crate::addresses::{self, canonical};
 use crate::members::ids;
-use crate::stdio::print_error;
 use crate::tls;
 use decision::{Answer, Candidate, Leader, Step, Survey};
 use responder::Responder;
@@ -67,10 +66,7 @@ pub fn run(options: &Options, mut plan: Plan, mut listener: TcpListener) -> anyh
         let joins = is_interrupted || matches!(plan.start, Start::Join);
         match running::run(plan, listener) {
             Err(error) if joins && NOT_JOINED.iter().any(|part| error.to_string().contains(part)) => {
-                print_error(format_args!(
-                    "dqlite-node: not joined yet, trying again: {}",
-                    error.root_cause()
-                ));
+                log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
                 thread::park_timeout(PAUSES.1);
             }
             ended => return ended,
@@ -101,7 +97,7 @@ fn wait(plan: &Plan, listener: &TcpListener) -> anyhow::Result<Start> {
         responder.publish(survey.own().clone());
         let reason = match step {
             Step::Found => {
-                print_error("dqlite-node: all peers are empty: this node founds the cluster");
+                log::info("all peers are empty: this node founds the cluster");
                 return Ok(Start::NewCluster);
             }
             Step::AskLeader(nodes) => match follow_leader(&mut survey, &connector, &nodes, begun) {
@@ -114,7 +110,7 @@ fn wait(plan: &Plan, listener: &TcpListener) -> anyhow::Result<Start> {
             Step::Wait(reason) => reason,
         };
         if reason != told.0 || told.1.elapsed() >= REMINDER {
-            print_error(format_args!("dqlite-node: waiting: {}", reason.replace(char::is_control, " ")));
+            log::info(format_args!("waiting: {reason}"));
             told = (reason, Instant::now());
         }
         thread::park_timeout((begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1));
@@ -174,7 +170,7 @@ fn follow_leader(
     match survey.handle_leader(&leader, begun.elapsed()) {
         Ok(Some(lost)) => {
             connection.remove(lost)?;
-            print_error(format_args!("dqlite-node: this node replaces node {lost}, which had its address"));
+            log::warn(format_args!("this node replaces node {lost}, which had its address"));
             Ok(None)
         }
         Ok(None) => Ok(None),

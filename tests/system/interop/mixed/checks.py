@@ -6,6 +6,7 @@ usage: checks.py CAPTURE.jsonl...      prints what is wrong, exit 1 then
 import collections
 import json
 import os
+import re
 import struct
 import sys
 
@@ -71,6 +72,10 @@ class Checker:
     def opening(self, r):
         text = r["address"].encode() + b"\0"
         text += bytes(-len(text) % 8)
+        line = rb"[0-9a-f]{16} [a-z]+ (?:[0-9a-f]{16}|-) \d+ (?:[\d,]+|-) [0-9a-f]{8}\0"
+        identity = re.match(line, bytes.fromhex(r["opening"])[24 + len(text):])
+        if identity:
+            text += identity[0] + bytes(-len(identity[0]) % 8)
         want = struct.pack("<QIBBHQ", 1, 1 + len(text) // 8, 11, 0, 0, r["source"]) + text
         if bytes.fromhex(r["opening"]) != want:
             self.fail("W1", r, f"opening bytes {r['opening']}, expected {want.hex()}")
