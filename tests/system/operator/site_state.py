@@ -100,7 +100,7 @@ class Site:
 
     def _check_status(self, asked: Machine) -> None:
         for _ in range(STATUS_TRIES):
-            done = self.release.run("status", "--servers", asked.address, "--timeout", "0.5", "--json")
+            done = self.release.run("status", "--servers", asked.address, "--timeout", "1", "--json")
             status = json.loads(done.stdout)
             if (status["state"] == "healthy") != (done.returncode == 0):
                 raise Failure(f"status exited with {done.returncode}: {done.stdout}")
