@@ -30,7 +30,9 @@ pub fn documented(program: Command) -> Command {
         command.mut_args(|option| match variables.iter().find(|(it, _)| it.get_id() == option.get_id()) {
             Some((_, name)) => {
                 let help = option.get_help().map(ToString::to_string).unwrap_or_default();
-                option.help(format!("{help}\n[env: {name}]"))
+                let is_conditional = !is_node && option.get_long() != Some(CLIENT_OPTIONS[0]);
+                let condition = if is_conditional { ", without --servers and --config" } else { "" };
+                option.help(format!("{help}\n[env: {name}{condition}]"))
             }
             None => option,
         })
@@ -85,8 +87,9 @@ fn extended(
     let words = arguments.iter().map(|word| word.to_string_lossy()).take_while(|word| word != "--");
     let words: Vec<String> = words.filter_map(|word| word.split('=').next().map(str::to_owned)).collect();
     let has = |word: &str| words.iter().any(|given| given == word);
-    // A command's --config names a cluster and its certificate, and the variables may be those of another one.
-    if ["-h", "--help", "-V", "--version"].into_iter().any(has) || (!is_node && has("--config")) {
+    // The variables may be those of another cluster, or be meant for dqlite-run alone.
+    let names_cluster = !is_node && (has("--config") || has("--servers"));
+    if names_cluster || ["-h", "--help", "-V", "--version"].into_iter().any(has) {
         return Ok(arguments);
     }
     let is_given = |option: &&Arg| option.get_long().is_some_and(|long| has(&format!("--{long}")));
@@ -193,8 +196,10 @@ mod tests {
     fn commands_take_only_the_variables_of_clients() {
         let set = [("DQLITE_SERVERS", "a"), ("DQLITE_KEY", "k"), ("DQLITE_NODE_MEMORY", "x")];
         assert_eq!(extend("sql app -- --key", &set).unwrap(), "sql --servers=a --key=k app -- --key");
-        assert_eq!(extend("status --servers b", &set).unwrap(), "status --key=k --servers b");
-        for line in ["status --config f", "check d", "stauts", "--help"] {
+        assert_eq!(extend("status --key b", &set).unwrap(), "status --servers=a --key b");
+        for line in
+            ["status --servers b", "status --servers=b", "status --config f", "check d", "stauts", "--help"]
+        {
             assert_eq!(extend(line, &set).unwrap(), line);
         }
     }

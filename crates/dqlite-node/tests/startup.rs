@@ -186,6 +186,10 @@ fn options_come_from_the_environment_and_end_when_their_source_drops_them() {
     assert!(!fs::read_to_string(data.join("dqlite-node.toml")).unwrap().contains("pages"));
     let status = program().arg("status").env("DQLITE_SERVERS", &own).output().unwrap();
     assert!(status.status.success(), "{status:?}");
+    // These are set for dqlite-run, and another cluster.
+    let others = [("DQLITE_CERT", "a.crt"), ("DQLITE_KEY", "a.key"), ("DQLITE_CA", "ca.crt")];
+    let status = program().args(["status", "--servers", &own]).envs(others).output().unwrap();
+    assert!(status.status.success(), "{status:?}");
 }
 
 #[test]
