@@ -56,6 +56,24 @@ def a_certificate_marked_as_a_ca_gets_all_other_checks(scene):
         raise Failure(f"admitted: {admitted}")
 
 
+def a_certificate_marked_as_a_ca_signs_only_if_it_may(scene):
+    for length in (0, 1):
+        scene.openssl(f"root{length}", extensions=[f"{CA[0]},pathlen:{length}"])
+    scene.join("roots.crt", "root0.crt", "root1.crt")
+    scene.openssl("node", by="root0")
+    node = scene.node("node", *files("node", "roots"))
+    for name, root, extensions in (
+        ("too-long", "root0", CA), ("no-signer", "root1", [CA[0], "keyUsage=digitalSignature"]), ("signer", "root1", CA), ("any-usage", "root1", CA[:1]),
+    ):
+        scene.openssl(f"{name}-issuer", by=root, extensions=[NAME, *extensions])
+        scene.openssl(name, by=f"{name}-issuer")
+        scene.join(f"{name}.crt", f"{name}.crt", f"{name}-issuer.crt", f"{root}.crt")
+    admitted = [name for name in ("too-long", "no-signer", "signer", "any-usage") if scene.admits(node, name, "roots")]
+    if admitted != ["signer", "any-usage"]:
+        raise Failure(f"admitted: {admitted}")
+    node.wait_for("longer than a CA's pathlen allows")
+
+
 def refusals_name_the_cause(scene):
     scene.openssl("ca", extensions=CA)
     scene.openssl("node", by="ca")
@@ -158,6 +176,7 @@ def status_and_metrics_show_the_expiry_and_sighup_reloads(scene):
 TESTS = [
     what_go_accepts_forms_a_cluster,
     a_certificate_marked_as_a_ca_gets_all_other_checks,
+    a_certificate_marked_as_a_ca_signs_only_if_it_may,
     refusals_name_the_cause,
     an_expired_ca_is_refused,
     a_full_chain_admits_no_strangers,

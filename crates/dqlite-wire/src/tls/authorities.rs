@@ -1,4 +1,5 @@
-//! The trusted CAs, and the verification of a chain up to one of them. webpki alone ignores a CA's dates.
+//! The trusted CAs, and the verification of a chain up to one of them. webpki alone ignores a trusted CA's dates and
+//! path length, and the key usage of an intermediate one.
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
@@ -12,8 +13,35 @@ use super::leaf::Leaf;
 #[derive(Debug)]
 pub struct Authorities {
     /// The last to expire comes first: a renewed CA has the key and the name of the old one.
-    list: Vec<(TrustAnchor<'static>, Validity)>,
+    list: Vec<(TrustAnchor<'static>, Terms)>,
     algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
+}
+
+/// What a trusted CA's certificate says beyond its anchor.
+#[derive(Debug)]
+struct Terms {
+    validity: Validity,
+    /// Limit for the CAs between it and a leaf.
+    path_length: Option<u32>,
+}
+
+impl Terms {
+    fn of(ca: &X509Certificate<'_>) -> Self {
+        let constraints = ca.basic_constraints().ok().flatten();
+        Self {
+            validity: ca.validity().clone(),
+            path_length: constraints.and_then(|it| it.value.path_len_constraint),
+        }
+    }
+
+    /// Checks a path with so many CAs below this one. Returns when this one expires.
+    fn check(&self, below: u32, now: UnixTime) -> Result<i64, webpki::Error> {
+        check_dates(&self.validity, now)?;
+        if self.path_length.is_some_and(|most| below > most) {
+            return Err(webpki::Error::PathLenConstraintViolated);
+        }
+        Ok(self.validity.not_after.timestamp())
+    }
 }
 
 impl Authorities {
@@ -25,9 +53,9 @@ impl Authorities {
         let mut list = Vec::new();
         for (der, parsed) in authorities(certificates) {
             let anchor = webpki::anchor_from_trusted_cert(der).map_err(of_webpki)?;
-            list.push((anchor.to_owned(), parsed.validity().clone()));
+            list.push((anchor.to_owned(), Terms::of(&parsed)));
         }
-        list.sort_by_key(|(_, validity)| std::cmp::Reverse(validity.not_after.timestamp()));
+        list.sort_by_key(|(_, terms)| std::cmp::Reverse(terms.validity.not_after.timestamp()));
         Ok(Self { list, algorithms })
     }
 
@@ -43,11 +71,11 @@ impl Authorities {
         let algorithms: Vec<_> = self.algorithms.iter().map(|it| leaf.on_original(*it)).collect();
         let algorithms: Vec<_> = algorithms.iter().map(|it| it as _).collect();
         let anchors: Vec<_> = self.list.iter().map(|(anchor, _)| anchor.clone()).collect();
-        // The CAs with the name and key of the path's, and their dates.
+        // The CAs with the name and key of the path's, and their terms.
         let expiry = |path: &webpki::VerifiedPath<'_>| {
+            let below = check_intermediates(path)?;
             let same = self.list.iter().filter(|(anchor, _)| anchor == path.anchor());
-            let checked =
-                same.map(|(_, dates)| check_dates(dates, now).map(|()| dates.not_after.timestamp()));
+            let checked = same.map(|(_, terms)| terms.check(below, now));
             checked.reduce(Result::or).unwrap_or(Err(webpki::Error::UnknownIssuer))
         };
         let is_current = |path: &webpki::VerifiedPath<'_>| expiry(path).map(drop);
@@ -59,6 +87,19 @@ impl Authorities {
         });
         Ok(between.fold(expiry(&path).map_err(of_webpki)?, i64::min))
     }
+}
+
+/// Refuses an issuer whose key is not for signing certificates, such as a leaf with CA:TRUE. Returns the length of the
+/// path, which leaves out a CA's certificates for its own name.
+fn check_intermediates(path: &webpki::VerifiedPath<'_>) -> Result<u32, webpki::Error> {
+    path.intermediate_certificates().try_fold(0, |length, certificate| {
+        let der = certificate.der();
+        let (_, parsed) = X509Certificate::from_der(&der).map_err(|_| webpki::Error::BadDer)?;
+        match parsed.key_usage().map_err(|_| webpki::Error::BadDer)? {
+            Some(usage) if !usage.value.key_cert_sign() => Err(webpki::Error::EndEntityUsedAsCa),
+            _ => Ok(length + u32::from(!is_self_issued(&parsed))),
+        }
+    })
 }
 
 /// The CAs among `certificates`. A version 1 certificate has no extensions, and is one if it is its own issuer.

@@ -120,6 +120,7 @@ pub(super) fn of_webpki(error: webpki::Error) -> CertificateError {
         E::UnsupportedCertVersion => because("it has X.509 version 1, which only a root CA may have"),
         E::UnsupportedCriticalExtension => because("it has an unknown critical extension"),
         E::EndEntityUsedAsCa => because("its issuer is not a CA"),
+        E::PathLenConstraintViolated => because("its chain is longer than a CA's pathlen allows"),
         E::NameConstraintViolation => because("its CA may not sign for its names"),
         other => because(other.to_string()),
     }
