@@ -176,7 +176,10 @@ impl Search {
                     if awaits_name(&error, candidate.added) {
                         self.deadline = self.deadline.max(Instant::now() + SHORT);
                     }
-                    candidate.said = Err(error);
+                    // The end of the search has cut this attempt short: the last failure tells more.
+                    if candidate.said.is_ok() || Instant::now() < self.deadline {
+                        candidate.said = Err(error);
+                    }
                     return None;
                 }
             };

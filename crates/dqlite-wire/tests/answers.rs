@@ -343,3 +343,23 @@ fn a_reset_does_not_hide_that_a_server_expects_tls() {
         }
     }
 }
+
+#[test]
+fn an_attempt_that_the_limit_cuts_short_does_not_hide_the_cause() {
+    /// Refuses after a while, if the caller waits that long.
+    struct Distant;
+
+    impl Connector for Distant {
+        fn connect(&self, _: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+            if timeout > Duration::from_millis(300) {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            std::thread::park_timeout(timeout);
+            Err(io::ErrorKind::TimedOut.into())
+        }
+    }
+
+    let cluster = Cluster::new(Arc::new(Distant), &["a:1".to_owned(), "b:1".to_owned()]);
+    let Err(Error::NoLeader(reports)) = cluster.leader(Duration::from_secs(2)) else { panic!() };
+    assert_eq!(reports, ["a:1: connection refused", "b:1: connection refused"]);
+}
