@@ -72,6 +72,18 @@ def the_limits_are_read_at_any_length_and_from_other_tools(scene):
     expect(scene.sql(listing, files("reader"), READ, "other", ok=False), "not authorized")
 
 
+def a_node_that_waits_for_its_peers_serves_nothing_and_logs_refusals(scene):
+    certify(scene)
+    address = free_address()
+    node = scene.start("node", [scene.program, "--data", "node", "--address", address, "--peers", f"{address},{free_address()}", *files("1")], address)
+    node.wait_for("waiting")
+    expect(scene.connect(node, "writer", "ca").call("open", filename="app")["message"], "waits for its peers")
+    scene.openssl("stranger")
+    if scene.admits(node, "stranger", "ca"):
+        raise Failure("a stranger is admitted")
+    node.wait_for("is refused: its certificate is from an unknown CA")
+
+
 def a_client_certificate_is_no_node(scene):
     certify(scene)
     expect(scene.refused_start(*files("writer")), "found one of a client")
@@ -155,6 +167,7 @@ def an_earlier_release_refuses(scene):
 TESTS = [
     a_client_uses_only_its_databases,
     the_limits_are_read_at_any_length_and_from_other_tools,
+    a_node_that_waits_for_its_peers_serves_nothing_and_logs_refusals,
     a_client_certificate_is_no_node,
     bad_names_are_refused_and_replace_nothing,
     debians_shell_works_and_its_node_refuses,

@@ -30,7 +30,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::log;
-use front_end::Refusals;
+pub use front_end::Refusals;
 
 /// How long a connection to another node may take, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -249,7 +249,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
 ///
 /// rustls sends such a client an alert. The socket then stays open until the client closes it: closing it with unread
 /// bytes would reset the connection, and the client could see the reset in place of the alert.
-async fn shake_hands(
+pub async fn shake_hands(
     acceptor: TlsAcceptor,
     tcp: TcpStream,
     refusals: &Refusals,

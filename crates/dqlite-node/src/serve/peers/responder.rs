@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use dqlite_protocol::{HEADER_BYTES, Header, VERSION, code, request, response};
 use dqlite_wire::tls::Identity;
-use dqlite_wire::with_port;
+use dqlite_wire::{prepare, with_port};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::decision::Candidate;
+use crate::serve::network::{Refusals, shake_hands};
 
 /// How long a connection may last.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,14 +54,17 @@ impl Responder {
             .context("cannot start the network thread")?;
         let _context = runtime.enter();
         let (own, published) = watch::channel(own);
+        let refusals = Arc::new(Refusals::default());
         runtime.spawn(accept(adopt(listener.try_clone()?)?, move |tcp| {
-            let (identity, published) = (identity.clone(), published.clone());
+            let (identity, published, refusals) =
+                (identity.clone(), published.clone(), Arc::clone(&refusals));
             async move {
+                prepare(&tcp)?;
                 let Some(identity) = identity else { return answer_requests(tcp, &published).await };
                 let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
-                match acceptor.accept(tcp).into_fallible().await {
-                    Ok(tls) => answer_requests(tls, &published).await,
-                    Err((_, tcp)) => close(tcp).await,
+                match shake_hands(acceptor, tcp, &refusals).await {
+                    Some(tls) => answer_requests(tls, &published).await,
+                    None => Ok(()),
                 }
             }
         }));
