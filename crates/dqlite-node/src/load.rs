@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use dqlite_btree::header;
+use dqlite_protocol::code::NOT_AUTHORIZED;
 use dqlite_wire::load::{HAS_TABLES, Load, TOO_LARGE};
 use dqlite_wire::{Cluster, CommitId, Connection, Error, PageSet, Value};
 
@@ -179,6 +180,9 @@ fn explained(error: Error) -> anyhow::Error {
         Error::Refused { code: HAS_TABLES, text } => anyhow!("{text}: add --replace to overwrite it"),
         Error::Refused { code: TOO_LARGE, text } => {
             anyhow!("{text}: dqlite-node restore makes a new cluster from files of any size")
+        }
+        Error::Refused { code: NOT_AUTHORIZED, text } => {
+            anyhow!("{text}: a load needs a machine's certificate, not a client's")
         }
         other => other.into(),
     }

@@ -40,6 +40,8 @@ def a_client_uses_only_its_databases(scene):
     scene.tool("backup", "--servers", node.address, *files("reader"), "app", "app.db")
     for command in (["backup", *cluster, "other", "other.db"], ["backup", *cluster, "--all", "all"]):
         expect(scene.tool(*command, ok=False), "not authorized")
+    # A file could hold what defensive mode keeps out.
+    expect(scene.tool("load", *cluster, "--replace", "app", "app.db", ok=False), "not authorized", "needs a machine's certificate")
     report = json.loads(scene.tool("status", "--json", *cluster))["members"][0]["report"]
     if "term" not in report or any("bytes" in name for name in report):
         raise Failure(f"a report without sizes expected, found {report}")
