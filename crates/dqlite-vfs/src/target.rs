@@ -99,16 +99,17 @@ fn split(rest: &str) -> Option<(&str, &str, &str)> {
     place.rsplit_once('/').map(|(servers, database)| (servers, database, options))
 }
 
-/// The name of the database if nothing is a comment or an escape, unless servers refuse it.
+/// The name of the database if nothing is a comment or an escape, unless servers refuse it. One that lies within a
+/// comment is never meant: that may be the URL of another database.
 fn literal(text: &str) -> Option<&str> {
-    let (_, name, _) = split(text.trim().strip_prefix(SCHEME)?)?;
+    let (servers, name, _) = split(text.trim().strip_prefix(SCHEME)?)?;
     let is_refused = name.is_empty()
         || name == ":memory:"
         || name.contains('\0')
         || name.ends_with("-wal")
         || name.ends_with("-journal")
         || (name.starts_with("file:") && name.contains('%'));
-    (!is_refused).then_some(name)
+    (!is_refused && !servers.contains('#')).then_some(name)
 }
 
 /// A text whose escapes make no UTF-8 has none.
@@ -163,6 +164,8 @@ mod tests {
             ("dqlite://a/my%20app", "my app", Some("my%20app")),
             ("dqlite://a/app #1\n", "app", Some("app #1")),
             ("dqlite://a/app\n# no-wal", "app", None),
+            ("dqlite://a/app\n# dqlite://a/staging", "app", None),
+            ("dqlite://a/app # see docs/a", "app", None),
             ("# note\ndqlite://a/a%2Fb", "a/b", None),
         ] {
             let target = parse(text).unwrap();

@@ -50,6 +50,10 @@ class Stubs(Case):
             self.assertEqual((out, escaped in err), ("0", suffix != "#2"), err)
             self.assertEqual(self.python(code, self.stub(self.url + escaped)), ("0", ""))
 
+    def test_a_url_in_a_comment_is_not_opened(self):
+        self.client(self.name + "-old").execute("CREATE TABLE t(a)")
+        self.assertEqual(self.python(CREATE, self.stub(f"{self.url}\n# {self.url}-old\n")), ("ok", ""))
+
     def test_a_stub_works_in_a_folder_whose_name_is_no_utf8(self):
         folder = os.fsdecode(b"caf\xe9")
         (self.folder / folder).mkdir()
