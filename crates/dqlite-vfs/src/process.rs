@@ -1,4 +1,4 @@
-//! The program's process: threads that leave its signals alone, and its forks.
+//! The program's process: threads that leave its signals alone, its forks and its exit.
 #![expect(unsafe_code, reason = "the standard library has neither signal masks nor fork handlers")]
 
 use std::mem::MaybeUninit;
@@ -22,8 +22,8 @@ pub fn spawn(body: impl FnOnce() + Send + 'static) -> Option<Thread> {
     spawned.ok().map(|handle| handle.thread().clone())
 }
 
-/// Has a function called before each fork, on the thread that forks. Returns whether it will be.
-pub fn before_fork(function: extern "C" fn()) -> bool {
+/// Has a function called before each fork and at the exit, on the thread that does it. Returns whether it will be.
+pub fn before_fork_and_exit(function: extern "C" fn()) -> bool {
     // SAFETY: this library is never unloaded.
-    unsafe { libc::pthread_atfork(Some(function), None, None) == 0 }
+    unsafe { libc::pthread_atfork(Some(function), None, None) == 0 && libc::atexit(function) == 0 }
 }

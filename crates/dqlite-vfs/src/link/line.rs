@@ -66,8 +66,8 @@ impl Shared {
 /// Lines that have taken a lock early, with their processes.
 static EARLY: Mutex<Vec<(u32, Weak<Shared>)>> = Mutex::new(Vec::new());
 
-/// A daemon's parent exits with its timer, while the child keeps a copy of the socket, and so the lock.
-extern "C" fn give_back_before_fork() {
+/// A parent exits with its timer, while a child keeps a copy of the socket, and so the lock.
+extern "C" fn give_back_all() {
     let _must_not_reach_c = std::panic::catch_unwind(|| {
         let Ok(lines) = EARLY.try_lock().map(|lines| lines.clone()) else { return };
         let own = lines.iter().filter(|(pid, _)| *pid == std::process::id());
@@ -143,12 +143,12 @@ impl Line {
         self.shared.was_used.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a lock may be taken early: forks are known to give it back.
+    /// Whether a lock may be taken early: forks and the exit are known to give it back.
     pub fn may_lock_early(&mut self) -> bool {
         static HAS_HANDLER: OnceLock<bool> = OnceLock::new();
         if !self.is_listed
             && let Ok(mut lines) = EARLY.try_lock()
-            && *HAS_HANDLER.get_or_init(|| process::before_fork(give_back_before_fork))
+            && *HAS_HANDLER.get_or_init(|| process::before_fork_and_exit(give_back_all))
         {
             lines.retain(|(_, shared)| shared.strong_count() > 0);
             lines.push((self.pid, Arc::downgrade(&self.shared)));

@@ -5,6 +5,7 @@ import threading
 from contextlib import suppress
 
 from harness import free_address, until
+from harness.waiting import TIMEOUT
 from support import Case, Setup
 
 
@@ -104,6 +105,20 @@ class EarlyLocks(Case):
             print(one(db, "SELECT count(*) = max(a) + 1 FROM t"), one(other, "SELECT count(*) FROM t"))
         """
         self.assert_as_on_a_file(code)
+
+    def test_a_program_that_exits_leaves_no_lock_with_its_child(self):
+        code = """
+            import ctypes
+            db = connect()
+            db.execute("CREATE TABLE t(a)")
+            if not os.fork():
+                sys.stdin.read()
+                os._exit(0)
+            db.executescript("INSERT INTO t VALUES(1);" * 20)
+            ctypes.CDLL(None).exit(0)
+        """
+        self.assertEqual(self.start_python(code, self.stub()).wait(TIMEOUT), 0)
+        self.assertEqual(self.python("print(attempt(lambda: connect(timeout=1).execute('DELETE FROM t')))", "app.db"), ("ok", ""))
 
     def test_transactions_that_read_and_then_write_seldom_fail_and_lose_no_update(self):
         code = """
