@@ -59,7 +59,7 @@ pub fn note_link(name: &Path) {
 /// somebody has put one there.
 pub fn check_local(path: &Path) -> Result<(), String> {
     let marker = marker_of(path);
-    let is_marked = stub::read(&marker).is_some();
+    let is_marked = stub::read(&marker).is_some() || is_unreadable(&marker);
     if !is_marked && !known().stubs.contains_key(path) {
         return Ok(());
     }
@@ -80,6 +80,12 @@ pub fn check_local(path: &Path) -> Result<(), String> {
         trouble::print(format_args!("{path:?}: this was a stub, and is a local database now. {choices}"));
     }
     Ok(())
+}
+
+/// Whether a marker is there that another user has made, such as root during an import.
+fn is_unreadable(marker: &Path) -> bool {
+    fs::metadata(marker).is_ok_and(|found| found.is_file() && found.len() <= stub::BYTES_MAX)
+        && fs::File::open(marker).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 
 /// Returns whether the stub is new to this process.

@@ -2,9 +2,10 @@
 
 import os
 import shutil
+import sys
 
 from harness import free_address
-from support import Case, Setup
+from support import PRELUDE, Case, Setup
 
 CREATE = "print(attempt(lambda: connect().execute('CREATE TABLE t(a)')))"
 REFUSED = "unable to open database file"
@@ -78,6 +79,15 @@ class Places(Case):
         for name in ["app.db", ".app.db.dqlite"]:
             (self.folder / name).unlink()
         self.assertEqual(self.python(CREATE, "app.db"), ("ok", ""), "on purpose")
+
+    def test_a_marker_that_the_program_cannot_read_guards_too(self):
+        self.python("connect().close(); os.remove('app.db'); os.chmod('.app.db.dqlite', 0)", self.stub())
+        plain = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+        if plain and (not shutil.which("setpriv") or self.start(*plain, "true").wait()):
+            self.skipTest("root cannot give up its right to read all files")
+        out, err = self.finish(self.start(*plain, Setup.run, sys.executable, "-c", PRELUDE + CREATE, "app.db"))
+        self.assertEqual(out, REFUSED)
+        self.assertIn("this was a stub", err)
 
     def test_a_process_remembers_a_stub_whose_folder_it_has_replaced(self):
         (self.folder / "db").mkdir()
