@@ -11,6 +11,7 @@ pub mod code {
     pub const IOERR: i32 = 10;
     pub const FULL: i32 = 13;
     pub const CANTOPEN: i32 = 14;
+    pub const AUTH: i32 = 23;
     /// The transaction was rolled back.
     pub const ABORT_ROLLBACK: i32 = 516;
     /// Another program has written since the transaction began: it can be run again.

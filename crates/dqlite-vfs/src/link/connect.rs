@@ -6,7 +6,7 @@ use dqlite_wire::{Access, Connection, Error, code as server_code};
 
 use super::Link;
 use crate::target::{CONNECT, Target};
-use crate::trouble::{self, Trouble};
+use crate::trouble::{self, Trouble, code};
 
 /// The pause before a server is asked again that leads and does not serve yet.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -18,7 +18,11 @@ impl Link {
         let new = || Self::new(target, std::process::id());
         let Some(literal) = &target.literal else { return new() };
         let mut link = Self { database: literal.clone(), ..new()? };
-        link.begin(Access::Read, Duration::ZERO)?;
+        match link.begin(Access::Read, Duration::ZERO) {
+            // The certificate is for other names, or only for reading and there is no such database.
+            Err(trouble) if [code::AUTH, code::CANTOPEN].contains(&trouble.code) => return new(),
+            begun => begun?,
+        }
         link.release();
         if link.version.is_none_or(|version| version.n_pages <= 1) {
             return new();

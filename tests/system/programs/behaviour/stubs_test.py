@@ -55,6 +55,14 @@ class Stubs(Case):
         self.client(self.name + "-old").execute("CREATE TABLE t(a)")
         self.assertEqual(self.python(CREATE, self.stub(f"{self.url}\n# {self.url}-old\n")), ("ok", ""))
 
+    def test_comments_and_escapes_work_with_a_client_certificate(self):
+        for whom in [["127.0.0.1"], ["--client", "shop", "--database", "my shop"]]:
+            self.finish(self.start(Setup.node_program, "certificate", "--dir", "certs", *whom))
+        address, certs = free_address(), self.folder / "certs"
+        with Setup.serve(self.folder / "node", address, "--new-cluster", f"--cert={certs}/1.crt", f"--key={certs}/1.key"):
+            stub = self.stub(f"dqlite://{address}/my%20shop # production\n")
+            self.assertEqual(self.python(CREATE, stub, DQLITE_CERT="certs/shop.crt", DQLITE_KEY="certs/shop.key"), ("ok", ""))
+
     def test_a_stub_works_in_a_folder_whose_name_is_no_utf8(self):
         folder = os.fsdecode(b"caf\xe9")
         (self.folder / folder).mkdir()
