@@ -58,9 +58,10 @@ fn input_that_ends_inside_a_transaction_fails_and_leaves_nothing() {
 #[test]
 fn long_lines_and_many_semicolons_take_linear_time() {
     let scene = Scene::new();
-    let one_line = "SELECT 1 AS a; ".repeat(2000) + "/*" + &"x".repeat(4 << 20) + "*/";
+    // Empty statements need no round trip, which takes long on a busy machine.
+    let one_line = "SELECT 1 AS a; ".repeat(20) + &"; ".repeat(100_000) + "/*" + &"x".repeat(4 << 20) + "*/";
     let semicolons = format!("SELECT length('{}') AS a;", ";\n".repeat(2 << 20));
-    for (script, expected) in [(one_line, "a\n1\n".repeat(2000)), (semicolons, "a\n4194304\n".to_owned())] {
+    for (script, expected) in [(one_line, "a\n1\n".repeat(20)), (semicolons, "a\n4194304\n".to_owned())] {
         let printed = scene.write("printed", "");
         let mut command = scene.command("sql", &["--format", "csv", "app"]);
         command

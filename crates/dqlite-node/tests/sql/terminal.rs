@@ -103,8 +103,9 @@ fn names_in_errors_and_reports_stay_on_their_line() {
     quiet(&scene.script(name, "CREATE TABLE t(a)"));
     let error = refused(&scene.print("csv", &format!("SELECT * FROM \"{name}\"")));
     assert_eq!(error, format!("dqlite-node: no such table: {shown}\n"));
-    let status = text(&run(&["status", "--timeout", "1", "--servers", "127.0.0.1:\x1b[31m\nforged"]).stdout);
-    assert!(status.contains("\\u{1b}[31m\\nforged") && !status.contains('\x1b'), "{status}");
+    // A line feed would separate two servers.
+    let status = text(&run(&["status", "--timeout", "1", "--servers", "127.0.0.1:\x1b[31m\x08x"]).stdout);
+    assert!(status.contains("\\u{1b}[31m\\u{8}x") && !status.contains('\x1b'), "{status}");
     let directory = scene.node.directory.clone();
     scene.node.stop();
     let report = text(&run(&["check", directory.to_str().unwrap()]).stdout);
