@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::{Entry, Index, NodeId, PageNo, Payload, SpaceRequest, Term};
+use crate::codec::client::RowDetail;
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message};
 use crate::engine::jobs::SqlRequest;
@@ -62,8 +63,8 @@ pub enum Effect {
     OpenSql {
         conn: ConnectionId,
         database: Arc<Database>,
-        /// Whether rows show NULL as such in columns of dates and booleans.
-        nulls: bool,
+        /// What its rows tell apart.
+        detail: RowDetail,
         access: crate::session::Access,
     },
     /// Run a request on the client's connection. Result: `handle_sql_ran`.

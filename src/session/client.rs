@@ -11,7 +11,7 @@ use crate::codec::client::failure::{
 use crate::codec::client::front_end::{self, Restriction};
 use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
-use crate::codec::client::request::{OPEN_FOLLOWER_READS, asks_for_nulls};
+use crate::codec::client::request::{OPEN_FOLLOWER_READS, RowDetail};
 use crate::codec::client::{
     Failure, Format, HEARTBEAT_TIMEOUT_MS, Request, Response, Schema, ServerEntry, extension,
 };
@@ -185,7 +185,7 @@ impl Client {
 
     fn open(&mut self, name: &[u8], flags: u64, leading: bool) -> Result<Next, Failure> {
         self.rights.check_database(name)?;
-        let (follower_reads, nulls) = (flags & OPEN_FOLLOWER_READS != 0, asks_for_nulls(flags));
+        let (follower_reads, detail) = (flags & OPEN_FOLLOWER_READS != 0, RowDetail::from_flags(flags));
         if !leading && !follower_reads {
             return Err(NOT_LEADER);
         }
@@ -195,7 +195,7 @@ impl Client {
         self.refusal.clone().map_or(Ok(()), Err)?;
         Ok(Next::Ask(
             RequestKind::Open { follower_reads },
-            SessionEvent::Open { name: name.to_vec(), follower_reads, nulls },
+            SessionEvent::Open { name: name.to_vec(), follower_reads, detail },
         ))
     }
 

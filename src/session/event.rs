@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::base::{DecodeError, NodeId, Role};
 use crate::codec::client::front_end::Expiry;
 use crate::codec::client::pages::{PageSet, PagesRequest};
-use crate::codec::client::{Failure, FrameError, OwnedParams, Schema};
+use crate::codec::client::{Failure, FrameError, OwnedParams, RowDetail, Schema};
 
 /// An event for the node. Up to [`SessionEvent::Report`] they are requests: each gets its reply through
 /// [`super::Session::handle_reply`], and the next one comes only after that.
@@ -22,8 +22,8 @@ pub enum SessionEvent {
         /// The name, as the client sent it.
         name: Vec<u8>,
         follower_reads: bool,
-        /// Return NULL as such in columns of dates and booleans.
-        nulls: bool,
+        /// What rows tell apart.
+        detail: RowDetail,
     },
     /// Run SQL on the connection's database.
     Sql(Sql),

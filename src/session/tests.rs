@@ -4,7 +4,7 @@ mod streams;
 use super::{CloseReason, MemberInfo, Reply, Session, SessionEvent, Sql, is_name_allowed};
 use crate::base::limits::CLIENT_PIPELINE_BYTES_MAX;
 use crate::base::{DecodeError, NodeId, Role};
-use crate::codec::client::request::OPEN_FOLLOWER_READS;
+use crate::codec::client::request::{OPEN_FOLLOWER_READS, RowDetail};
 use crate::codec::client::{
     Failure, FrameError, OwnedParams, PROTOCOL_LEGACY, PROTOCOL_VERSION, Params, Request, Response, Schema,
     extension, failure,
@@ -32,7 +32,11 @@ impl Client {
         client.send(&[open()]);
         assert_eq!(
             client.events(),
-            [SessionEvent::Open { name: b"test".to_vec(), follower_reads: false, nulls: false }]
+            [SessionEvent::Open {
+                name: b"test".to_vec(),
+                follower_reads: false,
+                detail: RowDetail::default()
+            }]
         );
         client.session.handle_reply(Reply::Opened);
         assert_eq!(client.written(), Response::Db { id: 0 }.encode());
@@ -397,7 +401,7 @@ fn after_lost_leadership_the_database_must_be_opened_again() {
     client.send(&[open()]);
     assert_eq!(
         client.events(),
-        [SessionEvent::Open { name: b"test".to_vec(), follower_reads: false, nulls: false }]
+        [SessionEvent::Open { name: b"test".to_vec(), follower_reads: false, detail: RowDetail::default() }]
     );
     client.session.handle_reply(Reply::Opened);
     client.written();
@@ -442,10 +446,10 @@ fn what_cannot_be_read_closes_the_connection_without_an_answer() {
         let name = vec![b'n'; len];
         let request = Request::Open { filename: &name, flags: 0, vfs: b"" };
         let range = |max| DecodeError::Range { field: "filename", max, found: len as u64 };
-        let expected = max
-            .map_or(SessionEvent::Open { name: name.clone(), follower_reads: false, nulls: false }, |max| {
-                SessionEvent::Close(CloseReason::Body(range(max)))
-            });
+        let expected = max.map_or(
+            SessionEvent::Open { name: name.clone(), follower_reads: false, detail: RowDetail::default() },
+            |max| SessionEvent::Close(CloseReason::Body(range(max))),
+        );
         assert_eq!(close(&request.encode().unwrap()), [expected]);
     }
 }
@@ -491,14 +495,23 @@ fn names_that_kill_c_nodes_are_not_allowed() {
 
 #[test]
 fn null_as_such_is_for_those_who_ask_and_not_for_those_who_send_the_flags_of_sqlite() {
-    for (flags, follower_reads, nulls) in
-        [(0, false, false), (2, false, true), (3, true, true), (6, false, false)]
-    {
+    for (flags, follower_reads, nulls, cuts) in [
+        (0, false, false, false),
+        (2, false, true, false),
+        (3, true, true, false),
+        (6, false, false, false),
+        (10, false, true, true),
+        (14, false, false, false),
+    ] {
         let mut client = Client::new();
         client.send(&[Request::Open { filename: b"test", flags, vfs: b"" }]);
         assert_eq!(
             client.events(),
-            [SessionEvent::Open { name: b"test".to_vec(), follower_reads, nulls }],
+            [SessionEvent::Open {
+                name: b"test".to_vec(),
+                follower_reads,
+                detail: RowDetail { nulls, cuts }
+            }],
             "{flags}"
         );
     }
@@ -514,7 +527,7 @@ fn a_client_that_opened_for_it_is_heard_on_a_node_that_does_not_lead_until_its_d
     client.send(&[Request::Open { filename: b"test", flags: OPEN_FOLLOWER_READS, vfs: b"" }]);
     assert_eq!(
         client.events(),
-        [SessionEvent::Open { name: b"test".to_vec(), follower_reads: true, nulls: false }]
+        [SessionEvent::Open { name: b"test".to_vec(), follower_reads: true, detail: RowDetail::default() }]
     );
     client.session.handle_reply(Reply::Opened);
     client.written();

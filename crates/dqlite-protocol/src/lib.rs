@@ -95,6 +95,10 @@ pub mod open {
     /// NULL is sent as NULL in columns of dates and booleans too. Not together with the bit above it: old releases
     /// sent SQLite's own flags, 6.
     pub const NULLS: u64 = 2;
+
+    /// With [`NULLS`]: a text that is cut at a NUL has the type [`CUT_TEXT`](crate::value::CUT_TEXT). Earlier releases
+    /// ignore it.
+    pub const CUTS: u64 = 8;
 }
 
 /// Roles of nodes, as in the C API. The log has other numbers.
@@ -114,6 +118,8 @@ pub mod value {
     pub const UNIXTIME: u8 = 9;
     pub const ISO8601: u8 = 10;
     pub const BOOLEAN: u8 = 11;
+    /// The part of a text before its first NUL, for clients that have set [`CUTS`](crate::open::CUTS).
+    pub const CUT_TEXT: u8 = 12;
 }
 
 /// The word behind the last row of a message.

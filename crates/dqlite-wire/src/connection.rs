@@ -118,15 +118,20 @@ impl Connection {
 
     /// Opens the connection's database. One that does not exist is made by the first write.
     pub fn open(&mut self, database: &str) -> Result<(), Error> {
+        self.open_with(database, open::NULLS)
+    }
+
+    fn open_with(&mut self, database: &str, flags: u64) -> Result<(), Error> {
         crate::check_name(database.as_bytes())?;
-        let request = Encoder::new(request::OPEN).text(checked(database)?).u64(open::NULLS).text("volatile");
+        let request = Encoder::new(request::OPEN).text(checked(database)?).u64(flags).text("volatile");
         self.ask(request, answer::DB).map(drop)
     }
 
     /// As [`Self::open`], and finds out whether the server tells NULL from an empty date. That takes one more request.
+    /// It also asks for [`Rows::cut_column`].
     pub fn open_for_exact_values(&mut self, database: &str) -> Result<(), Error> {
         self.has_exact_nulls = self.has_extensions()?;
-        self.open(database)
+        self.open_with(database, open::NULLS | open::CUTS)
     }
 
     pub(crate) fn has_exact_nulls(&self) -> bool {

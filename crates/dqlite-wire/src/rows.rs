@@ -19,6 +19,7 @@ pub struct Rows<'a> {
     at: usize,
     done: bool,
     has_guessed: bool,
+    cut_column: Option<usize>,
 }
 
 impl<'a> Rows<'a> {
@@ -30,6 +31,7 @@ impl<'a> Rows<'a> {
             at: 0,
             done: false,
             has_guessed: false,
+            cut_column: None,
         };
         rows.load(message)?;
         Ok(rows)
@@ -48,13 +50,21 @@ impl<'a> Rows<'a> {
         self.has_guessed
     }
 
+    /// The first column of the latest row whose text goes on behind a NUL, at which the protocol ends it. The C library
+    /// and earlier releases do not tell.
+    #[must_use]
+    pub fn cut_column(&self) -> Option<usize> {
+        self.cut_column
+    }
+
     /// The next row.
     pub fn next_row(&mut self) -> Result<Option<Vec<Value>>, Error> {
         while !self.done {
             let mut decoder = Decoder::new(self.body.get(self.at..).unwrap_or_default());
             let has_guessed = (!self.connection.has_exact_nulls()).then_some(&mut self.has_guessed);
             match next(&mut decoder, self.columns.len(), has_guessed) {
-                Ok(Next::Row(row)) => {
+                Ok(Next::Row(row, cut_column)) => {
+                    self.cut_column = cut_column;
                     self.at = self.body.len() - decoder.rest().len();
                     return Ok(Some(row));
                 }
@@ -104,7 +114,8 @@ impl Rows<'_> {
 }
 
 enum Next {
-    Row(Vec<Value>),
+    /// The values, and the first column that is cut.
+    Row(Vec<Value>, Option<usize>),
     Part,
     Done,
 }
@@ -129,12 +140,13 @@ fn next(decoder: &mut Decoder<'_>, columns: usize, mut has_guessed: Option<&mut 
     }
     let header = decoder.take("types of a row", columns.div_ceil(2).next_multiple_of(WORD))?;
     let kinds = header.iter().flat_map(|byte| [byte & 0xf, byte >> 4]).take(columns);
+    let cut_column = kinds.clone().position(|kind| kind == value::CUT_TEXT);
     let value = |kind| {
-        let found = decoder.value(kind)?;
+        let found = decoder.value(if kind == value::CUT_TEXT { value::TEXT } else { kind })?;
         let Some(has_guessed) = has_guessed.as_deref_mut() else { return Ok(found) };
         let is_empty_date = kind == value::ISO8601 && found == Value::Text(Vec::new());
         *has_guessed |= is_empty_date || kind == value::BOOLEAN && found == Value::Integer(0);
         Ok(if is_empty_date { Value::Null } else { found })
     };
-    kinds.map(value).collect::<Decoded<Vec<Value>>>().map(Next::Row)
+    kinds.map(value).collect::<Decoded<Vec<Value>>>().map(|row| Next::Row(row, cut_column))
 }

@@ -16,7 +16,7 @@ pub mod value;
 pub use dqlite_protocol::{LEGACY_VERSION as PROTOCOL_LEGACY, VERSION as PROTOCOL_VERSION};
 pub use failure::Failure;
 pub use frame::{Frame, FrameError, FrameReader, Header, Schema};
-pub use request::{Request, RequestError};
+pub use request::{Request, RequestError, RowDetail};
 pub use response::{Context, File, Format, Response, ServerEntry};
 pub use rows::{Rows, RowsEnd, RowsWriter};
 pub use value::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};

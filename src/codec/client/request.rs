@@ -22,10 +22,22 @@ pub(crate) use dqlite_protocol::request as kind;
 /// The type of an interrupt, for callers that read headers alone.
 pub const INTERRUPT: u8 = kind::INTERRUPT;
 
-/// Whether OPEN's flags ask for [`OPEN_NULLS`].
-#[must_use]
-pub fn asks_for_nulls(flags: u64) -> bool {
-    flags & (OPEN_NULLS | OPEN_NULLS << 1) == OPEN_NULLS
+/// What a client's rows tell apart that the C library's do not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RowDetail {
+    /// NULL is sent as such in columns of dates and booleans too.
+    pub nulls: bool,
+    /// A text that is cut at a NUL has a type of its own.
+    pub cuts: bool,
+}
+
+impl RowDetail {
+    /// What OPEN's flags ask for.
+    #[must_use]
+    pub fn from_flags(flags: u64) -> Self {
+        let nulls = flags & (OPEN_NULLS | OPEN_NULLS << 1) == OPEN_NULLS;
+        Self { nulls, cuts: nulls && flags & dqlite_protocol::open::CUTS != 0 }
+    }
 }
 
 /// A request. Texts are borrowed from the message.
@@ -39,7 +51,7 @@ pub enum Request<'a> {
     /// Opens the connection's one database. The VFS name is ignored, and so are other flags than these.
     Open {
         filename: &'a [u8],
-        /// [`OPEN_FOLLOWER_READS`], [`OPEN_NULLS`], both, or 0.
+        /// [`OPEN_FOLLOWER_READS`], and those of [`RowDetail`].
         flags: u64,
         /// Unused, as in the C library.
         vfs: &'a [u8],

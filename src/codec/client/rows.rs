@@ -113,13 +113,22 @@ impl RowsWriter {
 
     /// Appends the next cell of the row. Cells beyond the number of columns are dropped.
     pub fn push(&mut self, cell: Cell<'_>) {
+        self.push_as(cell.code(), cell);
+    }
+
+    /// As [`Self::push`], with the type that says that the text goes on behind a NUL.
+    pub fn push_cut_text(&mut self, text: &[u8]) {
+        self.push_as(dqlite_protocol::value::CUT_TEXT, Cell::Text(text));
+    }
+
+    fn push_as(&mut self, code: u8, cell: Cell<'_>) {
         if self.cell >= self.column_count {
             return;
         }
         let word_at = self.row_at + self.cell / CELLS_PER_WORD * 8;
         let codes = self.out.as_slice().get(word_at..).and_then(<[u8]>::first_chunk).copied();
         let codes = u64::from_le_bytes(codes.unwrap_or_default());
-        let shifted = u64::from(cell.code()) << (4 * (self.cell % CELLS_PER_WORD));
+        let shifted = u64::from(code) << (4 * (self.cell % CELLS_PER_WORD));
         self.out.set_u64(word_at, codes | shifted);
         cell.encode(&mut self.out);
         self.cell += 1;

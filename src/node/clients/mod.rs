@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use super::core::Core;
 use super::effect::Effect;
 use crate::base::{Event, Time};
-use crate::codec::client::{Failure, failure};
+use crate::codec::client::{Failure, RowDetail, failure};
 use crate::engine::databases::DatabaseState;
 use crate::engine::forecast::Fingerprint;
 use crate::engine::jobs::SqlRequest;
@@ -61,8 +61,8 @@ pub(super) struct Client {
     pub(super) gone: bool,
     /// The client's OPEN requested follower reads.
     pub(super) follower_reads: bool,
-    /// The client's OPEN requested NULL as such in all columns.
-    pub(super) nulls: bool,
+    /// What the client's OPEN requested for its rows.
+    pub(super) detail: RowDetail,
 }
 
 /// Properties of a prepared statement.
@@ -377,9 +377,9 @@ impl Core {
             }
             SessionEvent::Sql(sql) if !self.is_leading() => self.run_follower_read(conn, sql, now),
             SessionEvent::Sql(sql) => self.queue_request(conn, Queued::Sql(sql)),
-            SessionEvent::Open { name, follower_reads, nulls } => {
+            SessionEvent::Open { name, follower_reads, detail } => {
                 if let Some(client) = self.clients.get_mut(&conn) {
-                    (client.follower_reads, client.nulls) = (follower_reads, nulls);
+                    (client.follower_reads, client.detail) = (follower_reads, detail);
                 }
                 self.check_open(conn, name, now);
             }

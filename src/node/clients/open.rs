@@ -37,7 +37,8 @@ impl Core {
         let Some(client) = self.clients.get_mut(&conn) else { return };
         let Some(state) = self.databases.get(db) else { return };
         (client.database, client.sql) = (Some(db), SqlState::Opening);
-        let (database, nulls, access) = (Arc::clone(&state.database), client.nulls, client.session.access());
-        self.effects.push_back(Effect::OpenSql { conn, database, nulls, access });
+        let (database, detail, access) =
+            (Arc::clone(&state.database), client.detail, client.session.access());
+        self.effects.push_back(Effect::OpenSql { conn, database, detail, access });
     }
 }

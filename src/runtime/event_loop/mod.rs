@@ -417,10 +417,10 @@ impl EventLoop {
                 self.sockets.to_flush.insert(conn);
             }
             Effect::Close { conn } => self.drop_socket(conn, now),
-            Effect::OpenSql { conn, database, nulls, access } => {
+            Effect::OpenSql { conn, database, detail, access } => {
                 self.sockets.sql.insert(conn, SqlOwner::Opening);
                 let defensive = self.defensive;
-                self.pool.submit(SqlWork::Open { conn, database, nulls, defensive, access }, now);
+                self.pool.submit(SqlWork::Open { conn, database, detail, defensive, access }, now);
             }
             Effect::RunSql { conn, request } => {
                 self.single_writer.handle_request(conn);

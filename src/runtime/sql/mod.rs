@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::codec::client::pages::PagesRequest;
-use crate::codec::client::{Failure, OwnedParams, Schema, failure};
+use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
 use crate::pages::{Database, FirstPageUse, View, WriterId};
 use crate::session::{Reply, Sql};
@@ -51,8 +51,8 @@ pub struct SqlConn {
     began: bool,
     /// The client's transaction is over, but not ended by the client.
     lost: Option<LostTransaction>,
-    /// Whether rows show NULL as such, whatever a column's declared type is.
-    nulls: bool,
+    /// What rows tell apart.
+    detail: RowDetail,
     /// Whether requests are refused that could damage the database.
     defensive: bool,
     /// The version that a transaction pins if the current request is its first read.
@@ -138,7 +138,7 @@ impl SqlConn {
             opener: None,
             began: false,
             lost: None,
-            nulls: false,
+            detail: RowDetail::default(),
             defensive: options.defensive,
             first_view: View::Head,
             published: None,
@@ -149,10 +149,10 @@ impl SqlConn {
         })
     }
 
-    /// Sets whether rows show NULL as such in columns of dates and booleans too.
+    /// Sets what rows tell apart.
     #[must_use]
-    pub fn with_nulls(self, nulls: bool) -> Self {
-        Self { nulls, ..self }
+    pub fn with_detail(self, detail: RowDetail) -> Self {
+        Self { detail, ..self }
     }
 
     /// Whether this connection has the write lock: other writers wait for its transaction.

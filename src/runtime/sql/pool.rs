@@ -23,6 +23,7 @@ use super::SqlConn;
 use super::cost::{Elapsed, SHORT};
 use super::long_reads::LongReadQueue;
 use crate::base::Time;
+use crate::codec::client::RowDetail;
 use crate::engine::ConnectionId;
 use crate::engine::jobs::{Progress, SqlRequest};
 use crate::pages::Database;
@@ -52,7 +53,7 @@ pub enum SqlWork {
         conn: ConnectionId,
         /// The database to open.
         database: Arc<Database>,
-        nulls: bool,
+        detail: RowDetail,
         defensive: bool,
         access: Access,
     },
@@ -395,10 +396,10 @@ fn options(defensive: bool, access: Access) -> ConnOptions {
 fn perform(work: SqlWork) -> SqlDone {
     let stopwatch = Stopwatch::begin();
     match work {
-        SqlWork::Open { conn, database, nulls, defensive, access } => SqlDone::Opened {
+        SqlWork::Open { conn, database, detail, defensive, access } => SqlDone::Opened {
             conn,
             sql: SqlConn::open_with(&database, conn.0, options(defensive, access))
-                .map(|sql| Box::new(sql.with_nulls(nulls))),
+                .map(|sql| Box::new(sql.with_detail(detail))),
         },
         SqlWork::Run { conn, mut sql, request } => {
             let progress = sql.start(request);

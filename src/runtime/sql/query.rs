@@ -165,12 +165,15 @@ impl SqlConn {
         for (column, class) in rows.classes.iter().enumerate() {
             let value = self.conn.column(rows.running.id, column).map_err(failure_of)?;
             let stored = cell(value);
-            let as_it_is = self.nulls && stored == Cell::Null;
+            let as_it_is = self.detail.nulls && stored == Cell::Null;
             let cell = if as_it_is { stored } else { class.cell(stored) };
             if !rows.writer.has_room(&cell) {
                 return Err(failure::NO_MEMORY);
             }
-            rows.writer.push(cell);
+            match stored {
+                Cell::Text(text) if self.detail.cuts && text.contains(&0) => rows.writer.push_cut_text(text),
+                _ => rows.writer.push(cell),
+            }
         }
         // After its end, a statement that writes cannot fail any more.
         let last = rows.writer.message_bytes().saturating_add(ROWS_END_BYTES);

@@ -37,7 +37,7 @@ pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow
         return Ok(());
     }
     let mut losses = Losses { format, names: &names, rows: 0, warnings: Vec::new() };
-    let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row)));
+    let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row, rows.cut_column())));
     print_rows(&names, &mut next, format, out)?;
     // After the rows, so that a terminal shows neither within the other.
     for (_, warning) in losses.warnings {
@@ -79,6 +79,7 @@ enum Loss {
     NotUtf8,
     LoneNull,
     LikeBlob,
+    Cut,
 }
 
 /// Finds the first loss of each kind.
@@ -90,8 +91,14 @@ struct Losses<'a> {
 }
 
 impl Losses<'_> {
-    fn handle_row(&mut self, row: &[Value]) {
+    fn handle_row(&mut self, row: &[Value], cut_column: Option<usize>) {
         self.rows += 1;
+        if let Some(name) = cut_column.and_then(|column| self.names.get(column))
+            && self.warnings.iter().all(|(known, _)| *known != Loss::Cut)
+        {
+            let what = "a text shows only up to its first NUL; select hex() of it";
+            self.warnings.push((Loss::Cut, format!("row {}, column {name}: {what}", self.rows)));
+        }
         let (is_json, mut seen) = (self.format == Format::Json, BTreeSet::new());
         for (name, value) in self.names.iter().zip(row).filter(|_| self.format != Format::Table) {
             if is_json && self.rows == 1 && !seen.insert(name) {

@@ -36,3 +36,20 @@ fn no_text_becomes_a_formula_in_a_spreadsheet() {
     assert_eq!(quiet(&scene.print("spreadsheet", sql)), expected);
     assert_eq!(scene.csv("SELECT '=1' AS a"), "a\n=1\n");
 }
+
+#[test]
+fn a_text_that_is_cut_at_a_nul_gets_one_warning() {
+    let scene = Scene::new();
+    scene.csv(
+        "CREATE TABLE t(n, a, d DATE); INSERT INTO t VALUES(1, 'whole', x'00'), \
+         (2, 'a' || char(0) || 'b', char(0)), (3, char(0), NULL)",
+    );
+    for format in ["table", "csv", "spreadsheet", "json"] {
+        let output = scene.print(format, "SELECT * FROM t");
+        warned(&output, "row 2, column a: a text shows only up to its first NUL");
+        assert_eq!(crate::text(&output.stderr).lines().count(), 1);
+        quiet(&scene.print(format, "SELECT * FROM t WHERE n = 1"));
+    }
+    let output = scene.print("csv", "SELECT d, a FROM t WHERE n = 2");
+    assert_eq!(warned(&output, "row 1, column d: "), "d,a\n\"\",a\n");
+}

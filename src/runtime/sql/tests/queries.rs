@@ -1,6 +1,7 @@
 //! Rows: their types, their batches, rows of writes.
 
 use super::*;
+use crate::codec::client::RowDetail;
 
 /// All messages of a query, and how many batches they came in.
 fn all_messages(conn: &mut SqlConn, sql: &str) -> (Vec<(Message, usize)>, usize) {
@@ -101,7 +102,7 @@ fn null_is_null_in_every_column_for_those_who_asked_for_it() {
     exec(&mut conn, "CREATE TABLE d(x DATETIME, y TIMESTAMP, z BOOLEAN, w); INSERT INTO d DEFAULT VALUES");
     exec(&mut conn, "INSERT INTO d VALUES(7, '', 0, NULL)");
     database.commit_to(database.head_seq());
-    let mut conn = open(&database, 2).with_nulls(true);
+    let mut conn = open(&database, 2).with_detail(RowDetail { nulls: true, cuts: false });
     let (int, null) = (Value::Integer, || (5, Value::Null));
     assert_eq!(
         query(&mut conn, "SELECT * FROM d"),
