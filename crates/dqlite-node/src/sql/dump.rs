@@ -166,10 +166,11 @@ fn write_rows(
 
 /// An expression that gets a column through the protocol whole, which cuts text at a NUL and may not have NULL for a
 /// declared type. A text comes behind a letter that says what it is. The digits of a fraction are SQLite's own, which
-/// it reads back best.
+/// it reads back best. The node may not have the column's collation.
 fn tagged(column: &[u8]) -> Vec<u8> {
     let expression = "CASE typeof(?) WHEN 'text' THEN CASE WHEN instr(?, char(0)) THEN 'h' || hex(?) ELSE 't' || ? END \
-        WHEN 'real' THEN CASE WHEN ? = CAST(? AS INTEGER) OR abs(?) = 9e999 THEN ? ELSE printf('r%!.20g', ?) END ELSE ? END";
+        WHEN 'real' THEN CASE WHEN ? COLLATE BINARY = CAST(? AS INTEGER) OR abs(?) = 9e999 THEN ? \
+        ELSE printf('r%!.20g', ?) END ELSE ? END";
     expression.split('?').map(str::as_bytes).collect::<Vec<_>>().join(column)
 }
 

@@ -206,3 +206,17 @@ impl Random {
         script + "COMMIT;"
     }
 }
+
+#[test]
+fn a_loaded_table_is_dumped_without_its_collation_and_functions() {
+    let scene = Scene::new();
+    let file = rusqlite::Connection::open(scene.place.path().join("own.db")).unwrap();
+    file.create_collation("own", |a, b| b.cmp(a)).unwrap();
+    let flags = rusqlite::functions::FunctionFlags::SQLITE_DETERMINISTIC;
+    file.create_scalar_function("regexp", 2, flags, |_| Ok(true)).unwrap();
+    let table = "CREATE TABLE t(a COLLATE own UNIQUE CHECK(a REGEXP '.'), b)";
+    let rows = "INSERT INTO t VALUES('x',2.0);\nINSERT INTO t VALUES(1.5,NULL);";
+    file.execute_batch(&format!("{table}; {rows}")).unwrap();
+    quiet(&scene.command("load", &["app", "own.db"]).output().unwrap());
+    assert!(scene.csv(".dump").ends_with(&format!("{table};\n{rows}\nCOMMIT;\n")));
+}
