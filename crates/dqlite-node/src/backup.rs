@@ -8,12 +8,13 @@ mod partial;
 mod unfinished;
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
-use dqlite_btree::header;
+use dqlite_btree::{Pages, header};
 use dqlite_wire::{Connection, Error, Parts, code};
 
 pub use self::collection::newest_backup;
@@ -21,8 +22,9 @@ use self::partial::Partial;
 use self::unfinished::Unfinished;
 use crate::cancel::until_signal;
 use crate::files::{parent, sync_names};
+use crate::import::{AS_IT_IS, Flaw};
 use crate::progress::Progress;
-use crate::stdio::print;
+use crate::stdio::{print, warn};
 use crate::{connect, database_name, sqlite};
 
 /// The subdirectory for what has no name yet, or none any more. What a run that was killed has left goes with the next.
@@ -77,17 +79,38 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
     let partial = Unfinished::beside(target)?;
     let (database, file) = (database.to_owned(), partial.path().join("database"));
     let whole = file.clone();
-    with_progress(move |progress| {
+    let damage = with_progress(move |progress| {
         fill_one(leader, &database, &whole, progress)?;
         // A program has only opened it, or it was deleted: an older backup is worth more.
         let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
         ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
-        Ok(())
+        progress.stage("checking", Some(fs::metadata(&whole)?.len()));
+        damage(&whole, progress)
     })?;
     // A program may have opened the old one meanwhile.
     check_replaceable(target)?;
     fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
-    Ok(sync_names(parent(target))?)
+    sync_names(parent(target))?;
+    if let Some(text) = damage {
+        warn(format_args!("{}: {}; {AS_IT_IS}", target.display(), Flaw::Damage(text)));
+    }
+    Ok(())
+}
+
+/// What `restore` and `load` would refuse the file for. The cluster may have no better state, so it is kept.
+fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
+    let (first, file) = (sqlite::read_header(path)?, fs::File::open(path)?);
+    let size = header::page_size(&first).context("the server sent no database")?;
+    let found = u32::try_from(file.metadata()?.len() / u64::from(size))?;
+    let read = |no: u32| {
+        let mut image = vec![0; size as usize];
+        let read = file.read_exact_at(&mut image, u64::from(no - 1) * u64::from(size));
+        read.map_err(|error| format!("page {no} cannot be read: {error}"))?;
+        progress.add(size.into());
+        Ok(image.into())
+    };
+    let pages = Pages { count: header::page_count(&first).unwrap_or(found), size, read: &read };
+    Ok(header::check(&first).and_then(|()| dqlite_btree::check(pages)).err())
 }
 
 /// Refuses to replace anything but an older backup that is closed: a stub of `dqlite-run` for example.

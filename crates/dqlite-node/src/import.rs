@@ -20,6 +20,9 @@ use crate::sqlite;
 /// The size of pages in every database of a cluster.
 const PAGE_BYTES: u32 = 4096;
 
+/// How to restore a damaged file.
+pub const AS_IT_IS: &str = "to restore it as it is, put it into a directory under the database's name, and give restore that directory";
+
 /// What is wrong with a database that can be used all the same.
 pub enum Flaw {
     /// Its b-trees are damaged.

@@ -12,7 +12,7 @@ use clap::Args;
 
 use self::sources::{Source, databases};
 use crate::cancel::until_signal;
-use crate::import::{Flaw, Import};
+use crate::import::{AS_IT_IS, Flaw, Import};
 use crate::library;
 use crate::library::offline::OfflineNode;
 use crate::progress::Progress;
@@ -78,10 +78,7 @@ fn restore(target: &Path, address: &str, databases: &[Source], progress: &Progre
     for (source, import) in databases.iter().zip(imports) {
         if let Some(flaw) = import.prepare(progress)? {
             let place = source.path.display();
-            ensure!(
-                source.is_of_backup || !matches!(flaw, Flaw::Damage(_)),
-                "{place}: {flaw}; to restore it as it is, put it into a directory and name that"
-            );
+            ensure!(source.is_of_backup || !matches!(flaw, Flaw::Damage(_)), "{place}: {flaw}; {AS_IT_IS}");
             progress.note(format_args!("{place}: {flaw}; it is restored as it is"));
         }
         closed.push((source.name.clone(), import.path().to_owned()));

@@ -54,6 +54,25 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
 }
 
 #[test]
+fn the_backup_of_one_damaged_database_says_how_to_restore_it() {
+    let place = TempDir::new().unwrap();
+    let node = first(&place);
+    let [folder, data] = ["folder", "data"].map(|name| place.path().join(name));
+    std::fs::create_dir(&folder).unwrap();
+    let back_up = || on(&node, "backup", &["app", folder.join("app").to_str().unwrap()]);
+    sql(&node, "CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO u VALUES(7)");
+    assert_eq!(stderr(&back_up()), "");
+    sql(&node, "PRAGMA writable_schema = ON; UPDATE sqlite_master SET rootpage = 3 WHERE name = 't'");
+    let output = back_up();
+    let warning = stderr(&output);
+    assert!(output.status.success() && warning.contains("app: the database is damaged"), "{warning}");
+    assert!(warning.contains("put it into a directory under the database's name"), "{warning}");
+    let (to, from) = (data.to_str().unwrap(), folder.to_str().unwrap());
+    stdout(&run(&["restore", "--new", to, "--address", &address(), from]));
+    assert_eq!(sql(&Node::start(&data, &[]), "SELECT a FROM u"), "a\n7\n");
+}
+
+#[test]
 fn defensive_mode_is_kept_until_a_start_turns_it_off() {
     let place = TempDir::new().unwrap();
     let data = place.path().join("data");
