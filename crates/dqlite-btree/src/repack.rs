@@ -10,7 +10,7 @@ use crate::walk::Walk;
 use crate::{Checked, Pages, WritePage};
 
 /// Writes the database with pages of `page_size` bytes, none of them reserved, and without free pages. It is checked
-/// on the way, as by [`check`](crate::check). The page that SQLite locks is not written.
+/// on the way, as by [`check`](crate::check()). The page that SQLite locks is not written.
 ///
 /// # Errors
 /// The first damage, or an error of `write`.
