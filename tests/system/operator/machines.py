@@ -17,10 +17,11 @@ VOTER = 0
 
 @dataclass(frozen=True)
 class Release:
-    """A `dqlite-node`, and the folder of its library."""
+    """A `dqlite-node`, the folder of its library, and the options of every node that it runs."""
 
     program: Path
     library: Path
+    options: tuple[str, ...] = ()
 
     def environment(self) -> dict[str, str]:
         return {**os.environ, "LD_LIBRARY_PATH": str(self.library)}
@@ -79,7 +80,7 @@ class Machine:
         return self._log.read_text(errors="replace")[-600:].strip()
 
     def launch(self, *options: str) -> None:
-        command = [self.release.program, "--data", self.directory, "--address", self.address, *options]
+        command = [self.release.program, "--data", self.directory, "--address", self.address, *self.release.options, *options]
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(command, env=self.release.environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,6 +13,8 @@ from machines import Machine, Release
 from site_state import VOTERS, Site
 
 MEMBERS_MAX = 5
+# How long a machine may stay down before the next step: the leader looks at the roles twice meanwhile.
+AWAY_SECONDS = 2.5
 
 
 class Operator:
@@ -48,7 +51,9 @@ class Operator:
     def stop(self) -> str | None:
         if not (machine := self._pick(self._site.running())):
             return None
-        return f"{self._take_down(machine)} {machine}"
+        how, away = self._take_down(machine), self._random.choice([0, AWAY_SECONDS, AWAY_SECONDS])
+        time.sleep(away)
+        return f"{how} {machine}, and wait {away} s"
 
     def start(self) -> str | None:
         if not (machine := self._pick([machine for machine in self._site.members if not machine.started])):
