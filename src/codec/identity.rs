@@ -190,11 +190,17 @@ impl ClusterIdentity {
     /// The identity in a message, if that is a report with one.
     #[must_use]
     pub fn of_report(frame: &Frame<'_>) -> Option<Self> {
-        let mut body = (frame.header.kind == request::REPORT).then(|| Reader::new(frame.body))?;
-        body.u64("items").ok()?;
-        let mut items = std::iter::from_fn(|| body.text("name").ok().zip(body.text("value").ok()));
-        Self::decode(items.find(|(name, _)| *name == REPORT_ITEM.as_bytes())?.1)
+        Self::decode(report_item(frame, REPORT_ITEM)?)
     }
+}
+
+/// The value of an item, if the message is a report with that item.
+#[must_use]
+pub fn report_item<'a>(frame: &Frame<'a>, item: &str) -> Option<&'a [u8]> {
+    let mut body = (frame.header.kind == request::REPORT).then(|| Reader::new(frame.body))?;
+    body.u64("items").ok()?;
+    let mut items = std::iter::from_fn(|| body.text("name").ok().zip(body.text("value").ok()));
+    Some(items.find(|(name, _)| *name == item.as_bytes())?.1)
 }
 
 /// Whether a message is the welcome of a node that answers REPORT.

@@ -12,7 +12,7 @@ mod readiness;
 
 pub use manager::{Effect, Manager};
 pub use plan::{has_majority_without, plan, successor};
-pub use readiness::{MemberRoles, Readiness, Replication};
+pub use readiness::{Listed, MemberRoles, Readiness, Replication};
 
 use crate::base::{NodeId, Role};
 

@@ -6,6 +6,17 @@ use crate::base::{NodeId, Role};
 /// The members of a cluster and their roles.
 pub type MemberRoles = Vec<(NodeId, Role)>;
 
+/// The largest targets that a leader is assumed to have if it tells none: those of go-dqlite and earlier releases.
+const ASSUMED_TARGET_MAX: i32 = 3;
+
+/// A leader's answer to a node that asks for the members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    pub members: MemberRoles,
+    /// `None` if the leader does not tell them.
+    pub targets: Option<Targets>,
+}
+
 /// How far the leader's entries have reached a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replication {
@@ -29,18 +40,26 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Checks that the node has a leader, is caught up, and waits for no promotion. `listed` are the members by
-    /// the leader's last answer, if the node asks for them and reached it.
+    /// Checks that the node has a leader, is caught up, and waits for no promotion. `listed` is the leader's
+    /// last answer, if the node asks for one and reached it.
     ///
     /// # Errors
     /// The reason why the node is not ready.
-    pub fn check(&self, listed: Option<&MemberRoles>) -> Result<(), &'static str> {
+    pub fn check(&self, listed: Option<&Listed>) -> Result<(), &'static str> {
         let caught_up = self.replication == Replication::CaughtUp;
-        let members = listed.filter(|_| !caught_up).unwrap_or(&self.members);
+        let members = listed.filter(|_| !caught_up).map_or(&self.members, |it| &it.members);
+        // Only the leader promotes. With higher targets of its own, this node would wait until it leads.
+        let targets = self.targets.map(|own| match listed {
+            None => own,
+            Some(listed) => listed.targets.unwrap_or(Targets {
+                voters: own.voters.min(ASSUMED_TARGET_MAX),
+                standbys: own.standbys.min(ASSUMED_TARGET_MAX),
+            }),
+        });
         let role = members.iter().find(|(id, _)| *id == self.id).map(|(_, role)| *role);
         let lacks = |role| {
             let count = members.iter().filter(|(_, found)| *found == role).count();
-            self.targets.is_some_and(|targets| count < targets.of(role))
+            targets.is_some_and(|targets| count < targets.of(role))
         };
         match role {
             None if members.is_empty() => Err("it has not heard from a cluster"),
@@ -97,7 +116,7 @@ mod tests {
             let targets = Some(Targets { voters: 3, standbys: 1 });
             let node = Readiness { id: NodeId(1), replication, members: members(own), targets };
             assert_eq!(
-                node.check(listed.map(members).as_ref()),
+                node.check(listed.map(|it| Listed { members: members(it), targets }).as_ref()),
                 expected,
                 "{replication:?} {own} {listed:?}"
             );
@@ -109,6 +128,20 @@ mod tests {
         let node = Readiness { id: NodeId(2), replication: CaughtUp, members: members("vs"), targets: None };
         assert_eq!(node.check(None), Ok(()));
         let node = Readiness { replication: Behind, ..node };
-        assert_eq!(node.check(Some(&members("v"))), Err("it is not a member of a cluster"));
+        let listed = Listed { members: members("v"), targets: None };
+        assert_eq!(node.check(Some(&listed)), Err("it is not a member of a cluster"));
+    }
+
+    #[test]
+    fn a_node_waits_only_for_a_role_that_its_leader_will_give() {
+        let voters = |voters| Some(Targets { voters, standbys: 1 });
+        for (own, leaders, ready) in
+            [(5, voters(3), true), (5, None, true), (5, voters(5), false), (3, voters(5), false)]
+        {
+            let members = members("svvv");
+            let listed = Listed { members: members.clone(), targets: leaders };
+            let node = Readiness { id: NodeId(1), replication: CaughtUp, members, targets: voters(own) };
+            assert_eq!(node.check(Some(&listed)).is_ok(), ready, "{own}, {leaders:?}");
+        }
     }
 }

@@ -106,8 +106,13 @@ impl Cluster {
     }
 
     /// There is a client only if the last attempt has reached the leader.
-    fn publish(&self) {
-        self.shared.set(self.client.as_ref().map(|_| self.members.iter().map(|it| (it.id, it.role))));
+    fn publish(&mut self) {
+        let budget = self.describe.budget(BUDGET);
+        let targets = self.client.as_mut().and_then(|client| client.targets(&budget).ok());
+        // A late answer would be taken for that of the next request.
+        self.client.take_if(|_| targets.is_none());
+        let members = self.members.iter().map(|it| (it.id, it.role)).collect();
+        self.shared.set(targets.map(|targets| (members, targets)));
     }
 
     /// Writes the list of servers to its file, unless it is there.

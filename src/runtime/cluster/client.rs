@@ -12,7 +12,7 @@ use crate::codec::client::{
     Context, Format, Frame, FrameReader, PROTOCOL_VERSION, Request, Response, extension,
 };
 use crate::codec::identity::{self, ClusterIdentity};
-use crate::roles::NodeMetadata;
+use crate::roles::{NodeMetadata, Targets};
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::clock::Clock;
 
@@ -166,11 +166,30 @@ impl Client {
     /// # Errors
     /// As [`AskError`] says.
     pub fn identity(&mut self, budget: &Budget) -> Result<Option<ClusterIdentity>, AskError> {
+        self.report(budget, ClusterIdentity::of_report)
+    }
+
+    /// The numbers of voters and stand-bys that the node aims at; `None` if it does not tell.
+    ///
+    /// # Errors
+    /// As [`AskError`] says.
+    pub fn targets(&mut self, budget: &Budget) -> Result<Option<Targets>, AskError> {
+        self.report(budget, |frame| {
+            let count = |item| std::str::from_utf8(identity::report_item(frame, item)?).ok()?.parse().ok();
+            Some(Targets { voters: count("target_voters")?, standbys: count("target_standbys")? })
+        })
+    }
+
+    fn report<R>(
+        &mut self,
+        budget: &Budget,
+        read: impl FnOnce(&Frame<'_>) -> Option<R>,
+    ) -> Result<Option<R>, AskError> {
         let welcome = Request::Client { id: extension::ASK };
         if !self.exchange(welcome, budget, |frame| Ok(identity::offers_report(&frame)))? {
             return Ok(None);
         }
-        self.exchange(Request::Report, budget, |frame| Ok(ClusterIdentity::of_report(&frame)))
+        self.exchange(Request::Report, budget, |frame| Ok(read(&frame)))
     }
 
     /// The node's failure domain and weight.

@@ -3,18 +3,18 @@
 use std::sync::{Arc, Mutex};
 
 use super::{StatsReport, StatsSource};
-use crate::base::{NodeId, Role, lock};
-use crate::roles::MemberRoles;
+use crate::base::lock;
+use crate::roles::{Listed, MemberRoles, Targets};
 
 /// The members as the leader listed them at a managed server's last refresh. A spare gets no messages, and has no
 /// other sign of a leader.
 #[derive(Clone, Debug, Default)]
-pub struct LeaderList(Arc<Mutex<Option<MemberRoles>>>);
+pub struct LeaderList(Arc<Mutex<Option<Listed>>>);
 
 impl LeaderList {
     /// Stores the leader's answer; `None` if no leader was reached.
-    pub fn set(&self, members: Option<impl Iterator<Item = (NodeId, Role)>>) {
-        *lock(&self.0) = members.map(Iterator::collect);
+    pub fn set(&self, answer: Option<(MemberRoles, Option<Targets>)>) {
+        *lock(&self.0) = answer.map(|(members, targets)| Listed { members, targets });
     }
 }
 

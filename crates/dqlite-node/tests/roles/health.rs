@@ -101,6 +101,15 @@ fn nodes_of_every_role_are_ready_with_a_leader_and_only_live_without_one() {
 }
 
 #[test]
+fn a_node_with_more_voters_than_its_leader_is_ready_so_that_a_rolling_change_goes_on() {
+    let mut cluster = Cluster::of("vs", &["--voters", "1"]);
+    cluster.add(&address(), &["--voters", "3", "--standbys", "5"]);
+    // It claims a vote, which the leader takes back.
+    cluster.wait_for_roles("vss");
+    cluster.wait_until_ready(2);
+}
+
+#[test]
 fn head_gets_no_body_and_a_label_has_the_exact_id_of_the_leader() {
     let cluster = Cluster::of("v", &[]);
     for path in ["/readyz", "/livez", "/metrics", "/checksums"] {
