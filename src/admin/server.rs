@@ -170,8 +170,10 @@ impl ManagedServer {
             info.id = self.known_as(&info.address)?.unwrap_or(info.id);
         }
         self.id = info.id;
+        // Before the start: the leader of another cluster may send to this address, and its term is stored.
+        let was_empty = !METADATA.iter().any(|name| self.directory.join(name).exists());
         let mut node = self.start_node(&info)?;
-        let describe = self.own_cluster(&node, &info, store.clone().unwrap_or_default())?;
+        let describe = self.own_cluster(&node, &info, store.clone().unwrap_or_default(), was_empty)?;
         let found = replace(&self.directory, SERVER_INFO, &info.encode())
             .map_err(|error| format!("{SERVER_INFO}: {error}"))
             .and_then(|()| self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()))
@@ -225,10 +227,11 @@ impl ManagedServer {
         node: &Node,
         info: &ServerInfo,
         store: Vec<Member>,
+        was_empty: bool,
     ) -> Result<DescribeClient, String> {
         let own = Member { id: info.id, address: info.address.clone().into_bytes(), role: Role::Voter };
         let identity = node.identity().map_err(|failure| failure.to_string())?;
-        let cluster = OwnCluster::new(self.directory.clone(), own, store, identity);
+        let cluster = OwnCluster::new(self.directory.clone(), own, store, was_empty, identity);
         let filter = Arc::new(move |leader: &mut Client, budget: &_| cluster.is_led_by(leader, budget));
         Ok(DescribeClient::new(self.connector.clone()).with_leader_filter(filter))
     }

@@ -9,7 +9,6 @@ use crate::admin::server_files::{NODE_STORE, decode_store};
 use crate::base::ids::BOOTSTRAP_IDS;
 use crate::base::{NodeId, lock};
 use crate::codec::identity::{ClusterIdentity, Relation};
-use crate::format::names::METADATA;
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 use crate::runtime::event_loop::IdentityHandle;
 
@@ -19,6 +18,8 @@ pub struct OwnCluster {
     own: Member,
     /// The members at the start.
     members: Vec<Member>,
+    /// Whether no node had run in the directory before this start.
+    was_empty: bool,
     identity: IdentityHandle,
     /// The leaders of other clusters that were logged last.
     logged: Mutex<Vec<String>>,
@@ -35,8 +36,14 @@ struct LeaderView {
 const LOGGED_MAX: usize = 16;
 
 impl OwnCluster {
-    pub fn new(directory: PathBuf, own: Member, members: Vec<Member>, identity: IdentityHandle) -> Self {
-        Self { directory, own, members, identity, logged: Mutex::default() }
+    pub fn new(
+        directory: PathBuf,
+        own: Member,
+        members: Vec<Member>,
+        was_empty: bool,
+        identity: IdentityHandle,
+    ) -> Self {
+        Self { directory, own, members, was_empty, identity, logged: Mutex::default() }
     }
 
     /// Whether this leader is that of the server's cluster. If so, the node learns its identity.
@@ -44,9 +51,9 @@ impl OwnCluster {
         let (identity, members) = (leader.identity(budget)?, leader.cluster(budget)?);
         let listed = members.iter().find(|member| member.address == leader.address().as_bytes());
         let theirs = LeaderView { id: listed.map_or(NodeId(0), |member| member.id), identity, members };
-        let stored = std::fs::read_to_string(self.directory.join(NODE_STORE)).unwrap_or_default();
-        let stored = decode_store(&stored).ok().flatten().unwrap_or_default();
-        let is_new = stored.is_empty() && !METADATA.iter().any(|name| self.directory.join(name).exists());
+        let stored = std::fs::read_to_string(self.directory.join(NODE_STORE));
+        let is_new = self.was_empty && stored.as_ref().is_ok_and(String::is_empty);
+        let stored = decode_store(&stored.unwrap_or_default()).ok().flatten().unwrap_or_default();
         let ours = self.identity.get();
         let known = if stored.is_empty() { &self.members } else { &stored };
         if is_new || is_own((&self.own, ours.as_ref(), known), &theirs) {

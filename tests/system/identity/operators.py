@@ -1,7 +1,11 @@
 """What operators do with dqlite-node: restore, recover, move, and look at the status."""
 
 import shutil
+import socket
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 
 from harness import free_address, until
 from scene import expect
@@ -88,6 +92,54 @@ def a_node_with_data_joins_no_other_cluster(scene):
     scene.refuse("to join it, empty the directory", "--data", one.directory, "--join", other.address)
 
 
+def slow_proxy(address, target, is_held):
+    """Forwards connections, each once `is_held` is false or after two seconds. Closing the result ends it."""
+
+    def place(text):
+        host, port = text.rsplit(":", 1)
+        return host, int(port)
+
+    def relay(source, sink):
+        with suppress(OSError):
+            while data := source.recv(1 << 16):
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_WR)
+
+    def forward(near):
+        end = time.monotonic() + 2
+        while is_held() and time.monotonic() < end:
+            time.sleep(0.02)
+        with suppress(OSError), near, socket.create_connection(place(target)) as far:
+            threading.Thread(target=relay, args=(near, far), daemon=True).start()
+            relay(far, near)
+
+    def accept():
+        with suppress(OSError):
+            while True:
+                threading.Thread(target=forward, args=(listener.accept()[0],), daemon=True).start()
+
+    listener = socket.create_server(place(address))
+    threading.Thread(target=accept, daemon=True).start()
+    return closing(listener)
+
+
+def an_emptied_node_joins_although_its_old_leader_reaches_it_first(scene):
+    _, _, emptied = scene.found()
+    emptied.kill()
+    shutil.rmtree(emptied.directory)
+    new, bind = scene.machine(), free_address()
+
+    def has_no_term():
+        return (emptied.directory / "server-info").exists() and not any(emptied.directory.glob("metadata?"))
+
+    with slow_proxy(new.address, bind, has_no_term):
+        scene.serve(new, "--address", new.address, "--bind", bind, "--new-cluster")
+        scene.wait_for_status(new, lambda status: status["leader"] == new.address)
+        scene.serve(emptied, "--address", emptied.address, "--join", new.address)
+        scene.wait_for_status(new, lambda status: scene.count(status, "voter") == 2)
+        expect(scene.common_cluster([new, emptied]) == new.cluster(), "the new identity expected")
+
+
 def the_status_is_down_as_soon_as_a_majority_is_unreachable(scene):
     machines = scene.found()
     address = scene.status(machines[0])["leader"]
@@ -163,5 +215,6 @@ SCENARIOS = [
     the_status_is_down_as_soon_as_a_majority_is_unreachable,
     an_only_member_moves,
     a_node_with_data_joins_no_other_cluster,
+    an_emptied_node_joins_although_its_old_leader_reaches_it_first,
     a_node_of_go_dqlite_that_has_not_joined_is_told_so,
 ]
