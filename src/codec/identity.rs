@@ -64,8 +64,9 @@ pub struct ClusterIdentity {
     root: Option<ClusterId>,
     /// The number of known recoveries.
     generation: u64,
-    /// The members of the last recovery, if there were several. Each may still have an earlier identity: MicroK8s
-    /// copies only segments and snapshots, and the C library recovers without changing it.
+    /// The members of the last recovery, if there were several, and those added since. Each may still have an earlier
+    /// identity: MicroK8s copies only segments and snapshots, the C library recovers without changing it, and LXD adds
+    /// nodes again with their old directories.
     survivors: Vec<NodeId>,
 }
 
@@ -107,6 +108,16 @@ impl ClusterIdentity {
         survivors.sort_unstable();
         survivors.truncate(SURVIVORS_MAX);
         Self { id, origin: Origin::Recovered, root, generation, survivors }
+    }
+
+    /// The same recovered identity, but including these members too. `None` if that changes nothing.
+    #[must_use]
+    pub fn including(&self, members: impl Iterator<Item = NodeId>) -> Option<Self> {
+        let free = SURVIVORS_MAX.saturating_sub(self.survivors.len());
+        let is_new = |id: &NodeId| self.origin == Origin::Recovered && !self.survivors.contains(id);
+        let added: Vec<NodeId> = members.filter(is_new).take(free).collect();
+        (!added.is_empty())
+            .then(|| Self { survivors: [&self.survivors[..], &added].concat(), ..self.clone() })
     }
 
     /// Whether it was made where no member could have another one.

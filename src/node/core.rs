@@ -426,6 +426,7 @@ impl Core {
         }
         self.check_ready(now);
         self.make_identity(now);
+        self.include_members(now);
         progressed
     }
 

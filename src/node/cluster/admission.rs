@@ -133,6 +133,15 @@ impl Core {
         }
     }
 
+    /// Lets a node that was added after a recovery exchange its earlier identity for this leader's.
+    pub(in crate::node) fn include_members(&mut self, now: Time) {
+        let Some(own) = self.cluster_identity().filter(|_| self.is_leading()) else { return };
+        let members = self.consensus.configuration().servers.iter().map(|server| server.id);
+        if let Some(wider) = own.including(members.filter(|id| *id != self.config.consensus.id)) {
+            self.adopt(wider, now);
+        }
+    }
+
     /// Checks the identity with which a peer connects.
     ///
     /// # Errors
@@ -212,7 +221,9 @@ impl Core {
         if self.cluster_identity() == Some(&identity) {
             return;
         }
-        log::info!("this node belongs to cluster {} ({})", identity.id, identity.origin.name());
+        if self.cluster_identity().is_none_or(|before| before.id != identity.id) {
+            log::info!("this node belongs to cluster {} ({})", identity.id, identity.origin.name());
+        }
         self.effects.push_back(Effect::Identity(IdentityEffect::Changed(identity.clone())));
         self.admission.identity = Some(identity);
         let foreign =

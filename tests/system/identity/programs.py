@@ -75,6 +75,22 @@ def only_the_recovered_log_is_copied(scene):
     the_recovered_directory_is_copied(scene, ("0*-0*", "open-*", "snapshot-*"))
 
 
+def a_node_is_added_again_with_its_directory_after_a_recovery(scene):
+    """As LXD does it when one member is left with the vote."""
+    (one, two, three), before = stopped_with_a_lag(scene)
+    scene.recover(one, [one])
+    scene.host(one)
+    scene.insert([one], "new")
+    scene.host(two)
+    expect(two.cluster() == before, "the old identity expected")
+    scene.add(two, [one])
+    expect(scene.common_cluster([one, two])[1] == "recovered", "the recovered identity expected")
+    scene.host(three)
+    one.wait_for_line(FOREIGN)
+    scene.make_leader(two, [one, two])
+    expect(scene.rows([one, two]) == ["old", "last", "new"] and three.cluster() == before, "the old node has had an effect")
+
+
 def an_old_node_with_a_members_id_and_address_is_refused(scene):
     old = scene.hosts(*[scene.library] * 2)
     scene.common_cluster(old)
@@ -166,6 +182,7 @@ SCENARIOS = [
     each_node_is_recovered_with_the_same_list_twice,
     the_recovered_directory_is_copied,
     only_the_recovered_log_is_copied,
+    a_node_is_added_again_with_its_directory_after_a_recovery,
     an_old_node_with_a_members_id_and_address_is_refused,
     the_first_node_comes_back_empty_as_with_the_c_library,
 ]
