@@ -24,10 +24,11 @@ use crate::engine::ConnectionId;
 use crate::node::core::Core;
 use crate::node::effect::Effect;
 
-/// Time between two rounds of questions about unknown peers.
+/// Time between two rounds of questions about one unknown peer.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limit for the members that are asked in one round, and for the confirmed peers that are remembered.
+/// Limit for the members that are asked in one round, for the rounds in one interval, and for the confirmed peers that
+/// are remembered.
 const ASKED_MAX: usize = 8;
 
 /// What the directory knows of its cluster beside the log.
@@ -62,7 +63,8 @@ pub(in crate::node) struct ClusterAdmission {
     /// The origin of the identity that this node makes if it leads without one.
     makes: Option<Origin>,
     confirmed: VecDeque<NodeId>,
-    asked: Option<Time>,
+    /// The peers about which the members were asked in the last interval.
+    asked: Vec<(NodeId, Time)>,
 }
 
 impl Core {
@@ -235,10 +237,15 @@ impl Core {
 
     fn ask_members_about(&mut self, peer: NodeId, now: Time) {
         // A leader knows the members best.
-        if self.is_leading() || self.admission.asked.is_some_and(|asked| now.since(asked) < ASK_INTERVAL) {
+        if self.is_leading() {
             return;
         }
-        self.admission.asked = Some(now);
+        let asked = &mut self.admission.asked;
+        asked.retain(|(_, at)| now.since(*at) < ASK_INTERVAL);
+        if asked.len() >= ASKED_MAX || asked.iter().any(|(id, _)| *id == peer) {
+            return;
+        }
+        asked.push((peer, now));
         let own = self.config.consensus.id;
         let mut servers = self.consensus.configuration().servers.clone();
         servers.retain(|server| server.id != own);

@@ -93,14 +93,15 @@ fn a_founder_without_other_voters_admits_no_unknown_node_and_an_empty_node_any()
 #[test]
 fn an_unknown_node_is_admitted_once_another_member_lists_it() {
     let mut core = node(&[1, 2], Some(identity(7, Origin::Recovered)));
-    for _ in 0..3 {
-        core.admit((NodeId(3), "a"), None, NOW).unwrap_err();
+    // An old node that keeps connecting must not use up the questions.
+    for id in [9, 3, 9, 3, 3] {
+        core.admit((NodeId(id), "a"), None, NOW).unwrap_err();
     }
     let asked = effects(&mut core).into_iter().filter_map(|effect| match effect {
         Effect::Identity(IdentityEffect::Confirm { peer, servers, .. }) => Some((peer, servers.len())),
         _ => None,
     });
-    assert_eq!(asked.collect::<Vec<_>>(), [(NodeId(3), 1)]);
+    assert_eq!(asked.collect::<Vec<_>>(), [(NodeId(9), 1), (NodeId(3), 1)]);
     core.handle_identity_event(IdentityEvent::Confirmed(NodeId(3)), NOW);
     core.admit((NodeId(3), "a"), None, NOW).unwrap();
     core.admit((NodeId(4), "a"), None, NOW).unwrap_err();
