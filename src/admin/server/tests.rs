@@ -284,7 +284,9 @@ fn the_refresh_ends_although_a_server_is_silent() {
 #[test]
 fn a_role_that_was_refused_is_asked_for_again() {
     let place = tempfile::tempdir().unwrap();
-    let answers = vec![server(1, "a"), joined(), BUSY, server(1, "a"), joined(), Response::Empty];
+    let round =
+        |assigned| [server(1, "a"), joined(), Response::Welcome { heartbeat_timeout_ms: 0 }, assigned];
+    let answers = [round(BUSY), round(Response::Empty)].concat();
     let (leader, asked) = recording(answers);
     let (ended, end) = std::sync::mpsc::channel();
     let after_it = Connector::new(move |_| {
@@ -299,5 +301,5 @@ fn a_role_that_was_refused_is_asked_for_again() {
     let refresh = Refresh::start(cluster, NodeId(2), Duration::from_millis(1), targets).unwrap();
     end.recv_timeout(BUDGET).unwrap();
     refresh.stop();
-    assert_eq!(*asked.lock().unwrap(), [0, 16, 13, 0, 16, 13], "leader, cluster, assign");
+    assert_eq!(*asked.lock().unwrap(), [0, 16, 1, 13, 0, 16, 1, 13], "leader, cluster, client, assign");
 }
