@@ -22,7 +22,8 @@ static const struct {
     {"[::1:0", 1, NULL},
     {"[::1]x:0", 1, NULL},
     {"[]:0", 1, NULL},
-    {"no..such.host:1", 1, NULL},
+    /* The resolver refuses so long a label without a query. */
+    {"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.invalid:1", 1, NULL},
     {"localhost:http", 1, NULL},
     {"127.0.0.1:http", 1, NULL},
     {"127.0.0.1:0x50", 1, NULL},

@@ -140,7 +140,9 @@ mod tests {
     fn the_default_answers_16_to_whatever_it_cannot_reach() {
         let refused = Err(ConnectError::Refused(NO_CONNECTION));
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        for address in [free.as_str(), "localhost:1", "no..such.host:1", "@name", ""] {
+        // The resolver refuses so long a label without a query.
+        let unknown = format!("{}.invalid:1", "x".repeat(64));
+        for address in [free.as_str(), "localhost:1", unknown.as_str(), "@name", ""] {
             assert_eq!(Connector::default().connect(address).map(drop), refused, "{address}");
         }
     }

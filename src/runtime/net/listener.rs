@@ -224,7 +224,9 @@ mod tests {
     #[test]
     fn an_address_that_is_not_of_this_machine_is_refused() {
         assert!(matches!(Listener::bind(b"192.0.2.1:0"), Err(BindError::System(_))));
-        assert!(matches!(Listener::bind(b"no..such.host:0"), Err(BindError::System(_))));
+        // The resolver refuses so long a label without a query.
+        let unknown = format!("{}.invalid:0", "x".repeat(64));
+        assert!(matches!(Listener::bind(unknown.as_bytes()), Err(BindError::System(_))));
         assert!(matches!(Listener::bind(b"127.0.0.1:http"), Err(BindError::Address(_))));
     }
 
