@@ -105,14 +105,15 @@ impl Cluster {
         self.shared = list;
     }
 
-    /// There is a client only if the last attempt has reached the leader.
-    fn publish(&mut self) {
+    /// Returns whether the leader says that it manages roles. There is a client only if the last attempt has reached it.
+    fn publish(&mut self) -> bool {
         let budget = self.describe.budget(BUDGET);
         let targets = self.client.as_mut().and_then(|client| client.targets(&budget).ok());
         // A late answer would be taken for that of the next request.
         self.client.take_if(|_| targets.is_none());
         let members = self.members.iter().map(|it| (it.id, it.role)).collect();
         self.shared.set(targets.map(|targets| (members, targets)));
+        targets.flatten().is_some()
     }
 
     /// Writes the list of servers to its file, unless it is there.
@@ -156,8 +157,8 @@ impl Cluster {
 
     /// Asks the leader for the role that this server would get from role management: the leader's program may
     /// look at roles only every now and then.
-    fn claim_role(&mut self, own: NodeId, targets: RoleTargets) -> Result<(), String> {
-        let Some(role) = wanted_role(&self.members, own, targets) else { return Ok(()) };
+    fn claim_role(&mut self, own: NodeId, targets: RoleTargets, is_managed: bool) -> Result<(), String> {
+        let Some(role) = wanted_role(&self.members, own, targets, is_managed) else { return Ok(()) };
         let client = self.client.as_mut().ok_or("the leader was not found yet")?;
         let budget = self.describe.budget(PROMOTION_BUDGET);
         client.assign(own, role, &budget).map_err(|error| error.to_string())
@@ -171,14 +172,21 @@ pub struct RoleTargets {
     pub standbys: i32,
 }
 
-/// The role that is missing most, for a server that has none.
-fn wanted_role(members: &[Member], own: NodeId, targets: RoleTargets) -> Option<Role> {
+/// The role that is missing most, for a server that has none. A leader that manages roles is not asked for that of a
+/// stand-by: it may have made the server a voter meanwhile, which the request would undo.
+pub(super) fn wanted_role(
+    members: &[Member],
+    own: NodeId,
+    targets: RoleTargets,
+    is_managed: bool,
+) -> Option<Role> {
     members.iter().find(|member| member.id == own).filter(|member| member.role == Role::Spare)?;
     let missing = |role, wanted: i32| {
         let there = members.iter().filter(|member| member.role == role).count();
         usize::try_from(wanted).is_ok_and(|wanted| there < wanted).then_some(role)
     };
-    missing(Role::Voter, targets.voters).or_else(|| missing(Role::StandBy, targets.standbys))
+    missing(Role::Voter, targets.voters)
+        .or_else(|| missing(Role::StandBy, targets.standbys).filter(|_| !is_managed))
 }
 
 /// The thread that refreshes the list of servers.
@@ -206,8 +214,8 @@ impl Refresh {
         let thread = threads::start("dqlite-refresh", move || {
             let (mut missed, mut wanted) = (0, targets);
             loop {
-                cluster.publish();
-                match wanted.map(|targets| cluster.claim_role(own, targets)) {
+                let is_managed = cluster.publish();
+                match wanted.map(|targets| cluster.claim_role(own, targets, is_managed)) {
                     Some(Err(text)) => log::info!("server {own} waits for a role: {text}"),
                     Some(Ok(())) | None => wanted = None,
                 }

@@ -282,6 +282,18 @@ fn the_refresh_ends_although_a_server_is_silent() {
 }
 
 #[test]
+fn a_spare_asks_a_leader_that_manages_roles_only_for_a_vote() {
+    let member = |id, role| Member { id: NodeId(id), address: b"a".to_vec(), role };
+    let members = [member(1, Role::Voter), member(2, Role::Spare)];
+    for (voters, is_managed, wanted) in
+        [(3, true, Some(Role::Voter)), (1, false, Some(Role::StandBy)), (1, true, None)]
+    {
+        let targets = RoleTargets { voters, standbys: 3 };
+        assert_eq!(super::cluster::wanted_role(&members, NodeId(2), targets, is_managed), wanted);
+    }
+}
+
+#[test]
 fn a_role_that_was_refused_is_asked_for_again() {
     let place = tempfile::tempdir().unwrap();
     let round =
