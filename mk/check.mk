@@ -33,7 +33,7 @@ check: deps
 		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
 		'deny lint go-test interop-test operator-test'
 
-PROGRAM_CRATES := -p dqlite-node -p dqlite-resolver -p dqlite-wire
+PROGRAM_CRATES := -p dqlite-cluster -p dqlite-node -p dqlite-resolver -p dqlite-wire
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
 TEST := test --locked $(PLATFORM_FEATURES)
 

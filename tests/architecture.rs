@@ -58,6 +58,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("crc32fast", &["base"]),
     ("crossbeam_channel", &["runtime"]),
     ("dqlite_btree", &["runtime"]),
+    ("dqlite_cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
     ("dqlite_protocol", &["codec"]),
     ("dqlite_resolver", &["runtime"]),
     ("getrandom", &["platform", "vfs", "sqlite", "runtime", "admin"]),

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+pub use dqlite_cluster::{BOOTSTRAP_IDS, NodeId};
+
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {
         $(#[$doc])*
@@ -23,10 +25,6 @@ macro_rules! number {
 }
 
 number! {
-    /// The id of a node in the cluster; 0 means none.
-    NodeId, u64
-}
-number! {
     /// A Raft term; 0 means none.
     Term, u64
 }
@@ -38,9 +36,6 @@ number! {
     /// The number of a page within a database, from 1.
     PageNo, u32
 }
-
-/// The two ids whose node bootstraps a cluster of its own when its directory is new.
-pub const BOOTSTRAP_IDS: [NodeId; 2] = [NodeId(1), NodeId(0x2dc1_7185_8c31_55be)];
 
 impl Index {
     /// The index after this one.

@@ -5,36 +5,28 @@
 
 use std::collections::BTreeSet;
 
-use super::membership::{Configuration, Server};
-use crate::base::NodeId;
+use dqlite_cluster::moves::{self, Move};
 
-/// For each member that has moved: its id, the address in the log, and the new one.
+use super::membership::{Configuration, Server};
+
+/// The members that have moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Moves(Vec<(NodeId, String, String)>);
+pub struct Moves(Vec<Move>);
 
 impl Moves {
-    /// Decodes lines with these three fields, separated by tabs.
+    /// Decodes the file `moved-members`.
     ///
     /// # Errors
-    /// Names the first line of another form.
+    /// Names the first malformed line.
     pub fn decode(text: &str) -> Result<Self, String> {
-        let decode = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
-            [id, old, new] if !new.is_empty() && !new.contains('\0') => {
-                Some((NodeId(id.parse().ok()?), old.to_owned(), new.to_owned()))
-            }
-            _ => None,
-        };
-        let wrong =
-            |at: usize| format!("line {}: an id, an old and a new address expected, between tabs", at + 1);
-        let moves = text.lines().enumerate().map(|(at, line)| decode(line).ok_or_else(|| wrong(at)));
-        moves.collect::<Result<_, _>>().map(Self)
+        moves::decode(text).map(Self)
     }
 
     /// The address at which this member is now.
     #[must_use]
     pub fn address<'a>(&'a self, server: &'a Server) -> &'a String {
-        let found = self.0.iter().find(|(id, old, _)| *id == server.id && *old == server.address);
-        found.map_or(&server.address, |(.., new)| new)
+        let found = self.0.iter().find(|it| it.id == server.id && it.old == server.address);
+        found.map_or(&server.address, |it| &it.new)
     }
 
     /// The configuration with the new addresses; `None` if it has them, or two members would share one.
@@ -51,7 +43,7 @@ impl Moves {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Role;
+    use crate::base::{NodeId, Role};
 
     fn at(addresses: [&str; 2]) -> Configuration {
         let server = |(id, address): (u64, &str)| Server {
@@ -68,15 +60,5 @@ mod tests {
         assert_eq!(swap.apply(&at(["a", "b"])), Some(at(["b", "a"])));
         assert_eq!(swap.apply(&at(["b", "a"])), None);
         assert_eq!(Moves::decode("1\ta\tb\n").unwrap().apply(&at(["a", "b"])), None, "it is taken");
-    }
-
-    #[test]
-    fn a_line_of_another_form_is_named() {
-        for line in ["", "x\ta\tb", "1\ta", "1\ta\t", "1\ta\tb\tc", "1\ta\tb\0"] {
-            assert!(
-                Moves::decode(&format!("1\ta\tb\n{line}\n")).unwrap_err().starts_with("line 2: "),
-                "{line}"
-            );
-        }
     }
 }

@@ -1,5 +1,7 @@
 //! The names of the files of a data directory.
 
+pub use dqlite_cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS};
+
 use crate::base::{Index, Term};
 
 /// The lock file: empty, never deleted.
@@ -8,12 +10,6 @@ pub const LOCK: &str = "dqlite-lock";
 pub const METADATA: [&str; 2] = ["metadata1", "metadata2"];
 /// The page file of a node with a memory budget. No release of the C library reads or deletes it.
 pub const PAGES: &str = "pages";
-/// The identity of the node's cluster.
-pub const CLUSTER_ID: &str = "cluster-id";
-/// The identity that a recovery has made, until a node starts with it.
-pub const CLUSTER_ID_AFTER_RECOVER: &str = "cluster-id-after-recover";
-/// New addresses of members, until the log has them.
-pub const MOVED_MEMBERS: &str = "moved-members";
 /// From this length on C ignores a name.
 const NAME_BYTES_MAX: usize = 128;
 const META_SUFFIX: &str = ".meta";

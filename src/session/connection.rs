@@ -289,7 +289,7 @@ impl Session {
             self.out.push(Response::from(&NO_MEMORY).encode());
             return Some(None);
         }
-        let identity = crate::codec::identity::ClusterIdentity::of_connect(&frame).map(Box::new);
+        let identity = crate::codec::identity::of_connect(&frame).map(Box::new);
         let allowed = self.client.rights.check_type(frame.header.kind).map_err(RequestError::Answer);
         let next = match allowed.and_then(|()| Request::decode(frame)) {
             Ok(request) => self.client.dispatch(request, leading),

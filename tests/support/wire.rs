@@ -102,14 +102,15 @@ impl Check<'_> {
         if frame.header.kind != CONNECT {
             return; // A client.
         }
-        let (to, identity) = (recorded.id(), dqlite::codec::identity::ClusterIdentity::of_connect(&frame));
+        let (to, identity) = (recorded.id(), dqlite::codec::identity::of_connect(&frame));
         let Ok(Request::Connect { id, address }) = Request::decode(frame) else {
             return self
                 .fail(1, format!("connection {number}: a good CONNECT expected, found {:02x?}", frame.body));
         };
         let (from, address) = (id.0, String::from_utf8_lossy(address).into_owned());
         let (hello, connect) = encode_connect(NodeId(from), &address);
-        let connect = identity.map_or(connect, |identity| identity.encode_connect(id, &address));
+        let connect =
+            identity.map_or(connect, |it| dqlite::codec::identity::encode_connect(&it, id, &address));
         let opening = [&hello[..], &connect].concat();
         if word != Some(PROTOCOL_VERSION) || !bytes.starts_with(&opening) {
             let found = &bytes[..opening.len().min(bytes.len())];

@@ -132,7 +132,7 @@ impl Status {
             member.catches_up = catching_up.contains(&member.server.id);
         }
         let disagreements = if address.is_some() { agreement::disagreements(&members) } else { Vec::new() };
-        let cluster_id = members.iter().find_map(Member::cluster).map(|cluster| cluster.id);
+        let cluster_id = members.iter().find_map(Member::cluster).map(|cluster| cluster.id.to_string());
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
         problems.extend(expiry::problems(&members));

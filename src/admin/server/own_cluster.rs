@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use dqlite_cluster::{ClusterIdentity, ClusterView};
+
 use crate::admin::member::Member;
 use crate::admin::server_files::{NODE_STORE, decode_store};
-use crate::base::ids::BOOTSTRAP_IDS;
 use crate::base::{NodeId, lock};
-use crate::codec::identity::{ClusterIdentity, Relation};
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 use crate::runtime::event_loop::IdentityHandle;
 
@@ -23,13 +23,6 @@ pub struct OwnCluster {
     identity: IdentityHandle,
     /// The leaders of other clusters that were logged last.
     logged: Mutex<Vec<String>>,
-}
-
-/// What a leader says of its cluster.
-struct LeaderView {
-    id: NodeId,
-    identity: Option<ClusterIdentity>,
-    members: Vec<Member>,
 }
 
 /// Limit for foreign leaders that are remembered as logged.
@@ -50,13 +43,15 @@ impl OwnCluster {
     pub fn is_led_by(&self, leader: &mut Client, budget: &Budget) -> Result<bool, AskError> {
         let (identity, members) = (leader.identity(budget)?, leader.cluster(budget)?);
         let listed = members.iter().find(|member| member.address == leader.address().as_bytes());
-        let theirs = LeaderView { id: listed.map_or(NodeId(0), |member| member.id), identity, members };
+        let theirs = ClusterView { id: listed.map_or(NodeId(0), |member| member.id), identity, members };
         let stored = std::fs::read_to_string(self.directory.join(NODE_STORE));
         let is_new = self.was_empty && stored.as_ref().is_ok_and(String::is_empty);
         let stored = decode_store(&stored.unwrap_or_default()).ok().flatten().unwrap_or_default();
-        let ours = self.identity.get();
-        let known = if stored.is_empty() { &self.members } else { &stored };
-        if is_new || is_own((&self.own, ours.as_ref(), known), &theirs) {
+        let members = if stored.is_empty() { self.members.clone() } else { stored };
+        let own = ClusterView { id: self.own.id, identity: self.identity.get(), members };
+        let is_own = is_new || own.is_led_by(&self.own.address, &theirs);
+        let ours = own.identity;
+        if is_own {
             theirs
                 .identity
                 .filter(|it| Some(it) != ours.as_ref())
@@ -73,55 +68,5 @@ impl OwnCluster {
             logged.truncate(LOGGED_MAX);
         }
         Ok(false)
-    }
-}
-
-/// In doubt a list without this server is not its cluster's: a removed server that goes on running does no harm.
-fn is_own((own, ours, known): (&Member, Option<&ClusterIdentity>, &[Member]), theirs: &LeaderView) -> bool {
-    // The first nodes of all clusters have the same id.
-    let is_same =
-        |a: &Member, b: &Member| a.id == b.id && (a.address == b.address || !BOOTSTRAP_IDS.contains(&a.id));
-    let lists = |member: &Member| theirs.members.iter().any(|listed| is_same(listed, member));
-    match ClusterIdentity::relation((ours, own.id), (theirs.identity.as_ref(), theirs.id)) {
-        Relation::Same | Relation::Successor => true,
-        Relation::Foreign => false,
-        Relation::Predecessor => lists(own),
-        Relation::Unknown => {
-            let differs = theirs.identity.as_ref().is_some_and(|it| it.is_binding() || ours.is_some());
-            lists(own) || (!differs && (known.is_empty() || known.iter().any(lists)))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::Role;
-    use crate::codec::identity::{ClusterId, Origin};
-
-    #[test]
-    fn only_the_own_cluster_can_leave_a_server_out_of_its_list() {
-        use Origin::{Assigned, Founded, Recovered, Restored};
-        let member = |&id: &u64| Member { id: NodeId(id), address: vec![b'a'; 1], role: Role::Voter };
-        let identity = |(id, origin)| ClusterIdentity::new(ClusterId(id), origin);
-        for (ours, theirs, listed, expected) in [
-            (Some((1, Founded)), Some((1, Founded)), &[5][..], true),
-            (Some((1, Assigned)), Some((1, Founded)), &[5], true),
-            (Some((1, Founded)), Some((2, Restored)), &[2, 3], false),
-            (Some((1, Assigned)), Some((2, Founded)), &[2], false),
-            (Some((1, Assigned)), Some((2, Assigned)), &[2], false),
-            (Some((1, Founded)), Some((2, Assigned)), &[2, 3], true),
-            (None, Some((2, Recovered)), &[2], false),
-            (None, Some((2, Recovered)), &[2, 3], true),
-            (None, Some((2, Assigned)), &[2], true),
-            (Some((1, Founded)), None, &[2], true),
-            (Some((1, Founded)), None, &[5], false),
-        ] {
-            let members = listed.iter().map(member).collect();
-            let leader = LeaderView { id: NodeId(2), identity: theirs.map(identity), members };
-            let found =
-                is_own((&member(&3), ours.map(identity).as_ref(), &[member(&2), member(&3)]), &leader);
-            assert_eq!(found, expected, "{ours:?}, {theirs:?} with {listed:?}");
-        }
     }
 }

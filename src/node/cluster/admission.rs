@@ -15,6 +15,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dqlite_cluster::PeerAdmission;
+
 use super::identity::identity_warning;
 use crate::base::{Index, NodeId, Prng, Role, Time};
 use crate::codec::identity::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation};
@@ -155,19 +157,20 @@ impl Core {
         now: Time,
     ) -> Result<(), String> {
         let Some(own) = self.cluster_identity() else { return Ok(()) };
-        let (relation, cluster, is_only_voter) =
-            (self.relation(theirs, id), own.id, self.consensus.is_only_voter());
-        let needs_membership = match relation {
-            Relation::Same => false,
-            Relation::Foreign => {
+        let (relation, cluster) = (self.relation(theirs, id), own.id);
+        let me = self.config.consensus.id;
+        let needs_membership = match PeerAdmission::of(
+            (own, me),
+            (theirs, id),
+            self.consensus.is_only_voter(),
+        ) {
+            PeerAdmission::Always => false,
+            PeerAdmission::IfMember => true,
+            PeerAdmission::Never => {
                 let other = theirs.map_or(cluster, |theirs| theirs.id);
                 return Err(format!(
                     "node {id} at {address} belongs to another cluster: to {other}, and this node to {cluster}"
                 ));
-            }
-            Relation::Successor | Relation::Predecessor => is_only_voter,
-            Relation::Unknown => {
-                theirs.is_some() || own.replaces_another() || (own.origin == Origin::Founded && is_only_voter)
             }
         };
         let knows_members = !self.consensus.configuration().servers.is_empty();

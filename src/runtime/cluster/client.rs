@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use dqlite_cluster::Member;
 use rustix::io::Errno;
 
 use crate::base::{NodeId, Role, Time};
@@ -23,14 +24,6 @@ const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 /// Interval at which a waiting client checks for cancellation.
 const CANCEL_DELAY: Duration = Duration::from_millis(20);
-
-/// A server of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    pub id: NodeId,
-    pub address: Vec<u8>,
-    pub role: Role,
-}
 
 /// Deadline of a task, which may also be cancelled.
 #[derive(Clone, Debug)]
@@ -168,7 +161,7 @@ impl Client {
     /// # Errors
     /// As [`AskError`] says.
     pub fn identity(&mut self, budget: &Budget) -> Result<Option<ClusterIdentity>, AskError> {
-        self.report(budget, ClusterIdentity::of_report)
+        self.report(budget, identity::of_report)
     }
 
     /// The numbers of voters and stand-bys that the node aims at; `None` if it does not tell.

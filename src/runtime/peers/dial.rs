@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::base::limits::{PEER_DIALS_MAX, STRANGER_DIALS_MAX};
 use crate::base::{NodeId, lock};
-use crate::codec::identity::ClusterIdentity;
+use crate::codec::identity::{self, ClusterIdentity};
 use crate::codec::peer::encode_connect;
 use crate::platform;
 use crate::runtime::net::connector::Connector;
@@ -92,7 +92,7 @@ impl Dials {
         stream.set_write_timeout(Some(OPENING_TIMEOUT))?;
         let (id, address) = &self.own;
         let (word, plain) = encode_connect(*id, address);
-        let connect = self.identity().map_or(plain, |identity| identity.encode_connect(*id, address));
+        let connect = self.identity().map_or(plain, |it| identity::encode_connect(&it, *id, address));
         // Two writes, as from C.
         write_quietly(&mut stream, &word)?;
         write_quietly(&mut stream, &connect)?;

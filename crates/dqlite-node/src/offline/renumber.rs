@@ -1,13 +1,15 @@
 //! New addresses: for an only member at its start, and for the members of a stopped cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use dqlite_cluster::NodeId;
+use dqlite_cluster::moves::{self, Move};
+use dqlite_cluster::names::MOVED_MEMBERS;
 use dqlite_wire::with_port;
 
 use crate::files;
@@ -16,9 +18,6 @@ use crate::serve::check_address;
 use crate::serve::directory::{Content, LOCK, Member, check_owner};
 use crate::serve::settings::{KEPT, Settings};
 use crate::stdio::{print, print_error};
-
-/// The library's file with the members that have moved: lines of an id, an old and the new address, between tabs.
-const MOVED_MEMBERS: &str = "moved-members";
 
 /// The longest address that nodes accept from each other.
 const ADDRESS_BYTES_MAX: usize = 4096;
@@ -135,12 +134,9 @@ impl Addresses {
     fn collect(logged: &[(u64, String)], earlier: &str, members: &[Member]) -> Self {
         let mut known = Self(BTreeMap::new());
         logged.iter().for_each(|(id, address)| known.note(*id, address));
-        for line in earlier.lines() {
-            if let [id, old, new] = line.split('\t').collect::<Vec<_>>()[..]
-                && let Ok(id) = id.parse()
-            {
-                [old, new].into_iter().for_each(|address| known.note(id, address));
-            }
+        // A malformed line is dropped, so that this command mends the file.
+        for Move { id, old, new } in earlier.lines().flat_map(moves::decode).flatten() {
+            [old, new].iter().for_each(|address| known.note(id.0, address));
         }
         members.iter().for_each(|member| known.note(member.id, &member.address));
         known
@@ -158,15 +154,13 @@ impl Addresses {
 
     /// The content of [`MOVED_MEMBERS`].
     fn moves(&self, renumbered: impl Fn(&str) -> String) -> String {
-        let mut text = String::new();
+        let mut found = Vec::new();
         for (id, (now, all)) in &self.0 {
             let new = renumbered(now);
-            for old in all.iter().filter(|old| **old != new) {
-                // Writing to a string does not fail.
-                let _ = writeln!(text, "{id}\t{old}\t{new}");
-            }
+            let others = all.iter().filter(|old| **old != new);
+            found.extend(others.map(|old| Move { id: NodeId(*id), old: old.clone(), new: new.clone() }));
         }
-        text
+        moves::encode(&found)
     }
 }
 

@@ -11,22 +11,19 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_cluster::server_files::{ServerInfo, decode_store, encode_store};
+use dqlite_cluster::{NodeId, Role};
 
 use super::settings::{KEPT, Settings};
 use crate::files;
 use crate::stdio::print_error;
 
-/// The library's file with the address and the id of its node.
-const SERVER_INFO: &str = "server-info";
-
-/// The library's file with the members of the cluster.
-const NODE_STORE: &str = "node-store";
-
 /// The files of go-dqlite's `app` package: the node itself, and the members.
 const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];
 
-/// The names of the roles in the library's list, by their numbers.
-const ROLES: [&str; 3] = ["voter", "standby", "spare"];
+/// The roles, by their numbers.
+const ROLES: [Role; 3] = [Role::Voter, Role::StandBy, Role::Spare];
 
 /// The file that the library locks.
 pub const LOCK: &str = "dqlite-lock";
@@ -58,6 +55,20 @@ pub struct Member {
     pub role: u64,
 }
 
+impl Member {
+    /// The member as the library stores it. An unknown role means a stand-by, as in the C API.
+    pub fn stored(&self) -> dqlite_cluster::Member {
+        let role =
+            (0..).zip(ROLES).find(|(code, _)| *code == self.role).map_or(Role::StandBy, |(_, role)| role);
+        dqlite_cluster::Member { id: NodeId(self.id), address: self.address.clone().into_bytes(), role }
+    }
+
+    fn of_stored(member: &dqlite_cluster::Member) -> Self {
+        let role = (0..).zip(ROLES).find(|(_, role)| *role == member.role).map_or(0, |(code, _)| code);
+        Self { id: member.id.0, address: String::from_utf8_lossy(&member.address).into_owned(), role }
+    }
+}
+
 /// What a directory has.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Content {
@@ -85,11 +96,10 @@ impl Content {
         let has_members = fs::metadata(directory.join(NODE_STORE)).is_ok_and(|found| found.len() > 0);
         let is_started = has(SERVER_INFO) && (has_members || !has(APP[0]));
         let info = if is_started { read(SERVER_INFO)? } else { String::new() };
-        let mut lines = info.lines().skip(1);
-        if let Some(address) = lines.next() {
-            // The library complains about a file that is not its own.
-            let id = lines.next().and_then(|id| id.parse().ok()).unwrap_or(0);
-            return Ok(Self::Node { id, address: address.to_owned() });
+        if let Some(ServerInfo { address, id }) =
+            ServerInfo::decode(&info).with_context(|| directory.display().to_string())?
+        {
+            return Ok(Self::Node { id: id.0, address });
         }
         if has(APP[0]) {
             let (own, members) = super::app_files::read(&directory.join(APP[0]), &directory.join(APP[1]))?;
@@ -129,21 +139,10 @@ impl Content {
                 keep_app(directory, &Member { address: address.to_owned(), ..own.clone() }, members)
             }
             Self::Node { id, .. } => {
-                let role = |member: &Member| {
-                    (0..).zip(ROLES).find(|(code, _)| *code == member.role).map_or("", |it| it.1)
-                };
-                let lines: Vec<_> =
-                    members.iter().map(|it| format!("{}\n{}\n{}\n", it.address, it.id, role(it))).collect();
-                files::replace(
-                    &directory.join(NODE_STORE),
-                    format!("v1\n{}", lines.concat()).as_bytes(),
-                    0o600,
-                )?;
-                files::replace(
-                    &directory.join(SERVER_INFO),
-                    format!("v1\n{address}\n{id}\n").as_bytes(),
-                    0o600,
-                )
+                let store = encode_store(&members.iter().map(Member::stored).collect::<Vec<_>>());
+                files::replace(&directory.join(NODE_STORE), store.as_bytes(), 0o600)?;
+                let info = ServerInfo { address: address.to_owned(), id: NodeId(*id) }.encode();
+                files::replace(&directory.join(SERVER_INFO), info.as_bytes(), 0o600)
             }
         }
     }
@@ -156,13 +155,7 @@ pub fn known_addresses(directory: &Path) -> Vec<String> {
 
 fn stored_members(directory: &Path) -> Vec<Member> {
     let text = crate::text_file::read(&directory.join(NODE_STORE)).unwrap_or_default();
-    // Behind the version each member has three lines.
-    let mut lines = text.lines().skip(1);
-    let member = || {
-        let (address, id, role) = (lines.next()?.to_owned(), lines.next()?.parse().ok()?, lines.next()?);
-        Some(Member { id, address, role: (0..).zip(ROLES).find(|(_, name)| *name == role)?.0 })
-    };
-    std::iter::from_fn(member).collect()
+    decode_store(&text).into_iter().flatten().flatten().map(|member| Member::of_stored(&member)).collect()
 }
 
 /// Refuses to change the directory of another user's node, which could not open the new files.

@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::{Options, Plan, Start, directory, listen, log, running};
@@ -81,7 +82,7 @@ pub fn run(options: &Options, mut plan: Plan, mut listener: TcpListener) -> anyh
 fn is_half_founded(plan: &Plan) -> bool {
     let size = |name| fs::metadata(plan.directory.join(name)).ok().map(|found| found.len());
     let is_first = plan.settings.peers.iter().all(|peer| canonical(peer) >= canonical(&plan.address));
-    is_first && size(FIRST_SEGMENT).is_some() && [size("server-info"), size("node-store")] == [Some(0); 2]
+    is_first && size(FIRST_SEGMENT).is_some() && [size(SERVER_INFO), size(NODE_STORE)] == [Some(0); 2]
 }
 
 /// Returns once this node may found or join the cluster. It has stopped answering as an empty node by then.

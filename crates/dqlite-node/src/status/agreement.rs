@@ -1,17 +1,20 @@
 //! Whether the members agree on who they are, on their cluster, on the leader and on the members.
 
+use dqlite_cluster::{ClusterIdentity, NodeId, Relation};
 use dqlite_wire::{Role, Server};
 
 use super::member::Member;
-use crate::identity::ClusterId;
 
 /// Marks the members at whose addresses a node of another cluster answers. The leader comes first.
 pub fn mark_foreign(members: &mut [Member]) {
-    let own = members.iter().find_map(Member::cluster).filter(ClusterId::is_binding);
+    let identity = |member: &Member| Some((member.cluster()?, NodeId(member.server.id)));
+    let own = members.iter().find_map(identity);
     for member in members {
-        let other = member.cluster().filter(ClusterId::is_binding).zip(own.as_ref());
-        member.foreign = match (other.filter(|(theirs, own)| theirs.id != own.id), member.number("id")) {
-            (Some((theirs, own)), _) => {
+        let other = identity(member).zip(own.as_ref()).filter(|((theirs, them), (ours, me))| {
+            ClusterIdentity::relation((Some(ours), *me), (Some(theirs), *them)) == Relation::Foreign
+        });
+        member.foreign = match (other, member.number("id")) {
+            (Some(((theirs, _), (own, _))), _) => {
                 Some(format!("belongs to another cluster: to {}, not to {}", theirs.id, own.id))
             }
             (None, Some(id)) if id != member.server.id => Some(format!(
@@ -74,8 +77,14 @@ pub fn lost_majority(members: &[Member]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use dqlite_cluster::{ClusterId, Origin, REPORT_ITEM};
+
     use super::super::member::View;
     use super::*;
+
+    fn record(id: u64, origin: Origin) -> String {
+        ClusterIdentity::new(ClusterId(id), origin).encode()
+    }
 
     fn server(id: u64, role: Role) -> Server {
         Server { id, address: format!("host{id}"), role }
@@ -86,8 +95,8 @@ mod tests {
         let servers = vec![server(1, Role::Voter), server(2, Role::Voter), server(3, role)];
         let member = |server: &Server| {
             let id = server.id.to_string();
-            let usual =
-                [("id", id.as_str()), ("leader", "1"), ("cluster", "a"), ("cluster_origin", "founded")];
+            let cluster = record(0xa, Origin::Founded);
+            let usual = [("id", id.as_str()), ("leader", "1"), (REPORT_ITEM, &cluster)];
             let report = usual.iter().chain(items.iter().filter(|_| server.id == 3));
             let answer = Ok(report.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect());
             let view = Some(View { leader: None, servers: servers.clone() });
@@ -108,8 +117,8 @@ mod tests {
             (Role::Voter, &[("leader", "0")], "host3 knows no leader"),
             (
                 Role::Spare,
-                &[("cluster", "b"), ("cluster_origin", "assigned")],
-                "host3 has the cluster identity b, not a",
+                &[(REPORT_ITEM, record(0xb, Origin::Assigned).as_str())],
+                "host3 has the cluster identity 000000000000000b, not 000000000000000a",
             ),
         ] {
             assert_eq!(disagreements(&three(role, items)).concat(), expected);
@@ -120,8 +129,18 @@ mod tests {
     }
 
     #[test]
+    fn a_member_of_a_recovery_is_foreign_only_if_the_recovery_left_out_the_leader() {
+        let before = ClusterIdentity::new(ClusterId(0xa), Origin::Founded);
+        for (survivors, is_foreign) in [([1, 3], false), ([2, 3], true)] {
+            let line = ClusterIdentity::recovered(Some(&before), &survivors.map(NodeId), |_| ClusterId(0xb))
+                .encode();
+            assert_eq!(three(Role::Voter, &[(REPORT_ITEM, &line)])[2].foreign.is_some(), is_foreign);
+        }
+    }
+
+    #[test]
     fn a_voter_of_another_cluster_is_no_part_of_the_majority() {
-        for item in [("cluster", "b"), ("id", "9")] {
+        for item in [(REPORT_ITEM, record(0xb, Origin::Founded).as_str()), ("id", "9")] {
             let mut members = three(Role::Voter, &[item]);
             assert!(members[2].foreign.as_ref().is_some_and(|text| text.contains("another cluster")));
             assert_eq!(lost_majority(&members), None);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use dqlite_cluster::{ClusterIdentity, REPORT_ITEM};
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 
-use crate::identity::ClusterId;
 use crate::members::{CATCHING_UP, ids};
 
 /// Room that a node needs beside that for its next snapshot.
@@ -50,8 +50,8 @@ impl Member {
     }
 
     /// The identity of its cluster, if it has one.
-    pub fn cluster(&self) -> Option<ClusterId> {
-        ClusterId::of(|name| self.value(name))
+    pub fn cluster(&self) -> Option<ClusterIdentity> {
+        ClusterIdentity::decode(self.value(REPORT_ITEM)?.as_bytes())
     }
 
     /// Whether its vote can count.

@@ -53,7 +53,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
 /// Node `id` connects with this identity, and sends a heartbeat as the leader of term `id`.
 fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
     let mut bytes = PROTOCOL_VERSION.to_le_bytes().to_vec();
-    bytes.extend(identity.encode_connect(NodeId(id), &format!("host{id}")));
+    bytes.extend(crate::codec::identity::encode_connect(identity, NodeId(id), &format!("host{id}")));
     let (prev_index, prev_term, commit) = (Index(1), Term(1), Index(1));
     let append =
         AppendEntries { term: Term(id), prev_index, prev_term, commit, entries: Vec::new(), tag: None };

@@ -1,0 +1,28 @@
+//! The identity and the members of a cluster, and the small files in which a data directory records them.
+//!
+//! The library, `dqlite-node` and the client share these formats, and the one rule for "is this another cluster?":
+//! [`ClusterIdentity::relation`]. This crate does no I/O.
+
+mod identity;
+mod member;
+pub mod moves;
+mod relation;
+pub mod server_files;
+
+pub use identity::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation, SURVIVORS_MAX};
+pub use member::{BOOTSTRAP_IDS, Member, NodeId, Role};
+pub use relation::{ClusterView, PeerAdmission};
+
+/// The names of the files. No release of the C library reads or deletes the first three.
+pub mod names {
+    /// The identity of the node's cluster.
+    pub const CLUSTER_ID: &str = "cluster-id";
+    /// The identity that a recovery has made, until a node starts with it.
+    pub const CLUSTER_ID_AFTER_RECOVER: &str = "cluster-id-after-recover";
+    /// New addresses of members, until the log has them.
+    pub const MOVED_MEMBERS: &str = "moved-members";
+    /// The address and the id of a managed server.
+    pub const SERVER_INFO: &str = "server-info";
+    /// The members that a managed server last knew.
+    pub const NODE_STORE: &str = "node-store";
+}
