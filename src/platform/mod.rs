@@ -25,7 +25,7 @@ pub use implementation::files::{
     forget_lock_holder, lock_holder, note_lock_holder, preallocate, prefetch, punch_hole, read_cached,
     sync_data, sync_directory, unlinked_file,
 };
-pub use implementation::process::{boot_time, descriptor_limit, lower_thread_priority};
+pub use implementation::process::{boot_time, descriptor_limit};
 pub use implementation::sockets::{
     accept, adopt_socket, bind_local, interface_index, local_address, peer_pid, send, send_parts,
     set_ack_timeout, socket_family, stream_socket,

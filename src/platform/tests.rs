@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use rustix::fs::{OFlags, fcntl_getfl};
 use rustix::io::{Errno, FdFlags, fcntl_getfd};
 use rustix::net::{AddressFamily, listen};
-use rustix::process::{Resource, getpriority_process, getrlimit};
+use rustix::process::{Resource, getrlimit};
 
 use super::*;
 
@@ -66,13 +66,6 @@ fn an_unlinked_file_has_no_name_and_preallocation_never_shortens_it() {
     let mut found = [0; 3];
     file.read_exact_at(&mut found, 0).unwrap();
     assert_eq!(&found, b"abc");
-}
-
-#[test]
-fn a_thread_lowers_no_priority_but_its_own() {
-    let before = getpriority_process(None);
-    std::thread::scope(|scope| scope.spawn(lower_thread_priority).join()).unwrap().unwrap();
-    assert_eq!(getpriority_process(None), before);
 }
 
 #[test]

@@ -216,8 +216,8 @@ impl EventLoop {
         self.sockets.unread.iter().copied().filter(|conn| self.core.wants_bytes(*conn))
     }
 
-    /// Short statements wait for the loop thread, long ones go to SQL threads. Long reads run at a lower
-    /// priority there, unless other clients wait for their end.
+    /// Short statements wait for the loop thread, long ones go to SQL threads. Long reads yield to
+    /// writers there, unless other clients wait for their end.
     pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
         match kind {
             StatementKind::Short => self.ready.push_back(work),

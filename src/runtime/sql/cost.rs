@@ -1,5 +1,5 @@
 //! Cost model of statements. It decides where a statement runs: short ones on the loop thread, long reads on
-//! threads with a lower priority. Past runs of the same text give the cost.
+//! threads of their own. Past runs of the same text give the cost.
 //!
 //! The result is only an estimate. A statement that takes longer than expected loses the event loop to
 //! another thread. A long read that turns out to write is restarted on a normal thread.

@@ -3,11 +3,9 @@
 //! A few threads are enough while statements are short. When work waits and no statement finishes, another
 //! thread starts, so that no client waits for another one's long statement. Idle threads end again.
 //!
-//! Long reads have threads with a lower priority: else they would take the processor from a writer's many
-//! short steps. Such a thread keeps its priority for life, since raising it again is a privilege. So it does
-//! nothing that other clients wait for. It runs no statement that writes or has the write lock, and never
-//! steps the event loop. If all of SQLite is behind one lock, these threads have the normal priority, and the
-//! lock prefers short statements.
+//! Long reads have threads of their own, so that no write is queued behind them, and `long_reads` limits how
+//! many begin while a client writes. All threads keep the priority of the program: with a lower one, reads
+//! would starve beside the program's busy threads, and sandboxes forbid the system call.
 
 use std::cell::Cell;
 use std::num::NonZero;
@@ -27,11 +25,9 @@ use crate::codec::client::RowDetail;
 use crate::engine::ConnectionId;
 use crate::engine::jobs::{Progress, SqlRequest};
 use crate::pages::Database;
-use crate::platform;
 use crate::runtime::os::clock::{self, Clock};
 use crate::runtime::os::threads;
 use crate::session::Access;
-use crate::sqlite::threads::mode as threads_mode;
 use crate::sqlite::{ConnOptions, SqlError};
 
 /// How long work may wait without any finished statement before another thread starts.
@@ -121,13 +117,14 @@ type Report = Arc<dyn Fn(SqlDone) + Send + Sync>;
 /// The event loop's end of the SQL threads.
 pub struct SqlPool {
     normal: ThreadGroup,
-    low_priority: ThreadGroup,
+    readers: ThreadGroup,
     long_reads: LongReadQueue<SqlWork>,
 }
 
 impl SqlPool {
     /// Starts at least `threads` threads, which pass results to `report`, and at least one for long reads.
-    /// The latter pass results to `post`, which leaves all further work to other threads.
+    /// The latter pass results to `post`, which leaves all further work to other threads: a thread that
+    /// has just used up its time slice should not hold the event loop.
     ///
     /// # Errors
     /// The system has no room for the first threads.
@@ -137,17 +134,17 @@ impl SqlPool {
         post: impl Fn(SqlDone) + Send + Sync + 'static,
     ) -> std::io::Result<Self> {
         let normal =
-            ThreadGroup::new(Rules { low_priority: false, usual: threads, kept: threads }, Arc::new(report));
+            ThreadGroup::new(Rules { name: "dqlite-sql", usual: threads, kept: threads }, Arc::new(report));
         let processors = available_parallelism().map_or(1, NonZero::get);
-        let low_priority =
-            ThreadGroup::new(Rules { low_priority: true, usual: processors, kept: 1 }, Arc::new(post));
-        for group in [&normal, &low_priority] {
+        let readers =
+            ThreadGroup::new(Rules { name: "dqlite-read", usual: processors, kept: 1 }, Arc::new(post));
+        for group in [&normal, &readers] {
             // Started now: later there may be no room for a thread, and the work would wait for ever.
             for _ in 0..group.rules.kept {
                 group.add_thread()?;
             }
         }
-        Ok(Self { normal, low_priority, long_reads: LongReadQueue::new(processors) })
+        Ok(Self { normal, readers, long_reads: LongReadQueue::new(processors) })
     }
 
     /// Queues work.
@@ -174,7 +171,7 @@ impl SqlPool {
 
     fn start_long_reads(&mut self, now: Time) {
         while let Some(work) = self.long_reads.poll_work(now) {
-            self.low_priority.submit(work, now);
+            self.readers.submit(work, now);
         }
     }
 
@@ -182,18 +179,18 @@ impl SqlPool {
     #[must_use]
     pub fn poll_timeout(&self, now: Time) -> Option<Time> {
         let check = |group: &ThreadGroup| group.check.map(|(at, _)| at);
-        Time::earliest([check(&self.normal), check(&self.low_priority), self.long_reads.poll_timeout(now)])
+        Time::earliest([check(&self.normal), check(&self.readers), self.long_reads.poll_timeout(now)])
     }
 
     /// Starts another thread when work waits and nothing has finished for a while.
     pub fn handle_timeout(&mut self, now: Time) {
         self.start_long_reads(now);
         self.normal.handle_timeout(now);
-        self.low_priority.handle_timeout(now);
+        self.readers.handle_timeout(now);
     }
 }
 
-/// Threads of one priority.
+/// Threads that share one queue.
 struct ThreadGroup {
     rules: Rules,
     work: Sender<SqlWork>,
@@ -208,8 +205,8 @@ struct ThreadGroup {
 
 #[derive(Clone, Copy)]
 struct Rules {
-    /// Runs at a lower priority.
-    low_priority: bool,
+    /// The name of the threads.
+    name: &'static str,
     /// Up to this number, threads start as soon as there is work for them.
     usual: usize,
     /// This number of threads stays without work.
@@ -291,26 +288,13 @@ impl ThreadGroup {
         let (receiver, report, shared, rules) =
             (self.receiver.clone(), Arc::clone(&self.report), Arc::clone(&self.shared), self.rules);
         shared.threads.fetch_add(1, Ordering::AcqRel);
-        let name = if rules.low_priority { "dqlite-read" } else { "dqlite-sql" };
-        let result = threads::start_for_sql(name, move || {
-            if rules.low_priority {
-                lower_priority();
-            }
+        let result = threads::start_for_sql(rules.name, move || {
             serve(&receiver, &*report, &shared, rules.kept);
         });
         if result.is_err() {
             self.shared.threads.fetch_sub(1, Ordering::AcqRel);
         }
         result.map(drop)
-    }
-}
-
-/// Lowers this thread's priority for ever. Not where all of SQLite is behind one lock: there the thread would
-/// delay all who wait for it.
-fn lower_priority() {
-    let locked = threads_mode().is_some_and(|mode| mode.locked);
-    if !locked && let Err(error) = platform::lower_thread_priority() {
-        log::debug!("long reads run at the normal priority: {error}");
     }
 }
 
@@ -465,7 +449,7 @@ mod tests {
 
     #[test]
     fn more_processors_than_the_limit_give_no_more_threads() {
-        let rules = Rules { low_priority: true, usual: 2 * THREADS_MAX, kept: 1 };
+        let rules = Rules { name: "dqlite-read", usual: 2 * THREADS_MAX, kept: 1 };
         let mut group = ThreadGroup::new(rules, Arc::new(|_| {}));
         // As if the largest number of threads were busy.
         group.shared.threads.store(THREADS_MAX, Ordering::Release);
