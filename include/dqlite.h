@@ -48,6 +48,13 @@ enum {
     DQLITE_NOMEM = 3   /* not enough memory */
 };
 
+/* The kinds of a server's failure: see dqlite_server_errcode(). */
+enum {
+    DQLITE_SERVER_FAILED = 1,    /* anything else */
+    DQLITE_SERVER_NOT_ADDED = 2, /* the leader did not add the server, for example during another change */
+    DQLITE_SERVER_REMOVED = 3    /* the server was removed from its cluster */
+};
+
 /* What stays in the log after a snapshot: see dqlite_node_set_snapshot_params_v2(). */
 enum {
     DQLITE_SNAPSHOT_TRAILING_STATIC = 0,
@@ -539,6 +546,13 @@ int dqlite_server_check(struct dqlite_server *server);
  */
 DQLITE_API
 const char *dqlite_server_errmsg(struct dqlite_server *server);
+
+/**
+ * The kind of the failure that dqlite_server_errmsg() describes: one of the DQLITE_SERVER_ values, or 0 if no call has
+ * failed. Later releases may add values; treat those like DQLITE_SERVER_FAILED, which is also the result for NULL.
+ */
+DQLITE_API
+int dqlite_server_errcode(struct dqlite_server *server);
 
 /**
  * Let the server manage the roles of all servers whenever it leads, and ask for a role itself when it joins: it does

@@ -165,8 +165,12 @@ fn describe(
         report(Subject::Database, format!("{name}, {} bytes", database.pin(View::Committed).bytes()));
     }
     for server in &loaded.configuration.servers {
-        let role = server.role.name();
-        report(Subject::Member, format!("{}, {role}, with the id {}", server.address, server.id));
+        let member = super::member::Member {
+            id: server.id,
+            address: server.address.clone().into(),
+            role: server.role,
+        };
+        report(Subject::Member, member.encode_finding());
     }
     for note in &loaded.notes {
         report(Subject::Repair, note.clone());

@@ -22,10 +22,12 @@ use crate::runtime::os::threads::DIAL_TIMEOUT;
 use crate::runtime::settings::Settings;
 
 mod cluster;
+mod error;
 mod own_cluster;
 
 pub use cluster::RoleTargets;
 use cluster::{Cluster, Refresh, join};
+pub use error::{ServerError, ServerErrorKind};
 use own_cluster::OwnCluster;
 
 /// Time limit for finding the cluster, at start and at each refresh.
@@ -130,13 +132,13 @@ impl ManagedServer {
     /// Starts the node and finds its cluster.
     ///
     /// # Errors
-    /// The reason as text, which the C API cannot return.
-    pub fn start(&mut self) -> Result<(), String> {
+    /// The reason, which the C API keeps for `dqlite_server_errmsg`.
+    pub fn start(&mut self) -> Result<(), ServerError> {
         if self.started.is_some() {
-            return Err("a stopped server expected, found a started one".to_owned());
+            return Err("a stopped server expected, found a started one".to_owned().into());
         }
         if self.auto_bootstrap && !self.auto_join.is_empty() {
-            return Err("either auto-bootstrap or servers to join expected, found both".to_owned());
+            return Err("either auto-bootstrap or servers to join expected, found both".to_owned().into());
         }
         let period = match self.refresh_period {
             Some(period) => period,
@@ -149,7 +151,7 @@ impl ManagedServer {
         let store = decode_store(&store).map_err(|error| error.to_string())?;
         let has_list = store.is_some();
         if info.is_none() && store.is_some() {
-            return Err(format!("{NODE_STORE}: no servers expected without {SERVER_INFO}, found some"));
+            return Err(format!("{NODE_STORE}: no servers expected without {SERVER_INFO}, found some").into());
         }
         let (info, store) = match &self.taken_over {
             // An earlier start may have failed between the two files.
@@ -175,7 +177,7 @@ impl ManagedServer {
         let mut node = self.start_node(&info)?;
         let describe = self.own_cluster(&node, &info, store.clone().unwrap_or_default(), was_empty)?;
         let found = replace(&self.directory, SERVER_INFO, &info.encode())
-            .map_err(|error| format!("{SERVER_INFO}: {error}"))
+            .map_err(|error| format!("{SERVER_INFO}: {error}").into())
             .and_then(|()| self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()))
             .and_then(|(client, members)| {
                 let mut cluster = Cluster::new(self.directory.clone(), describe.clone(), client, members);
@@ -186,7 +188,7 @@ impl ManagedServer {
                     saved => saved?,
                 }
                 Refresh::start(cluster, info.id, period, self.role_targets)
-                    .map_err(|error| format!("refresh thread: {error}"))
+                    .map_err(|error| format!("refresh thread: {error}").into())
             });
         match found {
             Ok(refresh) => {
@@ -206,7 +208,7 @@ impl ManagedServer {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub fn start_logged(&mut self) -> Result<(), String> {
+    pub fn start_logged(&mut self) -> Result<(), ServerError> {
         // Errors before the node is created must be logged as well.
         logging::install_from_environment();
         self.start().inspect_err(|text| {
@@ -301,7 +303,7 @@ impl ManagedServer {
         new: bool,
         has_list: bool,
         store: Vec<Member>,
-    ) -> Result<(Option<Client>, Vec<Member>), String> {
+    ) -> Result<(Option<Client>, Vec<Member>), ServerError> {
         let budget = describe.budget(BUDGET);
         let own = || Member { id: info.id, address: info.address.clone().into_bytes(), role: Role::Voter };
         if new && self.auto_bootstrap {
@@ -343,11 +345,12 @@ impl ManagedServer {
     ///
     /// # Errors
     /// The server does not run, gave up, or was removed from its cluster.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), ServerError> {
         let Started { node, refresh } = self.running("check")?;
         node.check().map_err(|failure| format!("the node gave up: {failure}"))?;
         if refresh.is_removed() {
-            return Err(format!("server {} was removed from its cluster", self.id));
+            let text = format!("server {} was removed from its cluster", self.id);
+            return Err(ServerError { kind: ServerErrorKind::Removed, text });
         }
         Ok(())
     }

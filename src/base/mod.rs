@@ -31,5 +31,5 @@ pub use mutex::lock;
 pub use page_address::{PageAddress, SLOT_BYTES, bytes_of_slots, slot_offset};
 pub use prng::Prng;
 pub use role::Role;
-pub use space::{FileUsage, SpaceRequest};
+pub use space::{FileUsage, Resource, SpaceRequest};
 pub use time::Time;

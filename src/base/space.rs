@@ -1,5 +1,13 @@
 //! Disk space, as the log writer and the node's owner of disk space tell each other about it. All figures are bytes.
 
+/// What a write lacked that may succeed later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Resource {
+    #[default]
+    DiskSpace,
+    FileDescriptors,
+}
+
 /// What the log writer is asked to do before it measures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceRequest {

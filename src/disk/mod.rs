@@ -14,7 +14,7 @@ pub mod simulated;
 
 pub use directory::{DirectoryError, DirectoryLock, LockError, check_directory, probe};
 pub use real::RealDisk;
-pub use seam::{Disk, is_no_space};
+pub use seam::{Disk, is_no_space, lacking_resource};
 pub use shared::{SharedDisk, SharedFile};
 pub use simulated::SimulatedDisk;
 

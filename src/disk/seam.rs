@@ -7,6 +7,8 @@ use std::io;
 
 use rustix::io::Errno;
 
+use crate::base::Resource;
+
 /// Bytes that [`Disk::read_all`] requests at a time.
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
@@ -168,10 +170,18 @@ impl<D: Disk + ?Sized> Disk for &mut D {
 /// too: clients can use up a process's descriptors, and nothing is written when a file is not opened.
 #[must_use]
 pub fn is_no_space(error: &io::Error) -> bool {
-    let no_descriptor = matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE));
+    lacking_resource(error).is_some()
+}
+
+/// What is lacking, if [`is_no_space`].
+#[must_use]
+pub fn lacking_resource(error: &io::Error) -> Option<Resource> {
+    if matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE)) {
+        return Some(Resource::FileDescriptors);
+    }
     let no_space = matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::WriteZero
     );
-    no_descriptor || no_space
+    no_space.then_some(Resource::DiskSpace)
 }

@@ -6,7 +6,7 @@ use std::ffi::{c_char, c_int};
 use super::handle::{dqlite_node, dqlite_node_id, dqlite_node_info_ext, dqlite_server, with_node};
 use super::recover::member;
 use super::server::{refused, run};
-use crate::admin::server::RoleTargets;
+use crate::admin::server::{RoleTargets, ServerErrorKind};
 use crate::base::NodeId;
 
 /// Tell whether the node still serves.
@@ -38,6 +38,14 @@ pub unsafe extern "C" fn dqlite_server_check(server: *mut dqlite_server) -> c_in
 pub unsafe extern "C" fn dqlite_server_errmsg(server: *mut dqlite_server) -> *const c_char {
     // SAFETY: the caller passes null or a live handle.
     unsafe { server.as_ref() }.map_or(c"server is NULL".as_ptr(), |server| server.error().as_ptr())
+}
+
+/// The kind of the failure that dqlite_server_errmsg() describes: one of the DQLITE_SERVER_ values, or 0 if no call has
+/// failed. Later releases may add values; treat those like DQLITE_SERVER_FAILED, which is also the result for NULL.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn dqlite_server_errcode(server: *mut dqlite_server) -> c_int {
+    // SAFETY: the caller passes null or a live handle.
+    unsafe { server.as_ref() }.map_or(ServerErrorKind::Failed as c_int, dqlite_server::error_kind)
 }
 
 /// Let the server manage the roles of all servers whenever it leads, and ask for a role itself when it joins: it does

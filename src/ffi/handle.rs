@@ -4,11 +4,12 @@
 
 use std::ffi::{CString, c_char, c_int, c_ulonglong, c_void};
 use std::ptr;
-use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicPtr, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use super::errors::{ERROR, ErrorText, MISUSE, OK, code};
 use super::guard::guarded;
+use crate::admin::server::ServerError;
 use crate::admin::{AdminError, ManagedServer, Node};
 use crate::base::lock;
 
@@ -32,6 +33,7 @@ pub struct dqlite_node {
 pub struct dqlite_server {
     server: Mutex<ManagedServer>,
     error: ErrorText,
+    error_kind: AtomicI32,
 }
 
 /// A server of a cluster, for dqlite_node_recover().
@@ -142,7 +144,11 @@ impl dqlite_server {
     /// A handle that C owns until it gives it back to [`Self::from_raw`].
     #[must_use]
     pub fn into_raw(server: ManagedServer) -> *mut Self {
-        Box::into_raw(Box::new(Self { server: Mutex::new(server), error: ErrorText::new() }))
+        Box::into_raw(Box::new(Self {
+            server: Mutex::new(server),
+            error: ErrorText::new(),
+            error_kind: AtomicI32::new(OK),
+        }))
     }
 
     /// Takes a handle back; dropping it frees everything.
@@ -159,6 +165,18 @@ impl dqlite_server {
     #[must_use]
     pub fn error(&self) -> &ErrorText {
         &self.error
+    }
+
+    /// The kind of the last failure; 0 if there was none.
+    #[must_use]
+    pub fn error_kind(&self) -> c_int {
+        self.error_kind.load(Ordering::Relaxed)
+    }
+
+    /// Keeps the message and the kind of a failure.
+    pub fn set_error(&self, error: &ServerError) {
+        self.error.set(&error.text);
+        self.error_kind.store(error.kind as c_int, Ordering::Relaxed);
     }
 }
 

@@ -8,22 +8,23 @@ use super::guard::{bytes, guarded, with_signals_blocked};
 use super::handle::{dqlite_connect_func, dqlite_node_id, dqlite_server, with_server};
 use super::node::connector;
 use crate::admin::ManagedServer;
+use crate::admin::server::ServerError;
 use crate::runtime::logging;
 
 /// Runs `body` on the server; everything that can go wrong is `DQLITE_ERROR`, and the text becomes the message.
 ///
 /// # Safety
 /// As [`with_server`].
-pub(super) unsafe fn run(
+pub(super) unsafe fn run<E: Into<ServerError>>(
     s: *mut dqlite_server,
-    body: impl FnOnce(&mut ManagedServer) -> Result<(), String>,
+    body: impl FnOnce(&mut ManagedServer) -> Result<(), E>,
 ) -> c_int {
     // SAFETY: the caller's contract is that of `with_server`; `as_ref` turns null into None.
     let Some(handle) = (unsafe { s.as_ref() }) else { return ERROR };
     let body = |server: &mut ManagedServer| match body(server) {
         Ok(()) => OK,
-        Err(text) => {
-            handle.error().set(&text);
+        Err(error) => {
+            handle.set_error(&error.into());
             ERROR
         }
     };

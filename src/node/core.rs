@@ -40,7 +40,7 @@ use super::shortage::Shortage;
 use super::snapshots::install::SnapshotIntake;
 use super::snapshots::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::stats::Counters;
-use crate::base::{EntryKind, Event, FlightRecorder, Index, NodeId, Term, Time};
+use crate::base::{EntryKind, Event, FlightRecorder, Index, NodeId, Resource, Term, Time};
 use crate::codec::command::encode_undo;
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::{self, Consensus, ReadIndexId};
@@ -249,10 +249,11 @@ impl Core {
     }
 
     /// The work of this ticket is not durable.
-    pub fn handle_persist_failed(&mut self, ticket: u64, no_space: bool, text: &str, now: Time) {
+    pub fn handle_persist_failed(&mut self, ticket: u64, lacks: Option<Resource>, text: &str, now: Time) {
+        let no_space = lacks.is_some();
         self.recorder.note(now, Event::NotPersisted, [ticket, u64::from(no_space)]);
-        if no_space {
-            self.shortage.handle_refused(text, now);
+        if let Some(lacks) = lacks {
+            self.shortage.handle_refused(lacks, text, now);
             if !self.shortage.is_of_descriptors() {
                 self.space.handle_refused();
             }

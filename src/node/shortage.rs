@@ -5,28 +5,25 @@ use std::fmt;
 
 use super::core::Core;
 use super::logged::Logged;
-use crate::base::Time;
+use crate::base::{Resource, Time};
 use crate::codec::client::{Failure, failure};
-
-/// ENFILE and EMFILE as `std::io::Error` prints them, in any language and on all architectures of Linux.
-const DESCRIPTOR_ERRORS: [&str; 2] = ["(os error 23)", "(os error 24)"];
 
 /// See the module's description.
 #[derive(Debug, Default)]
 pub(super) struct Shortage {
-    /// The last refused write found no file descriptor.
-    of_descriptors: bool,
+    /// What the last refused write lacked.
+    lacks: Resource,
     logged: Logged,
 }
 
 impl Shortage {
     pub(super) fn is_of_descriptors(&self) -> bool {
-        self.of_descriptors
+        self.lacks == Resource::FileDescriptors
     }
 
     /// A write of the log was refused with this text, and may succeed later.
-    pub(super) fn handle_refused(&mut self, text: &str, now: Time) {
-        self.of_descriptors = DESCRIPTOR_ERRORS.iter().any(|error| text.contains(error));
+    pub(super) fn handle_refused(&mut self, lacks: Resource, text: &str, now: Time) {
+        self.lacks = lacks;
         if self.logged.is_news("", now) {
             log::error!("{self}, the node tries again: {text}");
         }
@@ -37,7 +34,7 @@ impl Core {
     /// Replaces the text for a full disk where that is not the cause. The code stays: the write may be repeated later.
     pub(super) fn explain_refusal(&self, found: &mut Failure) {
         if self.full
-            && self.shortage.of_descriptors
+            && self.shortage.is_of_descriptors()
             && found.code == failure::FULL.code
             && let Some(rest) = found.text.strip_prefix(&*failure::FULL.text)
         {
@@ -48,7 +45,7 @@ impl Core {
 
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.of_descriptors {
+        f.write_str(if self.is_of_descriptors() {
             "the node's process has no free file descriptors"
         } else {
             "the disk is full"

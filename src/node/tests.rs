@@ -636,7 +636,12 @@ fn a_full_disk_fails_the_writers_keeps_the_readers_and_heals() {
     world.exec(A, "UPDATE t SET a = 1");
     world.run_write(false);
     let ticket = world.disk.pop_front().unwrap();
-    world.core.handle_persist_failed(ticket, true, "no space left", world.now);
+    world.core.handle_persist_failed(
+        ticket,
+        Some(crate::base::Resource::DiskSpace),
+        "no space left",
+        world.now,
+    );
     world.collect();
     assert_eq!(world.answers(A), ["failure 13 database or disk is full"]);
     world.end_job(Outcome::default());
@@ -669,7 +674,12 @@ fn a_transaction_that_a_full_disk_has_ended_is_told_so_whatever_room_there_is_at
     world.connect(B);
     world.send(B, &Request::Add { id: NodeId(2), address: b"127.0.0.1:9002" });
     let ticket = world.disk.pop_front().unwrap();
-    world.core.handle_persist_failed(ticket, true, "no space left", world.now);
+    world.core.handle_persist_failed(
+        ticket,
+        Some(crate::base::Resource::DiskSpace),
+        "no space left",
+        world.now,
+    );
     world.collect();
     let commit = |world: &World| world.databases[&A].check_commit(WriterId(A.0), u64::from(PAGE));
     assert_eq!(commit(&world), Err(CommitDenied::Full));
@@ -688,7 +698,7 @@ fn a_failed_sync_ends_the_nodes_part_and_nothing_is_acknowledged_after_it() {
     world.exec(A, "UPDATE t SET a = 1");
     world.run_write(false);
     let ticket = world.disk.pop_front().unwrap();
-    world.core.handle_persist_failed(ticket, false, "input/output error", world.now);
+    world.core.handle_persist_failed(ticket, None, "input/output error", world.now);
     world.collect();
     assert_eq!(world.answers(A), ["failure 10506 leadership lost"]);
     world.exec(A, "UPDATE t SET a = 1");

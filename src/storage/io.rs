@@ -3,13 +3,15 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use crate::disk::{Disk, is_no_space};
+use crate::base::Resource;
+use crate::disk::{Disk, lacking_resource};
 
 /// The reason why data was not stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageError {
     /// The disk is full: nothing of the operation counts, and the same may succeed later.
     NoSpace {
+        lacks: Resource,
         /// The operation, and the error of the system.
         text: String,
     },
@@ -28,7 +30,7 @@ pub enum StorageError {
 impl fmt::Display for StorageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoSpace { text } | Self::Refused { text } | Self::Failed { text } => f.write_str(text),
+            Self::NoSpace { text, .. } | Self::Refused { text } | Self::Failed { text } => f.write_str(text),
         }
     }
 }
@@ -82,13 +84,13 @@ impl<D: Disk> Io<D> {
     }
 
     fn sort<T>(&mut self, done: io::Result<T>, what: impl FnOnce() -> String) -> Result<T, StorageError> {
-        match done {
-            Ok(value) => Ok(value),
-            Err(error) if is_no_space(&error) => {
-                Err(StorageError::NoSpace { text: format!("{}: {error}", what()) })
+        done.map_err(|error| {
+            let text = format!("{}: {error}", what());
+            match lacking_resource(&error) {
+                Some(lacks) => StorageError::NoSpace { lacks, text },
+                None => self.fail(text),
             }
-            Err(error) => Err(self.fail(format!("{}: {error}", what()))),
-        }
+        })
     }
 
     /// A new empty file; a left-over of that name is replaced.

@@ -200,7 +200,10 @@ fn an_address_that_a_member_has_is_refused_in_words() {
     let mut again = open(place.path());
     again.set_address(second.address.as_bytes());
     again.add_auto_join(&[first.address.as_bytes()]);
-    assert_eq!(again.start().unwrap_err(), "joining the cluster: failure 1 'server address already in use'");
+    assert_eq!(
+        again.start().unwrap_err().text,
+        "joining the cluster: failure 1 'server address already in use'"
+    );
 }
 
 #[test]
@@ -222,7 +225,10 @@ fn the_first_server_makes_no_second_cluster_after_it_has_lost_its_directory() {
     let mut again = open(place.path());
     again.set_address(first.address.as_bytes());
     again.add_auto_join(&[second.address.as_bytes(), third.address.as_bytes()]);
-    assert_eq!(again.start().unwrap_err(), "joining the cluster: failure 1 'server address already in use'");
+    assert_eq!(
+        again.start().unwrap_err().text,
+        "joining the cluster: failure 1 'server address already in use'"
+    );
 }
 
 /// Requests from the leader that it makes the server a voter.
@@ -355,7 +361,7 @@ fn a_server_with_role_targets_does_not_undo_its_removal() {
 
 fn wait_for_removal(managed: &Managed) {
     wait_for("the removal", || match managed.server.check() {
-        Err(text) if text.ends_with("was removed from its cluster") => Ok(()),
+        Err(error) if error.kind == dqlite::admin::server::ServerErrorKind::Removed => Ok(()),
         found => Err(format!("{found:?}")),
     });
 }

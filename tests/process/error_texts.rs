@@ -29,12 +29,13 @@ use tempfile::TempDir;
 mod support;
 
 /// Functions that cannot fail, or report failures in another way.
-const CANNOT_FAIL: [&str; 9] = [
+const CANNOT_FAIL: [&str; 10] = [
     "dqlite_generate_node_id",
     "dqlite_node_destroy",
     "dqlite_node_errmsg",
     "dqlite_node_get_bind_address",
     "dqlite_server_destroy",
+    "dqlite_server_errcode",
     "dqlite_server_errmsg",
     "dqlite_server_get_id",
     "dqlite_version_number",
@@ -604,6 +605,7 @@ fn server_extensions(table: &mut Table) {
     // SAFETY: null, or a live handle that is destroyed last; strings.
     unsafe {
         assert_eq!(dqlite_server_create(path(place.path()).as_ptr(), &raw mut server), 0);
+        assert_eq!((dqlite_server_errcode(server), dqlite_server_errcode(null_mut())), (0, 1));
         let mut refused = |call, found, part| table.logs(call, null_mut(), (1, found), part);
         refused("server_check", dqlite_server_check(server), "check: a running server expected");
         let few = "role targets: at least one voter and no negative number expected, found 0 and 3";
@@ -617,6 +619,7 @@ fn server_extensions(table: &mut Table) {
         ] {
             refused("server_take_over", dqlite_server_take_over(server, 2, list, count), text);
             assert_eq!(CStr::from_ptr(dqlite_server_errmsg(server)).to_str(), Ok(text));
+            assert_eq!(dqlite_server_errcode(server), 1);
         }
         dqlite_server_destroy(server);
         let none = null_mut();

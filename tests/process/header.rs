@@ -50,7 +50,7 @@ fn for_cowsql(header: &str) -> String {
     for name in &later {
         text = text.replace(&format!(", see {name}()"), "");
     }
-    later.push("DQLITE_SNAPSHOT_TRAILING_STATIC".to_owned());
+    later.extend(["DQLITE_SNAPSHOT_TRAILING_STATIC", "DQLITE_SERVER_FAILED"].map(str::to_owned));
     // A declaration and its comment stand between empty lines.
     let declares =
         |part: &str, name: &String| part.split_once("*/").is_some_and(|(_, code)| code.contains(name));

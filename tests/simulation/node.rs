@@ -355,8 +355,8 @@ impl Node {
     pub fn deliver(&mut self) {
         match self.done.pop_front() {
             Some(DiskDone::Persisted { ticket }) => self.core.handle_persisted(ticket, self.now),
-            Some(DiskDone::Failed { ticket, no_space, text }) => {
-                self.core.handle_persist_failed(ticket, no_space, &text, self.now);
+            Some(DiskDone::Failed { ticket, lacks, text }) => {
+                self.core.handle_persist_failed(ticket, lacks, &text, self.now);
             }
             Some(DiskDone::Measured(usage)) => self.core.handle_file_usage(usage, self.now),
             Some(DiskDone::Installed) => self.core.handle_snapshot(Ok(()), self.now),

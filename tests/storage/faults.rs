@@ -44,7 +44,7 @@ fn work(worker: &mut LogWriter<SimulatedDisk>, items: Vec<DiskWork>) -> Vec<Stri
     worker.work(items, &|done| {
         told.borrow_mut().push(match done {
             DiskDone::Persisted { ticket } => format!("{ticket} stored"),
-            DiskDone::Failed { ticket, no_space: true, .. } => format!("{ticket} no room"),
+            DiskDone::Failed { ticket, lacks: Some(_), .. } => format!("{ticket} no room"),
             DiskDone::Failed { ticket, text, .. } => format!("{ticket} failed: {text}"),
             other => format!("{other:?}"),
         });

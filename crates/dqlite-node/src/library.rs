@@ -6,7 +6,7 @@ mod server;
 
 use std::ffi::c_int;
 
-pub use server::Server;
+pub use server::{ErrorKind, Server};
 
 #[link(name = "dqlite")]
 unsafe extern "C" {

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::{BUDGET, Member};
+use super::{BUDGET, Member, ServerError, ServerErrorKind};
 use crate::admin::server_files::{NODE_STORE, encode_store, replace};
 use crate::base::{NodeId, Role};
 use crate::runtime::cluster::client::{AskError, Budget, Client};
@@ -39,17 +39,21 @@ pub fn join(
     known: Known<'_>,
     own: Option<&Member>,
     budget: &Budget,
-) -> Result<(Client, Vec<Member>), String> {
+) -> Result<(Client, Vec<Member>), ServerError> {
+    let not_added = |why: String| ServerError {
+        kind: ServerErrorKind::NotAdded,
+        text: format!("joining the cluster: {why}"),
+    };
     loop {
         let mut client = describe.find_leader(known, budget)?;
         let text = match try_join(describe, &mut client, own, budget) {
             Ok(members) => return Ok((client, members)),
             Err(AskError::Refused { code, text }) if PASSING.contains(&code) => text,
-            Err(error @ AskError::Refused { .. }) => return Err(format!("joining the cluster: {error}")),
+            Err(error @ AskError::Refused { .. }) => return Err(not_added(error.to_string())),
             // The server may have been added all the same: the next leader knows.
             Err(AskError::Broken(text)) => text,
         };
-        wait(budget).ok_or_else(|| format!("joining the cluster: {text}"))?;
+        wait(budget).ok_or_else(|| not_added(text))?;
     }
 }
 

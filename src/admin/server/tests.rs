@@ -194,7 +194,8 @@ fn a_refusal_to_add_it_is_told() {
         &Budget::new(BUDGET),
     )
     .map(drop);
-    assert_eq!(refused.unwrap_err(), "joining the cluster: failure 1 'server address already in use'");
+    let text = "joining the cluster: failure 1 'server address already in use'".to_owned();
+    assert_eq!(refused.unwrap_err(), ServerError { kind: ServerErrorKind::NotAdded, text });
 }
 
 #[test]

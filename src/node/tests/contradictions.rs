@@ -72,7 +72,7 @@ fn on_the_disk() {
         let ticket = world.disk.pop_front().expect("work for the disk");
         world.core.handle_persist_failed(
             ticket,
-            false,
+            None,
             "a thread panicked while it accessed the log",
             world.now,
         );

@@ -121,7 +121,7 @@ fn all_who_wait_are_answered_when_the_leadership_is_lost_meanwhile() {
     world.connect(other);
     world.send(other, &Request::Add { id: NodeId(3), address: b"c" });
     let ticket = world.disk.pop_front().unwrap();
-    world.core.handle_persist_failed(ticket, false, "input/output error", world.now);
+    world.core.handle_persist_failed(ticket, None, "input/output error", world.now);
     world.collect();
     assert_eq!([B, C].map(|conn| world.answers(conn).len()), [1, 1]);
 }

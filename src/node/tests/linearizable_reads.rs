@@ -225,7 +225,7 @@ fn a_transfer_is_answered_where_this_node_breaks_meanwhile() {
     world.connect(B);
     world.send(B, &Request::Transfer { id: NodeId(2) });
     let ticket = world.disk.pop_front().unwrap();
-    world.core.handle_persist_failed(ticket, false, "input/output error", world.now);
+    world.core.handle_persist_failed(ticket, None, "input/output error", world.now);
     world.collect();
     assert_eq!(world.answers(B), ["empty"], "it leads no more");
 }

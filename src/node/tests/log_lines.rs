@@ -12,7 +12,12 @@ fn a_disk_that_stays_full_is_told_now_and_then() {
         world.run_write(false);
         for _ in 0..100 {
             while let Some(ticket) = world.disk.pop_front() {
-                world.core.handle_persist_failed(ticket, true, "no space left", world.now);
+                world.core.handle_persist_failed(
+                    ticket,
+                    Some(crate::base::Resource::DiskSpace),
+                    "no space left",
+                    world.now,
+                );
                 world.collect();
             }
             world.pass(Duration::from_secs(1));

@@ -7,7 +7,12 @@ impl World {
     /// The disk is full for its oldest work.
     fn no_room(&mut self) {
         let ticket = self.disk.pop_front().expect("work for the disk");
-        self.core.handle_persist_failed(ticket, true, "no space left", self.now);
+        self.core.handle_persist_failed(
+            ticket,
+            Some(crate::base::Resource::DiskSpace),
+            "no space left",
+            self.now,
+        );
         self.collect();
     }
 
@@ -221,7 +226,7 @@ fn who_is_parked_between_statements_is_told_that_nothing_happened_only_if_that_i
         world.connect(B);
         world.send(B, &Request::Add { id: NodeId(2), address: b"127.0.0.1:9002" });
         let ticket = world.disk.pop_front().unwrap();
-        world.core.handle_persist_failed(ticket, false, "input/output error", world.now);
+        world.core.handle_persist_failed(ticket, None, "input/output error", world.now);
         world.collect();
         assert_eq!(world.answers(A), [expected]);
     }
@@ -268,7 +273,7 @@ fn a_client_that_is_gone_leaves_no_held_answer_behind() {
     // Its connection is being closed when the write that it waited for fails.
     world.core.handle_gone(A, world.now);
     let ticket = world.disk.pop_front().unwrap();
-    world.core.handle_persist_failed(ticket, false, "input/output error", world.now);
+    world.core.handle_persist_failed(ticket, None, "input/output error", world.now);
     world.collect();
     assert!(world.databases.is_empty());
 }

@@ -19,8 +19,8 @@ impl EventLoop {
                 self.pool.handle_write(now);
                 self.core.handle_persisted(ticket, now);
             }
-            DiskDone::Failed { ticket, no_space, text } => {
-                self.core.handle_persist_failed(ticket, no_space, &text, now);
+            DiskDone::Failed { ticket, lacks, text } => {
+                self.core.handle_persist_failed(ticket, lacks, &text, now);
             }
             DiskDone::Installed => {
                 self.meters.snapshot_latency.record(now.since(self.snapshot_began));

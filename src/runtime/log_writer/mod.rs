@@ -11,7 +11,7 @@ use std::sync::mpsc::Receiver;
 
 use crate::base::counters::Sizes;
 use crate::base::limits::{SEGMENT_BYTES, WRITE_BYTES_MAX};
-use crate::base::{Entry, FileUsage, Index, NodeId, SpaceRequest, Term};
+use crate::base::{Entry, FileUsage, Index, NodeId, Resource, SpaceRequest, Term};
 use crate::disk::Disk;
 use crate::storage::snapshots::FinishedSnapshot;
 use crate::storage::writer::DirectoryWriter;
@@ -57,8 +57,8 @@ pub enum DiskDone {
     /// Not durable, and neither is any work after it.
     Failed {
         ticket: u64,
-        /// The disk is full: later work may succeed.
-        no_space: bool,
+        /// If set, later work may succeed.
+        lacks: Option<Resource>,
         text: String,
     },
     Installed,
@@ -136,7 +136,7 @@ pub fn perform<D: Disk>(
 fn refused(work: &DiskWork) -> Option<DiskDone> {
     let text = "a thread panicked while it accessed the log".to_owned();
     Some(match work {
-        DiskWork::Persist { ticket, .. } => DiskDone::Failed { ticket: *ticket, no_space: false, text },
+        DiskWork::Persist { ticket, .. } => DiskDone::Failed { ticket: *ticket, lacks: None, text },
         DiskWork::Install { .. } => DiskDone::NotInstalled { text },
         DiskWork::Restore { .. } => DiskDone::NotRestored { next: Index(0), no_space: false, text },
         DiskWork::Discard { .. } | DiskWork::FreeSpace(_) => return None,
@@ -346,12 +346,12 @@ impl Batch {
     }
 
     fn fail(&mut self, ticket: u64, lost_from: Index, error: &StorageError, report: &impl Fn(DiskDone)) {
-        let no_space = matches!(error, StorageError::NoSpace { .. });
-        if no_space {
+        let lacks = if let StorageError::NoSpace { lacks, .. } = error { Some(*lacks) } else { None };
+        if lacks.is_some() {
             let lost_from = self.hole.take().map_or(lost_from, |(known, _)| known.min(lost_from));
             self.hole = Some((lost_from, error.clone()));
         }
-        report(DiskDone::Failed { ticket, no_space, text: error.to_string() });
+        report(DiskDone::Failed { ticket, lacks, text: error.to_string() });
     }
 }
 
@@ -410,7 +410,7 @@ mod tests {
                 std::panic::resume_unwind(Box::new("planned"));
             }
             reports.borrow_mut().push(match done {
-                DiskDone::Failed { ticket, no_space: false, .. } => format!("{ticket} failed"),
+                DiskDone::Failed { ticket, lacks: None, .. } => format!("{ticket} failed"),
                 DiskDone::Closed { error: Some(text) } => text,
                 other => format!("{other:?}"),
             });

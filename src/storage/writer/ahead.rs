@@ -1,6 +1,7 @@
 //! Preparation: finalises full segments and prepares the next one before an append needs it.
 
 use super::DirectoryWriter;
+use crate::base::Resource;
 use crate::disk::Disk;
 use crate::storage::io::StorageError;
 use crate::storage::segment_file::Preparation;
@@ -60,6 +61,7 @@ impl<D: Disk> DirectoryWriter<D> {
         let free = self.io.free_bytes();
         if self.is_unreserved || (free > 0 && free / 2 < self.segment_len()) {
             return Err(StorageError::NoSpace {
+                lacks: Resource::DiskSpace,
                 text: format!("{free} bytes are free, and kept for entries"),
             });
         }

@@ -2,15 +2,44 @@
 #![expect(unsafe_code, reason = "calls the C API")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
+use std::fmt::{self, Display, Formatter};
 use std::io;
 use std::os::fd::{IntoRawFd, OwnedFd};
 use std::path::Path;
 use std::ptr::NonNull;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 
 /// What the library returns when a connection cannot be made.
 const NO_CONNECTION: c_int = 16;
+
+/// The failures on which the program acts, by their numbers in `dqlite.h`.
+#[derive(Clone, Copy, Debug)]
+pub enum ErrorKind {
+    NotAdded = 2,
+    Removed = 3,
+}
+
+impl ErrorKind {
+    /// Whether the library has caused `error` with a failure of this kind.
+    pub fn is_cause_of(self, error: &anyhow::Error) -> bool {
+        error.downcast_ref::<ServerError>().is_some_and(|found| found.code == self as c_int)
+    }
+}
+
+#[derive(Debug)]
+struct ServerError {
+    code: c_int,
+    text: String,
+}
+
+impl Display for ServerError {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for ServerError {}
 
 /// A member of a cluster.
 #[repr(C)]
@@ -54,6 +83,7 @@ unsafe extern "C" {
     fn dqlite_server_handover(server: *mut DqliteServer) -> c_int;
     fn dqlite_server_stop(server: *mut DqliteServer) -> c_int;
     fn dqlite_server_errmsg(server: *mut DqliteServer) -> *const c_char;
+    fn dqlite_server_errcode(server: *mut DqliteServer) -> c_int;
     fn dqlite_server_destroy(server: *mut DqliteServer);
 }
 
@@ -82,7 +112,9 @@ impl Server {
         }
         // SAFETY: a live handle; the text is copied before the next call.
         let text = unsafe { CStr::from_ptr(dqlite_server_errmsg(self.0.as_ptr())) };
-        Err(anyhow!("{}", text.to_string_lossy()))
+        // SAFETY: a live handle.
+        let code = unsafe { dqlite_server_errcode(self.0.as_ptr()) };
+        Err(ServerError { code, text: text.to_string_lossy().into_owned() }.into())
     }
 
     /// Sets the address by which others know the server, and the one to listen on.

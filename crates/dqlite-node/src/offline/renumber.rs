@@ -117,8 +117,8 @@ fn logged_members(directory: &Path, id: u64) -> anyhow::Result<Vec<(u64, String)
         bail!("{text}");
     }
     let member = |text: &str| {
-        let (rest, id) = text.rsplit_once(", with the id ")?;
-        Some((id.parse().ok()?, rest.rsplit_once(", ")?.0.to_owned()))
+        let member = dqlite_cluster::Member::decode_finding(text)?;
+        Some((member.id.0, String::from_utf8(member.address).ok()?))
     };
     let members = found.iter().filter(|(kind, _)| kind == "member");
     members

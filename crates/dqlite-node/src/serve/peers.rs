@@ -38,9 +38,6 @@ const REMINDER: Duration = Duration::from_secs(60);
 /// The file with the first entry of a new cluster.
 const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
 
-/// Parts of the errors of a start that got as far as looking for the cluster.
-const NOT_JOINED: [&str; 2] = ["the node did not start", "the cluster may know the node already"];
-
 /// Refuses a list with which a second cluster could be founded: only a list of all nodes shows that none has data.
 pub fn check(options: &Options, peers: &[String], address: &str) -> anyhow::Result<()> {
     ensure!(
@@ -66,7 +63,7 @@ pub fn run(options: &Options, mut plan: Plan, mut listener: TcpListener) -> anyh
             matches!(plan.start, Start::Again) && directory::known_addresses(&plan.directory).is_empty();
         let joins = is_interrupted || matches!(plan.start, Start::Join);
         match running::run(plan, listener) {
-            Err(error) if joins && NOT_JOINED.iter().any(|part| error.to_string().contains(part)) => {
+            Err(error) if joins && error.is::<running::NotStarted>() => {
                 log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
                 thread::park_timeout(PAUSES.1);
             }

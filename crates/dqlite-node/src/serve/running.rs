@@ -1,5 +1,6 @@
 //! A node from its start to its end.
 
+use std::fmt::{self, Display, Formatter};
 use std::net::{SocketAddr, TcpListener};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::directory::{Member, REMOVED, Removed};
 use super::network::accept;
 use super::notify::{READY, STOPPING, notify};
 use super::{FirstStart, Inside, Network, Plan, Start, cluster, log, report};
-use crate::library::{self, Server};
+use crate::library::{self, ErrorKind, Server};
 use crate::platform;
 use crate::{files, tls};
 
@@ -26,14 +27,28 @@ const CHECK: Duration = Duration::from_secs(2);
 /// How long the end may take, duties handed over included.
 const END_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// Part of the library's error where the leader did not add a new node.
-const NOT_ADDED: &str = "joining the cluster";
-
 /// The exit status after a second signal, as of a program that it has killed.
 const AT_ONCE: i32 = 143;
 
 /// Certificates that expire within this time are reported, in seconds.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
+
+/// The context of an error with which the library refused to start the node.
+#[derive(Debug)]
+pub enum NotStarted {
+    Failed,
+    /// The leader may have added the node, although its answer was lost.
+    MayBeMember,
+}
+
+impl Display for NotStarted {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Failed => "the node did not start",
+            Self::MayBeMember => "the cluster may know the node already, so start it again",
+        })
+    }
+}
 
 /// Reports each certificate once, when it is about to expire.
 #[derive(Default)]
@@ -77,7 +92,7 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     }
     let (mut server, id) = loop {
         match start(&plan, &network) {
-            Err(error) if format!("{error:#}").contains(NOT_ADDED) && cluster::wait_for_catch_up(&plan) => {}
+            Err(error) if ErrorKind::NotAdded.is_cause_of(&error) && cluster::wait_for_catch_up(&plan) => {}
             started => break started?,
         }
     };
@@ -180,9 +195,9 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
             // The cluster may have taken the node although the answer was lost.
             if matches!(plan.start, Start::Join) && cluster::knows(plan) != Some(false) {
                 first.into_iter().for_each(FirstStart::keep);
-                return Err(error).context("the cluster may know the node already, so start it again");
+                return Err(error).context(NotStarted::MayBeMember);
             }
-            return Err(error).context("the node did not start");
+            return Err(error).context(NotStarted::Failed);
         }
     };
     Ok((server, id))
@@ -204,7 +219,7 @@ fn serve(plan: &Plan, server: &mut Server, signals: &Receiver<()>, mut kept: boo
     let mut expiry = ExpiryWatch::default();
     while signals.recv_timeout(CHECK) == Err(RecvTimeoutError::Timeout) {
         if let Err(error) = server.check() {
-            if error.to_string().contains("was removed from its cluster") {
+            if ErrorKind::Removed.is_cause_of(&error) {
                 return Err(removed(plan).into());
             }
             return Err(error).context("the node ends");
