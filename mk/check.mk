@@ -77,11 +77,15 @@ deny:
 lint:
 	@tools/lint
 
-# The second run takes turns in SQLite, as in a Go program that put it into single-thread mode.
+# The second run takes turns in SQLite, as in a Go program that put it into single-thread mode. Last, the checker of histories must
+# find a seeded bug in the library that cargo built for the tests.
 test: shared
 	DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
 	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test client -- --skip latency:: --skip takeover::
 	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test compat transcripts::
+	mkdir -p $(TARGET)/seeded-bugs && cp $(TARGET)/debug/deps/libdqlite.so $(TARGET)/seeded-bugs/
+	ln -sf libdqlite.so $(TARGET)/seeded-bugs/$(SONAME)
+	tests/system/histories/run '$(abspath $(TARGET))/seeded-bugs' --seconds 3 --nodes 3 --unchecked-reads
 
 newest-sqlite-test:
 	tests/system/newest-sqlite

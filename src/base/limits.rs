@@ -78,11 +78,19 @@ pub const RESERVATION_MAX: Duration = Duration::from_secs(1);
 /// the same program's.
 pub const RESERVATION_IDLE_MAX: Duration = Duration::from_millis(250);
 
-/// Kinds of transactions per database of which the node remembers whether they write; with more it forgets some.
-pub const FORECAST_KINDS_MAX: usize = 1024;
+/// Memory for the reads of one transaction before its first write. Beyond it, an overtaken transaction is refused.
+pub const REFRESH_BYTES_MAX: usize = 256 << 10;
 
-/// Refused transactions per database whose retry is expected; with more the oldest is forgotten.
-pub const FORECAST_RETRIES_MAX: usize = 256;
+/// Pages of one such read.
+pub const READ_PAGES_MAX: usize = 4096;
+
+/// Work for running the reads of one transaction again, while other writers wait: each call of the progress handler
+/// stands for 1,000 instructions of SQLite. No further read begins after the processor time.
+pub const REFRESH_PROGRESS_CALLS_MAX: u64 = 250;
+pub const REFRESH_CPU_MAX: Duration = Duration::from_millis(50);
+
+/// First statements of refused transactions that one database remembers; with more the oldest is forgotten.
+pub const CONTENDED_STATEMENTS_MAX: usize = 256;
 
 /// Proposals of one database in flight above which its finished transactions wait and merge into one. With a
 /// few, a transaction on a slow network would wait for most of a round trip before its own begins.

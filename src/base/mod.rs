@@ -19,6 +19,7 @@ pub mod page_pool;
 pub mod prng;
 pub mod role;
 pub mod space;
+pub mod sql_tokens;
 pub mod time;
 
 pub use backlog::Backlog;

@@ -67,6 +67,8 @@ pub enum SeededBug {
     ProvisionalEnd,
     /// A confirmation counts for later transactions of the connection, too.
     LastingConfirmation,
+    /// An overtaken transaction goes on without a check of its reads.
+    UncheckedReads,
 }
 
 impl SeededBug {
@@ -79,8 +81,10 @@ impl SeededBug {
 
 #[cfg(feature = "seeded-bugs")]
 std::thread_local! {
-    /// The bug for nodes that start on this thread.
-    pub(super) static PLANTED: std::cell::Cell<Option<SeededBug>> = const { std::cell::Cell::new(None) };
+    /// The bug for nodes that start on this thread. Tests of whole processes name one in the environment.
+    pub(super) static PLANTED: std::cell::Cell<Option<SeededBug>> = std::cell::Cell::new(
+        std::env::var_os("LIBDQLITE_TEST_UNCHECKED_READS").map(|_| SeededBug::UncheckedReads),
+    );
 }
 
 impl Consensus {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::scheduler::{ConnectionId, QueueEffect, Timeouts};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
 use crate::base::{Index, Prng, Time};
-use crate::pages::{CommitDenied, Database, Garbage, PageStore, Version};
+use crate::pages::{CommitDenied, Database, Garbage, PageStore, ReadCheck, Version};
 use marks::Marks;
 pub use state::DatabaseState;
 
@@ -71,6 +71,7 @@ pub struct Databases {
     /// Gives each database its instance number.
     instances: Prng,
     takes_pages: bool,
+    read_check: ReadCheck,
     /// Takes the pages for which the memory budget leaves no room.
     store: Option<Arc<PageStore>>,
     /// The last entry whose commits may be unknown in databases that are added: that of the snapshot which this
@@ -102,6 +103,8 @@ impl Databases {
             garbage: Vec::new(),
             instances: Prng::new(0),
             takes_pages: false,
+            // Without a busy timeout a program has asked for the C library's behaviour.
+            read_check: if timeouts.wait.is_zero() { ReadCheck::Off } else { ReadCheck::On },
             store: None,
             unknown_to: 0,
         }
@@ -113,10 +116,17 @@ impl Databases {
         Self { instances: Prng::new(seed), ..self }
     }
 
+    /// With `skips`, a seeded bug, overtaken transactions go on whatever they have read.
+    #[must_use]
+    pub fn skipping_read_checks(self, skips: bool) -> Self {
+        Self { read_check: if skips { ReadCheck::Skipped } else { self.read_check }, ..self }
+    }
+
     /// Adds a database from a snapshot.
     pub fn insert(&mut self, database: Arc<Database>) -> DatabaseId {
         database.set_instance(self.instances.next_u64());
         database.set_takes_pages(self.takes_pages);
+        database.set_read_check(self.read_check);
         database.allow_idling();
         database.note_snapshot(self.unknown_to);
         database.set_writable(self.writable);
@@ -169,6 +179,7 @@ impl Databases {
                 // Its versions are not those of the old one.
                 fresh.set_instance(state.database.instance().wrapping_add(1));
                 fresh.set_takes_pages(state.database.takes_pages());
+                fresh.set_read_check(state.database.read_check());
                 if let Some(store) = store {
                     store.attach(&fresh);
                 }

@@ -2,6 +2,7 @@
 //! stores. It does not use SQLite: a request is data, and the thread with the connection runs it.
 
 pub mod apply;
+pub mod class;
 pub mod databases;
 pub mod forecast;
 pub mod gathering;

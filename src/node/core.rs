@@ -127,8 +127,10 @@ impl Core {
     /// # Errors
     /// Consensus refuses the log; the text says why.
     pub fn new(config: CoreConfig, restored: RestoredNode, now: Time) -> Result<Self, String> {
+        let consensus = Consensus::new(config.consensus.clone(), restored.consensus, now)?;
         let mut databases = Databases::new(config.timeouts, config.page_size, config.sqlite_version)
-            .with_seed(config.consensus.seed);
+            .with_seed(config.consensus.seed)
+            .skipping_read_checks(consensus.has_bug(consensus::SeededBug::UncheckedReads));
         restored.databases.into_iter().for_each(|database| {
             databases.insert(database);
         });
@@ -138,7 +140,7 @@ impl Core {
         let mut core = Self {
             roles: Roles::new(no_roles),
             schedule: SnapshotSchedule::new(config.snapshots, index, term),
-            consensus: Consensus::new(config.consensus.clone(), restored.consensus, now)?,
+            consensus,
             config,
             databases,
             clients: BTreeMap::new(),

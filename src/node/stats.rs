@@ -26,6 +26,7 @@ pub(super) struct Counters {
     pub(super) rolled_back: u64,
     pub(super) reads_at_once: u64,
     pub(super) reads_by_quorum: u64,
+    pub(super) refreshed: u64,
     pub(super) reservations: u64,
     pub(super) reservations_unused: u64,
     pub(super) snapshots: Snapshots,
@@ -141,6 +142,8 @@ pub struct NodeStats {
     pub reservations: u64,
     /// Reservations that ended without a write.
     pub reservations_unused: u64,
+    /// Overtaken transactions that went on, since their reads held on the newest version.
+    pub refreshed: u64,
     /// Readers that were stopped because they kept too much memory.
     pub readers_stopped: u64,
     /// Elections that this node won.
@@ -194,6 +197,7 @@ impl Core {
             rolled_back: counters.rolled_back,
             reads_at_once: counters.reads_at_once,
             reads_by_quorum: counters.reads_by_quorum,
+            refreshed: counters.refreshed,
             reservations: counters.reservations,
             reservations_unused: counters.reservations_unused,
             readers_stopped: self.readers_stopped(),

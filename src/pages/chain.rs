@@ -107,23 +107,25 @@ impl Chain {
         })
     }
 
-    pub(super) fn reserve(&mut self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
+    pub(super) fn check_reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
         self.writable.map_err(WriteLockError::Denied)?;
         match &self.lock {
-            Some(lock) if lock.who == who => return Ok(()),
-            Some(_) => return Err(WriteLockError::Busy),
-            None => {}
+            Some(lock) if lock.who == who => Ok(()),
+            Some(_) => Err(WriteLockError::Busy),
+            None if self.only.is_some_and(|only| only != who) => Err(WriteLockError::Busy),
+            None if pinned.seq != self.head().seq => Err(WriteLockError::Stale),
+            None => Ok(()),
         }
-        if self.only.is_some_and(|only| only != who) {
-            return Err(WriteLockError::Busy);
-        }
-        let head = self.head();
-        if pinned.seq != head.seq {
-            return Err(WriteLockError::Stale);
+    }
+
+    pub(super) fn reserve(&mut self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
+        self.check_reserve(who, pinned)?;
+        if self.lock.is_some() {
+            return Ok(());
         }
         // SQLite will write a counter one above the one that it read. Remember it, so that it is never given
         // to another content even if this transaction ends in the middle.
-        self.counter_max = self.counter_max.max(head.counter + 1);
+        self.counter_max = self.counter_max.max(self.head().counter + 1);
         self.lock = Some(WriteLock { who, broken: None });
         Ok(())
     }

@@ -3,6 +3,7 @@
 mod evict;
 mod first_page;
 mod readers;
+mod refresh;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +14,7 @@ use super::pins::Pins;
 use super::tree::Tree;
 use super::{
     ApplyError, Changes, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageStore,
-    StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
+    ReadCheck, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
 };
 use crate::base::limits::{GROUP_PAGES_MAX, SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
 use crate::base::{CommitId, PageNo, lock};
@@ -32,6 +33,7 @@ pub struct Database {
     instance: AtomicU64,
     schema_epoch: AtomicU64,
     takes_pages: AtomicBool,
+    read_check: OnceLock<ReadCheck>,
     /// Takes the pages that the memory budget leaves no room for.
     store: OnceLock<Arc<PageStore>>,
 }
@@ -95,6 +97,7 @@ impl Database {
             instance: AtomicU64::new(0),
             schema_epoch: AtomicU64::new(0),
             takes_pages: AtomicBool::new(false),
+            read_check: OnceLock::new(),
             store: OnceLock::new(),
         })
     }

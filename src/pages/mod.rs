@@ -66,6 +66,18 @@ pub fn pending_page(page_size: u32) -> PageNo {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct WriterId(pub u64);
 
+/// What happens to a transaction that is overtaken between its first read and its first write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReadCheck {
+    /// It is refused, as by the C library.
+    Off,
+    /// It goes on if its reads hold on the newest version.
+    #[default]
+    On,
+    /// It always goes on: a seeded bug.
+    Skipped,
+}
+
 /// The version that a new transaction pins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum View {

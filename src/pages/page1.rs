@@ -93,6 +93,13 @@ pub fn normalise(written: &[u8], previous: &[u8], n_pages: u32) -> Option<Page> 
     Some(Page::from_slice(&image))
 }
 
+/// Whether two images are equal apart from the counters, the page count, the freelist and SQLite's version.
+pub(super) fn differs_only_in_size(one: &[u8], other: &[u8]) -> bool {
+    [0..COUNTER.start, FREE_PAGES.end..VALID_FOR.start, HEADER..one.len()]
+        .into_iter()
+        .all(|range| one.get(range.clone()).is_some_and(|bytes| Some(bytes) == other.get(range)))
+}
+
 /// The only page of a database that was just deleted: an empty schema, and a mark for the other nodes.
 #[must_use]
 pub fn marker(previous: &[u8]) -> Page {

@@ -104,7 +104,8 @@ impl Pin {
     }
 
     /// The version, unless the connection is just changing it.
-    fn version(&self) -> Option<Arc<Version>> {
+    #[must_use]
+    pub fn version(&self) -> Option<Arc<Version>> {
         let seq = self.seq()?;
         lock(&self.version).upgrade().filter(|version| version.seq() == seq)
     }

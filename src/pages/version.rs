@@ -193,6 +193,20 @@ impl Version {
         page1::schema_cookie(self.first())
     }
 
+    /// Whether both versions have the same schema and settings: page 1 differs only in counters, size and freelist.
+    #[must_use]
+    pub fn has_schema_of(&self, other: &Self) -> bool {
+        page1::differs_only_in_size(self.first(), other.first())
+    }
+
+    /// Whether both versions have this page, with the same content. `false` also if it cannot be read.
+    #[must_use]
+    pub fn has_page_of(&self, other: &Self, no: PageNo) -> bool {
+        no.0 <= self.n_pages.min(other.n_pages)
+            && (self.address(no).is_some_and(|address| other.address(no) == Some(address))
+                || matches!((self.read(no), other.read(no)), (Ok(a), Ok(b)) if a.as_deref() == b.as_deref()))
+    }
+
     /// A number that stands for the content: equal on all nodes that have the same pages, and never 0. The first call
     /// for a database reads all of its pages in memory, later ones only those that have changed.
     #[must_use]

@@ -290,6 +290,18 @@ impl Conn {
         self.shared.interrupted.store(false, Ordering::Relaxed);
     }
 
+    /// A measure of the work of all statements so far: one for about 1,000 instructions.
+    #[must_use]
+    pub fn progress_calls(&self) -> u64 {
+        self.shared.progress_calls.load(Ordering::Relaxed)
+    }
+
+    /// Until a call with `None`, statements fail as interrupted after so much more work.
+    pub fn limit_progress_calls(&self, more: Option<u64>) {
+        let max = more.map_or(u64::MAX, |more| self.progress_calls() + more);
+        self.shared.progress_calls_max.store(max, Ordering::Relaxed);
+    }
+
     /// Ends a run of the statement as a failure: its writes are rolled back, with its transaction.
     pub fn abort(&mut self, id: StmtId) {
         let _guard = threads::enter();

@@ -17,6 +17,10 @@ pub(super) struct Heard {
     pub(super) vacuums: bool,
     /// What it drops. The text tells that too, since it must be known before SQLite reads the schema.
     pub(super) dropped: Option<Dropped>,
+    /// It writes rows of the replicated database.
+    pub(super) writes_rows: bool,
+    /// It reads a table that shows the database's header.
+    pub(super) reads_header: bool,
     /// It goes back to a savepoint.
     pub(super) goes_back: bool,
     /// It is an ALTER TABLE.
@@ -42,7 +46,14 @@ thread_local! {
 /// Records an action that SQLite reports to the authorizer. ROLLBACK TO is no boundary: the transaction goes
 /// on.
 pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
+    super::repeatable::hear(action, first, second);
     let savepoint = match action {
+        ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE if database == Some(b"main") => {
+            return HEARD.with_borrow_mut(|heard| heard.writes_rows = true);
+        }
+        ffi::SQLITE_READ if first.is_some_and(super::repeatable::shows_header) => {
+            return HEARD.with_borrow_mut(|heard| heard.reads_header = true);
+        }
         ffi::SQLITE_TRANSACTION => None,
         ffi::SQLITE_SAVEPOINT if first != Some(b"ROLLBACK") => {
             Some(second.unwrap_or_default().to_ascii_lowercase().into())

@@ -4,7 +4,7 @@
 use std::ffi::{CStr, c_int, c_void};
 use std::panic::catch_unwind;
 use std::slice;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use libsqlite3_sys as ffi;
@@ -28,6 +28,9 @@ pub fn set_progress_hook(hook: fn()) {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) interrupted: AtomicBool,
+    /// Calls of the progress handler so far, and the number beyond which it stops statements.
+    pub(super) progress_calls: AtomicU64,
+    pub(super) progress_calls_max: AtomicU64,
     /// The connection while it is open. The mutex keeps it open while `sqlite3_interrupt` runs.
     db: Mutex<Handle>,
 }
@@ -40,7 +43,12 @@ unsafe impl Send for Handle {}
 
 impl Shared {
     pub(super) fn new(db: *mut ffi::sqlite3) -> Self {
-        Self { interrupted: AtomicBool::new(false), db: Mutex::new(Handle(db)) }
+        Self {
+            interrupted: AtomicBool::new(false),
+            progress_calls: AtomicU64::new(0),
+            progress_calls_max: AtomicU64::new(u64::MAX),
+            db: Mutex::new(Handle(db)),
+        }
     }
 
     /// Stops the statement that runs; without the lock, since this only sets flags.
@@ -51,6 +59,12 @@ impl Shared {
             // SAFETY: the handle is open, and `detach` waits for the mutex held here before it is closed.
             unsafe { ffi::sqlite3_interrupt(db.0) };
         }
+    }
+
+    /// Counts a call of the progress handler, and returns whether the statement must stop.
+    fn must_stop(&self) -> bool {
+        let calls = self.progress_calls.fetch_add(1, Ordering::Relaxed);
+        calls >= self.progress_calls_max.load(Ordering::Relaxed) || self.interrupted.load(Ordering::Relaxed)
     }
 
     /// Must be called before the connection is closed.
@@ -95,7 +109,7 @@ unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
     // SAFETY: `install`'s caller promised that the data outlives the connection, which runs a statement.
     let shared = unsafe { &*data.cast::<Shared>() };
     // A panic must not get into SQLite's frames; it ends the statement instead.
-    c_int::from(!outcome.unwrap_or(false) || shared.interrupted.load(Ordering::Relaxed))
+    c_int::from(!outcome.unwrap_or(false) || shared.must_stop())
 }
 
 /// Replaces `random()` and `randomblob()`: SQLite's generator has no mutex in single-thread mode, and the

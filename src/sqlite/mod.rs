@@ -13,6 +13,7 @@ pub mod lock;
 pub mod memory;
 mod nesting;
 mod recursion;
+mod repeatable;
 mod rules;
 mod stmt;
 mod stored_schema;
@@ -23,6 +24,7 @@ pub use codes::SqlError;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
 pub use heard::Boundary;
 pub use recursion::set_stack;
+pub use repeatable::HostFunctions;
 pub use stmt::{Prepared, Step, StmtId};
 pub use value::{Value, ValueRef};
 

@@ -65,6 +65,11 @@ pub(super) struct Statements {
 }
 
 impl Statements {
+    /// The number of statements that exist in SQLite.
+    pub(super) fn count(&self) -> usize {
+        self.slots.len() - self.free.len() + self.cache.len()
+    }
+
     fn insert(&mut self, statement: Statement) -> StmtId {
         if let Some(index) = self.free.pop()
             && let Some(slot) = self.slots.get_mut(index)
@@ -175,7 +180,7 @@ impl Conn {
         }
     }
 
-    fn raw(&self, id: StmtId) -> Option<*mut ffi::sqlite3_stmt> {
+    pub(super) fn raw(&self, id: StmtId) -> Option<*mut ffi::sqlite3_stmt> {
         self.statements.slots.get(id.0)?.as_ref().map(|statement| statement.raw.as_ptr())
     }
 
@@ -217,7 +222,7 @@ impl Conn {
         self.heard(id)?.boundary.as_ref()
     }
 
-    fn heard(&self, id: StmtId) -> Option<&Heard> {
+    pub(super) fn heard(&self, id: StmtId) -> Option<&Heard> {
         Some(&self.statements.slots.get(id.0)?.as_ref()?.heard)
     }
 

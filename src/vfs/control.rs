@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::VFS_NAME;
 use super::main_file::Code;
-use crate::base::lock;
+use super::read_set::ReadSet;
+use crate::base::{PageNo, lock};
 use crate::pages::{Database, Pin, Pinned, Version, View, WriteLockError, WriterId};
 
 const NONE: u64 = u64::MAX;
@@ -36,6 +37,13 @@ pub struct Control {
     /// Page 1 shows a wrong schema cookie when it is read next.
     spoils_schema: AtomicBool,
     refusal: Mutex<Option<WriteLockError>>,
+    /// The version that is pinned in place of the view's.
+    only_version: Mutex<Option<Arc<Version>>>,
+    /// Whether `read_set` is being filled: most statements need not take its mutex.
+    records_reads: AtomicBool,
+    read_set: Mutex<ReadSet>,
+    /// Whether SQLite fetches pages in place.
+    fetches: AtomicBool,
 }
 
 impl Control {
@@ -59,6 +67,10 @@ impl Control {
             deletes: AtomicBool::new(false),
             spoils_schema: AtomicBool::new(false),
             refusal: Mutex::new(None),
+            only_version: Mutex::new(None),
+            records_reads: AtomicBool::new(false),
+            read_set: Mutex::default(),
+            fetches: AtomicBool::new(false),
         })
     }
 
@@ -79,8 +91,51 @@ impl Control {
         self.committed_view.store(view == View::Committed, Ordering::Release);
     }
 
+    /// Until a call with `None`, transactions pin this version, whatever the view is.
+    pub fn pin_only(&self, version: Option<Arc<Version>>) {
+        *lock(&self.only_version) = version;
+    }
+
+    pub(super) fn only_version(&self) -> Option<Arc<Version>> {
+        lock(&self.only_version).clone()
+    }
+
     pub(super) fn view(&self) -> View {
         if self.committed_view.load(Ordering::Acquire) { View::Committed } else { View::Head }
+    }
+
+    /// The version that is pinned now.
+    #[must_use]
+    pub fn pinned_version(&self) -> Option<Arc<Version>> {
+        self.pinned.pin().version()
+    }
+
+    /// Records the pages that are read from now on.
+    pub fn begin_read_set(&self) {
+        *lock(&self.read_set) = ReadSet::default();
+        self.records_reads.store(true, Ordering::Release);
+    }
+
+    /// Takes the pages that were read since [`Self::begin_read_set`], if that was called.
+    pub fn end_read_set(&self) -> Option<ReadSet> {
+        self.records_reads.swap(false, Ordering::AcqRel).then(|| {
+            let mut pages = std::mem::take(&mut *lock(&self.read_set));
+            pages.compact();
+            if !self.fetches.load(Ordering::Acquire) {
+                pages.mark_incomplete();
+            }
+            pages
+        })
+    }
+
+    pub(super) fn note_page_read(&self, no: Option<PageNo>) {
+        if let Some(no) = no.filter(|_| self.records_reads.load(Ordering::Acquire)) {
+            lock(&self.read_set).insert(no);
+        }
+    }
+
+    pub(super) fn note_fetches(&self, fetches: bool) {
+        self.fetches.store(fetches, Ordering::Release);
     }
 
     /// Whether a transaction that has read nothing yet may move to the newest version when it begins to

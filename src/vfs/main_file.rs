@@ -79,8 +79,8 @@ pub(super) struct MainFile {
     lent: usize,
     /// Lent pages that no version holds.
     borrowed: Vec<Page>,
-    /// Whether a page was lent since the pin.
-    fetched: bool,
+    /// Whether a page was lent since the pin, or the transaction has brought its reads from another pin.
+    has_read: bool,
     /// Whether the pager's cache may hold anything but page 1.
     cached: bool,
     /// The highest change counter that the pager has seen or written.
@@ -102,7 +102,7 @@ impl MainFile {
             erased: 0,
             lent: 0,
             borrowed: Vec::new(),
-            fetched: false,
+            has_read: false,
             cached: false,
             counter_seen: 0,
             spoil: false,
@@ -121,7 +121,9 @@ impl MainFile {
             return Ok(());
         }
         if self.pin.is_none() {
-            let pin = self.control.database().pin(self.control.view());
+            let only = self.control.only_version();
+            self.has_read = only.is_some();
+            let pin = only.unwrap_or_else(|| self.control.database().pin(self.control.view()));
             self.control.note_pinned(&pin);
             self.pin = Some(pin);
             self.lock = Lock::Shared;
@@ -166,7 +168,7 @@ impl MainFile {
     /// Whether the connection holds nothing but page 1 of the pinned version. Its cache from earlier
     /// transactions counts too: the pager would not read those pages again.
     fn may_repin(&self) -> bool {
-        self.control.silent_repin() && self.lock == Lock::Shared && !self.fetched && !self.cached
+        self.control.silent_repin() && self.lock == Lock::Shared && !self.has_read && !self.cached
     }
 
     pub(super) fn unlock(&mut self, level: Lock) {
@@ -185,7 +187,7 @@ impl MainFile {
         if level == Lock::None {
             self.pin = None;
             self.kept.clear();
-            (self.lent, self.fetched) = (0, false);
+            (self.lent, self.has_read) = (0, false);
             self.borrowed.clear();
             self.control.note_unpinned();
         }
@@ -213,6 +215,7 @@ impl MainFile {
             let part_len = rest.len().min((version.page_size() as usize).saturating_sub(within));
             let (part, next) = rest.split_at_mut(part_len);
             complete &= fill(version, self.writes.as_ref(), no, within, part)?;
+            self.control.note_page_read(no);
             beyond_first |= no != Some(PageNo(1));
             at = at.saturating_add(part_len as u64);
             rest = next;
@@ -276,6 +279,7 @@ impl MainFile {
         }
         let size = self.page_size();
         let (no, within) = locate(offset, size);
+        self.control.note_page_read(no);
         let page = match self.pin.as_ref()?.lendable(no?)? {
             PageRef::Held(page) => page,
             PageRef::Read(page) => {
@@ -285,7 +289,7 @@ impl MainFile {
         };
         let bytes = page.as_slice().get(within..within.checked_add(len)?)?;
         self.lent += 1;
-        self.fetched = true;
+        self.has_read = true;
         Some(bytes)
     }
 
@@ -303,6 +307,7 @@ impl MainFile {
         let old = self.mmap_limit;
         if new >= 0 {
             self.mmap_limit = new;
+            self.control.note_fetches(new > 0);
         }
         old
     }

@@ -12,6 +12,7 @@ mod client_file;
 mod control;
 mod main_file;
 mod raw;
+mod read_set;
 mod register;
 mod temp;
 mod write_set;
@@ -21,5 +22,6 @@ mod tests;
 
 pub use client_file::{ClientFile, CommitError};
 pub use control::{Control, Staged, set_erasure_hook, set_yield_hook, while_staging, with_binding};
+pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
 pub use temp::unlinked_file;

@@ -45,6 +45,8 @@ struct Sim {
     commits: Commits,
     page_clients: Vec<PageClient>,
     connections: u64,
+    /// Transactions that were overtaken and went on.
+    refreshed: u64,
     /// The database's pages, while nothing can have changed them.
     image: Option<Vec<u8>>,
 }
@@ -59,6 +61,7 @@ impl Sim {
             commits: Commits::default(),
             page_clients: Vec::new(),
             connections: 0,
+            refreshed: 0,
             image: None,
         }
     }
@@ -92,6 +95,7 @@ impl Sim {
                 }
             };
             let clean = self.live(&mut node).map_err(|text| format!("life {life}: {text}"))?;
+            self.refreshed += node.core.stats().refreshed;
             for client in std::mem::take(&mut self.clients) {
                 client.leave(&mut self.history)?;
             }
@@ -307,11 +311,24 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn whatever_happens_clients_are_told_the_truth_and_the_node_starts_again() {
+    let mut refreshed = 0;
     for seed in seeds(SEEDS) {
-        if let Err(text) = Sim::new(seed).run() {
+        let mut sim = Sim::new(seed);
+        if let Err(text) = sim.run() {
             panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
         }
+        refreshed += sim.refreshed;
     }
+    println!("{refreshed} transactions refreshed");
+    assert!(refreshed > 0 || seeds(SEEDS) != (0..SEEDS));
+}
+
+#[test]
+fn a_refresh_without_a_check_of_the_reads_is_found_out() {
+    SeededBug::seed(Some(SeededBug::UncheckedReads));
+    let found = (0..SEEDS).find_map(|seed| Sim::new(seed).run().err());
+    SeededBug::seed(None);
+    assert!(found.as_ref().is_some_and(|text| text.contains("not serialisable")), "{found:?}");
 }
 
 #[test]

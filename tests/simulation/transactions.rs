@@ -48,7 +48,7 @@ impl Clients {
 
     fn run(&mut self, who: u64, sql: &str) -> String {
         let (schema, db, params) = (Schema::V0, 0, Params::default());
-        match sql.starts_with("SELECT") {
+        match sql.lines().any(|line| line.starts_with("SELECT")) {
             true => self.send(who, &Request::QuerySql { schema, db, sql: sql.as_bytes(), params }),
             false => self.send(who, &Request::ExecSql { schema, db, sql: sql.as_bytes(), params }),
         }
@@ -159,25 +159,47 @@ fn nothing_runs_behind_the_end_of_a_transaction_that_has_read_lost_rows() {
 }
 
 #[test]
-fn other_transactions_and_all_in_quorum_mode_see_committed_data_only() {
-    let mut clients = Clients::new(Reads::Lease);
-    clients.expect(1, &[(WRITE, WAITS)]);
-    clients.expect(2, &[(READ, "0"), ("BEGIN", "ok"), (READ, WAITS)]);
+fn in_quorum_mode_no_transaction_sees_uncommitted_data() {
     let mut clients = Clients::new(Reads::Quorum);
     clients.expect(1, &[(WRITE, WAITS)]);
     clients.expect(2, &[("BEGIN IMMEDIATE", WAITS)]);
 }
 
 #[test]
-fn transactions_that_have_always_only_read_do_not_wait_for_writers() {
-    let mut clients = Clients::new(Reads::Lease);
-    for who in 1..=4 {
-        clients.expect(who, &[("BEGIN", "ok"), (READ, "0"), ("COMMIT", "ok")]);
+fn a_transaction_that_only_reads_waits_neither_for_replication_nor_for_the_lock() {
+    let mut clients = Clients::with_refusal(Reads::Lease);
+    clients.expect(3, &[(WRITE, WAITS)]);
+    clients.expect(4, &[("BEGIN IMMEDIATE", "ok")]);
+    // The connection of client 1 was just refused, and a pool has passed it on.
+    for who in [1, 2] {
+        clients.expect(who, &[("BEGIN", "ok"), ("SELECT max(n) FROM t", "1"), (READ, "1"), ("COMMIT", "ok")]);
     }
-    clients.expect(1, &[(WRITE, WAITS)]);
-    clients.expect(2, &[("BEGIN", "ok"), (READ, "0"), ("COMMIT", "ok")]);
+    clients.expect(2, &[("-- Update candidates\nSELECT n FROM t", "1")]);
+}
+
+#[test]
+fn transactions_on_other_rows_share_a_round_of_replication() {
+    let mut clients = Clients::new(Reads::Lease);
+    clients.commit(1, "INSERT INTO t VALUES(0), (0), (0)");
+    for who in 1..=4 {
+        clients.expect(who, &[("BEGIN", "ok"), (&format!("{READ} WHERE rowid = {who}"), "0")]);
+    }
+    for who in 1..=4 {
+        clients.expect(who, &[(&format!("{WRITE} WHERE rowid = {who}"), "ok"), ("COMMIT", WAITS)]);
+    }
     clients.sync();
-    clients.expect(2, &[("BEGIN", "ok"), (READ, "1")]);
+    assert_eq!([1, 2, 3, 4].map(|who| clients.answer(who)), ["ok"; 4]);
+    clients.expect(1, &[("SELECT sum(n) FROM t", "4")]);
+}
+
+#[test]
+fn a_refreshed_transaction_that_changes_nothing_ends_when_its_new_version_is_committed() {
+    let mut clients = Clients::new(Reads::Lease);
+    clients.expect(1, &[("BEGIN", "ok"), ("SELECT count(*) FROM t", "1")]);
+    clients.expect(2, &[(WRITE, WAITS)]);
+    clients.expect(1, &[("DELETE FROM t WHERE n < 0", "ok"), (READ, "1"), ("COMMIT", WAITS)]);
+    clients.sync();
+    assert_eq!(clients.answer(1), "ok");
 }
 
 #[test]

@@ -1,181 +1,154 @@
 use super::*;
-use crate::codec::client::Param;
+use crate::codec::client::{OwnedParams, Param};
+use crate::engine::class::StatementClass;
 
 const QUERY: &str = "SELECT a FROM t WHERE id = ?";
 
-#[derive(Clone, Copy)]
-enum Does {
-    Read,
-    Write,
-    IsRefused,
-    GivesUpAndReads,
-    LapsesAndIsRefused,
-    Leaves,
-}
-
 fn statement(sql: &str, value: i64) -> Fingerprint {
-    Fingerprint::of_text(sql.as_bytes()).with_params(&OwnedParams::new(&[Param::Integer(value)]))
+    StatementClass::of_text(sql.as_bytes())
+        .fingerprint
+        .with_params(&OwnedParams::new(&[Param::Integer(value)]))
 }
 
-/// Runs a transaction, and returns what was expected of it.
-fn run(forecasts: &mut Forecasts, conn: u64, first: Fingerprint, does: Does) -> Forecast {
-    run_at(forecasts, conn, first, does, 0)
+/// Transactions one after another.
+#[derive(Default)]
+struct Load {
+    forecasts: Forecasts,
+    ms: u64,
+    /// The newest version.
+    head: u64,
+    /// Transactions arrive while their predecessor is being replicated.
+    overlaps: bool,
 }
 
-fn at(ms: u64) -> Time {
-    Time(0).after(Duration::from_millis(ms))
-}
-
-fn run_at(forecasts: &mut Forecasts, conn: u64, first: Fingerprint, does: Does, ms: u64) -> Forecast {
-    let (conn, now) = (ConnectionId(conn), at(ms));
-    let forecast = forecasts.handle_first_read(conn, first, now);
-    assert_eq!(forecasts.expects_write(conn, now), forecast == Forecast::Writes);
-    match does {
-        Does::Read => {}
-        Does::Write => forecasts.handle_write(conn),
-        Does::IsRefused => forecasts.handle_refused(conn, now),
-        Does::GivesUpAndReads => forecasts.handle_gave_up(conn),
-        Does::LapsesAndIsRefused => {
-            if forecast == Forecast::Writes {
-                forecasts.handle_lapsed(conn, now);
-            }
-            forecasts.handle_refused(conn, now);
-        }
-        Does::Leaves => forecasts.handle_gone(conn, now),
+impl Load {
+    fn now(&self) -> Time {
+        Time(0).after(Duration::from_millis(self.ms))
     }
-    forecasts.handle_end(conn, now);
-    forecast
-}
 
-#[test]
-fn literals_do_not_make_another_kind_but_names_do() {
-    let kind = |sql: &str| Fingerprint::of_text(sql.as_bytes()).kind;
-    let query = "SELECT a FROM t1 WHERE id = 17 AND b = 'x'";
-    assert_eq!(kind(query), kind("SELECT a FROM t1 WHERE id = 4 AND b = 'it''s 5'"));
-    assert_ne!(kind(query), kind("SELECT a FROM t2 WHERE id = 17 AND b = 'x'"));
+    /// Returns whether the transaction gets a reservation.
+    fn begin(&mut self, conn: u64, first: Fingerprint) -> bool {
+        let (conn, committed) = (ConnectionId(conn), self.head.saturating_sub(self.overlaps.into()));
+        self.forecasts.handle_first_read(conn, first, committed, self.now())
+            && self.forecasts.handle_turn(conn, self.now())
+    }
+
+    fn run(&mut self, conn: u64, first: Fingerprint, ending: Ending) -> bool {
+        let reserved = self.begin(conn, first);
+        self.forecasts.handle_end(ConnectionId(conn), ending, self.now());
+        reserved
+    }
+
+    /// A transaction that reads `rows`, and commits a change 10 ms later.
+    fn write(&mut self, conn: u64, first: Fingerprint, rows: u64) -> bool {
+        let reserved = self.begin(conn, first);
+        self.forecasts.handle_read(ConnectionId(conn), Observation { statement: first.exact(), rows });
+        (self.head, self.ms) = (self.head + 1, self.ms + 10);
+        self.forecasts.handle_end(ConnectionId(conn), Ending::Changed(self.head), self.now());
+        reserved
+    }
 }
 
 #[test]
 fn writers_that_were_never_refused_do_not_wait() {
-    let mut forecasts = Forecasts::default();
-    for value in 0..50 {
-        assert_eq!(run(&mut forecasts, 1, statement(QUERY, value), Does::Write), Forecast::Unknown);
+    let mut load = Load { overlaps: true, ..Load::default() };
+    assert!((0..50).all(|rows| !load.write(1, statement(QUERY, 0), rows)));
+}
+
+#[test]
+fn a_retry_is_recognised_by_its_statement_and_on_its_connection_by_the_shape() {
+    for (conn, first, expected) in [
+        (2, statement(QUERY, 7), true),
+        (1, statement(QUERY, 8), true),
+        (2, statement(QUERY, 8), false),
+        (1, statement("SELECT b FROM u", 7), false),
+    ] {
+        let mut load = Load::default();
+        load.run(1, statement(QUERY, 7), Ending::Refused);
+        assert_eq!(load.write(conn, first, 0), expected, "{conn}, {first:?}");
     }
 }
 
 #[test]
-fn a_retry_is_recognised_once_on_the_same_connection_or_by_its_statement() {
-    let mut forecasts = Forecasts::default();
-    run(&mut forecasts, 1, statement(QUERY, 7), Does::IsRefused);
-    assert_eq!(run(&mut forecasts, 2, statement(QUERY, 8), Does::Read), Forecast::Unknown);
-    assert_eq!(run(&mut forecasts, 2, statement(QUERY, 7), Does::Write), Forecast::Writes);
-    assert_eq!(run(&mut forecasts, 3, statement(QUERY, 7), Does::Read), Forecast::Unknown);
-    assert_eq!(run(&mut forecasts, 1, statement("SELECT b FROM u", 0), Does::Read), Forecast::Writes);
-    assert_eq!(run(&mut forecasts, 1, statement("SELECT b FROM u", 0), Does::Read), Forecast::Unknown);
+fn reservations_go_on_only_while_they_prevent_conflicts() {
+    for (overlaps, changes, expected) in [(true, true, 1000), (true, false, 2), (false, true, 2)] {
+        let (mut load, same) = (Load { overlaps, ..Load::default() }, statement(QUERY, 0));
+        load.run(1, same, Ending::Refused);
+        let reserved = (0..1000).filter(|at| load.write(at % 16, same, if changes { *at } else { 0 }));
+        assert_eq!(reserved.count(), expected, "overlaps: {overlaps}, changes: {changes}");
+    }
 }
 
 #[test]
-fn a_refused_kind_that_always_writes_is_expected_to_until_one_only_reads() {
-    let mut forecasts = Forecasts::default();
-    run(&mut forecasts, 1, statement(QUERY, 0), Does::IsRefused);
-    let found: Vec<_> =
-        (2..12).map(|conn| run(&mut forecasts, conn, statement(QUERY, 1), Does::Write)).collect();
-    assert_eq!(found[..7], [Forecast::Unknown; 7]);
-    assert_eq!(found[7..], [Forecast::Writes; 3]);
-    assert_eq!(run(&mut forecasts, 20, statement(QUERY, 1), Does::Read), Forecast::Writes);
-    assert_eq!(run(&mut forecasts, 20, statement(QUERY, 1), Does::Read), Forecast::Unknown);
+fn each_refusal_gives_its_retry_a_reservation() {
+    let (mut load, same) = (Load::default(), statement(QUERY, 0));
+    for conn in 0..5 {
+        load.begin(conn, same);
+    }
+    (0..5).for_each(|conn| load.forecasts.handle_end(ConnectionId(conn), Ending::Refused, Time(0)));
+    assert_eq!((10..30).filter(|conn| load.write(*conn, same, 0)).count(), 5);
 }
 
 #[test]
-fn readers_and_writers_with_the_same_statement_are_told_apart_by_their_connections() {
-    let (mut forecasts, same) = (Forecasts::default(), statement(QUERY, 0));
-    for _ in 0..OWN_READERS {
-        run(&mut forecasts, 2, same, Does::Read);
-    }
-    run(&mut forecasts, 1, same, Does::IsRefused);
-    assert_eq!(run(&mut forecasts, 2, same, Does::Read), Forecast::OnlyReads, "not taken for the retry");
-    run(&mut forecasts, 1, same, Does::Write);
-    run(&mut forecasts, 1, same, Does::Write);
-    for _ in 0..20 {
-        assert_eq!(run(&mut forecasts, 1, same, Does::Write), Forecast::Writes);
-    }
-    assert_eq!(run(&mut forecasts, 2, same, Does::Read), Forecast::OnlyReads);
+fn evidence_expires() {
+    let mut load = Load::default();
+    load.run(1, statement(QUERY, 7), Ending::Refused);
+    load.ms = 2000;
+    assert!(!load.write(1, statement(QUERY, 7), 0));
 }
 
 #[test]
-fn a_kind_that_never_wrote_is_no_retry() {
-    let (mut forecasts, list) = (Forecasts::default(), statement("SELECT * FROM u", 0));
-    for conn in 1..=4 {
-        assert_eq!(run(&mut forecasts, conn, list, Does::Read), Forecast::Unknown);
+fn a_transaction_that_changes_nothing_ends_the_reservations_also_of_those_that_wait() {
+    let (mut load, same) = (Load::default(), statement(QUERY, 0));
+    load.run(1, same, Ending::Refused);
+    assert!(load.forecasts.handle_first_read(ConnectionId(3), same, 0, load.now()));
+    assert!(load.run(2, same, Ending::Unchanged));
+    assert!(!load.forecasts.handle_turn(ConnectionId(3), load.now()));
+    load.ms = 1000;
+    assert!(!load.run(2, same, Ending::Unchanged));
+}
+
+#[test]
+fn wrong_reservations_become_rare_although_refusals_go_on() {
+    for lapses in [false, true] {
+        let (mut load, same, mut reserved) = (Load::default(), statement(QUERY, 0), Vec::new());
+        for ms in (0..30_000).step_by(250) {
+            load.ms = ms;
+            load.forecasts.handle_first_read(ConnectionId(1), same, 0, load.now());
+            load.forecasts.handle_end(ConnectionId(1), Ending::Refused, load.now());
+            if load.begin(2, same) {
+                reserved.push(ms);
+                match lapses {
+                    true => load.forecasts.handle_lapsed(ConnectionId(2), load.now()),
+                    false => load.forecasts.handle_gone(ConnectionId(2), load.now()),
+                }
+            }
+        }
+        assert_eq!(reserved, [0, 250, 1250, 5250, 21_250]);
     }
-    run(&mut forecasts, 1, statement(QUERY, 0), Does::IsRefused);
-    assert_eq!(run(&mut forecasts, 1, list, Does::Read), Forecast::OnlyReads);
+}
+
+#[test]
+fn a_wrong_reservation_costs_at_most_a_twentieth_of_the_time() {
+    for (ms, expected) in [(10_499, false), (10_500, true)] {
+        let (mut load, same) = (Load::default(), statement(QUERY, 0));
+        load.run(1, same, Ending::Refused);
+        assert!(load.begin(2, same));
+        load.ms = 500;
+        load.forecasts.handle_end(ConnectionId(2), Ending::Unchanged, load.now());
+        load.ms = ms;
+        load.run(1, same, Ending::Refused);
+        assert_eq!(load.begin(1, same), expected);
+    }
 }
 
 #[test]
 fn clients_cannot_fill_the_memory() {
-    let mut forecasts = Forecasts::default();
-    for number in 0..5000 {
-        let does = if number % 3 == 0 { Does::Read } else { Does::IsRefused };
-        run(&mut forecasts, number, statement(&format!("SELECT a FROM t{number}"), 0), does);
-        forecasts.handle_gone(ConnectionId(number), at(0));
+    let mut load = Load::default();
+    for number in 0..2000 {
+        load.run(number, statement(&format!("SELECT a FROM t{number}"), 0), Ending::Refused);
+        load.forecasts.handle_gone(ConnectionId(number), Time(0));
     }
-    assert!(forecasts.kinds.len() <= FORECAST_KINDS_MAX);
-    assert_eq!((forecasts.refused.len(), forecasts.connections.len()), (FORECAST_RETRIES_MAX, 0));
-}
-
-#[test]
-fn a_retry_that_does_not_come_soon_is_forgotten() {
-    let mut forecasts = Forecasts::default();
-    run(&mut forecasts, 1, statement(QUERY, 7), Does::IsRefused);
-    assert_eq!(run_at(&mut forecasts, 1, statement(QUERY, 7), Does::Read, 2000), Forecast::Unknown);
-}
-
-/// Five readers a second beside 100 writers, all on the same connections.
-#[test]
-fn occasional_readers_are_held_up_ever_more_rarely() {
-    for reader in [Does::Read, Does::Leaves] {
-        let mut forecasts = Forecasts::default();
-        run(&mut forecasts, 0, statement(QUERY, 0), Does::IsRefused);
-        let mut held_up = 0;
-        for step in 0..6000 {
-            let does = if step % 20 == 19 { reader } else { Does::Write };
-            let forecast = run_at(&mut forecasts, step % 3, statement(QUERY, 1), does, 10 * step);
-            held_up += usize::from(step % 20 == 19 && forecast == Forecast::Writes);
-        }
-        assert!((1..=10).contains(&held_up), "{held_up} of 300");
-    }
-}
-
-#[test]
-fn guesses_that_hold_somebody_up_for_long_become_rare_also_for_retries() {
-    for does in [Does::GivesUpAndReads, Does::LapsesAndIsRefused] {
-        let (mut forecasts, same) = (Forecasts::default(), statement(QUERY, 0));
-        let mut guesses = Vec::new();
-        for ms in (0..30_000).step_by(250) {
-            run_at(&mut forecasts, 1, same, Does::IsRefused, ms);
-            let conn = ConnectionId(1);
-            if forecasts.handle_first_read(conn, same, at(ms)) == Forecast::Writes {
-                run_at(&mut forecasts, 1, same, does, ms);
-                guesses.push(ms);
-            }
-        }
-        assert_eq!(guesses, [0, 250, 1250, 5250, 21_250]);
-    }
-}
-
-#[test]
-fn a_reader_that_has_waited_for_long_spares_those_after_it_for_longer() {
-    let (mut forecasts, first) = (Forecasts::default(), statement(QUERY, 1));
-    run(&mut forecasts, 0, statement(QUERY, 0), Does::IsRefused);
-    let after_writers = |forecasts: &mut Forecasts, ms| {
-        for conn in 1..=8 {
-            run_at(forecasts, conn, first, Does::Write, ms);
-        }
-        forecasts.handle_first_read(ConnectionId(100 + ms), first, at(ms))
-    };
-    assert_eq!(after_writers(&mut forecasts, 0), Forecast::Writes);
-    forecasts.handle_gone(ConnectionId(100), at(500));
-    assert_eq!(after_writers(&mut forecasts, 10_499), Forecast::Unknown);
-    assert_eq!(after_writers(&mut forecasts, 10_500), Forecast::Writes);
+    let Forecasts { contended, open, refused } = load.forecasts;
+    assert_eq!((contended.len(), open.len(), refused.len()), (CONTENDED_STATEMENTS_MAX, 0, 0));
 }

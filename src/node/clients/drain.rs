@@ -1,7 +1,8 @@
 //! Drain: before a planned transfer of leadership, programs that run SQLite themselves finish their transactions.
 //!
 //! Such a transaction is lost if another program writes first on the next leader, and cannot be run again by its
-//! library. So new ones wait from the request for a transfer until its end, and then begin on whichever node leads.
+//! library. So new writers wait from the request for a transfer until its end, and then begin on whichever node leads.
+//! New readers wait only during the transfer itself, since an awaited transaction may need them, and are not waited for.
 //! Clients that send SQL are not held up. A leader's own removal or demotion counts as a planned transfer. One that hands
 //! over because of its disk does not wait: there the transactions may never finish.
 
@@ -10,8 +11,9 @@ use std::time::Duration;
 use super::{Client, Queued, SqlState};
 use crate::base::{NodeId, Role, Time};
 use crate::codec::client::failure;
-use crate::codec::client::pages::PagesRequest;
+use crate::codec::client::pages::{Access, PagesRequest};
 use crate::consensus::Change;
+use crate::consensus::membership::transfer_target;
 use crate::engine::ConnectionId;
 use crate::node::core::Core;
 use crate::pages::WriterId;
@@ -55,22 +57,34 @@ impl Drain {
         }
     }
 
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self, Self::Waiting { .. })
+    }
+
     /// Whether the request has to wait: it begins a program's transaction.
     pub(super) fn holds(&self, sql: &Sql) -> bool {
-        !matches!(self, Self::None)
-            && matches!(sql, Sql::Pages(begin @ PagesRequest::Begin { .. }) if !begin.continues_transaction())
+        let Sql::Pages(PagesRequest::Begin { access, .. }) = sql else { return false };
+        match (self, access) {
+            (Self::None, _) | (_, Access::Upgrade) | (Self::Waiting { .. }, Access::Read) => false,
+            (Self::Waiting { .. } | Self::Transferring { .. }, _) => true,
+        }
     }
 }
 
 impl Core {
     /// Whether a transfer has to wait for transactions. Then its request is handled again after them.
     pub(in crate::node) fn defers_transfer(&mut self, request: PlannedTransfer, now: Time) -> bool {
-        let has_successor = self.consensus.configuration().voters().count() > 1;
+        let wanted = if let PlannedTransfer::Client(_, id) = request { id } else { NodeId(0) };
+        if transfer_target(self.consensus.configuration(), self.config.consensus.id, wanted, |_| ()).is_err()
+        {
+            // The request is refused at once.
+            return false;
+        }
         match &mut self.drain {
             Drain::Waiting { requests, .. } => requests.push(request),
             Drain::Transferring { .. } => return false,
             Drain::None => {
-                if !self.is_ready() || !has_successor {
+                if !self.is_ready() {
                     return false;
                 }
                 let until = now.after(DRAIN_MAX);
@@ -156,7 +170,10 @@ impl Core {
     /// Until when open transactions are waited for, if nothing more is heard of them. `None` if that is over.
     fn programs_busy_until(&self, limit: Time, now: Time) -> Option<Time> {
         let busy_until = |(conn, client): (&ConnectionId, &Client)| {
-            let last = client.program.last_request().filter(|_| client.queued.is_none())?;
+            let last = client
+                .program
+                .last_request()
+                .filter(|last| !last.is_late_reader && client.queued.is_none())?;
             let db = client.database?;
             if !matches!(client.sql, SqlState::Idle) {
                 return Some(limit);

@@ -6,18 +6,25 @@
 //! Without one, the core requests a read index when the statement starts, if it looks like a read, or else when it
 //! turns out to have changed nothing. The statement runs meanwhile; only its reply waits.
 //!
-//! These need no confirmation:
-//! - statements of a transaction with the write lock, until it ends;
-//! - statements of a transaction whose version was confirmed for an earlier one, and its end;
-//! - PREPARE and BEGIN, since they return no data.
+//! These are all responses that depend on data, whether they report success or failure:
+//!
+//! | Response to | Confirmed |
+//! |---|---|
+//! | a statement, or PREPARE | unless it pins no version, its transaction has the write lock and goes on, or its version was confirmed for an earlier statement |
+//! | the beginning or end of a program's transaction, a commit's outcome, a load | unless the program shows no row before its commit |
+//! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
+//! | OPEN by a client that may not create the database | before it is refused |
 
-use super::SqlState;
+use super::{Queued, SqlState};
 use crate::base::Time;
+use crate::codec::client::failure;
+use crate::codec::client::pages::{Access, PagesRequest};
 use crate::consensus::{ReadIndexId, SeededBug};
 use crate::engine::jobs::{Outcome, Stage};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::core::Core;
 use crate::pages::WriterId;
+use crate::session::{SessionEvent, Sql};
 
 /// The confirmation of a client's reads.
 #[derive(Debug, Default)]
@@ -25,6 +32,8 @@ pub(in crate::node) struct Confirmation {
     reply: Wait,
     /// The version that the client's transaction has pinned was confirmed for an earlier reply.
     pinned: bool,
+    /// This node has named itself as the leader to the client.
+    has_named_itself: bool,
 }
 
 /// What the current reply needs besides the commit of its version.
@@ -40,10 +49,17 @@ enum Wait {
     Requested(ReadIndexId),
     /// This read index; the reply waits for nothing else.
     BlocksReply(ReadIndexId),
+    /// This read index; the request is queued until then.
+    BlocksRequest(ReadIndexId),
     Confirmed,
 }
 
 impl Confirmation {
+    /// The client's SQLite connection is closed.
+    pub(super) fn handle_closed(&mut self) {
+        *self = Self { has_named_itself: self.has_named_itself, ..Self::default() };
+    }
+
     /// The request has got its reply, or a failure in place of it.
     pub(super) fn handle_replied(&mut self) {
         self.pinned &= matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed);
@@ -72,37 +88,72 @@ impl Core {
         }
     }
 
-    /// A statement of the client starts. `bounds`: it begins or ends a transaction, and returns no rows.
-    pub(in crate::node) fn begin_read_wait(
+    /// A request starts on the client's connection. Its statement `writes`, or `bounds` a transaction.
+    pub(super) fn begin_confirmation(
         &mut self,
         conn: ConnectionId,
         db: DatabaseId,
-        writes: bool,
-        bounds: bool,
+        sql: &Sql,
+        (writes, bounds): (bool, bool),
         now: Time,
     ) {
-        if writes
-            || bounds
-            || self.confirmation(conn).is_some_and(|it| it.pinned)
-            || self.holds_lock(conn, db)
-        {
-            self.set_wait(conn, Wait::Undecided);
-        } else {
-            self.begin_read(conn, true, now);
-        }
-    }
-
-    /// A request starts that only reads. `shown`: the client shows what it gets, so that must be the newest
-    /// version of the cluster.
-    pub(in crate::node) fn begin_read(&mut self, conn: ConnectionId, shown: bool, now: Time) {
-        let wait = match shown {
-            false => Wait::Nothing,
-            true if self.consensus.has_lease(now) && !self.consensus.has_bug(SeededBug::EarlyLeaseCheck) => {
-                Wait::Lease
-            }
-            true => self.confirm(conn, now),
+        let is_covered = self.confirmation(conn).is_some_and(|it| it.pinned) || self.holds_lock(conn, db);
+        let wait = match sql {
+            Sql::Finalize { .. }
+            | Sql::Pages(
+                PagesRequest::Read { .. }
+                | PagesRequest::Commit { .. }
+                | PagesRequest::Begin { access: Access::Write { shows_no_row: true }, .. },
+            ) => Wait::Nothing,
+            Sql::Pages(
+                PagesRequest::Begin { .. }
+                | PagesRequest::End
+                | PagesRequest::Outcome { .. }
+                | PagesRequest::Load(_),
+            ) => self.begin_read(conn, now),
+            Sql::Exec { .. } | Sql::ExecSql { .. } if bounds => Wait::Undecided,
+            // Also a PREPARE: it reports whether tables exist.
+            _ if writes || is_covered => Wait::Undecided,
+            _ => self.begin_read(conn, now),
         };
         self.set_wait(conn, wait);
+    }
+
+    fn begin_read(&mut self, conn: ConnectionId, now: Time) -> Wait {
+        let checks_later =
+            self.consensus.has_lease(now) && !self.consensus.has_bug(SeededBug::EarlyLeaseCheck);
+        if checks_later { Wait::Lease } else { self.confirm(conn, now) }
+    }
+
+    /// The client is told whether this node leads.
+    pub(in crate::node) fn note_leader_named(&mut self, conn: ConnectionId) {
+        let leads = self.is_leading();
+        self.confirmation(conn).into_iter().for_each(|it| it.has_named_itself = leads);
+    }
+
+    /// Whether a request that is answered without SQLite may be answered now. If not it is queued, or has failed.
+    pub(in crate::node) fn is_confirmed(&mut self, conn: ConnectionId, request: Queued, now: Time) -> bool {
+        let Some(&mut Confirmation { reply, has_named_itself, .. }) = self.confirmation(conn) else {
+            return false;
+        };
+        if !self.is_leading() {
+            // A backup asks for the leader first, and leadership may have ended since.
+            let wants_leader =
+                has_named_itself && matches!(request, Queued::Node(SessionEvent::DumpParts { .. }));
+            if wants_leader {
+                self.fail(conn, &failure::NOT_LEADER, now);
+            }
+            return !wants_leader;
+        }
+        // A new leader may still be applying what was acknowledged.
+        if self.is_ready() {
+            match if reply == Wait::Confirmed { reply } else { self.confirm(conn, now) } {
+                Wait::Requested(ticket) => self.set_wait(conn, Wait::BlocksRequest(ticket)),
+                _ => return true,
+            }
+        }
+        self.queue_request(conn, request);
+        false
     }
 
     fn confirm(&mut self, conn: ConnectionId, now: Time) -> Wait {
@@ -157,7 +208,12 @@ impl Core {
                 true
             }
             Wait::BlocksReply(_) => true,
-            Wait::Nothing | Wait::Undecided | Wait::Lease | Wait::Requested(_) | Wait::Confirmed => false,
+            Wait::Nothing
+            | Wait::Undecided
+            | Wait::Lease
+            | Wait::Requested(_)
+            | Wait::BlocksRequest(_)
+            | Wait::Confirmed => false,
         }
     }
 
@@ -170,6 +226,10 @@ impl Core {
                 Some(Wait::BlocksReply(wanted)) if wanted == ticket => {
                     self.set_wait(conn, Wait::Confirmed);
                     self.send_held(conn, now);
+                }
+                Some(Wait::BlocksRequest(wanted)) if wanted == ticket => {
+                    self.set_wait(conn, Wait::Confirmed);
+                    self.run_queued_request(conn, now);
                 }
                 // The request has ended without it.
                 _ => {}

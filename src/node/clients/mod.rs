@@ -25,8 +25,8 @@ use super::core::Core;
 use super::effect::Effect;
 use crate::base::{Event, Time};
 use crate::codec::client::{Failure, RowDetail, failure};
+use crate::engine::class::StatementClass;
 use crate::engine::databases::DatabaseState;
-use crate::engine::forecast::Fingerprint;
 use crate::engine::jobs::SqlRequest;
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::pages::WriterId;
@@ -43,8 +43,10 @@ pub(super) struct Client {
     pub(super) sql: SqlState,
     /// The database of the SQLite connection.
     pub(super) database: Option<DatabaseId>,
-    pub(super) prepared: BTreeMap<u32, StatementInfo>,
-    pub(super) preparing: Option<(u32, StatementInfo)>,
+    pub(super) prepared: BTreeMap<u32, StatementClass>,
+    pub(super) preparing: Option<(u32, StatementClass)>,
+    /// The statement of the current request, if it runs one.
+    running: Option<StatementClass>,
     /// The client must begin or end a transaction before its statements run again.
     pub(super) lost_transaction: bool,
     transaction: Transaction,
@@ -63,17 +65,6 @@ pub(super) struct Client {
     pub(super) follower_reads: bool,
     /// What the client's OPEN requested for its rows.
     pub(super) detail: RowDetail,
-}
-
-/// Properties of a prepared statement.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct StatementInfo {
-    /// The statement probably writes.
-    pub(super) writes: bool,
-    /// The statement begins or ends a transaction.
-    pub(super) bounds: bool,
-    /// Known for prepared statements only.
-    text: Fingerprint,
 }
 
 /// The client's SQLite connection, and the state of its current request.
@@ -229,7 +220,8 @@ impl Core {
         let state = std::mem::replace(&mut client.sql, SqlState::Closing);
         client.queued = None;
         client.lost_transaction = false;
-        (client.transaction, client.confirmation) = Default::default();
+        client.transaction = Transaction::default();
+        client.confirmation.handle_closed();
         client.stopping = false;
         client.prepared.clear();
         let Some(db) = client.database else { return };
@@ -417,13 +409,15 @@ impl Core {
 
     /// The node serves clients now: waiting requests go on.
     pub(super) fn run_queued_requests(&mut self, now: Time) {
-        for conn in self.all_clients() {
-            match self.clients.get_mut(&conn).and_then(|client| client.queued.take()) {
-                Some(Queued::Open(name)) => self.open(conn, name, now),
-                Some(Queued::Sql(sql)) => self.run_sql(conn, sql, now),
-                Some(Queued::Node(event)) => self.handle_node_request(conn, event, now),
-                None => {}
-            }
+        self.all_clients().into_iter().for_each(|conn| self.run_queued_request(conn, now));
+    }
+
+    fn run_queued_request(&mut self, conn: ConnectionId, now: Time) {
+        match self.clients.get_mut(&conn).and_then(|client| client.queued.take()) {
+            Some(Queued::Open(name)) => self.open(conn, name, now),
+            Some(Queued::Sql(sql)) => self.run_sql(conn, sql, now),
+            Some(Queued::Node(event)) => self.handle_node_request(conn, event, now),
+            None => {}
         }
     }
 

@@ -31,7 +31,10 @@ impl Core {
             return;
         }
         if client.is_read_only() && self.databases.find(&name).is_none() {
-            return self.fail(conn, &failure::not_created(), now);
+            if self.is_confirmed(conn, Queued::Open(name), now) {
+                self.fail(conn, &failure::not_created(), now);
+            }
+            return;
         }
         let db = self.databases.open(&name);
         let Some(client) = self.clients.get_mut(&conn) else { return };

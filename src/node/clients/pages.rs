@@ -3,16 +3,20 @@
 
 use std::time::Duration;
 
-use super::{SqlState, StatementInfo};
+use super::SqlState;
 use crate::base::{Index, Prng, Time};
 use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PagesRequest};
 use crate::codec::client::{Failure, failure};
 use crate::engine::ConnectionId;
+use crate::engine::class::StatementClass;
 use crate::engine::jobs::SqlRequest;
 use crate::engine::proposer::Proposal;
 use crate::engine::scheduler::WriteQueue;
 use crate::node::core::Core;
 use crate::session::{Reply, Sql};
+
+/// Copying more bytes of pages takes long.
+const SHORT_COPY_BYTES_MAX: usize = 256 << 10;
 
 /// What this node lets clients do with pages. A client that may write them can write anything into a database,
 /// beyond the checks of SQL.
@@ -54,6 +58,8 @@ pub(super) struct LastRequest {
     pub(super) at: Time,
     /// The client has promised to release the version of this transaction.
     pub(super) releases: bool,
+    /// The transaction only reads, and began while a transfer of leadership was waiting for others.
+    pub(super) is_late_reader: bool,
 }
 
 impl Program {
@@ -61,7 +67,12 @@ impl Program {
         self.last
     }
 
-    fn handle_request(&mut self, request: &PagesRequest, asks_of_other_log: bool, now: Time) {
+    fn handle_request(
+        &mut self,
+        request: &PagesRequest,
+        (asks_of_other_log, is_draining): (bool, bool),
+        now: Time,
+    ) {
         let releases = match request {
             PagesRequest::Begin { releases, .. } => *releases,
             PagesRequest::Load(_) => false,
@@ -77,7 +88,15 @@ impl Program {
             PagesRequest::Read { .. } | PagesRequest::Commit { .. } => self.autocommits,
             PagesRequest::End | PagesRequest::Outcome { .. } | PagesRequest::Load(_) => false,
         };
-        *self = Self { last: Some(LastRequest { at: now, releases }), asks_of_other_log, autocommits };
+        let is_late_reader = match request {
+            PagesRequest::Begin { access, .. } => is_draining && *access == Access::Read,
+            _ => self.last.is_some_and(|last| last.is_late_reader),
+        };
+        *self = Self {
+            last: Some(LastRequest { at: now, releases, is_late_reader }),
+            asks_of_other_log,
+            autocommits,
+        };
     }
 }
 
@@ -91,10 +110,23 @@ fn writes(request: &PagesRequest) -> bool {
     }
 }
 
-/// Properties of the request for the queue of writers. A commit has the write lock, or fails.
-pub(in crate::node) fn properties(request: &PagesRequest) -> StatementInfo {
+/// The class of the request. A commit has the write lock, or fails.
+pub(in crate::node) fn class(request: &PagesRequest) -> StatementClass {
     let writes = matches!(request, PagesRequest::Begin { .. } | PagesRequest::Load(_)) && writes(request);
-    StatementInfo { writes, bounds: true, ..StatementInfo::default() }
+    let copied = match request {
+        PagesRequest::Commit { images, .. } => images.len(),
+        PagesRequest::Load(load) => load.file.as_ref().map_or(0, Vec::len),
+        PagesRequest::Begin { .. }
+        | PagesRequest::Read { .. }
+        | PagesRequest::End
+        | PagesRequest::Outcome { .. } => 0,
+    };
+    StatementClass {
+        writes,
+        bounds: true,
+        is_long: copied > SHORT_COPY_BYTES_MAX,
+        ..StatementClass::default()
+    }
 }
 
 /// How long the client waits for the write lock, if it says so. SQLite does not repeat a refused upgrade, so one that
@@ -184,20 +216,12 @@ impl Core {
         entry > self.applied_index().0 || leader.is_some_and(differs)
     }
 
-    /// A request for pages starts: the version that it begins with must be the newest one of the cluster. A
-    /// client that shows no row before its commit is told so at the end, if it changes nothing. Only the true
-    /// leader knows that a commit is lost.
+    /// A request for pages starts.
     pub(in crate::node) fn begin_pages(&mut self, conn: ConnectionId, request: &PagesRequest, now: Time) {
-        let hidden = Access::Write { shows_no_row: true };
-        let shown = match request {
-            PagesRequest::Begin { access, .. } => *access != hidden,
-            PagesRequest::End | PagesRequest::Outcome { .. } | PagesRequest::Load(_) => true,
-            PagesRequest::Read { .. } | PagesRequest::Commit { .. } => false,
-        };
-        self.begin_read(conn, shown, now);
+        let is_draining = self.drain.is_waiting();
         let asks_of_other_log = matches!(request, PagesRequest::Outcome { entry, leader, .. } if self.is_of_other_log(*entry, *leader));
         if let Some(client) = self.clients.get_mut(&conn) {
-            client.program.handle_request(request, asks_of_other_log, now);
+            client.program.handle_request(request, (asks_of_other_log, is_draining), now);
             client.lost_transaction &= request.continues_transaction();
         }
     }

@@ -1,12 +1,10 @@
 //! Statements of clients: write lock, SQL thread, commit of the version that the reply depends on.
 
-use super::{Client, Queued, SqlState, StatementInfo, lost_request, pages};
+use super::{Client, Queued, SqlState, lost_request, pages};
 use crate::base::{Time, limits};
 use crate::codec::client::{Failure, failure};
-use crate::engine::forecast::Fingerprint;
-use crate::engine::jobs::{
-    LostTransaction, Outcome, Progress, SqlRequest, Stage, text_bounds_transaction, text_looks_like_write,
-};
+use crate::engine::class::StatementClass;
+use crate::engine::jobs::{LostTransaction, Outcome, Progress, SqlRequest, Stage};
 use crate::engine::{ConnectionId, DatabaseId, Hold, QueueEffect};
 use crate::node::core::Core;
 use crate::node::effect::Effect;
@@ -20,7 +18,29 @@ fn idled_too_long() -> Failure {
     )
 }
 
+impl Client {
+    /// The class of the statement that a request runs, if any. A prepared text is classified once.
+    fn classify(&mut self, sql: &Sql) -> Option<StatementClass> {
+        match sql {
+            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => return self.prepared.get(stmt).copied(),
+            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
+                return Some(StatementClass::of_text(sql));
+            }
+            Sql::Pages(request) => return Some(pages::class(request)),
+            Sql::Prepare { stmt, sql, .. } => self.preparing = Some((*stmt, StatementClass::of_text(sql))),
+            Sql::Finalize { stmt } => drop(self.prepared.remove(stmt)),
+        }
+        None
+    }
+}
+
 impl Core {
+    /// The class of the statement that the client's request runs, if it runs one.
+    #[must_use]
+    pub fn running_statement(&self, conn: ConnectionId) -> Option<StatementClass> {
+        self.clients.get(&conn)?.running
+    }
+
     /// A request on the client's connection ended or paused.
     pub fn handle_sql_ran(&mut self, conn: ConnectionId, progress: Progress, now: Time) {
         let Some(db) = self.clients.get(&conn).and_then(|client| client.database) else { return };
@@ -121,7 +141,7 @@ impl Core {
         client.changed_from = outcome.changed_from;
         let prepared = client.preparing.take().zip(outcome.prepared_writes);
         client.preparing =
-            prepared.map(|((stmt, prepared), writes)| (stmt, StatementInfo { writes, ..prepared }));
+            prepared.map(|((stmt, prepared), writes)| (stmt, StatementClass { writes, ..prepared }));
         match outcome.reply {
             Some(reply) => {
                 client.sql = SqlState::HoldsReply(reply);
@@ -182,7 +202,7 @@ impl Core {
 
     pub(in crate::node) fn clean_up(&mut self, conn: ConnectionId, request: SqlRequest) {
         let Some(client) = self.clients.get_mut(&conn) else { return };
-        client.sql = SqlState::CleaningUp;
+        (client.sql, client.running) = (SqlState::CleaningUp, None);
         self.effects.push_back(Effect::RunSql { conn, request });
     }
 
@@ -238,45 +258,26 @@ impl Core {
         let Some(db) = client.database.filter(|_| matches!(client.sql, SqlState::Idle)) else {
             return self.fail(conn, &failure::NO_DATABASE, now);
         };
-        let StatementInfo { writes, bounds, .. } = match &sql {
-            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => {
-                client.prepared.get(stmt).copied().unwrap_or_default()
-            }
-            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
-                let (writes, bounds) = (text_looks_like_write(sql), text_bounds_transaction(sql));
-                StatementInfo { writes, bounds, ..StatementInfo::default() }
-            }
-            Sql::Prepare { .. } => StatementInfo::default(),
-            Sql::Finalize { stmt } => {
-                client.prepared.remove(stmt);
-                StatementInfo::default()
-            }
-            Sql::Pages(request) => pages::properties(request),
-        };
+        client.running = client.classify(&sql);
+        let StatementClass { writes, bounds, .. } = client.running.unwrap_or_default();
         // SQLite refuses the writes of a read-only client, without the write lock.
         let writes = writes && !client.is_read_only();
         if writes && !leads {
             return self.fail(conn, &failure::NOT_LEADER, now);
-        }
-        if let Sql::Prepare { stmt, sql, .. } = &sql {
-            let (bounds, text) = (text_bounds_transaction(sql), Fingerprint::of_text(sql));
-            client.preparing = Some((*stmt, StatementInfo { writes: false, bounds, text }));
         }
         if let Some(number) = client.session.early_interrupt() {
             self.early_interrupts.push_back((now.after(limits::EARLY_INTERRUPT_GRACE), conn, number));
         }
         self.counters.statements += 1;
         self.readers.handle_statement(now);
-        match &sql {
-            Sql::Prepare { .. } | Sql::Finalize { .. } => {}
-            Sql::Pages(request) => self.begin_pages(conn, request, now),
-            Sql::Exec { .. } | Sql::ExecSql { .. } => self.begin_read_wait(conn, db, writes, bounds, now),
-            Sql::Query { .. } | Sql::QuerySql { .. } => self.begin_read_wait(conn, db, writes, false, now),
+        if let Sql::Pages(request) = &sql {
+            self.begin_pages(conn, request, now);
         }
+        self.begin_confirmation(conn, db, &sql, (writes, bounds), now);
         let Some(client) = self.clients.get_mut(&conn) else { return };
         // A statement that will probably be refused does not wait for the write lock.
         if !writes || client.lost_transaction {
-            return self.run_read(conn, db, sql, bounds, now);
+            return self.run_read(conn, db, sql, now);
         }
         let Some(state) = self.databases.get_mut(db) else { return };
         let request = SqlRequest::Client(sql);
@@ -298,8 +299,9 @@ impl Core {
     pub(in crate::node) fn run_queues(&mut self, now: Time) {
         while let Some((db, effect)) = self.databases.poll_effect() {
             match effect {
-                QueueEffect::Grant(conn) => self.start_granted(conn, db, now),
-                QueueEffect::NotReserved(conn) => self.start_unreserved(conn, db, now),
+                QueueEffect::Grant(conn) | QueueEffect::NotReserved(conn) => {
+                    self.start_granted(conn, db, now)
+                }
                 QueueEffect::Lapsed(conn) => self.note_lapsed(conn, db, now),
                 QueueEffect::Reserved(conn) => self.start_reserved(conn, db, now),
                 QueueEffect::Busy(conn) => self.fail_waiting(conn, failure::LOCKED, now),

@@ -4,18 +4,19 @@
 //! | Transaction | Reads | Its replies wait for the version |
 //! |---|---|---|
 //! | has the write lock | the newest version | only the one that ends it; the others are *provisional* |
-//! | expected to write | the newest, with the write lock reserved | yes |
-//! | expected only to read | the committed one | no need |
-//! | other | the newest, so that it is less often stale when it writes | yes |
+//! | has a reservation, after a conflict | the newest version | yes |
+//! | other | the committed one | no need |
 //!
 //! So writers follow each other without a round of replication between them. With [`Reads::Quorum`] no reply is
-//! provisional. Expectations come from `engine::forecast`.
+//! provisional. `engine::forecast` decides on reservations; `runtime::sql` moves other transactions to the newest version
+//! when they write.
 
 use super::{Client, SqlState};
 use crate::base::Time;
 use crate::codec::client::failure;
 use crate::consensus::{Reads, SeededBug};
-use crate::engine::forecast::{Fingerprint, Forecast};
+use crate::engine::class::Fingerprint;
+use crate::engine::forecast::Ending;
 use crate::engine::jobs::{Outcome, SqlRequest, Stage};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::core::Core;
@@ -36,62 +37,55 @@ impl Client {
         if self.transaction.stage != Stage::Begun || self.is_read_only() {
             return None;
         }
+        let class = self.running.filter(|class| !class.bounds)?;
         match sql {
-            Sql::Exec { stmt, params } | Sql::Query { stmt, params } => {
-                self.prepared.get(stmt).map(|info| info.text.with_params(params))
-            }
-            Sql::ExecSql { sql, params } | Sql::QuerySql { sql, params } => {
-                Some(Fingerprint::of_text(sql).with_params(params))
-            }
+            Sql::Exec { params, .. }
+            | Sql::Query { params, .. }
+            | Sql::ExecSql { params, .. }
+            | Sql::QuerySql { params, .. } => Some(class.fingerprint.with_params(params)),
             Sql::Prepare { .. } | Sql::Finalize { .. } | Sql::Pages(_) => None,
         }
     }
 }
 
 impl Core {
-    /// Runs a statement that does not look like a write. The first read of a transaction may wait for the write lock
-    /// before. `bounds`: the statement begins or ends a transaction.
-    pub(super) fn run_read(&mut self, conn: ConnectionId, db: DatabaseId, sql: Sql, bounds: bool, now: Time) {
+    /// Runs a statement that does not look like a write. The first read of a transaction may wait for a reservation
+    /// before.
+    pub(super) fn run_read(&mut self, conn: ConnectionId, db: DatabaseId, sql: Sql, now: Time) {
         let leads = self.is_leading();
         let (Some(client), Some(state)) = (self.clients.get_mut(&conn), self.databases.get_mut(db)) else {
             return;
         };
-        let first = client.first_read(&sql).filter(|_| leads && !bounds);
-        let forecast =
-            first.map_or(Forecast::Unknown, |first| state.forecasts.handle_first_read(conn, first, now));
-        if forecast == Forecast::Writes && state.queue.may_reserve(conn) {
+        if let Some(first) = client.first_read(&sql).filter(|_| leads && state.queue.may_reserve(conn))
+            && state.forecasts.handle_first_read(conn, first, state.database.committed_seq(), now)
+        {
             client.sql = SqlState::AwaitsLock { request: Some(SqlRequest::Client(sql)), since: now };
             return state.queue.handle_reservation_request(conn, now);
         }
-        let request = match forecast {
-            Forecast::OnlyReads => SqlRequest::OnCommitted(sql),
-            Forecast::Unknown | Forecast::Writes => SqlRequest::Client(sql),
-        };
+        // The statement for which the reservation was made may have read nothing.
+        let is_reserved = state.queue.is_reserved_by(conn);
+        let request = if is_reserved { SqlRequest::Reserved(sql) } else { SqlRequest::Client(sql) };
         state.queue.handle_activity(conn);
         client.sql = SqlState::Running;
         self.effects.push_back(Effect::RunSql { conn, request });
     }
 
-    /// The write lock is reserved for the client, unless another transaction has shown meanwhile that the forecast
-    /// was wrong.
+    /// The write lock is reserved for the client, unless the evidence for that has gone meanwhile.
     pub(super) fn start_reserved(&mut self, conn: ConnectionId, db: DatabaseId, now: Time) {
         let Some(state) = self.databases.get_mut(db) else { return };
-        let waits = self.clients.get(&conn).is_some_and(|it| matches!(it.sql, SqlState::AwaitsLock { .. }));
-        if waits && state.forecasts.expects_write(conn, now) {
+        if let Some(SqlState::AwaitsLock { request, .. }) = self.clients.get_mut(&conn).map(|it| &mut it.sql)
+            && state.forecasts.handle_turn(conn, now)
+        {
+            *request = request.take().map(|request| match request {
+                SqlRequest::Client(sql) => SqlRequest::Reserved(sql),
+                other => other,
+            });
             state.queue.run_reservation(conn, now);
             self.counters.reservations += 1;
         } else {
             state.queue.end_reservation(conn);
         }
         state.sync_grant();
-        self.start_granted(conn, db, now);
-    }
-
-    /// The client has waited for a reservation in vain.
-    pub(super) fn start_unreserved(&mut self, conn: ConnectionId, db: DatabaseId, now: Time) {
-        if let Some(state) = self.databases.get_mut(db) {
-            state.forecasts.handle_gave_up(conn);
-        }
         self.start_granted(conn, db, now);
     }
 
@@ -143,27 +137,23 @@ impl Core {
     ) {
         let Some(client) = self.clients.get_mut(&conn) else { return };
         let before = std::mem::replace(&mut client.transaction.stage, outcome.stage);
-        if !matches!(before, Stage::Begun | Stage::Reading) {
-            return;
+        self.counters.refreshed += u64::from(outcome.refreshed);
+        let Some(state) = self.databases.get_mut(db).filter(|_| before != Stage::None) else { return };
+        if let Some(read) = outcome.observed {
+            state.forecasts.handle_read(conn, read);
         }
-        let Some(state) = self.databases.get_mut(db) else { return };
-        let stale =
-            matches!(&outcome.reply, Some(Reply::Failure(it)) if it.code == failure::STALE_SNAPSHOT.code);
-        if stale {
-            state.forecasts.handle_refused(conn, now);
-        } else if outcome.holds_lock || outcome.released_lock {
-            state.forecasts.handle_write(conn);
-        }
-        if stale
-            || outcome.released_lock
+        let has_ended = outcome.released_lock
             || outcome.stage == Stage::None
-            || (before, outcome.stage) == (Stage::Reading, Stage::Begun)
-        {
-            state.forecasts.handle_end(conn, now);
-            self.counters.reservations_unused +=
-                u64::from(state.queue.is_reserved_by(conn) && !outcome.released_lock);
-            state.queue.end_reservation(conn);
-        }
+            || (before, outcome.stage) == (Stage::Reading, Stage::Begun);
+        let ending = match &outcome.reply {
+            Some(Reply::Failure(it)) if it.code == failure::STALE_SNAPSHOT.code => Ending::Refused,
+            _ if has_ended => outcome.changed_from.map_or(Ending::Unchanged, Ending::Changed),
+            _ => return,
+        };
+        state.forecasts.handle_end(conn, ending, now);
+        self.counters.reservations_unused +=
+            u64::from(state.queue.is_reserved_by(conn) && !outcome.released_lock);
+        state.queue.end_reservation(conn);
     }
 
     /// The version that a reply must wait for, of those that it has `read` and made. `writes_on`: the connection had

@@ -47,6 +47,7 @@ impl Core {
         match event {
             SessionEvent::Leader { legacy } => {
                 let reply = self.leader_reply(legacy);
+                self.note_leader_named(conn);
                 self.reply(conn, reply, now);
             }
             SessionEvent::Cluster => {
@@ -66,11 +67,9 @@ impl Core {
                 self.weight = weight;
                 self.reply(conn, Reply::Empty, now);
             }
+            SessionEvent::Dump { .. } | SessionEvent::DumpParts { .. }
+                if !self.is_confirmed(conn, Queued::Node(event.clone()), now) => {}
             SessionEvent::Dump { name } => self.dump(conn, &name, now),
-            // A backup from the leader has all that was acknowledged, which a new one may still be applying.
-            SessionEvent::DumpParts { .. } if self.is_leading() && !self.is_ready() => {
-                self.queue_request(conn, Queued::Node(event));
-            }
             SessionEvent::DumpParts { name } => self.dump_parts(conn, &name, now),
             SessionEvent::Report => self.report(conn),
             SessionEvent::Add { .. }

@@ -62,9 +62,9 @@ impl World {
 }
 
 #[test]
-fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_ones_wait_until_it_has_failed() {
+fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_writers_wait_until_it_has_failed() {
     let mut world = World::draining();
-    world.ask_to_begin(B, Access::Read);
+    world.ask_to_begin(B, Access::Write { shows_no_row: false });
     world.step();
     assert!(!world.transfers() && world.jobs.is_empty());
     world.program_reads(false);
@@ -75,6 +75,22 @@ fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_ones_wait_until
     }
     assert!(world.answers(C)[0].starts_with("failure"));
     assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+}
+
+#[test]
+fn a_new_reader_runs_beside_the_awaited_transaction_and_is_not_waited_for() {
+    let mut world = World::draining();
+    world.ask_to_begin(B, Access::Read);
+    assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+    world.program_reads(false);
+    assert!(world.transfers());
+}
+
+#[test]
+fn a_transfer_to_no_voter_is_refused_without_a_drain() {
+    let mut world = World::asked_during_transaction(&Request::Transfer { id: NodeId(7) });
+    assert!(world.answers(C)[0].starts_with("failure"));
+    assert!(matches!(world.core.drain, crate::node::clients::drain::Drain::None));
 }
 
 #[test]
@@ -116,7 +132,7 @@ fn clients_that_send_sql_are_not_held_up() {
 #[test]
 fn all_who_wait_are_answered_when_the_leadership_is_lost_meanwhile() {
     let mut world = World::draining();
-    world.ask_to_begin(B, Access::Read);
+    world.ask_to_begin(B, Access::Write { shows_no_row: false });
     let other = ConnectionId(9);
     world.connect(other);
     world.send(other, &Request::Add { id: NodeId(3), address: b"c" });

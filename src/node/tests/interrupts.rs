@@ -20,7 +20,7 @@ impl World {
         world.open(B);
         world.exec(A, "BEGIN IMMEDIATE");
         world.run_write(true);
-        world.exec(B, "WITH x AS (SELECT 1) UPDATE t SET a = 1");
+        world.exec(B, "SELECT 1 WHERE 0; UPDATE t SET a = 1");
         world.run_write(false);
         world.pass(Duration::from_secs(10));
         assert_eq!(world.answers(B), ["failure 5 database is locked"]);
@@ -86,7 +86,7 @@ fn an_interrupt_told_while_the_statement_gives_way_to_another_writer_is_not_forg
     world.run_write(true);
     assert_eq!(world.answers(A), ["result 0"]);
     // The statement does not look like a write, so it runs, and finds the write lock taken.
-    world.exec(B, "WITH x AS (SELECT 1) UPDATE t SET a = 1");
+    world.exec(B, "SELECT 1 WHERE 0; UPDATE t SET a = 1");
     world.send(B, &INTERRUPT);
     assert_eq!(world.interrupted, [B]);
     world.run_write(false);

@@ -243,3 +243,53 @@ fn a_leader_that_others_have_left_behind_never_answers_a_read() {
     assert_eq!(world.answers(A), ["failure 10250 not leader"]);
     assert!(world.core.reads.is_empty(), "they end with the leadership");
 }
+
+#[test]
+fn only_a_confirmed_leader_answers_with_anything_that_depends_on_data() {
+    let requests: [fn(&mut World); 3] = [
+        |world| world.dump_parts(B),
+        |world| {
+            world.connect(B);
+            world.send(B, &Request::Dump { filename: b"missing" });
+        },
+        |world| {
+            world.open(B);
+            world.send(B, &Request::Prepare { schema: Schema::V0, db: 0, sql: b"SELECT a FROM missing" });
+            let reply = Some(Reply::Failure(crate::codec::client::Failure::new(1, "no such table: missing")));
+            world.end_job(Outcome { reply, ..read() });
+        },
+    ];
+    for (request, is_replaced) in requests.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut world = World::with_two_voters();
+        request(&mut world);
+        assert_eq!(world.answers(B), NOTHING);
+        let (label, last) = (world.labels()[0], world.core.consensus.last_index());
+        if is_replaced {
+            world.leads(2);
+        } else {
+            world.peer_says(1, label, last);
+        }
+        let answers = world.answers(B);
+        assert_eq!(
+            (answers.len(), answers[0] == "failure 10250 not leader"),
+            (1, is_replaced),
+            "{answers:?}"
+        );
+    }
+}
+
+#[test]
+fn a_backup_gets_nothing_from_a_node_that_has_stepped_down_since_it_named_itself() {
+    for has_asked in [true, false] {
+        let mut world = World::with_two_voters();
+        world.connect(B);
+        world.send(B, &Request::Client { id: extension::ASK });
+        if has_asked {
+            world.send(B, &Request::Leader);
+        }
+        world.take(B, usize::MAX);
+        world.leads(2);
+        world.send(B, &Request::DumpParts { filename: b"" });
+        assert_eq!(world.answers(B), [if has_asked { "failure 10250 not leader" } else { "empty" }]);
+    }
+}

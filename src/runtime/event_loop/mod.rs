@@ -424,7 +424,7 @@ impl EventLoop {
             }
             Effect::RunSql { conn, request } => {
                 self.single_writer.handle_request(conn);
-                let kind = self.costs.kind(conn, &request);
+                let kind = self.costs.kind(conn, self.core.running_statement(conn));
                 if let Some(sql) = self.sockets.lend(conn) {
                     let others_wait = sql.holds_lock();
                     self.run_sql(SqlWork::Run { conn, sql, request }, kind, others_wait, now);

@@ -196,6 +196,7 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
         ("dqlite_quorum_reads_total", stats.reads_by_quorum),
         ("dqlite_lock_reservations_total", stats.reservations),
         ("dqlite_lock_reservations_unused_total", stats.reservations_unused),
+        ("dqlite_transactions_refreshed_total", stats.refreshed),
         ("dqlite_readers_interrupted_total", stats.readers_stopped),
         ("dqlite_snapshots_running", report.snapshots_running),
     ] {

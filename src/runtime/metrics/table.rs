@@ -71,6 +71,11 @@ pub const METRICS: &[Metric] = &[
         "Transactions for which the write lock was reserved before their first read.",
     ),
     metric("dqlite_lock_reservations_unused_total", Counter, "Reservations that ended without a write."),
+    metric(
+        "dqlite_transactions_refreshed_total",
+        Counter,
+        "Overtaken transactions that went on because their reads still held.",
+    ),
     metric("dqlite_readers_interrupted_total", Counter, "Readers interrupted for holding too much memory."),
     metric("dqlite_loop_turn_seconds", Histogram, "Duration of event loop iterations."),
     metric("dqlite_sync_seconds", Histogram, "Duration of file and directory syncs."),

@@ -5,29 +5,14 @@
 //! another thread. A long read that turns out to write is restarted on a normal thread.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use crate::base::limits;
-use crate::codec::client::pages::PagesRequest;
 use crate::engine::ConnectionId;
-use crate::engine::jobs::{SqlRequest, text_only_reads};
-use crate::session::Sql;
+use crate::engine::class::StatementClass;
 
 /// Statements with a longer average go to an SQL thread.
 pub const SHORT: Duration = Duration::from_micros(200);
-
-/// Longer texts are not scanned.
-const TEXT_BYTES_MAX: usize = 16 << 10;
-
-/// Texts with more statements go to an SQL thread.
-const STATEMENTS_MAX: usize = 8;
-
-/// Commits of more bytes of pages go to an SQL thread.
-const PAGES_BYTES_MAX: usize = 256 << 10;
-
-/// Statements with these words take long, or make others wait.
-const LONG_WORDS: [&[u8]; 6] = [b"CREATE", b"DROP", b"ALTER", b"VACUUM", b"REINDEX", b"ANALYZE"];
 
 /// Expected cost of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,19 +38,9 @@ pub struct Elapsed {
 /// Costs of the statements that ran before.
 #[derive(Debug, Default)]
 pub struct StatementCosts {
-    /// Prepared statements of each client.
-    kept: BTreeMap<ConnectionId, BTreeMap<u32, Text>>,
     /// Running statement of each client.
-    running: BTreeMap<ConnectionId, Text>,
+    running: BTreeMap<ConnectionId, StatementClass>,
     known: BTreeMap<u64, Cost>,
-}
-
-/// A statement's text, as a hash, with properties that need no history.
-#[derive(Clone, Copy, Debug)]
-struct Text {
-    hash: u64,
-    long: bool,
-    reads: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,61 +50,10 @@ struct Cost {
     taken_over: u32,
 }
 
-impl Text {
-    fn new(sql: &[u8]) -> Self {
-        if sql.len() > TEXT_BYTES_MAX {
-            return Self { hash: 0, long: true, reads: false };
-        }
-        let mut hasher = DefaultHasher::new();
-        sql.hash(&mut hasher);
-        Self { hash: hasher.finish(), long: looks_long(sql), reads: text_only_reads(sql) }
-    }
-
-    /// A request for pages copies them: that takes long for many.
-    fn of_pages(request: &PagesRequest) -> Self {
-        let copied = match request {
-            PagesRequest::Commit { images, .. } => images.len(),
-            PagesRequest::Load(load) => load.file.as_ref().map_or(0, Vec::len),
-            PagesRequest::Begin { .. }
-            | PagesRequest::Read { .. }
-            | PagesRequest::End
-            | PagesRequest::Outcome { .. } => 0,
-        };
-        Self { hash: 0, long: copied > PAGES_BYTES_MAX, reads: false }
-    }
-}
-
-fn looks_long(sql: &[u8]) -> bool {
-    let word = sql.trim_ascii_start().split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
-    LONG_WORDS.iter().any(|long| word.eq_ignore_ascii_case(long))
-        || sql.iter().filter(|byte| **byte == b';').count() > STATEMENTS_MAX
-}
-
 impl StatementCosts {
-    /// Expected cost of a request that the client is about to run.
-    pub fn kind(&mut self, conn: ConnectionId, request: &SqlRequest) -> StatementKind {
-        let sql = match request {
-            SqlRequest::Client(sql) | SqlRequest::OnCommitted(sql) => Some(sql),
-            SqlRequest::Abandon | SqlRequest::Rollback { .. } => None,
-        };
-        let text = sql.and_then(|sql| match sql {
-            Sql::Prepare { stmt, sql, .. } => {
-                self.kept.entry(conn).or_default().insert(*stmt, Text::new(sql));
-                None
-            }
-            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => {
-                self.kept.get(&conn).and_then(|kept| kept.get(stmt)).copied()
-            }
-            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => Some(Text::new(sql)),
-            Sql::Finalize { stmt } => {
-                if let Some(kept) = self.kept.get_mut(&conn) {
-                    kept.remove(stmt);
-                }
-                None
-            }
-            Sql::Pages(request) => Some(Text::of_pages(request)),
-        });
-        match text {
+    /// Expected cost of a request that the client is about to run. One without a `statement` is short.
+    pub fn kind(&mut self, conn: ConnectionId, statement: Option<StatementClass>) -> StatementKind {
+        match statement {
             Some(text) => self.running.insert(conn, text),
             None => self.running.remove(&conn),
         };
@@ -139,10 +63,10 @@ impl StatementCosts {
     /// Expected cost of the rest of a paused request.
     pub fn kind_of_rest(&self, conn: ConnectionId) -> StatementKind {
         let Some(text) = self.running.get(&conn) else { return StatementKind::Short };
-        let known = self.known.get(&text.hash).copied().unwrap_or_default();
-        if !text.long && known.average <= SHORT && known.taken_over < 2 {
+        let known = self.known.get(&text.fingerprint.exact()).copied().unwrap_or_default();
+        if !text.is_long && known.average <= SHORT && known.taken_over < 2 {
             StatementKind::Short
-        } else if text.reads {
+        } else if text.is_query {
             StatementKind::LongRead
         } else {
             StatementKind::Long
@@ -152,11 +76,13 @@ impl StatementCosts {
     /// The client's request ended or paused.
     pub fn handle_ran(&mut self, conn: ConnectionId, spent: Elapsed) {
         let Some(text) = self.running.get(&conn) else { return };
-        if self.known.len() >= limits::STATEMENT_COSTS_MAX && !self.known.contains_key(&text.hash) {
+        if self.known.len() >= limits::STATEMENT_COSTS_MAX
+            && !self.known.contains_key(&text.fingerprint.exact())
+        {
             // Long statements are measured again.
             self.known.clear();
         }
-        let known = self.known.entry(text.hash).or_default();
+        let known = self.known.entry(text.fingerprint.exact()).or_default();
         if let Some(cpu) = spent.cpu {
             known.average = if known.average.is_zero() { cpu } else { (known.average * 7 + cpu) / 8 };
             if spent.taken_over && cpu > SHORT {
@@ -169,7 +95,6 @@ impl StatementCosts {
 
     /// The client's connection is closed.
     pub fn forget(&mut self, conn: ConnectionId) {
-        self.kept.remove(&conn);
         self.running.remove(&conn);
     }
 }
@@ -180,15 +105,13 @@ mod tests {
 
     use super::{Elapsed, SHORT, StatementCosts, StatementKind};
     use crate::base::limits;
-    use crate::codec::client::{OwnedParams, Schema};
     use crate::engine::ConnectionId;
-    use crate::engine::jobs::SqlRequest;
-    use crate::session::Sql;
+    use crate::engine::class::StatementClass;
 
     const A: ConnectionId = ConnectionId(1);
 
-    fn text(sql: &str) -> SqlRequest {
-        SqlRequest::Client(Sql::ExecSql { sql: sql.into(), params: OwnedParams::new(&[]) })
+    fn text(sql: &str) -> Option<StatementClass> {
+        Some(StatementClass::of_text(sql.as_bytes()))
     }
 
     fn spent(micros: u64, taken_over: bool) -> Elapsed {
@@ -199,29 +122,24 @@ mod tests {
     fn the_text_alone_tells_that_some_are_long() {
         let mut costs = StatementCosts::default();
         for sql in ["VACUUM", " create index i ON t(a)", "drop table t", &"SELECT 1;".repeat(9)] {
-            assert_ne!(costs.kind(A, &text(sql)), StatementKind::Short, "{sql}");
+            assert_ne!(costs.kind(A, text(sql)), StatementKind::Short, "{sql}");
         }
         for sql in ["INSERT INTO t VALUES(1)", "SELECT 1; SELECT 2", "BEGIN", ""] {
-            assert_eq!(costs.kind(A, &text(sql)), StatementKind::Short, "{sql}");
+            assert_eq!(costs.kind(A, text(sql)), StatementKind::Short, "{sql}");
         }
     }
 
     #[test]
-    fn a_prepared_statement_that_was_long_is_long_for_other_clients_too_until_it_is_short_again() {
+    fn a_statement_that_was_long_is_long_for_other_clients_too_until_it_is_short_again() {
         let mut costs = StatementCosts::default();
-        let prepare = |stmt| {
-            SqlRequest::Client(Sql::Prepare { schema: Schema::V0, stmt, sql: b"SELECT slow(?)".to_vec() })
-        };
-        let query = |stmt| SqlRequest::Client(Sql::Query { stmt, params: OwnedParams::new(&[]) });
-        assert_eq!(costs.kind(A, &prepare(3)), StatementKind::Short);
-        assert_eq!(costs.kind(A, &query(3)), StatementKind::Short);
+        let query = text("SELECT slow(?)");
+        assert_eq!(costs.kind(A, query), StatementKind::Short);
         costs.handle_ran(A, spent(5_000, true));
         assert_eq!(costs.kind_of_rest(A), StatementKind::LongRead);
         let other = ConnectionId(2);
-        costs.kind(other, &prepare(0));
-        assert_eq!(costs.kind(other, &query(0)), StatementKind::LongRead);
+        assert_eq!(costs.kind(other, query), StatementKind::LongRead);
         let mut runs = 0;
-        while costs.kind(other, &query(0)) != StatementKind::Short {
+        while costs.kind(other, query) != StatementKind::Short {
             costs.handle_ran(other, spent(10, false));
             runs += 1;
             assert!(runs < 100);
@@ -233,14 +151,14 @@ mod tests {
     fn one_that_waits_rather_than_works_is_long_when_overtaken_twice() {
         let mut costs = StatementCosts::default();
         for expected in [StatementKind::Short, StatementKind::Short, StatementKind::LongRead] {
-            assert_eq!(costs.kind(A, &text("SELECT waits()")), expected);
+            assert_eq!(costs.kind(A, text("SELECT waits()")), expected);
             costs.handle_ran(A, spent(20, true));
         }
         costs.handle_ran(A, spent(20, false));
-        assert_eq!(costs.kind(A, &text("SELECT waits()")), StatementKind::Short);
+        assert_eq!(costs.kind(A, text("SELECT waits()")), StatementKind::Short);
         costs.handle_ran(A, Elapsed { cpu: None, taken_over: false });
         assert_eq!(
-            costs.kind(A, &text("SELECT waits()")),
+            costs.kind(A, text("SELECT waits()")),
             StatementKind::Short,
             "nobody knows how long it was"
         );
@@ -251,11 +169,11 @@ mod tests {
     fn what_is_known_is_bounded() {
         let mut costs = StatementCosts::default();
         for number in 0..limits::STATEMENT_COSTS_MAX + 10 {
-            costs.kind(A, &text(&format!("SELECT {number}")));
+            costs.kind(A, text(&format!("SELECT {number}")));
             costs.handle_ran(A, spent(1, false));
             assert!(costs.known.len() <= limits::STATEMENT_COSTS_MAX);
         }
         costs.forget(A);
-        assert!(costs.running.is_empty() && costs.kept.is_empty());
+        assert!(costs.running.is_empty());
     }
 }

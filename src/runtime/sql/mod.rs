@@ -27,10 +27,13 @@ mod long_reads;
 mod pages;
 pub mod pool;
 mod query;
+mod reads;
+mod refresh;
 mod statement;
 mod transaction;
 
 use query::Rows;
+use refresh::Refresh;
 use statement::{Halt, TooMany};
 
 #[cfg(test)]
@@ -57,6 +60,7 @@ pub struct SqlConn {
     defensive: bool,
     /// The version that a transaction pins if the current request is its first read.
     first_view: View,
+    refresh: Refresh,
     /// The newest version that the current request created or read.
     published: Option<u64>,
     read: Option<u64>,
@@ -140,7 +144,8 @@ impl SqlConn {
             lost: None,
             detail: RowDetail::default(),
             defensive: options.defensive,
-            first_view: View::Head,
+            first_view: View::Committed,
+            refresh: Refresh::default(),
             published: None,
             read: None,
             changed_from: None,
@@ -184,16 +189,19 @@ impl SqlConn {
         self.drop_job();
         (self.published, self.read, self.changed_from) = (None, None, None);
         self.began &= matches!(request, SqlRequest::Rollback { failed: true, .. });
-        self.first_view =
-            if matches!(request, SqlRequest::OnCommitted(_)) { View::Committed } else { View::Head };
+        self.first_view = View::Committed;
+        if matches!(request, SqlRequest::Reserved(_)) {
+            self.first_view = View::Head;
+            self.refresh.observe();
+        }
         let turn = match request {
             // SQLite clears an interrupt that comes before the first step.
-            SqlRequest::Client(sql) | SqlRequest::OnCommitted(sql)
+            SqlRequest::Client(sql) | SqlRequest::Reserved(sql)
                 if self.conn.is_interrupted() && !matches!(sql, Sql::Finalize { .. }) =>
             {
                 Turn::Reply(Reply::Failure(failure::INTERRUPTED))
             }
-            SqlRequest::Client(sql) | SqlRequest::OnCommitted(sql) => match self.refusal(&sql) {
+            SqlRequest::Client(sql) | SqlRequest::Reserved(sql) => match self.refusal(&sql) {
                 Some(failure) => Turn::Reply(Reply::Failure(failure)),
                 None => self.begin(sql),
             },
@@ -280,6 +288,7 @@ impl SqlConn {
             self.note_lost_transaction(failure);
         }
         let (released_lock, stage) = (self.control.has_released_lock(), self.stage());
+        let (observed, refreshed) = self.refresh.take_report();
         Progress::Done(Outcome {
             reply,
             published: self.published,
@@ -292,6 +301,8 @@ impl SqlConn {
             stage,
             lost_transaction: self.lost.is_some(),
             prepared_writes,
+            observed,
+            refreshed,
         })
     }
 
@@ -316,6 +327,7 @@ impl SqlConn {
         }
         let prepared = self.compile(sql, false).map_err(statement::failure_of)?;
         let Some(id) = prepared.id else { return Err(failure::EMPTY_STATEMENT) };
+        self.record_compiled(id);
         if schema == Schema::V0 && !self.has_blank_tail(sql, prepared.tail) {
             self.conn.finalize(id);
             return Err(failure::NONEMPTY_TAIL);

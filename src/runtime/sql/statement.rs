@@ -102,11 +102,9 @@ impl SqlConn {
         self.conn.is_blank(sql.get(tail..).unwrap_or_default())
     }
 
-    /// Sets the version that the compiler reads the schema from: `usual`, unless a transaction is open or
-    /// this request wrote already.
+    /// Sets the version that the compiler reads the schema from: `usual`, unless this request wrote already.
     pub(super) fn set_prepare_view(&self, usual: View) {
-        let own = self.conn.in_transaction() || self.published.is_some();
-        self.control.set_view(if own { View::Head } else { usual });
+        self.control.set_view(if self.published.is_some() { View::Head } else { usual });
     }
 
     /// Compiles a statement. SQLite uses the schema as it last saw it, which other connections may have
@@ -149,8 +147,20 @@ impl SqlConn {
         outcome.map(|_| changed)
     }
 
-    /// Binds the first values, as many as the statement takes.
+    /// Binds the parameters of a client's statement, which runs next.
     pub(super) fn bind(
+        &mut self,
+        id: StmtId,
+        params: &OwnedParams,
+        too_many: TooMany,
+    ) -> Result<(), Unbound> {
+        self.bind_values(id, params, too_many)?;
+        self.record_start(id, params);
+        Ok(())
+    }
+
+    /// Binds the first values, as many as the statement takes.
+    pub(super) fn bind_values(
         &mut self,
         id: StmtId,
         params: &OwnedParams,
@@ -196,6 +206,7 @@ impl SqlConn {
         if turned {
             self.note_boundary(id);
         }
+        self.record_step(id, turned && in_transaction == Some(false), &outcome);
         if matches!(&outcome, Err(error) if error.code == codes::INTERRUPT) {
             self.note_versions();
             if turned || self.published != before {
@@ -207,14 +218,17 @@ impl SqlConn {
 
     /// Runs the first step of a statement, on the right version. When it fails the statement is reset.
     ///
-    /// A reader outside of a transaction sees what is committed. A writer sees the newest version. So does
-    /// a transaction that may write later: then fewer are stale when they do.
+    /// A reader sees what is committed. A writer sees the newest version, and so does a transaction for which the
+    /// write lock is reserved.
     pub(super) fn first_step(&mut self, id: StmtId) -> Result<Step, Halt> {
         self.check_leads(id).map_err(Halt::Failed)?;
-        let may_write = self.conn.in_transaction() && self.first_view == View::Head;
-        let newest = may_write || self.writes(id) || self.published.is_some();
+        let newest = self.first_view == View::Head || self.writes(id) || self.published.is_some();
         self.control.set_view(if newest { View::Head } else { View::Committed });
         self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
+        // A refused attempt would reset `changes()`, which the statement may use.
+        if self.conn.writes_rows(id) && self.writes(id) {
+            self.refresh().map_err(|error| Halt::Failed(failure_of(error)))?;
+        }
         let mut compiled_anew = false;
         for _ in 0..=REPINS_MAX {
             let _an_earlier_one = self.control.refusal();
@@ -232,6 +246,8 @@ impl SqlConn {
                 {
                     self.control.set_view(View::Head);
                 }
+                (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT)
+                    if self.refresh().map_err(|error| Halt::Failed(failure_of(error)))? => {}
                 // SQLite may have compiled the statement for the old schema, as in `compile`. Only once: an
                 // error of ALTER TABLE has the schema read again, too. Not within a transaction that has read
                 // nothing: this would be its first read.
@@ -254,6 +270,7 @@ impl SqlConn {
         if let Err(error) = self.conn.reset(id) {
             log::trace!("a statement ended: {error}");
         }
+        self.record_end(id);
         self.note_versions();
     }
 

@@ -18,6 +18,7 @@ mod load;
 mod lost_transactions;
 mod pages;
 mod queries;
+mod refresh;
 mod schemas;
 mod transactions;
 

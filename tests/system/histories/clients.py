@@ -281,6 +281,8 @@ class Client(threading.Thread):
             self.script()
         elif kind < 0.72:
             self.retry()
+        elif kind < 0.8:
+            self.overtaken()
         else:
             self.transaction()
 
@@ -385,6 +387,15 @@ class Client(threading.Thread):
             self.answers[f"tried again on {'another' if pooled else 'the same'} connection"] += 1
             if pooled and not self.change_connection():
                 return
+
+    def overtaken(self):
+        """Reads after a plain BEGIN, lets others commit, and then writes: the node checks whether the read still holds."""
+        def statements():
+            yield self.read()
+            self.ending.wait(self.random.uniform(0, 0.02))
+            yield self.write()
+
+        self.together(self.random.choice(("BEGIN", "SAVEPOINT one")), statements(), "COMMIT")
 
     def change_connection(self):
         """To another one to the same node. The last one stays open and idle."""

@@ -157,16 +157,21 @@ fn a_second_begin_is_no_read_of_the_transaction() {
 }
 
 #[test]
-fn the_first_read_of_a_transaction_sees_the_newest_version_and_says_so() {
+fn the_first_read_of_a_transaction_sees_the_newest_version_only_with_a_reservation() {
     let (database, mut conn) = with_table();
     let mut other = open(&database, 2);
     exec(&mut other, "INSERT INTO t VALUES(1, 1)");
-    exec(&mut conn, "BEGIN");
-    let outcome = done(start(&mut conn, query_sql("SELECT count(*) FROM t", &[])));
-    assert_eq!(outcome.read_seq, Some(database.head_seq()));
-    assert_ne!(outcome.read_seq, Some(database.committed_seq()));
-    assert_eq!(messages(&outcome)[0].1, [integer(1)]);
-    assert_eq!(exec(&mut conn, "INSERT INTO t VALUES(2, 2)").0, 2);
+    let read = || query_sql("SELECT count(*) FROM t", &[]);
+    for (request, version, rows) in [
+        (SqlRequest::Client(read()), database.committed_seq(), 0),
+        (SqlRequest::Reserved(read()), database.head_seq(), 1),
+    ] {
+        exec(&mut conn, "BEGIN");
+        let outcome = done(conn.start(request));
+        assert_eq!((outcome.read_seq, outcome.observed.is_some()), (Some(version), rows == 1));
+        assert_eq!(messages(&outcome)[0].1, [integer(rows)]);
+        exec(&mut conn, "COMMIT");
+    }
 }
 
 #[test]
@@ -529,8 +534,9 @@ fn rows_wait_for_a_version_that_was_pinned_by_a_request_that_did_not_get_the_loc
     let (database, mut writer) = with_table();
     exec(&mut writer, "INSERT INTO t VALUES(1, 1); BEGIN IMMEDIATE");
     let mut conn = open(&database, 2);
-    let text = exec_sql("BEGIN; SELECT 1 FROM t WHERE a = 5; INSERT INTO t VALUES(2, 2)", &[]);
-    assert!(matches!(start(&mut conn, text), Progress::NeedsLock { .. }));
+    exec(&mut conn, "BEGIN");
+    let text = exec_sql("SELECT 1 FROM t WHERE a = 5; INSERT INTO t VALUES(2, 2)", &[]);
+    assert!(matches!(conn.start(SqlRequest::Reserved(text)), Progress::NeedsLock { .. }));
     done(conn.start(SqlRequest::Abandon));
     let outcome = done(start(&mut conn, query_sql("SELECT * FROM t", &[])));
     assert_eq!((outcome.read_seq, outcome.only_read), (Some(database.head_seq()), true));

@@ -1,0 +1,142 @@
+//! Tokens of an SQL text. They end where those of SQLite's tokenizer do, as far as that decides what is a word,
+//! a comment or a quoted text.
+
+/// One token. Blanks, comments, numbers and parameters are skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Token<'a> {
+    /// A keyword, a name or a string, with its quotes. SQLite takes a string for a name where it needs one.
+    Word(&'a [u8]),
+    /// Any other single byte.
+    Symbol(u8),
+}
+
+impl Token<'_> {
+    /// A name or string without the quotes around it.
+    #[must_use]
+    pub fn unquoted(self) -> Self {
+        match self {
+            Self::Word([b'\'' | b'"' | b'`' | b'[', inner @ .., _]) => Self::Word(inner),
+            Self::Word(_) | Self::Symbol(_) => self,
+        }
+    }
+
+    /// Whether this is one of these keywords.
+    #[must_use]
+    pub fn is(self, keywords: &[&str]) -> bool {
+        let Self::Word(word) = self else { return false };
+        keywords.iter().any(|keyword| word.eq_ignore_ascii_case(keyword.as_bytes()))
+    }
+}
+
+/// The tokens of a text, up to its end or its first NUL.
+#[derive(Clone, Debug)]
+pub struct Tokens<'a>(&'a [u8]);
+
+impl<'a> Tokens<'a> {
+    /// Begins at the first statement: SQLite skips empty ones.
+    #[must_use]
+    pub fn new(text: &'a [u8]) -> Self {
+        let mut tokens = Self(text);
+        while tokens.clone().next() == Some(Token::Symbol(b';')) {
+            tokens.next();
+        }
+        tokens
+    }
+
+    /// Takes the next token if it is one of these keywords.
+    pub fn accept(&mut self, keywords: &[&str]) -> bool {
+        let mut ahead = self.clone();
+        let is_next = ahead.next().is_some_and(|token| token.is(keywords));
+        if is_next {
+            *self = ahead;
+        }
+        is_next
+    }
+
+    /// The end of the run of such bytes that begins at `from`.
+    fn end_of(&self, from: usize, belongs: impl Fn(u8) -> bool) -> usize {
+        let rest = self.0.get(from..).unwrap_or_default();
+        from + rest.iter().position(|byte| *byte == 0 || !belongs(*byte)).unwrap_or(rest.len())
+    }
+
+    /// The end of a quoted text, in which two quotes stand for one.
+    fn end_of_quoted(&self, quote: u8) -> usize {
+        let mut end = 0;
+        while self.0.get(end) == Some(&quote) {
+            end = self.behind(self.end_of(end + 1, |byte| byte != quote), quote);
+        }
+        end
+    }
+
+    fn end_of_comment(&self) -> usize {
+        let mut end = 2;
+        loop {
+            end = self.end_of(end, |byte| byte != b'*');
+            match self.0.get(end..) {
+                Some([b'*', b'/', ..]) => return end + 2,
+                Some([b'*', ..]) => end += 1,
+                _ => return end,
+            }
+        }
+    }
+
+    /// The end of a named parameter. As in Tcl, it may have `::` in its name, and any bytes in parentheses.
+    fn end_of_parameter(&self) -> usize {
+        let (mut end, mut has_name) = (1, false);
+        loop {
+            match self.0.get(end..) {
+                Some([b':', b':', ..]) => end += 2,
+                Some([b'(', ..]) if has_name => {
+                    return self.behind(self.end_of(end, |byte| byte != b')' && !is_blank(byte)), b')');
+                }
+                Some([byte, ..]) if is_of_word(*byte) => (end, has_name) = (end + 1, true),
+                _ => return end,
+            }
+        }
+    }
+
+    /// The position behind `closing`, if that is at `at`.
+    fn behind(&self, at: usize, closing: u8) -> usize {
+        at + usize::from(self.0.get(at) == Some(&closing))
+    }
+}
+
+impl<'a> Iterator for Tokens<'a> {
+    type Item = Token<'a>;
+
+    fn next(&mut self) -> Option<Token<'a>> {
+        loop {
+            let (end, is_word) = match *self.0 {
+                [] | [0, ..] => return None,
+                [byte, ..] if is_blank(byte) => (1, false),
+                // A byte order mark.
+                [0xef, 0xbb, 0xbf, ..] => (3, false),
+                [b'-', b'-', ..] => (self.end_of(2, |byte| byte != b'\n'), false),
+                [b'/', b'*', ..] => (self.end_of_comment(), false),
+                [quote @ (b'\'' | b'"' | b'`'), ..] => (self.end_of_quoted(quote), true),
+                [b'[', ..] => (self.behind(self.end_of(1, |byte| byte != b']'), b']'), true),
+                [b'0', b'x' | b'X', ..] => (self.end_of(2, |byte| byte.is_ascii_hexdigit()), false),
+                [b'?' | b'0'..=b'9', ..] => (self.end_of(1, |byte| byte.is_ascii_digit()), false),
+                [b'$' | b'@' | b':' | b'#', ..] => (self.end_of_parameter(), false),
+                [byte, ..] if is_of_word(byte) => (self.end_of(1, is_of_word), true),
+                [byte, ref rest @ ..] => {
+                    self.0 = rest;
+                    return Some(Token::Symbol(byte));
+                }
+            };
+            let (token, rest) = self.0.split_at_checked(end)?;
+            self.0 = rest;
+            if is_word {
+                return Some(Token::Word(token));
+            }
+        }
+    }
+}
+
+fn is_blank(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+fn is_of_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
+}

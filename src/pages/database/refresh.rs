@@ -1,0 +1,25 @@
+//! What a connection asks before it moves its transaction to the newest version.
+
+use super::Database;
+use crate::pages::{ReadCheck, Version, WriteLockError, WriterId};
+
+impl Database {
+    /// What happens to overtaken transactions.
+    #[must_use]
+    pub fn read_check(&self) -> ReadCheck {
+        self.read_check.get().copied().unwrap_or_default()
+    }
+
+    /// Sets [`Self::read_check`] once, before any client opens the database.
+    pub fn set_read_check(&self, check: ReadCheck) {
+        self.read_check.get_or_init(|| check);
+    }
+
+    /// Whether a connection that pinned `pinned` would get the write lock now.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn check_reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
+        self.chain().check_reserve(who, pinned)
+    }
+}

@@ -1,0 +1,237 @@
+//! Read refresh: a transaction that was overtaken between its first read and its first write moves to the newest
+//! version, if its reads hold there. It is then as if the transaction had begun on that version.
+//!
+//! A read holds if none of its pages has changed, or if it returns the same rows again. The schema must be the same.
+//!
+//! SQLite cannot change a transaction's version, so the transaction is rolled back and begun again with its savepoints.
+//! That would undo writes to temporary tables: a transaction with such writes is not refreshed. After a conflict the
+//! transaction moves back, since its client may go on reading.
+
+use std::sync::Arc;
+
+use super::SqlConn;
+use super::reads::{Query, Read, Reads, Rows};
+use super::statement::TooMany;
+use crate::base::limits::{REFRESH_CPU_MAX, REFRESH_PROGRESS_CALLS_MAX};
+use crate::codec::client::OwnedParams;
+use crate::engine::jobs::Observation;
+use crate::pages::{ReadCheck, Version, View, WriteLockError};
+use crate::runtime::os::clock::thread_cpu;
+use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, ValueRef, codes};
+
+/// A connection's state for refreshes.
+#[derive(Debug, Default)]
+pub(super) struct Refresh {
+    /// `Some` while the open transaction can be refreshed.
+    reads: Option<Reads>,
+    /// The write lock is reserved for the transaction: the node wants to know what it reads.
+    observes: bool,
+    observed: Option<Observation>,
+    has_moved: bool,
+    /// Listed at the first need; `Some(None)` if SQLite cannot.
+    host_functions: Option<Option<HostFunctions>>,
+}
+
+impl Refresh {
+    /// The write lock is reserved for the open transaction.
+    pub(super) fn observe(&mut self) {
+        self.observes = true;
+    }
+
+    /// What the request has read, and whether it has moved its transaction.
+    pub(super) fn take_report(&mut self) -> (Option<Observation>, bool) {
+        (self.observed.take(), std::mem::take(&mut self.has_moved))
+    }
+}
+
+impl SqlConn {
+    /// A client's statement has its parameters, and is about to run.
+    pub(super) fn record_start(&mut self, id: StmtId, params: &OwnedParams) {
+        self.record_compiled(id);
+        let is_read = self.refresh.reads.is_some() && !self.writes(id) && !self.is_boundary(id);
+        match &mut self.refresh.reads {
+            Some(reads) if is_read => {
+                reads.begin_statement(&self.conn, id, params);
+                self.control.begin_read_set();
+            }
+            Some(reads) => reads.forget_unstarted(),
+            None => {}
+        }
+    }
+
+    /// A client's statement was compiled. Some PRAGMAs take effect then.
+    pub(super) fn record_compiled(&mut self, id: StmtId) {
+        self.refresh.reads.take_if(|_| !Reads::allows(self.conn.text(id)));
+    }
+
+    /// A statement has made a step. `began`: it has begun the transaction.
+    pub(super) fn record_step(&mut self, id: StmtId, began: bool, step: &Result<Step, SqlError>) {
+        if began {
+            let is_on = self.control.database().read_check() != ReadCheck::Off;
+            (self.refresh.reads, self.refresh.observes) = (is_on.then(Reads::default), false);
+        }
+        let Some(mut reads) = self.refresh.reads.take() else { return };
+        let goes_on = if reads.is_running(id) {
+            reads.push_step(&self.conn, step);
+            true
+        } else if self.is_boundary(id) {
+            match step {
+                Ok(_) => reads.push_boundary(self.conn.text(id)),
+                // An interrupt may have come after the statement took effect.
+                Err(error) => {
+                    error.code != codes::INTERRUPT || began && reads.push_boundary(self.conn.text(id))
+                }
+            }
+        } else {
+            // A write that did not get the lock has done nothing. Any other has the lock, or wrote a temporary table.
+            matches!(step, Err(error) if error.primary() == codes::BUSY)
+        };
+        self.refresh.reads =
+            (goes_on && self.conn.in_transaction() && !self.control.holds_lock()).then_some(reads);
+    }
+
+    /// A statement has ended, or its client needs no more rows.
+    pub(super) fn record_end(&mut self, id: StmtId) {
+        let pages = self.control.end_read_set();
+        let Some(reads) = self.refresh.reads.as_mut().filter(|reads| reads.is_running(id)) else { return };
+        if self.refresh.observes {
+            self.refresh.observed = reads.observation();
+        }
+        if !reads.end_statement(&self.conn, pages.filter(|_| self.control.pinned_seq().is_some())) {
+            self.refresh.reads = None;
+        }
+    }
+
+    fn is_boundary(&self, id: StmtId) -> bool {
+        self.conn.boundary(id).is_some() || self.conn.goes_back(id)
+    }
+
+    /// Moves the transaction to the newest version if it is overtaken, the write lock is free for it, and its reads
+    /// hold. Returns whether it has moved.
+    ///
+    /// # Errors
+    /// [`SqlError`] if the transaction could not begin again; it is rolled back then.
+    pub(super) fn refresh(&mut self) -> Result<bool, SqlError> {
+        let database = Arc::clone(self.control.database());
+        let Some(old) = self.refresh.reads.as_ref().and_then(|_| self.control.pinned_version()) else {
+            return Ok(false);
+        };
+        if database.check_reserve(self.control.who(), &old) != Err(WriteLockError::Stale) {
+            return Ok(false);
+        }
+        let (Some(mut reads), new) = (self.refresh.reads.take(), database.pin(View::Head)) else {
+            return Ok(false);
+        };
+        if database.schema_epoch() != self.schema_epoch || !old.has_schema_of(&new) {
+            return Ok(false);
+        }
+        let doubtful = match database.read_check() {
+            ReadCheck::Skipped => Vec::new(),
+            ReadCheck::On | ReadCheck::Off => self.doubtful_reads(reads.finished_mut(), &old, &new),
+        };
+        if doubtful.iter().any(|at| reads.finished_mut().get(*at).is_none_or(|read| read.query.is_none())) {
+            return Ok(false);
+        }
+        let defers = self.defers_foreign_keys()?;
+        let newest = new.seq();
+        self.move_to(new, &reads, defers)?;
+        // An extension with a statement in progress keeps the connection on its version.
+        if self.control.pinned_seq() != Some(newest) {
+            return Ok(false);
+        }
+        let holds = self.repeat_all(reads.finished_mut(), &doubtful);
+        if self.conn.is_interrupted() || !self.conn.in_transaction() {
+            return Err(self.abandon(SqlError::new(codes::INTERRUPT, "interrupted")));
+        }
+        if !holds {
+            return self.move_to(old, &reads, defers).map(|()| false);
+        }
+        (self.refresh.reads, self.refresh.has_moved) = (Some(reads), true);
+        Ok(true)
+    }
+
+    /// The positions of the reads that may depend on a changed page.
+    fn doubtful_reads(&self, reads: &[Read], old: &Version, new: &Version) -> Vec<usize> {
+        let pages_decide = !self.conn.has_foreign_statements();
+        let holds = |read: &Read| {
+            let pages = read.pages.complete().filter(|_| pages_decide);
+            pages.is_some_and(|pages| pages.iter().all(|no| old.has_page_of(new, *no)))
+        };
+        reads.iter().enumerate().filter(|(_, read)| !holds(read)).map(|(at, _)| at).collect()
+    }
+
+    /// Whether these reads return the same rows again, within the limits.
+    fn repeat_all(&mut self, reads: &mut [Read], positions: &[usize]) -> bool {
+        if positions.is_empty() {
+            return true;
+        }
+        let listed = self.refresh.host_functions.take().unwrap_or_else(|| self.conn.host_functions());
+        let began = (positions.len() > 1).then(thread_cpu);
+        self.conn.limit_progress_calls(Some(REFRESH_PROGRESS_CALLS_MAX));
+        let holds = positions.iter().all(|at| {
+            began.is_none_or(|began| thread_cpu().saturating_sub(began) <= REFRESH_CPU_MAX)
+                && reads.get_mut(*at).zip(listed.as_ref()).is_some_and(|(read, host)| self.repeat(read, host))
+        });
+        self.conn.limit_progress_calls(None);
+        // An interrupt may have kept SQLite from listing them.
+        self.refresh.host_functions = (!self.conn.is_interrupted()).then_some(listed);
+        holds
+    }
+
+    fn repeat(&mut self, read: &mut Read, forbidden: &HostFunctions) -> bool {
+        let Some(Query { sql, params, rows }) = &read.query else { return false };
+        let Some(id) = self.conn.prepare_again(sql, forbidden) else { return false };
+        self.control.begin_read_set();
+        let (mut found, mut fits) = (Rows::default(), self.bind_values(id, params, TooMany::Ignored).is_ok());
+        while fits && !found.are_all && (rows.are_all || found.count < rows.count) {
+            fits = found.count <= rows.count
+                && self.conn.step(id).is_ok_and(|step| found.push(&self.conn, id, step, rows.bytes()));
+        }
+        // The transaction may be overtaken once more before it has the lock.
+        read.pages = self.control.end_read_set().unwrap_or_default();
+        if self.conn.reads_header(id) {
+            read.pages.mark_incomplete();
+        }
+        self.conn.finalize(id);
+        fits && found == *rows
+    }
+
+    /// SQLite switches this setting off at the end of each transaction.
+    fn defers_foreign_keys(&mut self) -> Result<bool, SqlError> {
+        let mut defers = false;
+        self.conn.for_each_row(b"PRAGMA defer_foreign_keys", |conn, id| {
+            defers = conn.column(id, 0) == Ok(ValueRef::Integer(1));
+        })?;
+        Ok(defers)
+    }
+
+    /// Begins the transaction again on `version`.
+    fn move_to(&mut self, version: Arc<Version>, reads: &Reads, defers: bool) -> Result<(), SqlError> {
+        let deferral = defers.then_some(&b"PRAGMA defer_foreign_keys=ON"[..]);
+        let boundaries = reads.boundaries().iter().map(Vec::as_slice);
+        // Compiling may pin a version as well.
+        self.control.pin_only(Some(version));
+        let statements = [&b"ROLLBACK"[..]].into_iter().chain(boundaries).chain(deferral);
+        let moved = statements
+            .chain([&b"SELECT 1 FROM sqlite_master WHERE 0"[..]])
+            .try_for_each(|sql| self.run_unrecorded(sql));
+        self.control.pin_only(None);
+        moved.map_err(|error| self.abandon(error))
+    }
+
+    fn run_unrecorded(&mut self, sql: &[u8]) -> Result<(), SqlError> {
+        let Some(id) = self.conn.prepare(sql, true)?.id else { return Ok(()) };
+        let step = self.conn.step(id);
+        self.conn.finalize(id);
+        step.map(drop)
+    }
+
+    /// Ends a transaction that is not on a checked version with all its savepoints.
+    fn abandon(&mut self, error: SqlError) -> SqlError {
+        // An interrupt may stop the first attempt.
+        while self.conn.in_transaction()
+            && self.run_unrecorded(b"ROLLBACK").is_err_and(|error| error.code == codes::INTERRUPT)
+        {}
+        error
+    }
+}

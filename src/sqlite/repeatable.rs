@@ -1,0 +1,137 @@
+//! Whether a query may run a second time unnoticed, and whether the pages that it reads decide its result.
+#![expect(unsafe_code, reason = "calls SQLite")]
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ffi::{CStr, c_int};
+
+use libsqlite3_sys as ffi;
+
+use super::codes::SqlError;
+use super::{Conn, Step, StmtId, ValueRef, threads};
+
+/// Functions that SQLite's own extensions, or this library, register like those of the host.
+const OWN_FUNCTIONS: [&[u8]; 8] =
+    [b"match", b"bm25", b"highlight", b"snippet", b"matchinfo", b"offsets", b"random", b"randomblob"];
+
+/// Beginnings of the names of SQLite's table-valued functions.
+const OWN_MODULES: [&[u8]; 2] = [b"json", b"pragma_"];
+
+thread_local! {
+    /// The functions and tables of the statement that this thread compiles for a second run.
+    static USED: RefCell<Option<BTreeSet<Vec<u8>>>> = const { RefCell::new(None) };
+}
+
+/// Records an action that SQLite reports to the authorizer.
+pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
+    let name = match action {
+        ffi::SQLITE_READ => first,
+        ffi::SQLITE_FUNCTION => second,
+        _ => return,
+    };
+    USED.with_borrow_mut(|used| {
+        used.as_mut().zip(name).map(|(used, name)| used.insert(name.to_ascii_lowercase()))
+    });
+}
+
+/// Whether this table shows the size of the database or its header, which change without a page that a query reads.
+pub(super) fn shows_header(table: &[u8]) -> bool {
+    table.get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"pragma_"))
+        || [&b"dbstat"[..], b"sqlite_dbpage"].iter().any(|name| table.eq_ignore_ascii_case(name))
+}
+
+/// The host's functions that are not declared deterministic, and its table-valued functions. A call may have effects.
+#[derive(Debug)]
+pub struct HostFunctions(BTreeSet<Vec<u8>>);
+
+impl Conn {
+    /// The text of a statement.
+    #[must_use]
+    pub fn text(&self, id: StmtId) -> &[u8] {
+        let _guard = threads::enter();
+        // SAFETY: the statement is live, so it has its text. That stays where it is until the statement is stepped or
+        // finalized, which need `&mut self`.
+        self.raw(id).map_or(&[], |raw| unsafe { CStr::from_ptr(ffi::sqlite3_sql(raw)) }.to_bytes())
+    }
+
+    /// Whether the statement writes rows of the replicated database, or of its schema.
+    #[must_use]
+    pub fn writes_rows(&self, id: StmtId) -> bool {
+        self.heard(id).is_some_and(|heard| heard.writes_rows)
+    }
+
+    /// Whether the statement reads a table that shows the size of the database or its header.
+    #[must_use]
+    pub fn reads_header(&self, id: StmtId) -> bool {
+        self.heard(id).is_some_and(|heard| heard.reads_header)
+    }
+
+    /// The functions that a second run must not call. `None`: this SQLite does not list them.
+    pub fn host_functions(&mut self) -> Option<HostFunctions> {
+        let mut names = BTreeSet::new();
+        let functions = self.for_each_row(b"PRAGMA function_list", |conn, id| {
+            let is_deterministic = matches!(conn.column(id, 5),
+                Ok(ValueRef::Integer(flags)) if flags & i64::from(ffi::SQLITE_DETERMINISTIC) != 0);
+            if conn.column(id, 1) != Ok(ValueRef::Integer(1)) && !is_deterministic {
+                names.extend(name(conn, id).filter(|name| !OWN_FUNCTIONS.contains(&name.as_slice())));
+            }
+        });
+        let modules = self.for_each_row(b"PRAGMA module_list", |conn, id| {
+            names.extend(name(conn, id).filter(|name| !OWN_MODULES.iter().any(|own| name.starts_with(own))));
+        });
+        (functions.ok()? > 0 && modules.is_ok()).then_some(HostFunctions(names))
+    }
+
+    /// Compiles a query for a second run. `None`: it calls one of these functions, or does not compile any more.
+    pub fn prepare_again(&mut self, sql: &[u8], forbidden: &HostFunctions) -> Option<StmtId> {
+        USED.set(Some(BTreeSet::new()));
+        let prepared = self.prepare(sql, false);
+        let used = USED.take();
+        let id = prepared.ok()?.id?;
+        if used.is_some_and(|used| used.is_disjoint(&forbidden.0)) {
+            return Some(id);
+        }
+        self.finalize(id);
+        None
+    }
+
+    /// Whether a virtual table or an extension has statements of its own on this connection. Such code may answer from
+    /// memory, as FTS5 does, so a query may depend on pages that it has not read.
+    #[must_use]
+    pub fn has_foreign_statements(&self) -> bool {
+        let _guard = threads::enter();
+        let next = |after| {
+            // SAFETY: the handle is open, and each statement comes from the call before.
+            let statement = unsafe { ffi::sqlite3_next_stmt(self.db.as_ptr(), after) };
+            (!statement.is_null()).then_some(statement)
+        };
+        std::iter::successors(next(std::ptr::null_mut()), |after| next(*after)).count()
+            != self.statements.count()
+    }
+
+    /// Runs one statement of this library to its end, and returns the number of its rows.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn for_each_row(
+        &mut self,
+        sql: &[u8],
+        mut row: impl FnMut(&Self, StmtId),
+    ) -> Result<usize, SqlError> {
+        let Some(id) = self.prepare(sql, false)?.id else { return Ok(0) };
+        let (mut rows, mut step) = (0, self.step(id));
+        while step == Ok(Step::Row) {
+            row(self, id);
+            (rows, step) = (rows + 1, self.step(id));
+        }
+        self.finalize(id);
+        step.map(|_| rows)
+    }
+}
+
+fn name(conn: &Conn, id: StmtId) -> Option<Vec<u8>> {
+    match conn.column(id, 0) {
+        Ok(ValueRef::Text(name)) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    }
+}
