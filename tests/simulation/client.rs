@@ -26,6 +26,8 @@ enum Asked {
     Begin,
     /// A read, and the rows that were known when its version was pinned.
     Read(usize),
+    /// A read of a sample of the rows, which few other transactions change.
+    Sample,
     Rollback,
     Dump,
     /// A request whose success does not matter.
@@ -53,6 +55,8 @@ pub struct Client {
     immediate: bool,
     /// What the transaction has read.
     snapshot: Option<BTreeSet<i64>>,
+    /// The sample that the transaction has read.
+    sample: Option<BTreeSet<i64>>,
     /// It never writes, so it is not stuck on a leader without a majority.
     only_reads: bool,
 }
@@ -72,6 +76,7 @@ impl Client {
             pinned: None,
             immediate: false,
             snapshot: None,
+            sample: None,
             only_reads: false,
         }
     }
@@ -122,6 +127,16 @@ impl Client {
         self.send(node, &request, Asked::Read(mark));
     }
 
+    fn read_sample(&mut self, node: &mut Node) {
+        let (sql, params) = (b"SELECT id FROM log WHERE id % 8 = 0", OwnedParams::new(&[] as &[Param<'_>]));
+        self.found.clear();
+        self.send(
+            node,
+            &Request::QuerySql { schema: Schema::V0, db: 0, sql, params: params.view() },
+            Asked::Sample,
+        );
+    }
+
     /// Sends a random request.
     pub fn act(&mut self, node: &mut Node, history: &mut History, prng: &mut Prng) {
         if self.is_waiting() {
@@ -133,12 +148,21 @@ impl Client {
         if !self.is_open {
             return self.open(node, "test");
         }
+        // A sample is read before the first write, which may refresh the transaction, and again after it.
+        if let Some(written) = self.transaction.as_ref().filter(|_| !self.only_reads && !self.immediate)
+            && if self.sample.is_some() { !written.is_empty() } else { self.pinned.is_none() }
+            && prng.below(3) > 0
+        {
+            self.pinned.get_or_insert(history.mark());
+            return self.read_sample(node);
+        }
         let choice = match (self.only_reads, self.transaction.is_some()) {
             (true, false) => [7, 19, 19][usize::try_from(prng.below(3)).unwrap()],
             (true, true) => 8 + prng.below(8),
             // Most transactions read before they write.
             (false, true) if self.pinned.is_none() && prng.below(2) == 0 => 8,
             (false, true) if self.snapshot.is_some() && prng.below(4) == 0 => 18,
+            (false, true) if self.sample.is_some() && prng.below(2) == 0 => 0,
             (false, _) => prng.below(20),
         };
         match (self.transaction.is_some(), choice) {
@@ -154,7 +178,7 @@ impl Client {
             }
             (false, 7..11) => {
                 self.immediate = !self.only_reads && prng.below(2) == 0;
-                (self.pinned, self.snapshot) = (None, None);
+                (self.pinned, self.snapshot, self.sample) = (None, None, None);
                 self.exec(node, if self.immediate { "BEGIN IMMEDIATE" } else { "BEGIN" }, Asked::Begin);
             }
             (false, 11) => {
@@ -217,7 +241,7 @@ impl Client {
             self.interrupts -= 1;
             // The client gives up an answer that has not arrived: rows whose rest is dropped.
             return match self.asked.take() {
-                None | Some(Asked::Read(_)) => Ok(()),
+                None | Some(Asked::Read(_) | Asked::Sample) => Ok(()),
                 Some(asked) => Err(format!("{asked:?} was not answered before its interrupt")),
             };
         }
@@ -268,6 +292,15 @@ impl Client {
                     return Err("two reads of one transaction differ".to_owned());
                 }
             }
+            Asked::Sample => {
+                let own = self.transaction.as_ref().unwrap();
+                let others = self.found.iter().copied().filter(|id| !own.contains(id)).collect();
+                if self.sample.get_or_insert_with(|| BTreeSet::clone(&others)) != &others {
+                    return Err(
+                        "not serialisable: a transaction wrote although its sample had changed".to_owned()
+                    );
+                }
+            }
             Asked::Dump | Asked::Other => {}
         }
         Ok(())
@@ -298,7 +331,7 @@ impl Client {
             Asked::Part(ids) => history.refuse(&ids)?,
             // Interrupted: the transaction may be open still.
             Asked::Rollback => self.is_open = false,
-            Asked::Open | Asked::Begin | Asked::Read(_) | Asked::Dump | Asked::Other => {}
+            Asked::Open | Asked::Begin | Asked::Read(_) | Asked::Sample | Asked::Dump | Asked::Other => {}
         }
         // A transaction that is stale or busy goes on; the state of others is unknown.
         if !matches!(code, 5 | 517)

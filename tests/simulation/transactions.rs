@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dqlite::base::{NodeId, Prng, Time, limits};
 use dqlite::codec::client::{Cell, Context, FrameReader, Params, Request, Response, Schema};
-use dqlite::consensus::Reads;
+use dqlite::consensus::{Reads, SeededBug};
 use dqlite::disk::SimulatedDisk;
 use dqlite::engine::ConnectionId;
 use dqlite::node::CoreConfig;
@@ -262,4 +262,66 @@ fn a_client_that_leaves_gives_up_its_reservation() {
     clients.node.core.handle_gone(ConnectionId(1), clients.node.now);
     clients.node.collect();
     assert_eq!(clients.answer(2), "ok");
+}
+
+/// The last request of a client that reads one row and then writes one.
+#[derive(Clone, Copy)]
+enum Sent {
+    End,
+    Begin,
+    Read { row: usize },
+    Write { read: (usize, usize), written: (usize, usize) },
+}
+
+/// Interleaves such transactions with syncs and timeouts. Each value is written once, so a write must succeed exactly if
+/// its transaction has read the row's newest value. Returns the numbers of refreshes and reservations.
+fn interleave(seed: u64) -> Result<(u64, u64), String> {
+    let mut prng = Prng::new(seed);
+    let mut below = |bound: usize| usize::try_from(prng.below(bound as u64)).unwrap();
+    let mut clients = Clients::new([Reads::Lease, Reads::Quorum][below(2)]);
+    clients.commit(1, "INSERT INTO t VALUES(0), (0), (0), (0), (0)");
+    let (mut newest, rows) = (vec![0; 6], 1 + below(6));
+    let mut states = [(); 4].map(|()| (Sent::End, "ok".to_owned()));
+    for step in 1..300 {
+        match below(20) {
+            0..3 => clients.sync(),
+            3 => clients.node.pass(Duration::from_millis(50)),
+            _ => {}
+        }
+        let who = 1 + below(4) as u64;
+        let (sent, answer) = &mut states[usize::try_from(who).unwrap() - 1];
+        if answer == WAITS {
+            *answer = clients.answer(who);
+            continue;
+        }
+        let row = below(rows);
+        let (next, sql) = match (*sent, answer.as_str()) {
+            (Sent::End, "ok") => (Sent::Begin, "BEGIN".to_owned()),
+            (Sent::Begin, "ok") => (Sent::Read { row }, format!("{READ} WHERE rowid = 1 + {row}")),
+            (Sent::Read { row: read }, value) => (
+                Sent::Write { read: (read, value.parse().unwrap()), written: (row, step) },
+                format!("UPDATE t SET n = {step} WHERE rowid = 1 + {row}"),
+            ),
+            (Sent::Write { read, written }, "ok") if newest[read.0] == read.1 => {
+                newest[written.0] = written.1;
+                (Sent::End, "COMMIT".to_owned())
+            }
+            (Sent::Write { read, .. }, "error 517") if newest[read.0] != read.1 => {
+                (Sent::End, "ROLLBACK".to_owned())
+            }
+            (_, answer) => return Err(format!("seed {seed}, step {step}, client {who}: {answer}")),
+        };
+        (*sent, *answer) = (next, clients.run(who, &sql));
+    }
+    let stats = clients.node.core.stats();
+    Ok((stats.refreshed, stats.reservations))
+}
+
+#[test]
+fn interleaved_transactions_are_refused_exactly_if_their_read_has_changed() {
+    let counts: Vec<_> = super::seeds(40).map(|seed| interleave(seed).unwrap()).collect();
+    let (refreshed, reserved) = counts.iter().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    assert!(counts.len() < 40 || refreshed.min(reserved) > 100, "{refreshed} refreshed, {reserved} reserved");
+    SeededBug::seed(Some(SeededBug::UncheckedReads));
+    assert!((0..5).any(|seed| interleave(seed).is_err()));
 }
