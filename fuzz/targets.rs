@@ -102,7 +102,7 @@ pub fn client_session(data: &[u8]) {
 /// Bytes of another server. What arrives is the same however it is cut; what can be encoded comes back.
 pub fn peer_stream(data: &[u8]) {
     let heard = |piece: usize| {
-        let (mut reader, mut heard, mut chunk) = (PeerReader::new(), Vec::new(), Vec::new());
+        let (mut reader, mut heard, mut chunk) = (PeerReader::with_deltas(), Vec::new(), Vec::new());
         for bytes in data.chunks(piece) {
             reader.push(bytes);
             loop {

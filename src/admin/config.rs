@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::failure::{AdminError, Code};
 use crate::node::snapshots::policy::SnapshotPolicy;
 use crate::runtime::NodeOptions;
+use crate::runtime::settings::Settings;
 
 /// Limit for the network latency, in milliseconds: an hour.
 const LATENCY_MS_MAX: u32 = 3_600_000;
@@ -16,6 +17,15 @@ const BLOCK_BYTES_MIN: usize = 512;
 const BLOCK_BYTES_MAX: usize = 262_144;
 
 impl NodeOptions {
+    /// Takes the environment's settings. Later calls of the program override those that have a setter.
+    pub(super) fn apply_settings(&mut self, settings: Settings) {
+        self.failure_domain = settings.failure_domain;
+        if let Some(milliseconds) = settings.network_latency_ms {
+            self.set_timeouts(milliseconds);
+        }
+        self.settings = settings;
+    }
+
     /// Sets the timeouts from the network latency (one way).
     ///
     /// # Errors
@@ -42,9 +52,13 @@ impl NodeOptions {
                 format_args!("network latency: 1 to {LATENCY_MS_MAX} ms expected, found {milliseconds}");
             return Err(refused(text));
         }
-        self.heartbeat = Duration::from_millis(u64::from(milliseconds) * 15 / 10);
-        self.election_timeout = Duration::from_millis(u64::from(milliseconds) * 15);
+        self.set_timeouts(milliseconds);
         Ok(())
+    }
+
+    fn set_timeouts(&mut self, latency_ms: u32) {
+        self.heartbeat = Duration::from_millis(u64::from(latency_ms) * 15 / 10);
+        self.election_timeout = Duration::from_millis(u64::from(latency_ms) * 15);
     }
 
     /// Sets when snapshots are taken. `strategy`: 0 static, 1 dynamic.
@@ -109,6 +123,16 @@ mod tests {
         assert_eq!((config.heartbeat, config.election_timeout), (ms(7), ms(75)));
         assert_eq!(config.set_network_latency_ns(3_999_999), Ok(()));
         assert_eq!((config.heartbeat, config.election_timeout), (ms(4), ms(45)));
+    }
+
+    #[test]
+    fn the_variable_sets_the_latency_and_0_leaves_the_defaults() {
+        for (value, expected) in [("0", (ms(500), ms(3000))), ("1000", (ms(1500), ms(15_000)))] {
+            let lookup = |name: &str| (name == "LIBDQLITE_NETWORK_LATENCY_MS").then(|| value.to_owned());
+            let mut config = NodeOptions::default();
+            config.apply_settings(Settings::read(lookup).unwrap());
+            assert_eq!((config.heartbeat, config.election_timeout), expected);
+        }
     }
 
     fn ms(ms: u64) -> Duration {

@@ -76,9 +76,8 @@ impl Node {
             }
             Ok(settings)
         });
-        options.failure_domain = settings.as_ref().map_or(0, |settings| settings.failure_domain);
         match settings {
-            Ok(settings) => options.settings = settings,
+            Ok(settings) => options.apply_settings(settings),
             Err(text) => invalid = invalid.or(Some(text)),
         }
         (Self { options, invalid, refused_address: String::new(), phase }, failure)

@@ -27,6 +27,9 @@ impl Consensus {
         if self.handle_withdrawal(from, &result) {
             return;
         }
+        if is_member && result.rejected == AppendResult::RECEIPT {
+            return self.handle_receipt(from);
+        }
         if is_member {
             self.handle_echo(from, &result);
         }

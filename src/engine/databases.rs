@@ -469,6 +469,14 @@ impl Databases {
         self.timed.0.iter().filter_map(|db| self.get(*db)?.queue.poll_timeout()).min()
     }
 
+    /// Transactions that idle with the write lock while others wait, and since when.
+    pub fn idle_holders(&self) -> impl Iterator<Item = (DatabaseId, ConnectionId, Time)> {
+        self.timed
+            .0
+            .iter()
+            .filter_map(|db| self.get(*db)?.queue.idle_holder().map(|(conn, at)| (*db, conn, at)))
+    }
+
     /// Handles the timeouts of all queues.
     pub fn handle_timeout(&mut self, now: Time) {
         for db in &self.timed.0 {

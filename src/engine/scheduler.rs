@@ -407,6 +407,13 @@ impl WriteQueue {
         }
     }
 
+    /// The transaction that idles with the write lock while others wait, and since when.
+    #[must_use]
+    pub fn idle_holder(&self) -> Option<(ConnectionId, Time)> {
+        let Holder::Transaction(owner, Some(since)) = self.holder else { return None };
+        (!self.waiting.is_empty()).then_some((owner, since))
+    }
+
     /// Whether a statement outside of an explicit transaction runs or is about to.
     #[must_use]
     pub fn is_running(&self) -> bool {

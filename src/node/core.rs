@@ -209,6 +209,7 @@ impl Core {
     pub fn handle_time(&mut self, now: Time) {
         self.consensus.handle_time(now);
         self.databases.handle_timeout(now);
+        self.release_frozen_locks(now);
         self.proposer.handle_timeout(&mut self.databases, now);
         self.apply_early_interrupts(now);
         self.check_readers(now);

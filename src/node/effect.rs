@@ -88,6 +88,8 @@ pub enum Effect {
     },
     /// Another server has connected: it can be reached again.
     PeerConnected { id: NodeId },
+    /// Tell the server on this connection that its offer of extensions is accepted.
+    AcceptOffer { conn: ConnectionId },
     /// Work for the cluster's identity.
     Identity(super::cluster::admission::IdentityEffect),
     /// Connect to this peer, unless there is a connection.

@@ -3,6 +3,7 @@
 mod bursts;
 mod drain;
 mod follower_reads;
+mod frozen_members;
 mod gathering;
 mod interrupts;
 mod leftovers;
@@ -212,7 +213,10 @@ impl World {
                 | Effect::Identity(_)
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),
-                Effect::Flush { .. } | Effect::ConnectPeer { .. } | Effect::ProbeLeader { .. } => {}
+                Effect::AcceptOffer { .. }
+                | Effect::Flush { .. }
+                | Effect::ConnectPeer { .. }
+                | Effect::ProbeLeader { .. } => {}
             }
         }
     }

@@ -473,7 +473,7 @@ fn core_config(options: &NodeOptions) -> CoreConfig {
             seed: Prng::new(u64::from_le_bytes(seed)).next_u64(),
         },
         failure_domain: options.failure_domain,
-        snapshots: options.snapshots,
+        snapshots: options.snapshots.relaxed(options.settings.exact_snapshots),
         timeouts: Timeouts {
             wait: options.busy_timeout.unwrap_or(options.settings.busy_timeout),
             idle: options.settings.idle_transaction_timeout,

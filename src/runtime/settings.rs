@@ -13,6 +13,8 @@
 //! | `LIBDQLITE_PAGES` | `off`, `read`, `write`: what programs may do that run SQLite themselves | `off` |
 //! | `LIBDQLITE_READS` | `lease`, `quorum`: how a leader confirms reads | `lease` |
 //! | `LIBDQLITE_DEFENSIVE` | `0`, `1`: whether SQL is refused that could damage its database | 0 |
+//! | `LIBDQLITE_EXACT_SNAPSHOTS` | `0`, `1`: whether the program's threshold counts exactly for large snapshots too | 0 |
+//! | `LIBDQLITE_NETWORK_LATENCY_MS` | the network latency, unless the program sets one; 0: the default timeouts | 0 |
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
 //! | `LIBDQLITE_ROLE_GRACE_MS` | milliseconds an absent node keeps its role although another could take it; unless 0, a handover keeps the vote | 0 |
@@ -102,6 +104,10 @@ pub struct Settings {
     pub reads: Reads,
     /// Whether SQL is refused that could damage its database.
     pub defensive: bool,
+    /// Whether the program's threshold counts exactly for large snapshots too.
+    pub exact_snapshots: bool,
+    /// The network latency in milliseconds, unless the program sets one.
+    pub network_latency_ms: Option<u32>,
     /// Address of the metrics endpoint.
     pub metrics: Option<String>,
     /// Time between two refreshes of a managed server's list of servers.
@@ -124,6 +130,8 @@ impl Default for Settings {
             pages: PagesAccess::Off,
             reads: Reads::default(),
             defensive: false,
+            exact_snapshots: false,
+            network_latency_ms: None,
             metrics: None,
             server_refresh: Duration::from_secs(30),
             role_grace: Duration::ZERO,
@@ -180,6 +188,9 @@ impl Settings {
             };
         }
         settings.defensive = number(&lookup, "LIBDQLITE_DEFENSIVE", 0, 1)? == Some(1);
+        settings.exact_snapshots = number(&lookup, "LIBDQLITE_EXACT_SNAPSHOTS", 0, 1)? == Some(1);
+        let latency = number(&lookup, "LIBDQLITE_NETWORK_LATENCY_MS", 0, 3_600_000)?;
+        settings.network_latency_ms = latency.and_then(|ms| u32::try_from(ms).ok()).filter(|ms| *ms > 0);
         if let Some(value) = lookup("LIBDQLITE_METRICS").filter(|value| !value.is_empty()) {
             parse_bind(value.as_bytes()).map_err(|error| format!("LIBDQLITE_METRICS: {error}"))?;
             settings.metrics = Some(value);

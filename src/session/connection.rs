@@ -290,6 +290,7 @@ impl Session {
             return Some(None);
         }
         let identity = crate::codec::identity::of_connect(&frame).map(Box::new);
+        let has_offer = crate::codec::peer::has_offer(&frame);
         let allowed = self.client.rights.check_type(frame.header.kind).map_err(RequestError::Answer);
         let next = match allowed.and_then(|()| Request::decode(frame)) {
             Ok(request) => self.client.dispatch(request, leading),
@@ -312,7 +313,7 @@ impl Session {
                 let frames = std::mem::replace(&mut self.frames, FrameReader::new(0));
                 self.state = State::Over;
                 let rest = frames.into_rest();
-                return Some(Some(SessionEvent::PeerUpgrade { id, address, identity, rest }));
+                return Some(Some(SessionEvent::PeerUpgrade { id, address, identity, has_offer, rest }));
             }
         }
         Some(None)

@@ -69,6 +69,8 @@ pub enum SessionEvent {
         id: NodeId,
         address: Vec<u8>,
         identity: Option<Box<crate::codec::identity::ClusterIdentity>>,
+        /// The peer offers this library's extensions.
+        has_offer: bool,
         /// Bytes of the peer protocol that arrived with it.
         rest: Vec<u8>,
     },

@@ -463,7 +463,7 @@ fn a_connect_hands_the_rest_of_the_bytes_to_the_peer_protocol() {
     let (id, address, rest) = (NodeId(5), b"1.2.3.4:5".to_vec(), vec![9, 9, 9]);
     assert_eq!(
         client.settle(),
-        (vec![SessionEvent::PeerUpgrade { id, address, identity: None, rest }], vec![])
+        (vec![SessionEvent::PeerUpgrade { id, address, identity: None, has_offer: false, rest }], vec![])
     );
     assert!(!client.session.wants_read());
 }

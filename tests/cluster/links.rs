@@ -76,6 +76,42 @@ fn a_follower_that_nothing_reaches_comes_back_without_an_election() {
     assert_eq!(integers(&mut client, "SELECT count(*) FROM t"), [n]);
 }
 
+#[test]
+fn a_follower_gets_about_the_bytes_that_a_write_changes_also_after_connections_end() {
+    const WRITES: usize = 60;
+    let links = Links::default();
+    let cluster = Cluster::with(3, |options| linked(&links, options));
+    let (_, mut client) = cluster.leader_client(NAME);
+    client.exec("CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, name, value)", &[]).ok();
+    client.exec("CREATE INDEX i ON t(name, id)", &[]).ok();
+    for _ in 0..2 {
+        let before = links.bytes_to(&declared(2));
+        for _ in 0..WRITES {
+            client.exec("INSERT INTO t VALUES(NULL, random(), randomblob(1500))", &[]).ok();
+        }
+        let dumps = cluster.equal_dumps(NAME);
+        // Whole pages would be 16 KB, and a connection begins with some.
+        let each = (links.bytes_to(&declared(2)) - before) / WRITES;
+        assert!(each < 5000, "{each} bytes for each write, in a database of {}", dumps.len());
+        links.close(None);
+    }
+}
+
+#[test]
+fn a_transaction_that_takes_several_election_timeouts_to_send_commits_under_the_same_leader() {
+    const SPEED: u64 = 1 << 20;
+    let links = Links::default();
+    let cluster = Cluster::with(3, |options| linked(&links, options));
+    let (_, mut client) = cluster.leader_client(NAME);
+    client.exec("CREATE TABLE t(a)", &[]).ok();
+    links.slow_down(SPEED);
+    let bytes = 3 * ELECTION.as_millis() * u128::from(SPEED) / 1000;
+    client.exec(&format!("INSERT INTO t VALUES(randomblob({bytes}))"), &[]).ok();
+    // The connection is usable only as long as the node leads.
+    assert_eq!(integers(&mut client, "SELECT count(*) FROM t"), [1]);
+    cluster.equal_dumps(NAME);
+}
+
 /// Inserts a row now and then until `stop` is set; counts the rows.
 fn write_on(address: &str, stop: &AtomicBool, written: &AtomicU64) {
     let mut client = Client::with_database(address, NAME);

@@ -235,6 +235,7 @@ impl Node {
                 }
                 // There is no role management.
                 Effect::PeerConnected { .. }
+                | Effect::AcceptOffer { .. }
                 | Effect::ConnectPeer { .. }
                 | Effect::Describe { .. }
                 | Effect::Handover(_)

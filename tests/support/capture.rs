@@ -22,7 +22,7 @@ pub struct Recorded {
     pub to: String,
     /// The bytes of the connecting node, with the time in seconds.
     pub sent: Vec<(f64, Vec<u8>)>,
-    /// The bytes of the accepting node; always empty.
+    /// The bytes of the accepting node: at most its acceptance of an offer.
     pub answered: Vec<u8>,
     pub closed: Option<f64>,
 }

@@ -1,6 +1,6 @@
 //! A proxy between the nodes of a test: drops their messages, or passes them on slowly.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::OwnedFd;
@@ -14,6 +14,9 @@ use dqlite::runtime::net::connector::Connector;
 /// The type of the message that carries a snapshot.
 const INSTALL_SNAPSHOT: u64 = 5;
 
+/// The time whose bytes a slow link passes at once.
+const BURST: Duration = Duration::from_millis(100);
+
 /// All connections between the nodes of a cluster.
 #[derive(Clone, Default)]
 pub struct Links(Arc<Mutex<State>>);
@@ -24,6 +27,8 @@ struct State {
     cut: BTreeSet<String>,
     /// Bytes per second and connection, if that is limited.
     speed: Option<u64>,
+    /// Bytes that were passed on, by the address that their connections lead to.
+    bytes: BTreeMap<String, usize>,
     /// The receivers of snapshots, connection by connection.
     snapshots: Vec<String>,
     /// All connections, with the addresses of both ends.
@@ -70,7 +75,7 @@ impl Links {
         let (links, from, to) = (self.clone(), from.to_owned(), to.to_owned());
         thread::spawn(move || {
             let (mut buffer, mut head, mut spoilt) = (vec![0; 1 << 16], Some(Vec::new()), false);
-            let (begun, mut passed) = (Instant::now(), 0);
+            let mut due = Instant::now();
             while let Ok(count @ 1..) = source.read(&mut buffer) {
                 let (cut, speed) = links.state_between(&from, &to);
                 if cut {
@@ -90,10 +95,12 @@ impl Links {
                 if spoilt || sink.write_all(&buffer[..count]).is_err() {
                     break;
                 }
-                passed += count as u64;
+                *links.0.lock().unwrap().bytes.entry(to.clone()).or_default() += count;
                 if let Some(speed) = speed {
-                    let due = Duration::from_secs_f64(passed as f64 / speed as f64);
-                    thread::sleep(due.saturating_sub(begun.elapsed()));
+                    // Late wake-ups are made up for, but an idle link saves nothing up.
+                    due = due.max(Instant::now() - BURST)
+                        + Duration::from_secs_f64(count as f64 / speed as f64);
+                    thread::sleep(due.saturating_duration_since(Instant::now()));
                 }
             }
             // A node that is cut off does not notice either that the other side has closed.
@@ -131,6 +138,11 @@ impl Links {
     /// Passes on so many bytes a second on each connection.
     pub fn slow_down(&self, speed: u64) {
         self.0.lock().unwrap().speed = Some(speed);
+    }
+
+    /// The bytes that connections to the node at `address` have carried.
+    pub fn bytes_to(&self, address: &str) -> usize {
+        self.0.lock().unwrap().bytes.get(address).copied().unwrap_or(0)
     }
 
     /// How many snapshots were begun for the node at `address`.

@@ -7,12 +7,18 @@ use std::fmt;
 use dqlite::base::{EntryKind, NodeId, Term};
 use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION, Request};
 use dqlite::codec::membership::Configuration;
-use dqlite::codec::peer::{AppendEntries, AppendResult, Incoming, Message, PeerReader, encode_connect};
+use dqlite::codec::peer::{
+    AppendEntries, AppendResult, Incoming, Message, OFFER_ACCEPTED, PeerReader, encode_connect, has_offer,
+    with_offer,
+};
 
 use super::capture::Recorded;
 
 /// The request that turns a client connection into one between peers.
 const CONNECT: u8 = 11;
+
+/// The type of an append with page deltas.
+const DELTA_ENTRIES: u64 = 257;
 
 /// The time by which the proxy may record messages of two connections in a wrong order, in seconds.
 const DISORDER: f64 = 0.3;
@@ -103,6 +109,7 @@ impl Check<'_> {
             return; // A client.
         }
         let (to, identity) = (recorded.id(), dqlite::codec::identity::of_connect(&frame));
+        let offers = has_offer(&frame);
         let Ok(Request::Connect { id, address }) = Request::decode(frame) else {
             return self
                 .fail(1, format!("connection {number}: a good CONNECT expected, found {:02x?}", frame.body));
@@ -111,6 +118,7 @@ impl Check<'_> {
         let (hello, connect) = encode_connect(NodeId(from), &address);
         let connect =
             identity.map_or(connect, |it| dqlite::codec::identity::encode_connect(&it, id, &address));
+        let connect = if offers { with_offer(connect) } else { connect };
         let opening = [&hello[..], &connect].concat();
         if word != Some(PROTOCOL_VERSION) || !bytes.starts_with(&opening) {
             let found = &bytes[..opening.len().min(bytes.len())];
@@ -119,15 +127,19 @@ impl Check<'_> {
                 format!("{from} to {to}: opening bytes {opening:02x?} expected, found {found:02x?}"),
             );
         }
-        if !recorded.answered.is_empty() {
+        let accepted = offers && self.is_ours(to) && recorded.answered == OFFER_ACCEPTED;
+        if !recorded.answered.is_empty() && !accepted {
             let count = recorded.answered.len();
             self.fail(1, format!("{from} to {to}: nothing expected in return, found {count} bytes"));
         }
         let mut at = opening.len();
+        let mut deltas = if accepted { PeerReader::with_deltas() } else { PeerReader::new() };
         while let Some(length) = self.message_length(from, bytes.get(at..).unwrap_or_default()) {
             let Some(whole) = bytes.get(at..at + length) else { return };
             at += length;
-            let mut reader = PeerReader::new();
+            let mut plain = PeerReader::new();
+            let reader =
+                if whole.starts_with(&DELTA_ENTRIES.to_le_bytes()) { &mut deltas } else { &mut plain };
             reader.push(whole);
             match reader.next_incoming() {
                 Ok(Some(Incoming::Message(message))) => {
@@ -146,6 +158,7 @@ impl Check<'_> {
         bytes.get(16..16 + usize::try_from(header).unwrap())?;
         let (mut payload, widths): (u64, Vec<u64>) = match kind {
             1 => (0, vec![48 + 16 * word(48)?]),
+            DELTA_ENTRIES => (word(8 + usize::try_from(header).unwrap())?, vec![56 + 16 * word(48)?]),
             2 if self.is_ours(from) => (0, vec![32]),
             2 => (0, vec![24, 32]),
             3 => (0, vec![40]),

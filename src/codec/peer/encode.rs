@@ -113,12 +113,24 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 /// # Errors
 /// [`EncodeError`].
 pub fn encode_head(message: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
+    append_head(message, Kind::AppendEntries, TRAILING_BYTES).map(Writer::into_bytes)
+}
+
+/// The same for an append with deltas. Its last word is for the length of the body.
+pub(super) fn encode_delta_head(message: &AppendEntries) -> Result<Writer, EncodeError> {
+    let mut out = append_head(message, Kind::DeltaEntries, TRAILING_BYTES + 8)?;
+    out.u64(0);
+    Ok(out)
+}
+
+/// An append up to its lease tag. `trailing`: the bytes of the header behind the entries.
+fn append_head(message: &AppendEntries, kind: Kind, trailing: u64) -> Result<Writer, EncodeError> {
     let entries = &message.entries;
     if entries.len() > limits::PEER_ENTRIES_MAX {
         return Err(EncodeError::EntryCount { found: entries.len() });
     }
     let count = entries.len() as u64;
-    let mut out = begin(Kind::AppendEntries, APPEND_BYTES + ENTRY_BYTES * count + TRAILING_BYTES);
+    let mut out = begin(kind, APPEND_BYTES + ENTRY_BYTES * count + trailing);
     out.u64(message.term.0)
         .u64(message.prev_index.0)
         .u64(message.prev_term.0)
@@ -142,7 +154,7 @@ pub fn encode_head(message: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
         return Err(EncodeError::PayloadBytes { found: payload });
     }
     out.u64(message.tag.map_or(0, LeaseTag::word));
-    Ok(out.into_bytes())
+    Ok(out)
 }
 
 fn append_result(message: &AppendResult) -> Vec<u8> {

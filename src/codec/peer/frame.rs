@@ -22,7 +22,7 @@ pub(super) const ANSWERS_PRE_VOTE: u64 = 1;
 
 /// The type of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
+#[repr(u16)]
 pub(super) enum Kind {
     AppendEntries = 1,
     AppendResult = 2,
@@ -30,11 +30,13 @@ pub(super) enum Kind {
     VoteResult = 4,
     InstallSnapshot = 5,
     TimeoutNow = 6,
+    /// Entries with page deltas. Only this library has it, and C has reserved the numbers up to 13.
+    DeltaEntries = 257,
 }
 
 impl Kind {
     /// Only the low 16 bits count, as in C since 0.17.
-    fn from_word(word: u64) -> Option<Self> {
+    fn from_word(word: u64, has_deltas: bool) -> Option<Self> {
         match word & 0xffff {
             1 => Some(Self::AppendEntries),
             2 => Some(Self::AppendResult),
@@ -42,6 +44,7 @@ impl Kind {
             4 => Some(Self::VoteResult),
             5 => Some(Self::InstallSnapshot),
             6 => Some(Self::TimeoutNow),
+            257 if has_deltas => Some(Self::DeltaEntries),
             _ => None,
         }
     }
@@ -53,7 +56,9 @@ impl Kind {
     /// Whether C reads a header of this length; the error has the lengths that it reads.
     fn takes(self, length: u64) -> Result<(), (&'static str, &'static str)> {
         let (fits, field, expected) = match self {
-            Self::AppendEntries => (length >= APPEND_BYTES, "header of entries", "at least 40 bytes"),
+            Self::AppendEntries | Self::DeltaEntries => {
+                (length >= APPEND_BYTES, "header of entries", "at least 40 bytes")
+            }
             Self::AppendResult => {
                 (matches!(length, 24 | 32), "header of an answer to entries", "24 or 32 bytes")
             }
@@ -70,9 +75,10 @@ impl Kind {
     }
 }
 
-/// Type of the message and length of its header, from the first [`FRAME_BYTES`].
-pub(super) fn check_frame(word: u64, length: u64) -> Result<(Kind, usize), PeerError> {
-    let Some(kind) = Kind::from_word(word) else {
+/// Type of the message and length of its header, from the first [`FRAME_BYTES`]. `has_deltas`: the sender has offered
+/// them.
+pub(super) fn check_frame(word: u64, length: u64, has_deltas: bool) -> Result<(Kind, usize), PeerError> {
+    let Some(kind) = Kind::from_word(word, has_deltas) else {
         let expected = "1 to 6";
         return Err(DecodeError::Value { field: "message type", expected, found: word & 0xffff }.into());
     };

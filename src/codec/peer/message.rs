@@ -78,6 +78,10 @@ impl AppendResult {
     /// log. The lower half stays 0, for flags that C may define.
     pub const EXACT: u64 = u64::from_le_bytes(*b"\0\0\0\0XACT");
 
+    /// The refused index of a receipt: a follower reports that bytes of a long append are arriving. It is neither an
+    /// index nor a read-index probe.
+    pub const RECEIPT: u64 = 3 << 62;
+
     /// Whether the answer has the features [`Self::EXACT`], or an echo, which implies them.
     #[must_use]
     pub fn is_exact(&self) -> bool {

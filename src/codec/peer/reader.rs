@@ -1,5 +1,6 @@
 //! Reader of peer messages: cuts the bytes of a connection into messages.
 
+use super::delta::{self, DeltaDecoder};
 use super::frame::{
     ANSWERS_PRE_VOTE, DISRUPT_LEADER, ENTRY_BYTES, FRAME_BYTES, Kind, PRE_VOTE, PeerError, check_frame,
 };
@@ -31,6 +32,8 @@ pub enum Incoming {
 pub struct PeerReader {
     backlog: Backlog,
     state: State,
+    /// Present if the sender has offered this library's extensions.
+    deltas: Option<DeltaDecoder>,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +44,8 @@ enum State {
     Header(Kind, usize),
     /// The payloads of these entries are due, of which the front ones are in the message already.
     Entries(AppendEntries, std::vec::IntoIter<Announced>),
+    /// The body of an append with deltas is due: these entries in that many bytes.
+    Deltas(AppendEntries, Vec<Announced>, usize),
     /// That many bytes of a snapshot are due.
     Snapshot(u64),
     /// The bytes were no message; nothing is read any more.
@@ -62,11 +67,29 @@ impl PeerReader {
         Self::default()
     }
 
+    /// The same for a sender that has offered this library's extensions.
+    #[must_use]
+    pub fn with_deltas() -> Self {
+        Self { deltas: Some(DeltaDecoder::default()), ..Self::default() }
+    }
+
+    /// The term of an append whose entries are still arriving, if its sender has offered this library's extensions.
+    #[must_use]
+    pub fn arriving_term(&self) -> Option<Term> {
+        match &self.state {
+            State::Entries(append, _) | State::Deltas(append, ..) => {
+                self.deltas.as_ref().map(|_| append.term)
+            }
+            State::Frame | State::Header(..) | State::Snapshot(_) | State::Failed(_) => None,
+        }
+    }
+
     /// Takes the next bytes of the stream. Take out complete messages before pushing more.
     pub fn push(&mut self, bytes: &[u8]) {
         let due = match &self.state {
             State::Failed(_) => return,
             State::Entries(_, announced) => announced.as_slice().first().map_or(0, |entry| entry.length),
+            State::Deltas(.., length) => *length,
             State::Frame | State::Header(..) | State::Snapshot(_) => usize::MAX,
         };
         if !self.backlog.push(bytes, due) {
@@ -104,7 +127,7 @@ impl PeerReader {
                     let Some(frame) = self.backlog.take(FRAME_BYTES) else { return Ok(None) };
                     let mut frame = Reader::new(frame);
                     let (word, length) = (frame.u64("message type")?, frame.u64("bytes of a header")?);
-                    let (kind, length) = check_frame(word, length)?;
+                    let (kind, length) = check_frame(word, length, self.deltas.is_some())?;
                     self.state = State::Header(kind, length);
                 }
                 State::Header(kind, length) => {
@@ -119,6 +142,9 @@ impl PeerReader {
                     }
                 }
                 State::Entries(message, announced) => return self.advance_entries(message, announced),
+                State::Deltas(message, announced, length) => {
+                    return self.advance_deltas(message, announced, length);
+                }
                 State::Snapshot(0) => return Ok(Some(Incoming::SnapshotEnd)),
                 State::Snapshot(due) => {
                     let len = self.backlog.len().min(usize::try_from(due).unwrap_or(usize::MAX));
@@ -154,6 +180,37 @@ impl PeerReader {
         Ok(Some(Incoming::Message(Message::AppendEntries(message))))
     }
 
+    /// Decodes the entries once the whole body has arrived.
+    fn advance_deltas(
+        &mut self,
+        mut message: AppendEntries,
+        announced: Vec<Announced>,
+        length: usize,
+    ) -> Result<Option<Incoming>, PeerError> {
+        let (Some(body), Some(deltas)) = (self.backlog.take(length), &mut self.deltas) else {
+            self.state = State::Deltas(message, announced, length);
+            return Ok(None);
+        };
+        let (mut body, mut index) = (Reader::new(body), message.prev_index);
+        for Announced { term, kind, length } in announced {
+            if !memory::has_room(length) {
+                return Err(PeerError::NoMemory);
+            }
+            index = index.next();
+            message.entries.push(Entry {
+                index,
+                term,
+                kind,
+                payload: deltas.decode_entry(kind, length, &mut body)?,
+            });
+        }
+        if !body.is_empty() {
+            let found = body.rest().len() as u64;
+            return Err(DecodeError::Range { field: "bytes after the deltas", max: 0, found }.into());
+        }
+        Ok(Some(Incoming::Message(Message::AppendEntries(message))))
+    }
+
     /// The memory that is reserved for pushed bytes.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
@@ -168,6 +225,11 @@ fn decode_header(kind: Kind, header: &[u8]) -> Result<(Option<Message>, State), 
         Kind::AppendEntries => {
             let (message, announced) = append_entries(&mut reader)?;
             return Ok((None, State::Entries(message, announced.into_iter())));
+        }
+        Kind::DeltaEntries => {
+            let (message, announced) = append_entries(&mut reader)?;
+            let length = delta_bytes(&announced, &mut reader)?;
+            return Ok((None, State::Deltas(message, announced, length)));
         }
         Kind::InstallSnapshot => {
             let message = install_snapshot(&mut reader)?;
@@ -214,6 +276,17 @@ fn append_entries(reader: &mut Reader<'_>) -> Result<(AppendEntries, Vec<Announc
     }
     message.tag = reader.u64("lease tag").ok().and_then(LeaseTag::from_word);
     Ok((message, announced))
+}
+
+/// The length of the body of an append with deltas.
+fn delta_bytes(announced: &[Announced], reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
+    let (max, found) = (delta::ENTRIES_BYTES_MAX, announced.iter().map(|entry| entry.length as u64).sum());
+    if found > max {
+        return Err(DecodeError::Range { field: "bytes of entries with deltas", max, found });
+    }
+    let (field, max) = ("bytes of deltas", delta::BODY_BYTES_MAX);
+    let found = reader.u64(field)?;
+    usize::try_from(found).ok().filter(|_| found <= max).ok_or(DecodeError::Range { field, max, found })
 }
 
 fn entry_bytes() -> usize {

@@ -61,6 +61,8 @@ pub(super) struct Client {
     /// The first version of the current request that changes a page.
     pub(super) changed_from: Option<u64>,
     pub(super) gone: bool,
+    /// When the client last sent bytes.
+    pub(super) last_received: Time,
     /// The client's OPEN requested follower reads.
     pub(super) follower_reads: bool,
     /// What the client's OPEN requested for its rows.
@@ -171,6 +173,7 @@ impl Core {
             self.handle_peer_bytes(conn, bytes, now);
         } else if let Some(client) = self.clients.get_mut(&conn) {
             client.session.handle_bytes(bytes);
+            client.last_received = now;
             self.serve(conn, now);
         }
         self.run_until_idle(now);
@@ -384,10 +387,10 @@ impl Core {
             SessionEvent::MoreRows => self.resume(conn),
             SessionEvent::RowsAbandoned => self.clean_up(conn, SqlRequest::Abandon),
             SessionEvent::PagesReleased => self.release_version(conn),
-            SessionEvent::PeerUpgrade { id, address, identity, rest } => {
+            SessionEvent::PeerUpgrade { id, address, identity, has_offer, rest } => {
                 // The connection stays open, but belongs to a peer now.
                 self.remove_client(conn, now);
-                if let Err(text) = self.become_peer(conn, (id, address), identity, &rest, now) {
+                if let Err(text) = self.become_peer(conn, (id, address), identity, has_offer, &rest, now) {
                     self.log_refused_server(&text, now);
                     self.effects.push_back(Effect::Close { conn });
                 }

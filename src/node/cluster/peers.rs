@@ -1,7 +1,8 @@
 //! Connections that other servers opened: decodes their bytes into messages for consensus.
 //!
-//! This node never writes on such a connection. Its messages leave on its own connections, to the address
-//! that the other server sent when it connected. Several connections of one server are served side by side.
+//! This node writes on such a connection only to accept an offer of extensions. Its messages leave on its own
+//! connections, to the address that the other server sent when it connected. Several connections of one server are
+//! served side by side.
 
 use std::sync::Arc;
 
@@ -26,6 +27,8 @@ pub(in crate::node) struct Inbound {
     superseded: bool,
     /// When the last bytes arrived.
     last_received: Time,
+    /// When consensus last learnt of a message on this connection, or of a part of one.
+    last_reported: Time,
 }
 
 impl Inbound {
@@ -55,6 +58,7 @@ impl Core {
         conn: ConnectionId,
         (id, address): (NodeId, Vec<u8>),
         identity: Option<Box<ClusterIdentity>>,
+        has_offer: bool,
         rest: &[u8],
         now: Time,
     ) -> Result<(), String> {
@@ -75,10 +79,18 @@ impl Core {
         self.admit((id, &address), identity.as_deref(), now)?;
         log::debug!("node {id} at {address} connected");
         self.inbound.values_mut().filter(|other| other.id == id).for_each(|other| other.superseded = true);
-        let reader = PeerReader::new();
-        let inbound =
-            Inbound { id, address: address.into(), identity, reader, superseded: false, last_received: now };
+        let reader = if has_offer { PeerReader::with_deltas() } else { PeerReader::new() };
+        let inbound = Inbound {
+            id,
+            address: address.into(),
+            identity,
+            reader,
+            superseded: false,
+            last_received: now,
+            last_reported: now,
+        };
         self.inbound.insert(conn, inbound);
+        self.effects.extend(has_offer.then_some(Effect::AcceptOffer { conn }));
         self.limit_inbound(id, now);
         self.recorder.note(now, Event::PeerConnected, [id.0, 0]);
         self.consensus.handle_peer_connected(id);
@@ -132,6 +144,7 @@ impl Core {
         while let Some(inbound) = self.inbound.get_mut(&conn) {
             match inbound.reader.next_incoming() {
                 Ok(Some(incoming)) => {
+                    inbound.last_reported = now;
                     let (id, address) = (inbound.id, Arc::clone(&inbound.address));
                     // The real member may have connected after the server that uses its id.
                     if let (Incoming::Message(_), Err(text)) =
@@ -145,8 +158,24 @@ impl Core {
                     }
                     self.handle_incoming(conn, (id, &address), incoming, now);
                 }
-                Ok(None) => return,
+                Ok(None) => return self.report_arriving(conn, now),
                 Err(error) => return self.close_inbound(conn, &error.to_string(), now),
+            }
+        }
+    }
+
+    /// Tells consensus once per heartbeat interval that a long append is arriving: the leader's heartbeats wait behind
+    /// it.
+    fn report_arriving(&mut self, conn: ConnectionId, now: Time) {
+        let heartbeat = self.config.consensus.heartbeat;
+        if let Some(inbound) = self.inbound.get_mut(&conn)
+            && let Some(term) = inbound.reader.arriving_term()
+            && now.since(inbound.last_reported) >= heartbeat
+        {
+            inbound.last_reported = now;
+            let (id, address) = (inbound.id, Arc::clone(&inbound.address));
+            if self.check_claim(id, &address, now).is_ok() {
+                self.consensus.handle_append_arriving(id, &address, term, now);
             }
         }
     }

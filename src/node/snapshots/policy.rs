@@ -1,7 +1,8 @@
 //! Snapshot policy: when a snapshot is due, and how much of the log before it stays.
 //!
 //! By default both depend on bytes, so that an unchanged database is not written again and again. Numbers
-//! that the program set through the C API take precedence, exactly as in C.
+//! that the program set through the C API take precedence. They count exactly, as in C, while snapshots are
+//! small. Programs choose a small threshold to bound C's memory; with much data it would only wear out the disk.
 
 use std::collections::VecDeque;
 
@@ -16,6 +17,12 @@ const ENTRIES_MIN: u64 = 1024;
 
 /// Minimum of log bytes between two default snapshots.
 const BYTES_MIN: u64 = 16 << 20;
+
+/// Up to this size a snapshot is due at the program's threshold.
+const SMALL_SNAPSHOT_BYTES: u64 = 16 << 20;
+
+/// A larger snapshot waits until it is at most so many times as large as the log since the last one.
+const SNAPSHOT_TO_LOG_MAX: u64 = 2;
 
 /// Limit for entries kept before a snapshot, by default: C's number.
 const TRAILING_MAX: u64 = 8192;
@@ -44,6 +51,21 @@ pub enum SnapshotPolicy {
         /// Keep only entries that together are as large as the snapshot, at least `threshold`.
         dynamic: bool,
     },
+    /// The same numbers, but a large snapshot also waits for the log to grow.
+    AtLeast { threshold: u32, trailing: u32, dynamic: bool },
+}
+
+impl SnapshotPolicy {
+    /// The policy with its threshold as a minimum, unless `is_exact`.
+    #[must_use]
+    pub fn relaxed(self, is_exact: bool) -> Self {
+        match self {
+            Self::Given { threshold, trailing, dynamic } if !is_exact => {
+                Self::AtLeast { threshold, trailing, dynamic }
+            }
+            Self::Default | Self::Given { .. } | Self::AtLeast { .. } => self,
+        }
+    }
 }
 
 /// The size of a page table: an address for each page, and the first page of each database.
@@ -118,8 +140,9 @@ impl SnapshotSchedule {
         match self.policy {
             SnapshotPolicy::Default if self.budget.is_some() => TABLE_TRAILING_MAX,
             SnapshotPolicy::Default => TRAILING_MAX,
-            SnapshotPolicy::Given { trailing, dynamic: true, .. } => u64::from(trailing).min(SIZES_MAX),
-            SnapshotPolicy::Given { .. } => 0,
+            SnapshotPolicy::Given { trailing, dynamic: true, .. }
+            | SnapshotPolicy::AtLeast { trailing, dynamic: true, .. } => u64::from(trailing).min(SIZES_MAX),
+            SnapshotPolicy::Given { .. } | SnapshotPolicy::AtLeast { .. } => 0,
         }
     }
 
@@ -133,6 +156,12 @@ impl SnapshotSchedule {
         }
         match self.policy {
             SnapshotPolicy::Given { threshold, .. } => entries >= u64::from(threshold),
+            SnapshotPolicy::AtLeast { threshold, .. } => {
+                let bytes = self.snapshot_bytes(data);
+                let is_cheap =
+                    bytes <= SMALL_SNAPSHOT_BYTES || bytes / SNAPSHOT_TO_LOG_MAX <= self.bytes_since;
+                entries >= u64::from(threshold) && is_cheap
+            }
             SnapshotPolicy::Default => {
                 let is_enough = match self.budget {
                     // A thousand large entries would make the next start take minutes.
@@ -218,8 +247,10 @@ impl SnapshotSchedule {
                 fitting(snapshot_bytes.clamp(BYTES_MIN, TABLE_TRAILING_BYTES_MAX))
             }
             SnapshotPolicy::Default => fitting(snapshot_bytes.max(BYTES_MIN)).min(TRAILING_MAX),
-            SnapshotPolicy::Given { trailing, dynamic: false, .. } => u64::from(trailing),
-            SnapshotPolicy::Given { threshold, trailing, dynamic: true } => fitting(snapshot_bytes)
+            SnapshotPolicy::Given { trailing, dynamic: false, .. }
+            | SnapshotPolicy::AtLeast { trailing, dynamic: false, .. } => u64::from(trailing),
+            SnapshotPolicy::Given { threshold, trailing, dynamic: true }
+            | SnapshotPolicy::AtLeast { threshold, trailing, dynamic: true } => fitting(snapshot_bytes)
                 .clamp(u64::from(threshold).min(u64::from(trailing)), u64::from(trailing)),
         }
     }
@@ -247,6 +278,28 @@ mod tests {
         schedule.handle_ended(Some((Index(18), Term(1))), Time(0));
         assert!(!schedule.is_due(Index(25), Term(1), size(0)));
         assert_eq!(schedule.trailing(0), 16);
+    }
+
+    #[test]
+    fn a_threshold_is_exact_for_small_snapshots_and_large_ones_wait_for_half_their_size_in_log() {
+        let given = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
+        assert_eq!(given.relaxed(true), given);
+        let mut schedule = SnapshotSchedule::new(given.relaxed(false), Index(0), Term(1));
+        (1..=8).for_each(|index| schedule.handle_applied(Index(index), 4096));
+        let is_due =
+            |it: &SnapshotSchedule, index, mib: u64| it.is_due(Index(index), Term(1), size(mib << 20));
+        assert_eq!(
+            [(7, 16), (8, 16), (8, 17)].map(|(at, mib)| is_due(&schedule, at, mib)),
+            [false, true, false]
+        );
+        schedule.handle_applied(Index(9), 40 << 20);
+        assert_eq!(
+            [(7, 80), (9, 80), (9, 81)].map(|(at, mib)| is_due(&schedule, at, mib)),
+            [false, true, false]
+        );
+        assert_eq!(schedule.trailing(80 << 20), 16);
+        schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
+        assert!(is_due(&schedule, 9, 1000), "a page table is small");
     }
 
     #[test]

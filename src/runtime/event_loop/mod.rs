@@ -455,6 +455,7 @@ impl EventLoop {
                 self.submit(DiskWork::Persist { ticket, truncate_from, entries, metadata });
             }
             Effect::PeerConnected { id } => self.peers.handle_heard(id, now),
+            Effect::AcceptOffer { conn } => self.accept_offer(conn),
             Effect::SendPeer { to, address, message } => self.send_peer(to, &address, &message, now),
             Effect::Identity(effect) => self.execute_identity(effect),
             Effect::ConnectPeer { to, address } => self.peers.connect(to, &address),

@@ -7,6 +7,7 @@ use super::{EventLoop, Message};
 use crate::base::{NodeId, Time};
 use crate::codec::peer;
 use crate::consensus::Probed;
+use crate::engine::ConnectionId;
 use crate::runtime::peers::Wanted;
 use crate::runtime::peers::channel::EncodedMessage;
 
@@ -22,6 +23,14 @@ impl EventLoop {
                 log::error!("a message to node {to} cannot be sent: {error}");
                 self.core.handle_send_failed(to, now);
             }
+        }
+    }
+
+    /// Answers a peer's offer of extensions.
+    pub(super) fn accept_offer(&mut self, conn: ConnectionId) {
+        if let Some(connection) = self.sockets.connections.get_mut(&conn) {
+            // A new socket has room for a byte. Without the byte, the peer sends what the C library would.
+            let _outcome = connection.write(peer::OFFER_ACCEPTED);
         }
     }
 

@@ -11,12 +11,17 @@
 //! - The queue is bounded. Entries that find no room count as lost, and consensus sends them again.
 //! - A peer that closes its side is noticed before a message is lost on the connection.
 //! - A peer that connects to this node is dialed at once.
+//! - A peer that closes one connection after another, as a proxy does after a failed TLS handshake, counts as
+//!   unreachable.
 //! - A peer that cannot be reached is dialed for half a minute after the last message for it, not for ever.
 //!
 //! A peer that closes its side is usually stopping, and soon no server listens at its address. C loses the
 //! next message to it, and dials with the one after. Programs rely on that pause: their connect functions
 //! must not fail while they stop their servers. So here, too, the second message dials, but the first one is
 //! kept.
+//!
+//! An append gets page deltas only when it is next to be written: until then it may be dropped, or move to another
+//! connection.
 //!
 //! A message that was written may still be lost: only consensus knows what arrived.
 
@@ -30,7 +35,7 @@ use crate::base::limits::{
     PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX,
 };
 use crate::base::{Chunk, Payload, Term, Time};
-use crate::codec::peer::{EncodeError, Message, encode, encode_head};
+use crate::codec::peer::{AppendEntries, DeltaEncoder, EncodeError, Message, encode, encode_head};
 
 #[cfg(test)]
 mod tests;
@@ -41,6 +46,9 @@ const PARTS_PER_WRITE: usize = 256;
 /// A message of so few bytes always finds room, and so does any append behind as few: a handshake has a label on
 /// each side of its append.
 const HEARTBEATS_BYTES: usize = 4096;
+
+/// A connection that the peer closes sooner counts as short-lived.
+const LIFETIME_MIN: Duration = Duration::from_secs(1);
 
 /// An encoded message. The payloads of entries are shared, never copied.
 #[derive(Debug)]
@@ -54,6 +62,8 @@ pub struct EncodedMessage {
     /// Valid at this moment only: an order to lead at once. If a peer got it late, that would depose a
     /// leader.
     fleeting: bool,
+    /// The append itself, if a peer that takes page deltas would get it in that form.
+    for_deltas: Option<AppendEntries>,
 }
 
 impl EncodedMessage {
@@ -67,6 +77,7 @@ impl EncodedMessage {
             term: Term(0),
             append: false,
             fleeting: false,
+            for_deltas: None,
         }
     }
 
@@ -77,7 +88,12 @@ impl EncodedMessage {
     pub fn encode(message: &Message) -> Result<Self, EncodeError> {
         if let Message::AppendEntries(append) = message {
             let payloads = append.entries.iter().map(|entry| &entry.payload);
-            return Ok(Self { term: append.term, ..Self::append(encode_head(append)?, payloads) });
+            let for_deltas = DeltaEncoder::suits(append).then(|| append.clone());
+            return Ok(Self {
+                term: append.term,
+                for_deltas,
+                ..Self::append(encode_head(append)?, payloads)
+            });
         }
         let mut bytes = Vec::new();
         encode(message, &mut bytes)?;
@@ -124,6 +140,9 @@ enum State {
     Open {
         /// A whole message was written: this is not a peer that closes each connection at once.
         proven: bool,
+        since: Time,
+        /// Present once the peer has accepted the offer of extensions.
+        deltas: Option<DeltaEncoder>,
     },
 }
 
@@ -133,8 +152,10 @@ pub struct Channel {
     address: String,
     state: State,
     attempt: u64,
-    /// Pause after the next failed dial; it grows until a whole message is written.
+    /// Pause after the next failed dial; it grows until a connection works.
     pause: Duration,
+    /// The last connection was short-lived, so a written message does not show that the next one works.
+    was_short_lived: bool,
     /// Since when dials fail without a new message.
     unreachable_since: Option<Time>,
     queue: VecDeque<EncodedMessage>,
@@ -142,7 +163,8 @@ pub struct Channel {
     term: Term,
     /// Queued bytes that are not written yet.
     waiting: usize,
-    /// Bytes written of the first message's first buffer, and whether any of that message were.
+    /// Bytes written of the first message's first buffer, and whether that message is bound to the connection: a
+    /// part is written, or it has deltas.
     written: usize,
     begun: bool,
     actions: VecDeque<Action>,
@@ -157,6 +179,7 @@ impl Channel {
             state: State::Idle,
             attempt: attempts,
             pause: PEER_DIAL_RETRY,
+            was_short_lived: false,
             unreachable_since: None,
             queue: VecDeque::new(),
             term: Term(0),
@@ -239,13 +262,26 @@ impl Channel {
 
     /// A dial has led to a connection. False if the connection is no longer needed.
     #[must_use]
-    pub fn handle_connected(&mut self, attempt: u64) -> bool {
+    pub fn handle_connected(&mut self, attempt: u64, now: Time) -> bool {
         let wanted = attempt == self.attempt && matches!(self.state, State::Dialing);
         if wanted {
-            self.state = State::Open { proven: false };
+            self.state = State::Open { proven: false, since: now, deltas: None };
             self.unreachable_since = None;
         }
         wanted
+    }
+
+    /// The peer has accepted the offer of extensions, for this connection.
+    pub fn handle_offer_accepted(&mut self) {
+        if let State::Open { deltas, .. } = &mut self.state {
+            deltas.get_or_insert_default();
+        }
+    }
+
+    /// Whether appends are sent with page deltas.
+    #[must_use]
+    pub fn has_deltas(&self) -> bool {
+        matches!(self.state, State::Open { deltas: Some(_), .. })
     }
 
     /// A dial has failed.
@@ -267,7 +303,8 @@ impl Channel {
     pub fn handle_time(&mut self, now: Time) {
         if matches!(self.state, State::Waiting(until) | State::Closed(until) if until <= now) {
             if self.queue.is_empty() {
-                (self.state, self.pause) = (State::Idle, PEER_DIAL_RETRY);
+                self.state = State::Idle;
+                self.reset_pause();
             } else {
                 self.dial();
             }
@@ -288,11 +325,28 @@ impl Channel {
     }
 
     /// The next bytes to write, as buffers.
-    pub fn gather<'a>(&'a self, slices: &mut Vec<IoSlice<'a>>) {
-        let pieces = self.queue.iter().flat_map(|message| &message.pieces).map(Chunk::bytes);
+    pub fn gather<'a>(&'a mut self, slices: &mut Vec<IoSlice<'a>>) {
+        self.encode_deltas();
+        let has_deltas = self.has_deltas();
+        let ready = self.queue.iter().take_while(|message| !has_deltas || message.for_deltas.is_none());
+        let pieces = ready.flat_map(|message| &message.pieces).map(Chunk::bytes);
         for (number, bytes) in pieces.take(PARTS_PER_WRITE).enumerate() {
             let from = if number == 0 { self.written } else { 0 };
             slices.push(IoSlice::new(bytes.get(from..).unwrap_or_default()));
+        }
+    }
+
+    /// Gives the first message page deltas, if the peer takes them and no byte of the message is written.
+    fn encode_deltas(&mut self) {
+        if let State::Open { deltas: Some(encoder), .. } = &mut self.state
+            && let Some(message) = self.queue.front_mut()
+            && let Some(append) = message.for_deltas.take().filter(|_| !self.begun)
+            && let Ok(bytes) = encoder.encode(&append)
+        {
+            self.waiting = self.waiting.saturating_sub(message.bytes).saturating_add(bytes.len());
+            message.bytes = bytes.len();
+            message.pieces = VecDeque::from([Chunk::Owned(bytes)]);
+            self.begun = true;
         }
     }
 
@@ -305,9 +359,9 @@ impl Channel {
             let Some(piece) = message.pieces.front() else {
                 self.queue.pop_front();
                 self.begun = self.written > 0;
-                if let State::Open { proven } = &mut self.state {
+                if let State::Open { proven, .. } = &mut self.state {
                     *proven = true;
-                    self.pause = PEER_DIAL_RETRY;
+                    self.reset_pause();
                 }
                 continue;
             };
@@ -323,13 +377,18 @@ impl Channel {
 
     /// The connection is closed: a write failed, or the peer closed it.
     pub fn handle_broken(&mut self, now: Time) {
-        let State::Open { proven } = self.state else { return };
+        let State::Open { proven, since, .. } = self.state else { return };
+        let is_short_lived = now.since(since) < LIFETIME_MIN;
+        let fails_again = std::mem::replace(&mut self.was_short_lived, is_short_lived) && is_short_lived;
+        self.reset_pause();
         self.actions.push_back(Action::HangUp);
         if self.begun {
             // The peer has the beginning of this message; the rest has no meaning on another connection.
             self.drop_at(0);
         }
-        if self.queue.is_empty() {
+        if fails_again {
+            self.wait(now);
+        } else if self.queue.is_empty() {
             self.state = State::Closed(now.after(PEER_CLOSED_PAUSE));
         } else if proven {
             self.dial();
@@ -357,6 +416,12 @@ impl Channel {
         self.pause = self.pause.saturating_mul(2).min(PEER_DIAL_RETRY_MAX);
     }
 
+    fn reset_pause(&mut self) {
+        if !self.was_short_lived {
+            self.pause = PEER_DIAL_RETRY;
+        }
+    }
+
     /// Drops the queue: there will be no dial for it.
     pub fn drop_waiting(&mut self) {
         while !self.queue.is_empty() {
@@ -370,7 +435,7 @@ impl Channel {
             self.actions.push_back(Action::HangUp);
         }
         self.drop_waiting();
-        (self.state, self.pause) = (State::Idle, PEER_DIAL_RETRY);
+        (self.state, self.pause, self.was_short_lived) = (State::Idle, PEER_DIAL_RETRY, false);
     }
 
     fn dial(&mut self) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::base::limits::{PEER_DIALS_MAX, STRANGER_DIALS_MAX};
 use crate::base::{NodeId, lock};
 use crate::codec::identity::{self, ClusterIdentity};
-use crate::codec::peer::encode_connect;
+use crate::codec::peer::{encode_connect, with_offer};
 use crate::platform;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::{self, Calls};
@@ -25,6 +25,8 @@ pub struct Dials {
     /// What the first bytes of a connection say: id and address of this node, and the identity of its cluster.
     own: (NodeId, Arc<str>),
     identity: Arc<Mutex<Option<ClusterIdentity>>>,
+    /// Whether they offer this library's extensions behind the identity.
+    offers: bool,
     calls: Calls,
 }
 
@@ -32,7 +34,13 @@ impl Dials {
     /// Dials of the node with this id and address.
     #[must_use]
     pub fn new(connector: Connector, id: NodeId, address: &str) -> Self {
-        Self { connector, own: (id, address.into()), identity: Arc::default(), calls: Calls::default() }
+        Self {
+            connector,
+            own: (id, address.into()),
+            identity: Arc::default(),
+            offers: true,
+            calls: Calls::default(),
+        }
     }
 
     /// The same dials, in the cluster with this identity.
@@ -40,6 +48,12 @@ impl Dials {
     pub fn of(self, identity: Option<&ClusterIdentity>) -> Self {
         self.set_identity(identity.cloned());
         self
+    }
+
+    /// The same dials, for connections on which no answer is read.
+    #[must_use]
+    pub fn without_offer(&self) -> Self {
+        Self { offers: false, ..self.clone() }
     }
 
     /// The identity that new connections begin with.
@@ -92,7 +106,11 @@ impl Dials {
         stream.set_write_timeout(Some(OPENING_TIMEOUT))?;
         let (id, address) = &self.own;
         let (word, plain) = encode_connect(*id, address);
-        let connect = self.identity().map_or(plain, |it| identity::encode_connect(&it, *id, address));
+        let connect = match self.identity() {
+            Some(identity) if self.offers => with_offer(identity::encode_connect(&identity, *id, address)),
+            Some(identity) => identity::encode_connect(&identity, *id, address),
+            None => plain,
+        };
         // Two writes, as from C.
         write_quietly(&mut stream, &word)?;
         write_quietly(&mut stream, &connect)?;

@@ -1,6 +1,6 @@
 //! Outgoing connections of the peer protocol: one channel per peer, created by its first message.
 //!
-//! Bytes go one way only: messages of peers arrive on connections that they open.
+//! Messages go one way only: those of peers arrive on connections that they open.
 
 pub mod channel;
 pub mod dial;
@@ -14,6 +14,7 @@ use mio::{Registry, Token};
 use super::net::{Connection, ReadOutcome, Stream, WriteOutcome};
 use crate::base::limits::{PEER_CHANNELS_MAX, PEER_SILENCE_MAX};
 use crate::base::{NodeId, Time};
+use crate::codec::peer::OFFER_ACCEPTED;
 use crate::engine::ConnectionId;
 use crate::node::stats::MessageCounts;
 use channel::{Action, Channel, EncodedMessage};
@@ -141,7 +142,7 @@ impl Peers {
         let connected = result.and_then(|socket| register(socket, registry, token));
         match connected {
             Ok(connection) => {
-                if peer.channel.handle_connected(attempt) {
+                if peer.channel.handle_connected(attempt, now) {
                     log::debug!("connected to node {to}");
                     self.by_conn.insert(conn, to);
                     peer.link = Some((conn, connection));
@@ -164,17 +165,24 @@ impl Peers {
         }
     }
 
-    /// The poll reported the socket. If it is readable the connection has ended: peers never write on it, and
-    /// one that does is hung up.
+    /// The poll reported the socket. A peer writes on it only to accept this node's offer of extensions; one that
+    /// writes anything else is hung up.
     pub fn handle_ready(&mut self, conn: ConnectionId, readable: bool, buffer: &mut [u8], now: Time) {
         let Some(to) = self.by_conn.get(&conn) else { return };
         let Some(peer) = self.peers.get_mut(to) else { return };
         self.touched.insert(*to);
-        if readable
-            && let Some((_, connection)) = &mut peer.link
-            && !matches!(connection.read(buffer), ReadOutcome::Nothing)
-        {
-            peer.channel.handle_broken(now);
+        let Some((_, connection)) = peer.link.as_mut().filter(|_| readable) else { return };
+        // The poll reports the end of the connection only once, perhaps together with the acceptance.
+        loop {
+            match connection.read(buffer) {
+                ReadOutcome::Nothing => return,
+                ReadOutcome::Bytes(count)
+                    if buffer.get(..count) == Some(OFFER_ACCEPTED) && !peer.channel.has_deltas() =>
+                {
+                    peer.channel.handle_offer_accepted();
+                }
+                ReadOutcome::Bytes(_) | ReadOutcome::Gone => return peer.channel.handle_broken(now),
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Options for the roles of the nodes, and for the log.
+//! Options for the roles of the nodes, their timeouts, and the log.
 
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -25,6 +25,9 @@ const GRACE: u32 = 60;
 /// The library's limit, a day.
 const GRACE_MAX: u32 = 86_400;
 
+/// The library's limit for the network latency, an hour.
+const LATENCY_MS_MAX: u32 = 3_600_000;
+
 /// Limit for the name of a failure domain, in bytes.
 const DOMAIN_BYTES_MAX: usize = 255;
 
@@ -34,9 +37,13 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Begins the lines of these options in the kept file. Earlier releases refuse unknown keys, but skip comments.
 const KEPT_PREFIX: &str = "#+ ";
 
+/// The keys that release 3 takes from such lines. It refuses others, so they begin with [`LATER_PREFIX`].
+const RELEASE_3_KEYS: [&str; 5] = ["voters", "standbys", "failure-domain", "role-grace", "log-level"];
+const LATER_PREFIX: &str = "#++ ";
+
 /// The text of a kept file, with these options as keys.
 pub fn uncomment(text: &str) -> String {
-    text.replace(&format!("\n{KEPT_PREFIX}"), "\n")
+    text.replace(&format!("\n{KEPT_PREFIX}"), "\n").replace(&format!("\n{LATER_PREFIX}"), "\n")
 }
 
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +68,11 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     role_grace: Option<u32>,
+    /// The one-way latency between nodes; the election timeout becomes 15 times this. 0, the default, leaves it at
+    /// 3 s. Set it on all nodes
+    #[arg(long, value_name = "MS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    network_latency: Option<u32>,
     /// The least severe messages to log; info by default
     #[arg(long, value_name = "LEVEL")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,6 +87,7 @@ impl Options {
             standbys: self.standbys.or(other.standbys),
             failure_domain: self.failure_domain.or(other.failure_domain),
             role_grace: self.role_grace.or(other.role_grace),
+            network_latency: self.network_latency.or(other.network_latency),
             log_level: self.log_level.or(other.log_level),
         }
     }
@@ -82,7 +95,10 @@ impl Options {
     /// The lines for the end of the kept file.
     pub fn kept_lines(&self) -> anyhow::Result<String> {
         let text = toml::to_string(&self.without_defaults())?;
-        Ok(text.lines().flat_map(|line| [KEPT_PREFIX, line, "\n"]).collect())
+        let is_later =
+            |line: &str| line.split_once(" = ").is_some_and(|(key, _)| !RELEASE_3_KEYS.contains(&key));
+        let prefix = |line| if is_later(line) { LATER_PREFIX } else { KEPT_PREFIX };
+        Ok(text.lines().flat_map(|line| [prefix(line), line, "\n"]).collect())
     }
 
     /// A kept default would override the library's variable.
@@ -92,6 +108,7 @@ impl Options {
             standbys: self.standbys.filter(|count| *count != STANDBYS),
             failure_domain: self.failure_domain.clone().filter(|domain| domain.code() != 0),
             role_grace: self.role_grace.filter(|seconds| *seconds != GRACE),
+            network_latency: self.network_latency.filter(|ms| *ms != 0),
             log_level: self.log_level.filter(|level| *level != Level::Info),
         }
     }
@@ -102,6 +119,9 @@ impl Options {
         log::configure(self.log_level);
         if let Some(domain) = &self.failure_domain {
             library::set_variable("LIBDQLITE_FAILURE_DOMAIN", &domain.code().to_string());
+        }
+        if let Some(ms) = self.network_latency {
+            library::set_variable("LIBDQLITE_NETWORK_LATENCY_MS", &ms.to_string());
         }
         let set = if self.role_grace.is_some() { library::set_variable } else { library::set_default };
         set("LIBDQLITE_ROLE_GRACE_MS", &(self.role_grace.unwrap_or(GRACE) * 1000).to_string());
@@ -117,6 +137,8 @@ impl Options {
         ensure!(standbys <= ROLES_MAX, "--standbys: at most {ROLES_MAX} expected, found {standbys}");
         let grace = self.role_grace.unwrap_or(GRACE);
         ensure!(grace <= GRACE_MAX, "--role-grace: at most {GRACE_MAX} seconds expected, found {grace}");
+        let ms = self.network_latency.unwrap_or(0);
+        ensure!(ms <= LATENCY_MS_MAX, "--network-latency: at most {LATENCY_MS_MAX} ms expected, found {ms}");
         let bytes = self.failure_domain.as_ref().map_or(1, |domain| domain.0.len());
         ensure!(
             (1..=DOMAIN_BYTES_MAX).contains(&bytes),
@@ -221,9 +243,18 @@ mod tests {
     }
 
     #[test]
+    fn release_3_finds_no_later_option_in_the_kept_file() {
+        let options = parse("voters = 5\nnetwork-latency = 500");
+        let kept = format!("\n{}", options.kept_lines().unwrap());
+        assert_eq!(parse(&uncomment(&kept)), options);
+        assert_eq!(parse(&kept.replace("\n#+ ", "\n")), parse("voters = 5"));
+    }
+
+    #[test]
     fn defaults_are_not_kept() {
-        let given =
-            parse("voters = 3\nstandbys = 3\nfailure-domain = 0\nrole-grace = 60\nlog-level = 'info'");
+        let given = parse(
+            "voters = 3\nstandbys = 3\nfailure-domain = 0\nrole-grace = 60\nnetwork-latency = 0\nlog-level = 'info'",
+        );
         assert_eq!(given.kept_lines().unwrap(), "");
     }
 
@@ -235,6 +266,7 @@ mod tests {
             ("voters = 101", "--voters: an odd number from 1 to 99 expected, found 101"),
             ("standbys = 100", "--standbys: at most 99 expected, found 100"),
             ("role-grace = 86401", "--role-grace: at most 86400 seconds expected, found 86401"),
+            ("network-latency = 3600001", "--network-latency: at most 3600000 ms expected, found 3600001"),
             ("failure-domain = ''", "--failure-domain: 1 to 255 bytes expected, found 0"),
         ] {
             assert_eq!(parse(text).check().unwrap_err().to_string(), reason);

@@ -1,7 +1,8 @@
-use super::{Action, Channel, EncodedMessage};
+use super::{Action, Channel, EncodedMessage, LIFETIME_MIN};
 use crate::base::limits::{PEER_CLOSED_PAUSE, PEER_DIAL_RETRY, PEER_DIAL_RETRY_MAX, PEER_MESSAGE_AGE_MAX};
-use crate::base::{Index, Payload, Term, Time};
-use crate::codec::peer::{Message, TimeoutNow, encode};
+use crate::base::{Entry, EntryKind, Index, PageNo, Payload, Term, Time};
+use crate::codec::command::encode_frames;
+use crate::codec::peer::{AppendEntries, Incoming, Message, PeerReader, TimeoutNow, encode};
 
 const HOME: &str = "10.0.0.2:9000";
 
@@ -43,7 +44,7 @@ fn open() -> Channel {
     let mut channel = channel();
     send(&mut channel, b"first");
     assert_eq!(drain(&mut channel), [dial(1)]);
-    assert!(channel.handle_connected(1));
+    assert!(channel.handle_connected(1, Time(0)));
     channel
 }
 
@@ -74,7 +75,7 @@ fn the_first_message_dials_and_all_leave_in_order_however_the_socket_takes_them(
         send(&mut channel, b"four");
         assert_eq!(drain(&mut channel), [dial(1)]);
         assert!(!channel.has_output(), "there is no connection");
-        assert!(channel.handle_connected(1));
+        assert!(channel.handle_connected(1, Time(0)));
         assert_eq!(written(&mut channel, at_once), b"one two three four");
         assert_eq!((channel.waiting, channel.written, channel.begun), (0, 0, false));
         send(&mut channel, b"five");
@@ -98,7 +99,7 @@ fn a_failed_dial_leaves_the_newest_three_and_is_repeated() {
     send(&mut channel, b"7");
     channel.handle_time(again);
     assert_eq!((drain(&mut channel), channel.poll_timeout()), (vec![dial(2)], None));
-    assert!(channel.handle_connected(2));
+    assert!(channel.handle_connected(2, Time(0)));
     assert_eq!(written(&mut channel, 100), b"4567");
 }
 
@@ -113,7 +114,7 @@ fn waits(channel: &mut Channel, attempt: u64, now: &mut Time) -> u64 {
 }
 
 #[test]
-fn the_pause_between_failed_dials_grows_to_a_bound_and_begins_anew_when_a_message_was_written() {
+fn the_pause_between_failed_dials_grows_to_a_bound_and_begins_anew_when_a_connection_has_worked() {
     let (mut channel, mut now) = (channel(), Time(7));
     send(&mut channel, b"one");
     assert_eq!(drain(&mut channel), [dial(1)]);
@@ -126,14 +127,15 @@ fn the_pause_between_failed_dials_grows_to_a_bound_and_begins_anew_when_a_messag
     assert!(PEER_DIAL_RETRY_MAX < PEER_CLOSED_PAUSE, "a peer that stops is left alone for longer");
 
     // A peer that accepts and reads nothing does not count as running.
-    assert!(channel.handle_connected(7));
+    assert!(channel.handle_connected(7, now));
     channel.handle_broken(now);
     assert_eq!(drain(&mut channel), [Action::HangUp]);
     assert_eq!(waits(&mut channel, 8, &mut now), 500);
-    assert!(channel.handle_connected(8));
+    assert!(channel.handle_connected(8, now));
     assert_eq!(written(&mut channel, 100), b"one");
 
     send(&mut channel, b"two");
+    now = now.after(LIFETIME_MIN);
     channel.handle_broken(now);
     assert_eq!(drain(&mut channel), [Action::HangUp, dial(9)]);
     channel.handle_refused(9, now);
@@ -163,7 +165,7 @@ fn an_order_to_lead_does_not_wait_for_a_peer_that_is_away() {
     assert_eq!(drain(&mut channel), [dial(2)]);
     // This order is for the peer as it is now.
     channel.send(HOME, order());
-    assert!(channel.handle_connected(2));
+    assert!(channel.handle_connected(2, Time(0)));
     let mut expected = b"12".to_vec();
     encode(
         &Message::TimeoutNow(TimeoutNow { term: Term(2), last_index: Index(7), last_term: Term(2) }),
@@ -184,7 +186,7 @@ fn appends_that_are_dropped_are_told_of_once_and_other_messages_not_at_all() {
     channel.handle_refused(1, Time(0));
     assert_eq!(drain(&mut channel), [Action::Lost]);
     channel.handle_time(Time(0).after(PEER_DIAL_RETRY));
-    assert!(channel.handle_connected(2));
+    assert!(channel.handle_connected(2, Time(0)));
     assert_eq!(written(&mut channel, 100), b"voteentriesdatavote");
 }
 
@@ -195,11 +197,11 @@ fn an_attempt_that_was_given_up_changes_nothing() {
     channel.send("10.0.0.3:9000", EncodedMessage::new(b"new".to_vec()));
     let moved = Action::Dial { attempt: 2, address: "10.0.0.3:9000".to_owned() };
     assert_eq!(drain(&mut channel), [dial(1), moved]);
-    assert!(!channel.handle_connected(1), "it leads to the old address");
+    assert!(!channel.handle_connected(1, Time(0)), "it leads to the old address");
     channel.handle_refused(1, Time(0));
     assert_eq!(channel.poll_timeout(), None);
-    assert!(channel.handle_connected(2));
-    assert!(!channel.handle_connected(2), "it is open already");
+    assert!(channel.handle_connected(2, Time(0)));
+    assert!(!channel.handle_connected(2, Time(0)), "it is open already");
     assert_eq!(written(&mut channel, 100), b"new");
 }
 
@@ -223,7 +225,7 @@ fn a_broken_connection_costs_the_message_that_was_begun_and_is_replaced_at_once(
     assert_eq!(drain(&mut channel), [Action::HangUp, Action::Lost, dial(2)]);
     channel.handle_broken(Time(0));
     assert_eq!(drain(&mut channel), [], "there is none to break");
-    assert!(channel.handle_connected(2));
+    assert!(channel.handle_connected(2, Time(0)));
     assert_eq!(written(&mut channel, 100), b"last");
 }
 
@@ -234,7 +236,7 @@ fn a_message_that_was_not_begun_is_sent_again_when_the_connection_breaks() {
     channel.handle_written(5);
     channel.handle_broken(Time(0));
     assert_eq!(drain(&mut channel), [Action::HangUp, dial(2)]);
-    assert!(channel.handle_connected(2));
+    assert!(channel.handle_connected(2, Time(0)));
     assert_eq!(written(&mut channel, 100), b"entriesdata");
 }
 
@@ -252,7 +254,7 @@ fn a_peer_that_has_closed_its_side_is_dialed_with_the_second_message_or_a_second
     let mut second = closed();
     send(&mut second, b"and on");
     assert_eq!(drain(&mut second), [dial(2)]);
-    assert!(second.handle_connected(2));
+    assert!(second.handle_connected(2, Time(0)));
     assert_eq!(written(&mut second, 100), b"next and on");
 
     let mut later = closed();
@@ -310,7 +312,7 @@ fn entries_that_find_no_room_count_as_lost_and_one_message_may_be_of_any_size() 
         send(&mut channel, b"answer");
     }
     assert_eq!(drain(&mut channel), [Action::Lost], "answers always find room");
-    assert!(channel.handle_connected(1));
+    assert!(channel.handle_connected(1, Time(0)));
     assert_eq!(written(&mut channel, 1 << 20).len(), 5 + large.len() + 5 * 6);
     channel.send(HOME, append(b"more", &[&large[..8192]]));
     assert_eq!(drain(&mut channel), []);
@@ -360,4 +362,83 @@ fn a_peer_that_is_gone_is_not_dialed_for_ever_for_a_message_that_nobody_needs_an
     // The next message dials at once, and has as long.
     send(&mut channel, b"another one");
     assert_eq!(dials_until_idle(&mut channel, now).0, first);
+}
+
+#[test]
+fn a_peer_that_takes_a_message_and_then_closes_is_not_dialed_at_the_pace_of_the_messages() {
+    for (ms_between_messages, has_queue) in [(5, false), (5, true), (130, false)] {
+        let (mut channel, mut dials) = (channel(), 0);
+        for ms in 0..15_000 {
+            let now = Time(ms * 1_000_000);
+            channel.handle_time(now);
+            if ms % ms_between_messages == 0 {
+                send(&mut channel, b"entries");
+            }
+            while let Some(action) = channel.poll_action() {
+                let Action::Dial { attempt, .. } = action else { continue };
+                dials += 1;
+                assert!(dials < 40 && channel.handle_connected(attempt, now), "{dials} dials in {ms} ms");
+                written(&mut channel, 100);
+                if has_queue {
+                    send(&mut channel, b"more");
+                }
+                channel.handle_broken(now);
+            }
+        }
+        assert!(dials > 20, "it may get another certificate: {dials}");
+    }
+}
+
+/// An append of one page, in which only the first byte depends on `number`.
+fn page_append(number: u8, term: u64) -> Message {
+    let mut page = [7; 4096];
+    page[0] = number;
+    let (term, payload) = (Term(term), encode_frames(b"db", 4096, vec![(PageNo(2), page.into())]));
+    let entries = vec![Entry { index: Index(2), term, kind: EntryKind::Command, payload }];
+    let (prev_index, commit) = (Index(1), Index(1));
+    Message::AppendEntries(AppendEntries { term, prev_index, prev_term: term, commit, entries, tag: None })
+}
+
+fn send_page(channel: &mut Channel, number: u8, term: u64) {
+    channel.send(HOME, EncodedMessage::encode(&page_append(number, term)).unwrap());
+}
+
+#[test]
+fn deltas_begin_between_messages_and_refer_to_no_message_that_was_dropped() {
+    let mut channel = open();
+    written(&mut channel, 100);
+    (1..=3).for_each(|number| send_page(&mut channel, number, 2));
+    let mut bytes = Vec::new();
+    encode(&page_append(1, 2), &mut bytes).unwrap();
+    bytes.truncate(10);
+    channel.handle_written(10);
+    channel.handle_offer_accepted();
+    bytes.extend(written(&mut channel, 1000));
+    (4..=5).for_each(|number| send_page(&mut channel, number, 2));
+    // The socket is full when the fourth is encoded; then a new term drops the fifth.
+    channel.gather(&mut Vec::new());
+    send_page(&mut channel, 6, 3);
+    bytes.extend(written(&mut channel, 1000));
+    assert!(bytes.len() < 3 * 4096, "two whole pages expected in {} bytes", bytes.len());
+    assert_eq!(channel.waiting, 0);
+    let mut reader = PeerReader::with_deltas();
+    reader.push(&bytes);
+    let found: Vec<_> = std::iter::from_fn(|| reader.next_incoming().unwrap()).collect();
+    let expected = [(1, 2), (2, 2), (3, 2), (4, 2), (6, 3)];
+    assert_eq!(found, expected.map(|(number, term)| Incoming::Message(page_append(number, term))));
+}
+
+#[test]
+fn a_new_connection_carries_the_bytes_of_the_c_library_until_its_own_offer_is_accepted() {
+    let mut channel = open();
+    written(&mut channel, 100);
+    channel.handle_offer_accepted();
+    (1..=2).for_each(|number| send_page(&mut channel, number, 2));
+    channel.gather(&mut Vec::new());
+    channel.handle_broken(Time(0));
+    assert_eq!(drain(&mut channel), [Action::HangUp, Action::Lost, dial(2)]);
+    assert!(channel.handle_connected(2, Time(0)));
+    let mut plain = Vec::new();
+    encode(&page_append(2, 2), &mut plain).unwrap();
+    assert_eq!(written(&mut channel, 1000), plain);
 }

@@ -17,6 +17,7 @@ LABEL = 1 << 62
 OLD = {"bookworm"}                       # 24 bytes of append_entries_result, barrier without a leader's own
 LONG_SNAPSHOT = {"bookworm", "trixie"}   # 8 bytes behind the last field
 EXACT = int.from_bytes(b"\0\0\0\0XACT", "little")   # the features of our append_entries_result, unless it has an echo, which implies them
+OFFER = b"peer-v2\0"                     # of our extensions, behind the identity
 ANSWER_SECONDS = 5.0
 
 
@@ -76,6 +77,7 @@ class Checker:
         identity = re.match(line, bytes.fromhex(r["opening"])[24 + len(text):])
         if identity:
             text += identity[0] + bytes(-len(identity[0]) % 8)
+            text += OFFER if bytes.fromhex(r["opening"]).endswith(OFFER) else b""
         want = struct.pack("<QIBBHQ", 1, 1 + len(text) // 8, 11, 0, 0, r["source"]) + text
         if bytes.fromhex(r["opening"]) != want:
             self.fail("W1", r, f"opening bytes {r['opening']}, expected {want.hex()}")

@@ -28,6 +28,7 @@ import peer_tap  # noqa: E402
 
 HANDSHAKE, CONNECT = 8, peer_tap.CONNECT
 INSTALL = 5
+OFFER, OFFER_ACCEPTED = b"peer-v2\0", b"\2"
 
 
 def address(text):
@@ -116,7 +117,7 @@ class Link:
         end = opening.index(0, 24)
         self.tap.write(event="connect", conn=self.number, source=self.source, to=self.to, opening=opening.hex(),
                        address=opening[24:end].decode(errors="replace"))
-        tasks = [asyncio.ensure_future(t) for t in (self.receive(opening), self.deliver(), self.backtalk())]
+        tasks = [asyncio.ensure_future(t) for t in (self.receive(opening), self.deliver(), self.backtalk(opening.endswith(OFFER)))]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
@@ -130,9 +131,11 @@ class Link:
             for task in tasks:
                 task.cancel()
 
-    async def backtalk(self):
-        """Nothing is ever written on an accepted connection."""
+    async def backtalk(self, offers):
+        """Only the answer to an offer is written on an accepted connection. It is withheld: rules drop single messages, which page deltas rule out."""
         data = await self.other[0].read(64)
+        if offers and data == OFFER_ACCEPTED:
+            data = await self.other[0].read(64)
         if data:
             self.tap.write(event="backtalk", conn=self.number, source=self.source, to=self.to, hex=data.hex())
 

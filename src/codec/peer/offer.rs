@@ -1,0 +1,59 @@
+//! Negotiation of this library's extensions to the peer protocol: page deltas, and receipts for long appends.
+//!
+//! The connecting node offers them with one word at the end of CONNECT, which the C library and earlier releases
+//! ignore. A node that knows the word answers with one byte, the only one that ever travels backwards. The agreement
+//! ends with its connection, so a peer that restarts on another library never gets an extension.
+
+use dqlite_protocol::request;
+
+use crate::base::Reader;
+use crate::codec::client::Frame;
+
+const OFFER: &[u8; 8] = b"peer-v2\0";
+
+/// The answer to an offer.
+pub const OFFER_ACCEPTED: &[u8] = &[2];
+
+/// Adds the offer to an encoded CONNECT request. That must have a cluster identity, whose place the offer would take.
+#[must_use]
+pub fn with_offer(mut connect: Vec<u8>) -> Vec<u8> {
+    if let Some(words) = connect.first_chunk_mut() {
+        *words = u32::from_le_bytes(*words).saturating_add(1).to_le_bytes();
+        connect.extend_from_slice(OFFER);
+    }
+    connect
+}
+
+/// Whether a message is a CONNECT request with the offer.
+#[must_use]
+pub fn has_offer(frame: &Frame<'_>) -> bool {
+    let mut body = Reader::new(frame.body);
+    frame.header.kind == request::CONNECT
+        && body.u64("id").and_then(|_| body.text("address")).is_ok()
+        && body.rest().ends_with(OFFER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::NodeId;
+    use crate::codec::client::{FrameReader, Request};
+    use crate::codec::identity::{self, ClusterId, ClusterIdentity, Origin};
+    use crate::codec::peer::encode_connect;
+
+    #[test]
+    fn an_offer_changes_neither_the_request_nor_the_identity_and_no_address_is_taken_for_one() {
+        let (id, identity) = (NodeId(2), ClusterIdentity::new(ClusterId(7), Origin::Founded));
+        for (bytes, offers, expected) in [
+            (with_offer(identity::encode_connect(&identity, id, "peer-v2")), true, Some(&identity)),
+            (identity::encode_connect(&identity, id, "peer-v2"), false, Some(&identity)),
+            (encode_connect(id, "peer-v2").1, false, None),
+        ] {
+            let mut frames = FrameReader::new(1 << 10);
+            frames.feed(&bytes);
+            let frame = frames.next_frame().unwrap().unwrap();
+            assert_eq!((has_offer(&frame), identity::of_connect(&frame).as_ref()), (offers, expected));
+            assert_eq!(Request::decode(frame).unwrap(), Request::Connect { id, address: b"peer-v2" });
+        }
+    }
+}
