@@ -85,7 +85,7 @@ pub const REFRESH_BYTES_MAX: usize = 256 << 10;
 pub const READ_PAGES_MAX: usize = 4096;
 
 /// Work for running the reads of one transaction again, while other writers wait: each call of the progress handler
-/// stands for 1,000 instructions of SQLite. No further read begins after the processor time.
+/// stands for 1,000 instructions of SQLite. The processor time is checked at each call.
 pub const REFRESH_PROGRESS_CALLS_MAX: u64 = 250;
 pub const REFRESH_CPU_MAX: Duration = Duration::from_millis(50);
 

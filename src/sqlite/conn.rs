@@ -296,9 +296,12 @@ impl Conn {
         self.shared.progress_calls.load(Ordering::Relaxed)
     }
 
-    /// Until a call with `None`, statements fail as interrupted after so much more work.
-    pub fn limit_progress_calls(&self, more: Option<u64>) {
-        let max = more.map_or(u64::MAX, |more| self.progress_calls() + more);
+    /// Until a call with `None`, statements fail as interrupted after so much more work, or once the function says so.
+    pub fn limit_progress_calls(&self, limit: Option<(u64, fn() -> bool)>) {
+        let max = limit.map_or(u64::MAX, |(more, is_late)| {
+            self.shared.is_late.get_or_init(|| is_late);
+            self.progress_calls() + more
+        });
         self.shared.progress_calls_max.store(max, Ordering::Relaxed);
     }
 

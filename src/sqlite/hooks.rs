@@ -31,6 +31,8 @@ pub(super) struct Shared {
     /// Calls of the progress handler so far, and the number beyond which it stops statements.
     pub(super) progress_calls: AtomicU64,
     pub(super) progress_calls_max: AtomicU64,
+    /// Asked at each call while there is such a limit.
+    pub(super) is_late: OnceLock<fn() -> bool>,
     /// The connection while it is open. The mutex keeps it open while `sqlite3_interrupt` runs.
     db: Mutex<Handle>,
 }
@@ -47,6 +49,7 @@ impl Shared {
             interrupted: AtomicBool::new(false),
             progress_calls: AtomicU64::new(0),
             progress_calls_max: AtomicU64::new(u64::MAX),
+            is_late: OnceLock::new(),
             db: Mutex::new(Handle(db)),
         }
     }
@@ -64,7 +67,10 @@ impl Shared {
     /// Counts a call of the progress handler, and returns whether the statement must stop.
     fn must_stop(&self) -> bool {
         let calls = self.progress_calls.fetch_add(1, Ordering::Relaxed);
-        calls >= self.progress_calls_max.load(Ordering::Relaxed) || self.interrupted.load(Ordering::Relaxed)
+        let max = self.progress_calls_max.load(Ordering::Relaxed);
+        calls >= max
+            || (max != u64::MAX && self.is_late.get().is_some_and(|is_late| is_late()))
+            || self.interrupted.load(Ordering::Relaxed)
     }
 
     /// Must be called before the connection is closed.

@@ -14,8 +14,16 @@ use super::{Conn, Step, StmtId, ValueRef, threads};
 const OWN_FUNCTIONS: [&[u8]; 8] =
     [b"match", b"bm25", b"highlight", b"snippet", b"matchinfo", b"offsets", b"random", b"randomblob"];
 
-/// Beginnings of the names of SQLite's table-valued functions.
-const OWN_MODULES: [&[u8]; 2] = [b"json", b"pragma_"];
+/// SQLite's modules that are used as table-valued functions, besides those for PRAGMAs.
+const OWN_TABLE_FUNCTIONS: [&[u8]; 4] = [b"json_each", b"json_tree", b"jsonb_each", b"jsonb_tree"];
+
+/// SQLite's other modules.
+const OWN_MODULES: &str = "bytecode carray dbstat fts3 fts3tokenize fts4 fts4aux fts5 fts5vocab geopoly rtree rtree_i32 \
+                           sqlite_dbpage sqlite_stmt tables_used";
+
+const VIRTUAL_TABLES: &[u8] =
+    b"SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage = 0 UNION ALL \
+                                SELECT name FROM sqlite_temp_master WHERE type = 'table' AND rootpage = 0";
 
 thread_local! {
     /// The functions and tables of the statement that this thread compiles for a second run.
@@ -42,7 +50,19 @@ pub(super) fn shows_header(table: &[u8]) -> bool {
 
 /// The host's functions that are not declared deterministic, and its table-valued functions. A call may have effects.
 #[derive(Debug)]
-pub struct HostFunctions(BTreeSet<Vec<u8>>);
+pub struct HostFunctions {
+    names: BTreeSet<Vec<u8>>,
+    /// The host has modules of its own, so all virtual tables are among the names.
+    has_tables: bool,
+}
+
+impl HostFunctions {
+    /// Whether the list stays right when the schema changes.
+    #[must_use]
+    pub fn is_lasting(&self) -> bool {
+        !self.has_tables
+    }
+}
 
 impl Conn {
     /// The text of a statement.
@@ -76,10 +96,20 @@ impl Conn {
                 names.extend(name(conn, id).filter(|name| !OWN_FUNCTIONS.contains(&name.as_slice())));
             }
         });
+        let mut has_tables = false;
         let modules = self.for_each_row(b"PRAGMA module_list", |conn, id| {
-            names.extend(name(conn, id).filter(|name| !OWN_MODULES.iter().any(|own| name.starts_with(own))));
+            let is_own = |name: &Vec<u8>| {
+                name.starts_with(b"pragma_") || OWN_TABLE_FUNCTIONS.contains(&name.as_slice())
+            };
+            if let Some(module) = name(conn, id).filter(|name| !is_own(name)) {
+                has_tables |= !OWN_MODULES.split(' ').any(|own| own.as_bytes() == module);
+                names.insert(module);
+            }
         });
-        (functions.ok()? > 0 && modules.is_ok()).then_some(HostFunctions(names))
+        if has_tables {
+            self.for_each_row(VIRTUAL_TABLES, |conn, id| names.extend(name(conn, id))).ok()?;
+        }
+        (functions.ok()? > 0 && modules.is_ok()).then_some(HostFunctions { names, has_tables })
     }
 
     /// Compiles a query for a second run. `None`: it calls one of these functions, or does not compile any more.
@@ -88,7 +118,7 @@ impl Conn {
         let prepared = self.prepare(sql, false);
         let used = USED.take();
         let id = prepared.ok()?.id?;
-        if used.is_some_and(|used| used.is_disjoint(&forbidden.0)) {
+        if used.is_some_and(|used| used.is_disjoint(&forbidden.names)) {
             return Some(id);
         }
         self.finalize(id);

@@ -2,7 +2,7 @@
 //!
 //! Such a transaction is lost if another program writes first on the next leader, and cannot be run again by its
 //! library. So new writers wait from the request for a transfer until its end, and then begin on whichever node leads.
-//! New readers wait only during the transfer itself, since an awaited transaction may need them, and are not waited for.
+//! New readers go on while a transaction from before the request is open, since that one may need them.
 //! Clients that send SQL are not held up. A leader's own removal or demotion counts as a planned transfer. One that hands
 //! over because of its disk does not wait: there the transactions may never finish.
 
@@ -41,6 +41,7 @@ pub(in crate::node) enum Drain {
     /// The requests wait for transactions. These are checked again at `check`, at the latest.
     Waiting {
         requests: Vec<PlannedTransfer>,
+        admits_readers: bool,
         check: Time,
         until: Time,
     },
@@ -65,7 +66,9 @@ impl Drain {
     pub(super) fn holds(&self, sql: &Sql) -> bool {
         let Sql::Pages(PagesRequest::Begin { access, .. }) = sql else { return false };
         match (self, access) {
-            (Self::None, _) | (_, Access::Upgrade) | (Self::Waiting { .. }, Access::Read) => false,
+            (Self::None, _)
+            | (_, Access::Upgrade)
+            | (Self::Waiting { admits_readers: true, .. }, Access::Read) => false,
             (Self::Waiting { .. } | Self::Transferring { .. }, _) => true,
         }
     }
@@ -88,11 +91,11 @@ impl Core {
                     return false;
                 }
                 let until = now.after(DRAIN_MAX);
-                let Some(check) = self.programs_busy_until(until, now) else {
+                let Some(check) = self.programs_busy_until(until, true, now) else {
                     self.hold_for_transfer(now);
                     return false;
                 };
-                self.drain = Drain::Waiting { requests: vec![request], check, until };
+                self.drain = Drain::Waiting { requests: vec![request], admits_readers: true, check, until };
             }
         }
         true
@@ -113,8 +116,10 @@ impl Core {
         match std::mem::take(&mut self.drain) {
             Drain::None => return false,
             Drain::Waiting { requests, until, .. } => {
-                if let Some(check) = self.programs_busy_until(until, now).filter(|_| self.is_ready()) {
-                    self.drain = Drain::Waiting { requests, check, until };
+                let early = self.programs_busy_until(until, false, now);
+                let check = early.or_else(|| self.programs_busy_until(until, true, now));
+                if let Some(check) = check.filter(|_| self.is_ready()) {
+                    self.drain = Drain::Waiting { requests, admits_readers: early.is_some(), check, until };
                     return false;
                 }
                 self.hold_for_transfer(now);
@@ -168,12 +173,12 @@ impl Core {
     }
 
     /// Until when open transactions are waited for, if nothing more is heard of them. `None` if that is over.
-    fn programs_busy_until(&self, limit: Time, now: Time) -> Option<Time> {
+    fn programs_busy_until(&self, limit: Time, with_late_readers: bool, now: Time) -> Option<Time> {
         let busy_until = |(conn, client): (&ConnectionId, &Client)| {
             let last = client
                 .program
                 .last_request()
-                .filter(|last| !last.is_late_reader && client.queued.is_none())?;
+                .filter(|last| (with_late_readers || !last.is_late_reader) && client.queued.is_none())?;
             let db = client.database?;
             if !matches!(client.sql, SqlState::Idle) {
                 return Some(limit);

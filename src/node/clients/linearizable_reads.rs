@@ -10,7 +10,8 @@
 //!
 //! | Response to | Confirmed |
 //! |---|---|
-//! | a statement, or PREPARE | unless it pins no version, its transaction has the write lock and goes on, or its version was confirmed for an earlier statement |
+//! | a statement, or a PREPARE that fails | unless it only begins a transaction, its transaction has the write lock and goes on, or its version was confirmed for an earlier statement |
+//! | a PREPARE that succeeds | by the statement's execution |
 //! | the beginning or end of a program's transaction, a commit's outcome, a load | unless the program shows no row before its commit |
 //! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
 //! | OPEN by a client that may not create the database | before it is refused |
@@ -112,7 +113,7 @@ impl Core {
                 | PagesRequest::Load(_),
             ) => self.begin_read(conn, now),
             Sql::Exec { .. } | Sql::ExecSql { .. } if bounds => Wait::Undecided,
-            // Also a PREPARE: it reports whether tables exist.
+            Sql::Prepare { .. } => Wait::Undecided,
             _ if writes || is_covered => Wait::Undecided,
             _ => self.begin_read(conn, now),
         };
@@ -180,7 +181,7 @@ impl Core {
 
     /// A request has ended.
     pub(in crate::node) fn decide_read_wait(&mut self, conn: ConnectionId, outcome: &Outcome, now: Time) {
-        self.decide_wait(conn, outcome.only_read, now);
+        self.decide_wait(conn, outcome.only_read && outcome.prepared_writes.is_none(), now);
         let lasts = self.consensus.has_bug(SeededBug::LastingConfirmation);
         let Some(confirmation) = self.confirmation(conn) else { return };
         let kept = confirmation.pinned && !outcome.only_read;

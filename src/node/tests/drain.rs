@@ -78,11 +78,17 @@ fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_writers_wait_un
 }
 
 #[test]
-fn a_new_reader_runs_beside_the_awaited_transaction_and_is_not_waited_for() {
-    let mut world = World::draining();
+fn new_readers_run_beside_an_earlier_transaction_and_are_waited_for_too() {
+    let (mut world, last) = (World::draining(), ConnectionId(9));
+    world.open(last);
     world.ask_to_begin(B, Access::Read);
-    assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+    let reader = world.jobs.pop_front().unwrap();
+    assert_eq!(reader.0, B);
     world.program_reads(false);
+    world.ask_to_begin(last, Access::Read);
+    assert!(!world.transfers() && world.jobs.is_empty());
+    world.jobs.push_back(reader);
+    world.answer_program(false);
     assert!(world.transfers());
 }
 

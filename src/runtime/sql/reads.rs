@@ -12,7 +12,7 @@ use crate::engine::jobs::Observation;
 use crate::sqlite::{Conn, SqlError, Step, StmtId, ValueRef, codes};
 use crate::vfs::ReadSet;
 
-/// PRAGMAs that show the whole database or its size, and the one that changes the results of other statements.
+/// PRAGMAs that show the whole database or its size, and those that change the results of other statements.
 const UNCHECKED_PRAGMAS: &[&str] = &[
     "case_sensitive_like",
     "data_version",
@@ -21,6 +21,7 @@ const UNCHECKED_PRAGMAS: &[&str] = &[
     "max_page_count",
     "page_count",
     "quick_check",
+    "reverse_unordered_selects",
 ];
 
 /// The rows of one run of a query.

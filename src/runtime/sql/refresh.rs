@@ -7,7 +7,9 @@
 //! That would undo writes to temporary tables: a transaction with such writes is not refreshed. After a conflict the
 //! transaction moves back, since its client may go on reading.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::SqlConn;
 use super::reads::{Query, Read, Reads, Rows};
@@ -18,6 +20,15 @@ use crate::engine::jobs::Observation;
 use crate::pages::{ReadCheck, Version, View, WriteLockError};
 use crate::runtime::os::clock::thread_cpu;
 use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, ValueRef, codes};
+
+thread_local! {
+    /// The processor time of this thread at which the reads that it runs again are stopped.
+    static DEADLINE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+fn is_late() -> bool {
+    thread_cpu() > DEADLINE.get()
+}
 
 /// A connection's state for refreshes.
 #[derive(Debug, Default)]
@@ -166,15 +177,16 @@ impl SqlConn {
             return true;
         }
         let listed = self.refresh.host_functions.take().unwrap_or_else(|| self.conn.host_functions());
-        let began = (positions.len() > 1).then(thread_cpu);
-        self.conn.limit_progress_calls(Some(REFRESH_PROGRESS_CALLS_MAX));
-        let holds = positions.iter().all(|at| {
-            began.is_none_or(|began| thread_cpu().saturating_sub(began) <= REFRESH_CPU_MAX)
+        DEADLINE.set(thread_cpu().saturating_add(REFRESH_CPU_MAX));
+        self.conn.limit_progress_calls(Some((REFRESH_PROGRESS_CALLS_MAX, is_late)));
+        let holds = positions.iter().enumerate().all(|(done, at)| {
+            (done == 0 || !is_late())
                 && reads.get_mut(*at).zip(listed.as_ref()).is_some_and(|(read, host)| self.repeat(read, host))
         });
         self.conn.limit_progress_calls(None);
         // An interrupt may have kept SQLite from listing them.
-        self.refresh.host_functions = (!self.conn.is_interrupted()).then_some(listed);
+        let is_lasting = !self.conn.is_interrupted() && listed.as_ref().is_none_or(HostFunctions::is_lasting);
+        self.refresh.host_functions = is_lasting.then_some(listed);
         holds
     }
 

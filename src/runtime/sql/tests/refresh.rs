@@ -252,6 +252,24 @@ fn a_second_run_that_takes_long_is_stopped() {
 }
 
 #[test]
+fn a_second_run_of_few_but_slow_instructions_is_stopped() {
+    // The result is the same after the change, which makes each row cost milliseconds.
+    let slow = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000)
+                SELECT count(hex(zeroblob(b * 200000 + i))) FROM n CROSS JOIN t WHERE a = 3";
+    assert!(!Race::new().survives(slow, SAME_PAGE));
+}
+
+#[test]
+fn a_setting_that_changes_results_keeps_earlier_reads_from_running_again() {
+    let mut race = Race::new();
+    exec(&mut race.first, "BEGIN");
+    race.value("SELECT a FROM t WHERE a < 2 LIMIT 1");
+    exec(&mut race.first, "PRAGMA reverse_unordered_selects = 1");
+    race.overtake("INSERT INTO t VALUES(0, 0)");
+    assert!(!race.writes());
+}
+
+#[test]
 fn too_many_reads_are_forgotten() {
     let mut race = Race::new();
     exec(&mut race.first, &format!("BEGIN; {}", "SELECT 1 FROM t WHERE a = 9;".repeat(5000)));
