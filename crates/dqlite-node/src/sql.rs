@@ -6,6 +6,7 @@
 mod command;
 mod dump;
 mod import;
+mod inserts;
 mod literal;
 mod output;
 mod script;
@@ -14,6 +15,7 @@ mod shell;
 mod source;
 mod split;
 mod state;
+mod transaction;
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -66,7 +68,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Ok(_) => {}
     }
     ensure!(
-        !interpreter.session().in_transaction(),
+        !interpreter.is_unfinished(),
         "COMMIT or ROLLBACK expected, but the input ends inside a transaction: that was rolled back"
     );
     Ok(ExitCode::SUCCESS)

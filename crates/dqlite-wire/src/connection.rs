@@ -140,7 +140,13 @@ impl Connection {
 
     /// Runs all statements of a text that give no rows.
     pub fn execute(&mut self, sql: &str) -> Result<Changes, Error> {
-        let answer = self.ask(Encoder::new(request::EXEC_SQL).u64(0).text(checked(sql)?), answer::RESULT)?;
+        self.execute_bytes(sql.as_bytes())
+    }
+
+    /// As [`Self::execute`], for a text that need not be UTF-8.
+    pub fn execute_bytes(&mut self, sql: &[u8]) -> Result<Changes, Error> {
+        self.send(Encoder::new(request::EXEC_SQL).u64(0).text(checked(sql)?))?;
+        let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
     }
 

@@ -2,6 +2,7 @@
 
 mod column;
 mod csv;
+mod date;
 mod layout;
 mod outliers;
 
@@ -16,6 +17,7 @@ use super::source::{Encoding, Source};
 use crate::stdio::warn;
 use column::{Column, is_number};
 use csv::{Reader, Row};
+use date::Dates;
 use layout::Layout;
 use outliers::Outliers;
 
@@ -87,13 +89,18 @@ fn import(
         );
         return Ok(());
     };
-    let layout =
-        prepare(session, &first, options, warnings).with_context(|| format!("line {}", first.line))?;
+    // An error in this row comes after those of the header.
+    let second = reader.next_row();
+    let has_labels = !layout::starts_with_value(&first)
+        && matches!(&second, Ok(Some(row)) if layout::starts_with_value(row));
+    let layout = prepare(session, &first, has_labels, options, warnings)
+        .with_context(|| format!("line {}", first.line))?;
     let mut batch = Batch { insert: layout.insert(&options.table), rows: Vec::new(), bytes: 0 };
-    let (mut first, mut empty_line, mut skipped, mut ambiguous) = (Some(first), None, None, None);
-    let mut outliers = Outliers::default();
-    first.take_if(|_| layout.has_header());
-    while let Some(row) = first.take().map_or_else(|| reader.next_row(), |first| Ok(Some(first)))? {
+    let (mut empty_line, mut skipped, mut ambiguous, mut labelled) = (None, None, None, None);
+    let (mut outliers, sqlite) = (Outliers::default(), rusqlite::Connection::open_in_memory()?);
+    let mut dates = Dates::new(&sqlite)?;
+    let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
+    while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {
         let line = row.line;
         if row.is_empty() {
             if row.fields.len() > 1 {
@@ -106,9 +113,11 @@ fn import(
         skipped = skipped.or(empty_line.filter(|_| layout.has_one_field()));
         ambiguous =
             ambiguous.or_else(|| (options.null.is_none() && layout.is_ambiguous(&row)).then_some(line));
+        labelled = labelled.or_else(|| layout.drops_label(&row).then_some(line));
         outliers.handle_row(&row, options.null.as_deref());
-        let values =
-            layout.values(row, options, reader.separator()).with_context(|| format!("line {line}"))?;
+        let values = layout
+            .values(row, options, reader.separator(), &mut dates)
+            .with_context(|| format!("line {line}"))?;
         batch.push(session, line, values)?;
     }
     warnings
@@ -116,6 +125,11 @@ fn import(
     warnings.extend(ambiguous.map(|line| {
         format!(
             "line {line}: all fields are quoted, and \"\" is taken for an empty text; --null '' makes it NULL"
+        )
+    }));
+    warnings.extend(labelled.map(|line| {
+        format!(
+            "line {line}: the first field has no name, and is left out as a row label; name it to import it"
         )
     }));
     warnings.extend(outliers.warning().filter(|_| !options.as_is));
@@ -139,6 +153,7 @@ fn first_row(reader: &mut Reader, options: &Options) -> anyhow::Result<Option<Ro
 fn prepare(
     session: &mut Session,
     first: &Row,
+    has_labels: bool,
     options: &Options,
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<Layout> {
@@ -148,7 +163,11 @@ fn prepare(
         if options.no_header {
             bail!("no such table: {}; without a header, create it first", options.table);
         }
-        session.execute(layout::create_table(first, &options.table)?)?;
+        let labels = has_labels.then(|| layout::label_column(first));
+        session.execute(layout::create_table(first, labels.as_deref(), &options.table)?)?;
+        warnings.extend(
+            labels.map(|name| format!("the first field has no name, so its column is called {name}")),
+        );
         table = columns(session, options)?;
     }
     let (layout, line) = (Layout::new(first, table, options)?, first.line);

@@ -61,6 +61,11 @@ impl Session {
         self.state.in_transaction()
     }
 
+    /// What the statements so far have left on the connection.
+    pub fn state(&self) -> &ConnectionState {
+        &self.state
+    }
+
     /// Whether the user has asked to stop since the last call.
     pub fn take_interrupt(&self) -> bool {
         self.interrupt_flag.as_ref().is_some_and(|flag| flag.swap(false, Ordering::Relaxed))
@@ -121,19 +126,41 @@ impl Session {
 
     /// Runs one statement. Where a leader has changed before it could begin, the new one gets it.
     pub fn run(&mut self, sql: &[u8], consumer: &mut Consumer<'_>) -> anyhow::Result<()> {
+        let text = String::from_utf8_lossy(sql);
+        self.on_leader(&text, |session| session.attempt(sql, &text, consumer))
+    }
+
+    /// Runs statements of the open transaction that return no rows, in one round trip. Together they must change the
+    /// state of the connection as the statement `like` does.
+    pub fn execute_all(&mut self, sql: &[u8], like: &str) -> anyhow::Result<()> {
+        self.on_leader(like, |session| {
+            let connection =
+                session.connection.as_mut().ok_or_else(|| Failed::before(anyhow!(RolledBack)))?;
+            connection.execute_bytes(sql).map_err(Failed::within)?;
+            session.state.handle_success(like);
+            Ok(())
+        })
+    }
+
+    /// Makes an attempt to run the statement `text`, and a second one on the next leader if nothing was lost.
+    fn on_leader(
+        &mut self,
+        text: &str,
+        mut attempt: impl FnMut(&mut Self) -> Result<(), Failed>,
+    ) -> anyhow::Result<()> {
         if self.take_interrupt() {
             bail!("interrupted");
         }
-        let (text, mut retried) = (String::from_utf8_lossy(sql), false);
+        let mut retried = false;
         loop {
-            let Err(Failed { mut error, begun }) = self.attempt(sql, &text, consumer) else { return Ok(()) };
+            let Err(Failed { mut error, begun }) = attempt(self) else { return Ok(()) };
             if !loses_connection(&error) {
-                return Err(name_refused_pragma(error, &text));
+                return Err(name_refused_pragma(error, text));
             }
             self.connection = None;
             let lost = self.state.handle_end();
             let in_doubt = begun && error.downcast_ref().is_some_and(Error::is_in_doubt);
-            if lost.in_transaction() && !(may_commit(&text) && in_doubt) {
+            if lost.in_transaction() && !(may_commit(text) && in_doubt) {
                 error = error.context(
                     "what was not committed was rolled back, since the connection to the leader ended",
                 );

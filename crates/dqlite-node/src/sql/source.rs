@@ -95,6 +95,11 @@ impl Source {
         Ok(self.text.get(self.at..).unwrap_or_default())
     }
 
+    /// Whether all text that was read is consumed, so that [`Self::peek`] may wait for more.
+    pub fn is_drained(&self) -> bool {
+        self.at == self.text.len()
+    }
+
     pub fn consume(&mut self, count: usize) {
         self.at += count;
     }

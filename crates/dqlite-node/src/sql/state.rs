@@ -2,6 +2,11 @@
 //!
 //! The protocol does not tell, so it follows from the first words of the statements that succeeded.
 
+use super::transaction::Transaction;
+
+/// PRAGMAs that change the database if they have an argument.
+const STORED_PRAGMAS: [&str; 3] = ["APPLICATION_ID", "SCHEMA_VERSION", "USER_VERSION"];
+
 /// PRAGMAs with an argument that set nothing on the connection.
 const STATELESS_PRAGMAS: [&str; 15] = [
     "APPLICATION_ID",
@@ -42,9 +47,10 @@ enum Counter {
 
 #[derive(Debug, Default)]
 pub struct ConnectionState {
-    /// The open savepoints, the outermost first. `None` stands for BEGIN.
-    levels: Vec<Option<String>>,
+    transaction: Transaction,
     has_settings: bool,
+    /// `PRAGMA count_changes` was used, with which an INSERT returns a row.
+    counts_changes: bool,
     counters: [Counter; COUNTERS.len()],
 }
 
@@ -72,7 +78,26 @@ impl ConnectionState {
     }
 
     pub fn in_transaction(&self) -> bool {
-        !self.levels.is_empty()
+        self.transaction.is_open()
+    }
+
+    /// Whether the open transaction may have changed the database.
+    pub fn has_uncommitted_writes(&self) -> bool {
+        self.transaction.has_writes()
+    }
+
+    /// Whether the statement is an INSERT in a transaction that returns no rows and reads no counter of the connection.
+    /// Such a statement needs no preparation, and has the same effect when it is rolled back and run again.
+    pub fn is_plain_insert(&self, sql: &str) -> bool {
+        let is_special = |word: String| {
+            ["RETURNING", "TOTAL_CHANGES"].contains(&word.as_str())
+                || COUNTERS.iter().any(|(name, _)| *name == word)
+        };
+        let mut words = tokens(sql);
+        self.in_transaction()
+            && !self.counts_changes
+            && matches!(words.next().as_deref(), Some("INSERT" | "REPLACE"))
+            && !words.any(is_special)
     }
 
     /// Whether a PRAGMA was set, or something temporary created.
@@ -105,23 +130,48 @@ impl ConnectionState {
         }
         let tokens: Vec<String> = tokens(sql).take(TOKENS_MAX).collect();
         let tokens: Vec<&str> = tokens.iter().map(String::as_str).collect();
-        let level = |name| self.levels.iter().rposition(|level| level.as_deref() == Some(name));
+        self.transaction.handle_control(&tokens);
+        if may_write(sql, &tokens) {
+            self.transaction.handle_write();
+        }
         match *tokens {
-            ["BEGIN", ..] => self.levels = vec![None],
-            ["SAVEPOINT", name] => self.levels.push(Some(name.to_owned())),
-            ["RELEASE", .., name] => self.levels.truncate(level(name).unwrap_or(usize::MAX)),
-            ["ROLLBACK", .., name] if tokens.contains(&"TO") => {
-                self.levels.truncate(level(name).map_or(usize::MAX, |at| at + 1));
-            }
-            ["COMMIT" | "END" | "ROLLBACK", ..] => self.levels.clear(),
             ["PRAGMA", name, "=" | "(", ..] | ["PRAGMA", _, ".", name, "=" | "(", ..] => {
                 self.has_settings |= !STATELESS_PRAGMAS.contains(&name);
+                self.counts_changes |= name == "COUNT_CHANGES";
             }
             ["CREATE", "TEMP" | "TEMPORARY", ..] | ["ATTACH", ..] => self.has_settings = true,
             ["CREATE", ..] => self.has_settings |= tokens.windows(2).any(|pair| pair == ["TEMP", "."]),
             _ => {}
         }
     }
+}
+
+/// Whether the statement, which has these first tokens, may change the database.
+fn may_write(sql: &str, first: &[&str]) -> bool {
+    match *first {
+        ["WITH", ..] => !matches!(verb_after_with(sql).as_deref(), Some("SELECT" | "VALUES")),
+        ["PRAGMA", _, ".", name, ref argument @ ..] | ["PRAGMA", name, ref argument @ ..] => {
+            STORED_PRAGMAS.contains(&name) && !argument.is_empty()
+                || ["INCREMENTAL_VACUUM", "OPTIMIZE"].contains(&name)
+        }
+        ["CREATE", "TEMP" | "TEMPORARY", ..] => false,
+        [
+            "INSERT" | "REPLACE" | "UPDATE" | "DELETE" | "CREATE" | "DROP" | "ALTER" | "ANALYZE" | "REINDEX",
+            ..,
+        ] => true,
+        _ => false,
+    }
+}
+
+/// The first word behind the common table expressions.
+fn verb_after_with(sql: &str) -> Option<String> {
+    let (mut depth, mut follows_parenthesis) = (0_usize, false);
+    tokens(sql).find(|token| {
+        let is_verb = follows_parenthesis && token != "AS" && token != ",";
+        depth = (depth + usize::from(token == "(")).saturating_sub(usize::from(token == ")"));
+        follows_parenthesis = depth == 0 && token == ")";
+        is_verb
+    })
 }
 
 /// Whether the first statement of the text may commit a transaction.
@@ -205,6 +255,48 @@ mod tests {
                 }
                 assert_eq!(state.in_transaction(), !sqlite.is_autocommit(), "{sequence:o}: {sql}");
             }
+        }
+    }
+
+    #[test]
+    fn writes_are_uncommitted_when_a_rollback_would_change_the_database() {
+        let statements =
+            ["BEGIN", "END", "SAVEPOINT a", "SAVEPOINT b", "RELEASE a", "RELEASE b", "ROLLBACK TO a"];
+        let statements = [&statements[..], &["UPDATE t SET a = a + 1"]].concat();
+        let sqlite = rusqlite::Connection::open_in_memory().unwrap();
+        sqlite.execute_batch("CREATE TABLE t(a); INSERT INTO t VALUES(0)").unwrap();
+        let value = || sqlite.query_row("SELECT a FROM t", [], |row| row.get::<_, i64>(0)).unwrap();
+        for sequence in 0..1 << 15 {
+            let mut state = ConnectionState::default();
+            for sql in (0..5).map(|step| statements[sequence >> (3 * step) & 7]) {
+                if sqlite.execute_batch(sql).is_ok() {
+                    state.handle_success(sql);
+                }
+            }
+            let before = value();
+            let is_lost = sqlite.execute_batch("ROLLBACK").is_ok() && value() != before;
+            assert_eq!(state.has_uncommitted_writes(), is_lost, "{sequence:o}");
+        }
+    }
+
+    #[test]
+    fn reads_are_told_from_writes() {
+        for (sql, expected) in [
+            ("SELECT 'INSERT'", false),
+            ("EXPLAIN DELETE FROM t", false),
+            ("WITH a(x) AS (SELECT (1)), b AS (SELECT 2) SELECT replace(x, ')', 'DELETE') FROM a", false),
+            ("PRAGMA main.user_version;", false),
+            ("PRAGMA table_info(t)", false),
+            ("CREATE TEMP TABLE r AS SELECT 1", false),
+            ("WITH a(x) AS (SELECT 1) INSERT INTO t SELECT x FROM a", true),
+            ("PRAGMA main.user_version = 3", true),
+            ("PRAGMA incremental_vacuum", true),
+            ("/* a */ drop table t", true),
+        ] {
+            let mut state = ConnectionState::default();
+            state.handle_success("BEGIN");
+            state.handle_success(sql);
+            assert_eq!(state.has_uncommitted_writes(), expected, "{sql}");
         }
     }
 

@@ -65,6 +65,7 @@ fn what_is_ambiguous_or_wrong_is_refused_with_its_line_and_nothing_is_kept() {
         (b"id\n1.23457E+15\n", "with all its digits"),
         (b"day\n01/02/2024\n", "a date like"),
         (b"day\n45321\n", "a date like"),
+        (b"day\n2024-31-12\n", "a date like"),
         (b"sold\nmaybe\n", "true, false"),
         (format!("id,name\n{many}7,b\n").as_bytes(), "line 9001: UNIQUE constraint failed"),
     ] {
@@ -92,6 +93,25 @@ fn a_new_table_keeps_every_text_and_belongs_to_the_open_transaction() {
     scene.write("a.csv", "a,b\n1\n");
     refused(&scene.print("csv", ".import a.csv new"));
     assert_eq!(scene.csv(".tables"), "name,type\n");
+}
+
+#[test]
+fn the_row_labels_of_pandas_and_r_get_a_column_or_a_warning() {
+    let scene = Scene::new();
+    scene.write("pandas.csv", ",name,day\n0,ann,2024-12-31 23:59:00+01\n");
+    scene.write("r.csv", "\"\",\"name\"\n\"1\",\"bob\"\n");
+    scene.write("taken.csv", ",Row_Label\n0,a\n");
+    scene.write("unused.csv", ",name\n,ann\n");
+    scene.csv(TABLE);
+    let rows = |file: &str, table: &str| {
+        scene.print("csv", &format!(".import {file}.csv {table}\nSELECT * FROM {table}"))
+    };
+    warned(&rows("pandas", "new"), "its column is called row_label");
+    assert_eq!(quiet(&rows("r", "new")), "row_label,name,day\n0,ann,2024-12-31 23:59:00+01\n1,bob,\n");
+    assert_eq!(warned(&rows("taken", "taken"), "row_label_"), "row_label_,Row_Label\n0,a\n");
+    assert_eq!(quiet(&rows("unused", "unused")), "name\nann\n");
+    warned(&rows("pandas", "t"), "line 2: the first field has no name, and is left out");
+    assert_eq!(scene.csv("SELECT name, datetime(day) AS utc FROM t"), "name,utc\nann,2024-12-31 22:59:00\n");
 }
 
 #[test]

@@ -1,8 +1,15 @@
 //! Scripts as people save them.
 
 use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
-use crate::support::wait_for;
+use tempfile::TempDir;
+
+use crate::support::{Node, address, wait_for};
 use crate::{Scene, quiet, refused, utf16, warned};
 
 #[test]
@@ -51,7 +58,85 @@ fn input_that_ends_inside_a_transaction_fails_and_leaves_nothing() {
             assert!(refused(&output).contains("ends inside a transaction"));
         }
     }
+    let cut_dump = "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n";
+    assert!(refused(&scene.script("app", cut_dump)).contains("ends inside a transaction"));
     assert_eq!(scene.csv(".tables"), "name,type\n");
+}
+
+#[test]
+fn a_transaction_that_only_reads_needs_no_commit() {
+    let scene = Scene::new();
+    for script in [
+        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t(a); INSERT INTO t VALUES(7); COMMIT; BEGIN; SELECT a FROM t",
+        "BEGIN IMMEDIATE; WITH r AS (SELECT a FROM t) SELECT * FROM r",
+        "SAVEPOINT a; DELETE FROM t; ROLLBACK TO a; SELECT a FROM t",
+    ] {
+        assert_eq!(quiet(&scene.script("app", script)), "a\n7\n");
+    }
+}
+
+/// A dump with the keys 1 to 1000 on lines 4 to 1003, in which `line` stands before key 500.
+fn dump_with(line: &str) -> String {
+    let row = |key| {
+        format!("{}INSERT INTO t VALUES({key},unistr('\\u000a'));\n", if key == 500 { line } else { "" })
+    };
+    let rows: String = (1..=1000).map(row).collect();
+    format!(
+        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t(k INTEGER PRIMARY KEY, v);\n{rows}COMMIT;\n"
+    )
+}
+
+#[test]
+fn a_dump_takes_far_fewer_requests_than_it_has_rows() {
+    let (own, inside) = (address(), address());
+    let (relay, place) = (TcpListener::bind(&own).unwrap(), TempDir::new().unwrap());
+    let (requests, target) = (Arc::new(AtomicUsize::new(0)), inside.clone());
+    let counted = Arc::clone(&requests);
+    thread::spawn(move || {
+        for client in relay.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(&target) else { continue };
+            let (mut from_server, mut to_client) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from_server, &mut to_client));
+            let counted = Arc::clone(&counted);
+            thread::spawn(move || count_requests(client, server, &counted));
+        }
+    });
+    let node =
+        Node::start(&place.path().join("data"), &["--address", &own, "--bind", &inside, "--new-cluster"]);
+    let scene = Scene { node, place };
+    quiet(&scene.script("app", dump_with("")));
+    assert!(requests.load(Ordering::Relaxed) < 100, "{requests:?}");
+    assert_eq!(scene.csv("SELECT count(*) AS n, hex(v) AS v FROM t GROUP BY v"), "n,v\n1000,0A\n");
+}
+
+/// Forwards a client's requests until it closes the connection.
+fn count_requests(mut client: TcpStream, mut server: TcpStream, count: &AtomicUsize) -> io::Result<()> {
+    io::copy(&mut (&client).take(8), &mut server)?;
+    let mut header = [0; 8];
+    while client.read_exact(&mut header).is_ok() {
+        count.fetch_add(1, Ordering::Relaxed);
+        let mut body = vec![0; 8 * u32::from_le_bytes(*header.first_chunk().unwrap()) as usize];
+        client.read_exact(&mut body)?;
+        server.write_all(&[&header, &body[..]].concat())?;
+    }
+    server.shutdown(Shutdown::Both)
+}
+
+#[test]
+fn the_statements_of_a_dump_keep_their_order_their_rows_and_their_lines() {
+    let scene = Scene::new();
+    for (line, expected) in [
+        ("INSERT INTO t VALUES(499,0);\n", "line 503: UNIQUE constraint failed"),
+        ("INSERT INTO t VALUES(;\n", "line 503: near"),
+        ("INSERT INTO t VALUES(1,0);\n\0", "line 503: UNIQUE constraint failed"),
+        ("INSERT OR ROLLBACK INTO t VALUES(499,0);\n", ": UNIQUE constraint failed"),
+    ] {
+        let error = refused(&scene.script("app", dump_with(line)));
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(scene.csv(".tables"), "name,type\n");
+    }
+    let lines = "INSERT INTO t VALUES(-1,last_insert_rowid()); INSERT INTO t SELECT -2,v FROM t WHERE k=-1 RETURNING v;";
+    assert_eq!(quiet(&scene.script("app", dump_with(lines))), "v\n499\n");
 }
 
 /// With work that grows with the square of the length, neither script would end while the test waits.

@@ -6,6 +6,7 @@ use dqlite_wire::Value;
 
 use super::Options;
 use super::csv::Field;
+use super::date::Dates;
 use crate::sql::literal::{self, sql};
 
 /// What a declared type promises.
@@ -65,6 +66,7 @@ impl Column {
         field: &Field,
         options: &Options,
         separator: Option<u8>,
+        dates: &mut Dates<'_>,
     ) -> anyhow::Result<Vec<u8>> {
         let is_text = matches!(self.kind, Kind::Any | Kind::Blob);
         let text = if is_text { &field.text } else { field.text.trim_ascii() };
@@ -78,7 +80,7 @@ impl Column {
             Kind::Blob if literal::is_blob(text) => return Ok(text.to_vec()),
             Kind::Any | Kind::Blob => return Ok(literal::text(text)),
             Kind::Integer | Kind::Number => number(&value, self.kind, options.decimal, separator),
-            Kind::Date => date(&value),
+            Kind::Date => dates.check(&value).map(|date| literal::text(date.as_bytes())),
             Kind::Boolean => boolean(&value),
         };
         checked.with_context(|| format!("column {}, value {}", excerpt(&self.name), excerpt(text)))
@@ -132,22 +134,6 @@ fn number(text: &str, kind: Kind, decimal: Option<char>, separator: Option<u8>) 
         .context("an integer of at most 64 bits expected, with all its digits: see --as-is")?
         .to_string()
         .into())
-}
-
-fn date(text: &str) -> anyhow::Result<Vec<u8>> {
-    let shape: String = text.chars().map(|found| if found.is_ascii_digit() { '0' } else { found }).collect();
-    let is_iso = shape.strip_prefix("0000-00-00").is_some_and(|time| {
-        let has_half_day = ["AM", "PM", "am", "pm"].iter().any(|half| time.ends_with(half));
-        time.is_empty() || (time.starts_with(" 00:00") || time.starts_with("T00:00")) && !has_half_day
-    });
-    // Unix times and Julian days are what SQLite knows. Spreadsheets count days with five digits, and eight may be a date.
-    let digits = shape.trim_start_matches('-').split('.').next().map_or(0, str::len);
-    let is_count = is_number(text.as_bytes()) && !matches!(digits, 2..=6 | 8);
-    ensure!(
-        is_iso || is_count,
-        "a date like 2024-12-31 or 2024-12-31 23:59 expected: see --null and --as-is"
-    );
-    Ok(literal::text(text.as_bytes()))
 }
 
 fn boolean(text: &str) -> anyhow::Result<Vec<u8>> {

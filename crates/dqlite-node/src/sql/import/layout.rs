@@ -7,10 +7,12 @@ use anyhow::{Context, bail, ensure};
 use super::Options;
 use super::column::{Column, excerpt, is_number};
 use super::csv::{Field, Row};
+use super::date::Dates;
 use crate::sql::literal::{self, sql};
 
 pub struct Layout {
-    /// `None` for a field without a name, which must be empty: spreadsheets write unused columns.
+    /// `None` for a field without a name. Only the first may have values, which are row labels: spreadsheets write
+    /// unused columns.
     columns: Vec<Option<Column>>,
     first_line: u64,
     /// The names; empty if the first row has values.
@@ -20,9 +22,23 @@ pub struct Layout {
     quotes_all: bool,
 }
 
-/// The statement that creates a table for this header.
-pub fn create_table(header: &Row, table: &str) -> anyhow::Result<Vec<u8>> {
-    let names = names(header)?;
+/// The column for row labels, which pandas and R write as a first field without a name.
+pub fn label_column(header: &Row) -> String {
+    let mut name = "row_label".to_owned();
+    while header.fields.iter().any(|field| field.text.trim_ascii().eq_ignore_ascii_case(name.as_bytes())) {
+        name.push('_');
+    }
+    name
+}
+
+/// Whether the first field of the row has a value.
+pub fn starts_with_value(row: &Row) -> bool {
+    row.fields.first().is_some_and(|field| !field.text.trim_ascii().is_empty())
+}
+
+/// The statement that creates a table for this header, with a first column for `labels` if that is given.
+pub fn create_table(header: &Row, labels: Option<&str>, table: &str) -> anyhow::Result<Vec<u8>> {
+    let names: Vec<Vec<u8>> = labels.map(Vec::from).into_iter().chain(names(header)?).collect();
     let columns = names.iter().filter(|name| !name.is_empty()).map(|name| sql!(literal::name(name), " TEXT"));
     let columns = columns.collect::<Vec<_>>().join(&b", "[..]);
     Ok(sql!("CREATE TABLE ", literal::name(table.as_bytes()), "(", columns, ")"))
@@ -55,7 +71,10 @@ impl Layout {
                 found => Ok(found.cloned()),
             };
             let names = names(first)?;
-            let columns = names.iter().map(column).collect::<anyhow::Result<_>>()?;
+            let mut columns = names.iter().map(column).collect::<anyhow::Result<Vec<_>>>()?;
+            if let Some(unnamed @ None) = columns.first_mut() {
+                *unnamed = find(label_column(first).as_bytes()).cloned();
+            }
             (names, columns)
         };
         let is_padded = |field: &Field| !field.is_quoted && field.text.trim_ascii() != field.text;
@@ -92,8 +111,19 @@ impl Layout {
             && self.columns.iter().zip(&row.fields).any(is_either)
     }
 
+    /// Whether the row has a label for which the table has no column.
+    pub fn drops_label(&self, row: &Row) -> bool {
+        matches!(self.columns.first(), Some(None)) && starts_with_value(row)
+    }
+
     /// The row as SQL.
-    pub fn values(&self, mut row: Row, options: &Options, separator: Option<u8>) -> anyhow::Result<Vec<u8>> {
+    pub fn values(
+        &self,
+        mut row: Row,
+        options: &Options,
+        separator: Option<u8>,
+        dates: &mut Dates<'_>,
+    ) -> anyhow::Result<Vec<u8>> {
         let (expected, found, first) = (self.columns.len(), row.fields.len(), self.first_line);
         ensure!(
             found == expected,
@@ -110,9 +140,9 @@ impl Layout {
                 field.text = field.text.trim_ascii().to_vec();
             }
             match column {
-                Some(column) => values.push(column.literal(field, options, separator)?),
+                Some(column) => values.push(column.literal(field, options, separator, dates)?),
                 None => ensure!(
-                    field.text.trim_ascii().is_empty(),
+                    number == 1 || field.text.trim_ascii().is_empty(),
                     "field {number} has a value, but no name in line {first}: name it, or leave out a title with --skip"
                 ),
             }
