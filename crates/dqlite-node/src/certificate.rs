@@ -1,5 +1,7 @@
 //! `certificate`: an authority for a cluster, and a certificate with its key for each machine or client.
 
+mod revocation;
+
 use std::fs::DirBuilder;
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -41,23 +43,27 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
     days: u32,
     /// The address or name of each machine. An existing certificate for it in DIR is replaced
-    #[arg(required_unless_present = "client", conflicts_with_all = ["client", "databases", "read_only"], value_name = "MACHINE")]
+    #[arg(required_unless_present_any = ["client", "revoke"], conflicts_with_all = ["client", "databases", "read_only"], value_name = "MACHINE")]
     machines: Vec<String>,
     /// Write NAME.crt and NAME.key for an application, which can use only its databases
     #[arg(long, value_name = "NAME", requires = "databases")]
     client: Option<String>,
-    /// The databases that the client may use
+    /// The databases that the client may use, separated by spaces or commas; \, is a comma within a name
     #[arg(long = "database", value_name = "DB", num_args = 1.., requires = "client")]
     databases: Vec<String>,
     /// The client may only read
     #[arg(long, requires = "client")]
     read_only: bool,
+    /// Revoke all certificates that this client has got so far. Then copy the machines' certificates to their nodes
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["machines", "client", "databases", "read_only", "days"])]
+    revoke: Option<String>,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    match &options.client {
-        Some(client) => certify_client(options, client)?,
-        None => certify_machines(options)?,
+    match (&options.client, &options.revoke) {
+        (Some(client), _) => certify_client(options, client)?,
+        (None, Some(client)) => revocation::revoke(&options.dir, client)?,
+        (None, None) => certify_machines(options)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -74,14 +80,22 @@ fn certify_machines(options: &Options) -> anyhow::Result<()> {
         params.extended_key_usages.insert(0, ExtendedKeyUsagePurpose::ServerAuth);
         authority.certify(dir, &number.to_string(), &params)?;
         print(format_args!("{machine}: {0}/{number}.crt {0}/{number}.key", dir.display()))?;
+        authority.describe(&params, "has full access")?;
     }
     Ok(())
 }
 
 fn certify_client(options: &Options, client: &str) -> anyhow::Result<()> {
     let dir = &options.dir;
-    check_client_name(client)?;
-    let limits = Limits::new(options.databases.clone(), options.read_only);
+    check_client_name(client, "--client")?;
+    let databases: Vec<String> = options.databases.iter().flat_map(|list| split_names(list)).collect();
+    let quoted: Vec<String> = databases.iter().map(|name| format!("{name:?}")).collect();
+    let rights = format!(
+        "may {} {}",
+        if options.read_only { "only read" } else { "read and write" },
+        quoted.join(", ")
+    );
+    let limits = Limits::new(databases, options.read_only);
     let limits = limits.map_err(|error| anyhow!("--database: {error}"))?;
     let [crt, key] = ["crt", "key"].map(|kind| dir.join(format!("{client}.{kind}")));
     let is_clients = |der: CertificateDer<'_>| matches!(Limits::of(&der), Ok(Some(_)));
@@ -100,20 +114,34 @@ fn certify_client(options: &Options, client: &str) -> anyhow::Result<()> {
     extension.set_criticality(true);
     let mut params = leaf(options.days, client.to_owned())?;
     params.custom_extensions.push(extension);
-    Authority::in_directory(dir)?.certify(dir, client, &params)?;
-    Ok(print(format_args!("{client}: {} {}", crt.display(), key.display()))?)
+    let authority = Authority::in_directory(dir)?;
+    revocation::keep_replaced(dir, client)?;
+    authority.certify(dir, client, &params)?;
+    print(format_args!("{client}: {} {}", crt.display(), key.display()))?;
+    authority.describe(&params, &rights)
+}
+
+/// The names in one value of `--database`. Blanks next to a comma, and empty items, are no part of the list.
+fn split_names(list: &str) -> Vec<String> {
+    // No argument has a NUL.
+    let list = list.replace("\\,", "\0");
+    let items: Vec<&str> = match list.contains(',') {
+        true => list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
+        false => vec![&list],
+    };
+    items.into_iter().map(|name| name.replace('\0', ",")).collect()
 }
 
 /// Refuses a name whose files would not be in the directory, or be those of the CA or of a machine.
-fn check_client_name(name: &str) -> anyhow::Result<()> {
+fn check_client_name(name: &str, option: &str) -> anyhow::Result<()> {
     let letters = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
     ensure!(
         letters && name.len() <= CLIENT_NAME_MAX && name.starts_with(|c: char| c.is_ascii_alphanumeric()),
-        "--client: up to {CLIENT_NAME_MAX} letters, digits, '.', '-' and '_' expected, first a letter or digit, found {name:?}"
+        "{option}: up to {CLIENT_NAME_MAX} letters, digits, '.', '-' and '_' expected, first a letter or digit, found {name:?}"
     );
     ensure!(
         !name.eq_ignore_ascii_case("ca") && !name.bytes().all(|byte| byte.is_ascii_digit()),
-        "--client: {name} is reserved for the files of the CA or of a machine"
+        "{option}: {name} is reserved for the files of the CA or of a machine"
     );
     Ok(())
 }
@@ -222,6 +250,15 @@ impl Authority {
         files::replace(key, pair.serialize_pem().as_bytes(), 0o600)?;
         files::replace(crt, certificate.as_bytes(), 0o644)?;
         Ok(Self { issuer: Issuer::new(params, pair), certificate })
+    }
+
+    /// Tells the rights and the expiry of a new certificate, on the standard error: scripts read the names of the files.
+    fn describe(&self, params: &CertificateParams, rights: &str) -> anyhow::Result<()> {
+        let der = CertificateDer::from_pem_slice(self.certificate.as_bytes())?;
+        let own = X509Certificate::from_der(&der)?.1.validity().not_after.to_datetime();
+        let cause = if own.date() < params.not_after.date() { ", with its CA" } else { "" };
+        print_error(format_args!("  {rights}; expires on {}{cause}", own.min(params.not_after).date()));
+        Ok(())
     }
 
     /// Makes the two files with this name. The authority's certificate is in the same file as the new one, so that

@@ -29,10 +29,13 @@ impl Certificate {
         Self { cert: file("DQLITE_CERT"), key: file("DQLITE_KEY"), ca: file("DQLITE_CA") }
     }
 
-    /// Makes connections with the certificate, or without TLS where there is none.
-    pub fn connector(&self) -> Result<Arc<dyn Connector>, String> {
+    /// Makes connections with the certificate, or without TLS where there is none. Also returns whether the
+    /// certificate may only read.
+    pub fn connector(&self) -> Result<(Arc<dyn Connector>, bool), String> {
         let files = match self {
-            Self { cert: None, key: None, ca: None } => return Ok(Arc::new(Tcp { to_secure: TO_SECURE })),
+            Self { cert: None, key: None, ca: None } => {
+                return Ok((Arc::new(Tcp { to_secure: TO_SECURE }), false));
+            }
             Self { cert: Some(cert), key: Some(key), ca } => {
                 Files { cert: cert.clone(), key: key.clone(), ca: ca.as_ref().unwrap_or(cert).clone() }
             }
@@ -41,7 +44,8 @@ impl Certificate {
         };
         // A program's output is its own: where changed files cannot be used, the next refusal of a server tells.
         let identity = Identity::load(files, |_| ()).map_err(|error| format!("{error:#}"))?;
-        Ok(Arc::new(Secured(Arc::new(identity))))
+        let is_read_only = identity.current().is_read_only;
+        Ok((Arc::new(Secured(Arc::new(identity))), is_read_only))
     }
 }
 

@@ -109,9 +109,11 @@ impl Link {
     fn new(target: &Target, pid: u32) -> Result<Self, Trouble> {
         let kib = std::env::var("DQLITE_CACHE_KIB").ok().and_then(|kib| kib.parse::<usize>().ok());
         let certificate = target.certificate.clone().or_environment();
-        let connector = certificate.connector().map_err(|text| Trouble::new(code::CANTOPEN, text))?;
+        let (connector, only_reads) =
+            certificate.connector().map_err(|text| Trouble::new(code::CANTOPEN, text))?;
         Ok(Self {
-            target: target.clone(),
+            // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
+            target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
             cluster: Cluster::new(connector, &target.servers),
             database: target.database.clone(),
             line: Line::new(pid),

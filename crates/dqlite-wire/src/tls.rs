@@ -1,7 +1,7 @@
 //! TLS, with a certificate on both sides.
 //!
 //! `identity` watches the files, `configs` reads them, `trust` decides whom to believe, `limits` has the rights of a
-//! client certificate, `explain` says what went wrong.
+//! client certificate, `revoked` the revocation lists, `explain` says what went wrong.
 
 mod authorities;
 mod configs;
@@ -12,6 +12,7 @@ mod leaf;
 mod limits;
 mod pem;
 mod provider;
+mod revoked;
 mod trust;
 
 use std::io::{self, Read, Write};
@@ -27,6 +28,7 @@ pub use configs::{AUTHORITY_NAME, Configs, Expiry};
 pub use explain::{explained, refusal_of_client};
 pub use identity::{Files, Identity, now};
 pub use limits::Limits;
+pub use revoked::Revoked;
 
 /// Connects with TLS.
 pub struct Secured(pub Arc<Identity>);

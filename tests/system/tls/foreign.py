@@ -37,6 +37,17 @@ def what_go_accepts_forms_a_cluster(scene):
         first.kill(), second.kill()
 
 
+def keys_need_no_public_part(scene):
+    for bits in (256, 384, 521):
+        name = f"p{bits}"
+        scene.openssl(name, key=curve(bits))
+        scene.run("openssl", "ec", "-in", f"{name}.key", "-no_public", "-out", "sec1.key")
+        scene.run("openssl", "pkcs8", "-topk8", "-nocrypt", "-in", "sec1.key", "-out", "pkcs8.key")
+        node = scene.node(name, "--cert", f"{name}.crt", "--key", "pkcs8.key")
+        scene.sql(node, ["--cert", f"{name}.crt", "--key", "sec1.key"], "SELECT 1")
+        node.kill()
+
+
 def a_certificate_marked_as_a_ca_gets_all_other_checks(scene):
     scene.openssl("ca", extensions=[*CA, "nameConstraints=permitted;DNS:db.example"])
     scene.openssl("node", by="ca")
@@ -175,6 +186,7 @@ def status_and_metrics_show_the_expiry_and_sighup_reloads(scene):
 
 TESTS = [
     what_go_accepts_forms_a_cluster,
+    keys_need_no_public_part,
     a_certificate_marked_as_a_ca_gets_all_other_checks,
     a_certificate_marked_as_a_ca_signs_only_if_it_may,
     refusals_name_the_cause,

@@ -5,6 +5,8 @@ import re
 import socket
 import ssl
 import threading
+import time
+from contextlib import suppress
 
 from harness import ROOT, Failure, free_address, until
 from harness.tools import wire_client
@@ -35,7 +37,10 @@ def a_client_uses_only_its_databases(scene):
         ("writer", "other", READ, "no access to the database 'other'"), ("reader", "app", WRITE, "readonly"), ("reader", "app", "BEGIN IMMEDIATE", "readonly"),
     ):
         expect(scene.sql(node, files(name), text, database, ok=not refusal), refusal or "")
-        scene.python(node, name, database, text, ok=not refusal)
+        # On a read-only file SQLite begins a read transaction.
+        scene.python(node, name, database, text, ok=not refusal or text == "BEGIN IMMEDIATE")
+    scene.python(node, "reader", "app", "VACUUM INTO 'copy.db'; ATTACH 'copy.db' AS copy; INSERT INTO copy.t SELECT * FROM main.t")
+    expect(scene.python(node, "reader", "app", f"BEGIN IMMEDIATE; {WRITE}", ok=False), "readonly")
     cluster = ["--servers", node.address, *files("writer")]
     scene.tool("backup", "--servers", node.address, *files("reader"), "app", "app.db")
     for command in (["backup", *cluster, "other", "other.db"], ["backup", *cluster, "--all", "all"]):
@@ -53,6 +58,50 @@ def a_client_uses_only_its_databases(scene):
     connection.send(wire_client.message(67, bytes(8) + (1).to_bytes(8, "little") + wire_client.text("other")))
     connection.recv_raw()
     expect(connection.call("open", filename="other")["message"], "not authorized")
+
+
+def the_command_takes_lists_and_tells_what_it_issued(scene):
+    node = serve(scene)
+    expect(scene.tool("certificate", "b"), "b: ./2.crt ./2.key\n  has full access; expires on 2")
+    said = scene.tool("certificate", "--client", "list", "--days", "9", "--read-only", "--database", "app, other,", "a\\,b")
+    end = ssl.cert_time_to_seconds(scene.run("openssl", "x509", "-in", "list.crt", "-noout", "-enddate").strip().split("=")[1])
+    expect(said, f'may only read "app", "other", "a,b"; expires on {time.strftime("%Y-%m-%d", time.gmtime(end))}\n')
+    for database in ("app", "other"):
+        scene.sql(node, files("list"), READ, database)
+
+
+def a_revoked_client_loses_its_connections_and_no_other_does(scene):
+    node = serve(scene)
+    for kind in ("crt", "key"):
+        scene.join(f"earlier.{kind}", f"writer.{kind}")
+    scene.tool("certificate", "--client", "writer", "--database", "app")
+    earlier, writer, reader = (scene.connect(node, name, "ca") for name in ("earlier", "writer", "reader"))
+    for connection in (earlier, writer, reader):
+        connection.call("open", filename="app")
+    expect(writer.call("exec_sql", db=0, sql="BEGIN; DELETE FROM t")["response"], "result")
+    for name, cause in (("1", "reserved"), ("nobody", "found none")):
+        expect(scene.tool("certificate", "--revoke", name, ok=False), cause)
+    expect(scene.tool("certificate", "--revoke", "writer"), "./1.crt\n", "writer: revoked the certificate")
+    node.wait_for("is closed: its certificate is revoked", count=2)
+    for connection in (earlier, writer):
+        with suppress(OSError, EOFError):
+            raise Failure(f"a revoked client gets the answer {connection.call('leader')}")
+    expect(scene.sql(node, files("1"), f"{WRITE}; {READ}"), "row")
+    expect(reader.query(READ)["response"], "rows")
+    expect(scene.sql(node, files("writer"), READ, ok=False), "on a revocation list")
+    # The list outlasts a renewal and a later revocation, and is one that OpenSSL reads.
+    scene.tool("certificate", "a")
+    scene.tool("certificate", "--client", "writer", "--database", "app")
+    scene.tool("certificate", "--revoke", "reader")
+    by_ca = scene.node("by-ca", "--cert", "1.crt", "--key", "1.key", "--ca", "ca.crt")
+    for server in (node, by_ca):
+        if (admitted := [name for name in ("earlier", "reader", "writer") if scene.admits(server, name, "ca")]) != ["writer"]:
+            raise Failure(f"admitted: {admitted}")
+    if (scene.folder / "1.crt").read_text().count("BEGIN X509 CRL") != 1:
+        raise Failure("a new list must replace the old one")
+    expect(scene.run("openssl", "verify", "-crl_check", "-CAfile", "ca.crt", "reader.crt", ok=False), "certificate revoked")
+    if scene.peers:
+        scene.run(scene.peers / "run", "dqlite", "-s", node.address, "-c", "1.crt", "-k", "1.key", "app", READ)
 
 
 def the_limits_are_read_at_any_length_and_from_other_tools(scene):
@@ -168,6 +217,8 @@ def an_earlier_release_refuses(scene):
 
 TESTS = [
     a_client_uses_only_its_databases,
+    the_command_takes_lists_and_tells_what_it_issued,
+    a_revoked_client_loses_its_connections_and_no_other_does,
     the_limits_are_read_at_any_length_and_from_other_tools,
     a_node_that_waits_for_its_peers_serves_nothing_and_logs_refusals,
     a_client_certificate_is_no_node,

@@ -31,6 +31,8 @@ def the_commands_of_the_manual_keep_a_cluster_serving(scene):
     blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/tls.md").read_text(), re.M | re.S)
     commands = [command for block in blocks for command in block.replace("\\\n", "").splitlines()]
     for command in commands:
+        if command.startswith("dqlite-node certificate --dir new 10") and any(scene.admits(node, "certs/reports", "certs/ca") for node in nodes):
+            raise Failure("the revoked certificate still works")
         scene.run("sh", "-ec", command.replace("10.0.0.1:9001", nodes[0].address), PATH=path)
         if "scp" not in command:
             continue

@@ -4,6 +4,7 @@
 
 mod front_end;
 pub mod renewal;
+mod revocation;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -32,6 +33,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::log;
 use crate::platform;
 pub use front_end::Refusals;
+use revocation::Revocations;
 
 /// How long a connection to another node may take, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -212,7 +214,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
-    let refusals = Arc::new(Refusals::default());
+    let (refusals, revocations) = (Arc::new(Refusals::default()), Revocations::watch(Arc::clone(&identity)));
     loop {
         let accepted = listener.accept().await;
         handshakes.retain(|handshake| !handshake.is_finished());
@@ -228,7 +230,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             continue;
         };
         let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
-        let (inside, refusals) = (inside.clone(), Arc::clone(&refusals));
+        let (inside, refusals, revocations) = (inside.clone(), Arc::clone(&refusals), revocations.clone());
         let handshake = tokio::spawn(async move {
             if prepare(&tcp).is_err() {
                 return;
@@ -236,9 +238,16 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             let shaken = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp, &refusals)).await;
             let Ok(Some(mut tls)) = shaken else { return };
             // A task of its own: the handshake may be aborted, the connection not.
-            tokio::spawn(async move {
+            let revoked = revocations.of(&tls);
+            let served = async move {
                 if let Some(library) = front_end::admit(&mut tls, &inside, &refusals).await {
                     relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
+                }
+            };
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = revoked => {}
+                    () = served => {}
                 }
             });
         });

@@ -15,7 +15,7 @@ use super::explain::flaw;
 use super::leaf::Leaf;
 use super::provider::provider;
 use super::trust::{Clients, Trust};
-use super::{Files, pem};
+use super::{Files, Limits, Revoked, pem};
 
 /// How the names of the CAs of `dqlite-node certificate` begin. They sign for one cluster alone.
 pub const AUTHORITY_NAME: &str = "dqlite authority";
@@ -23,7 +23,7 @@ pub const AUTHORITY_NAME: &str = "dqlite authority";
 /// A renewal is urgent in the last tenth of a certificate's lifetime, and at most for so many seconds.
 const URGENT_MAX: i64 = 30 * 24 * 3600;
 
-const KEY_TYPES: &str = "a key of RSA with 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519 expected";
+const KEY_TYPES: &str = "a key of RSA with 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519 expected";
 
 /// The settings for connections in both directions.
 #[derive(Debug)]
@@ -35,6 +35,9 @@ pub struct Configs {
     /// When the certificate or one of its CAs expires, in seconds since 1970.
     pub expires: i64,
     pub expiry: Expiry,
+    /// The certificate is that of a client that may only read.
+    pub is_read_only: bool,
+    pub revoked: Arc<Revoked>,
     /// What a server may have against the certificate, beside its CA.
     pub(super) hint: Option<&'static str>,
     /// What the operator of a node must know.
@@ -78,13 +81,16 @@ impl Configs {
         let (hint, misuse) = usage_flaws(&own);
         let warnings = shared.into_iter().chain(misuse.map(str::to_owned));
         let warnings = warnings.map(|warning| format!("{}: {warning}", place())).collect();
-        let trust = Trust::new(list, authorities, name.clone(), clients, &provider);
+        let revoked = Arc::new(Revoked::read(&[&files.cert, &files.ca])?);
+        let trust = Trust::new(list, authorities, Arc::clone(&revoked), name.clone(), clients, &provider);
         let (server, client) = rustls_configs(provider, Arc::new(trust), key)?;
         // Only the request needs a host's name: `trust` checks the answer.
         let name =
             ServerName::try_from(name.trim_start_matches("*.")).or_else(|_| "dqlite".try_into())?.to_owned();
         let expires = expiry.ca.map_or(expiry.certificate, |ca| ca.min(expiry.certificate));
-        Ok(Self { server: Arc::new(server), client: Arc::new(client), name, expires, expiry, hint, warnings })
+        let is_read_only = own.limits.as_ref().is_some_and(Limits::is_read_only);
+        let (server, client) = (Arc::new(server), Arc::new(client));
+        Ok(Self { server, client, name, expires, expiry, is_read_only, revoked, hint, warnings })
     }
 }
 

@@ -55,6 +55,7 @@ fn explain(error: &Error) -> String {
             | AlertDescription::CertificateUnknown => {
                 format!("{REFUSED}: both need a certificate from the same CA")
             }
+            AlertDescription::CertificateRevoked => "it has this certificate on a revocation list".to_owned(),
             AlertDescription::UnsupportedCertificate => format!("{REFUSED} for its usage"),
             AlertDescription::AccessDenied => format!("{REFUSED}: {ONLY_CLUSTER_NAME}"),
             AlertDescription::CertificateRequired => "it expects a certificate".to_owned(),
@@ -92,6 +93,7 @@ pub(super) fn flaw(reason: &CertificateError) -> String {
             "has the wrong extendedKeyUsage: nodes need serverAuth and clientAuth, clients need clientAuth"
                 .to_owned()
         }
+        CertificateError::Revoked => "is revoked".to_owned(),
         CertificateError::BadEncoding => "is malformed".to_owned(),
         CertificateError::Other(other) => format!("is not accepted: {other}"),
         other => format!("is not accepted: {other}"),

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 /// Twenty times the CAs of a web browser.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -18,6 +18,13 @@ pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>>
         ensure!(!found.is_empty(), "a certificate in PEM format expected, found {}", other_content(text));
         Ok(found)
     };
+    read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
+}
+
+/// All revocation lists of a file.
+pub fn revocation_lists(path: &Path) -> anyhow::Result<Vec<CertificateRevocationListDer<'static>>> {
+    let parse =
+        |text: &[u8]| Ok(CertificateRevocationListDer::pem_slice_iter(text).collect::<Result<_, _>>()?);
     read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
 }
 

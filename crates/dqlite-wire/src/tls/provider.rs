@@ -103,12 +103,25 @@ struct Keys;
 
 impl KeyProvider for Keys {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        // Last, since a SEC1 key that names no curve would pass for one of this curve.
-        ring().key_provider.load_private_key(key.clone_key()).or_else(|error| {
-            let key = p521::SecretKey::from_der(key.secret_der()).map_err(|_| error)?;
-            Ok(Arc::new(P521Key(key.into())) as _)
+        let load = |key| ring().key_provider.load_private_key(key);
+        load(key.clone_key()).or_else(|error| match with_public_part(key.secret_der()) {
+            Some(whole) => load(whole),
+            // Last, since a SEC1 key that names no curve would pass for one of this curve.
+            None => {
+                let key = p521::SecretKey::from_der(key.secret_der()).map_err(|_| error)?;
+                Ok(Arc::new(P521Key(key.into())) as _)
+            }
         })
     }
+}
+
+/// A P-256 or P-384 key with its public part, which ring requires. RFC 5915 makes it optional, and Java leaves it out.
+fn with_public_part(der: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let whole = match p256::SecretKey::from_der(der) {
+        Ok(key) => key.to_sec1_der(),
+        Err(_) => p384::SecretKey::from_der(der).ok()?.to_sec1_der(),
+    };
+    Some(PrivateKeyDer::Sec1(whole.ok()?.to_vec().into()))
 }
 
 #[derive(Clone)]

@@ -1,5 +1,7 @@
 //! Which certificates are accepted: those that a CA of the list has signed, and those that are in the list themselves,
-//! as with go-dqlite. Dates and the proof of the key are checked in either case, and a server's name.
+//! as with go-dqlite. Dates, revocations and the proof of the key are checked in either case, and a server's name.
+
+use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
@@ -10,6 +12,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use webpki::KeyUsage;
 
+use super::Revoked;
 use super::authorities::{Authorities, check_dates};
 use super::explain::{because, of_webpki};
 use super::leaf::Leaf;
@@ -19,6 +22,7 @@ use super::leaf::Leaf;
 pub struct Trust {
     list: Vec<CertificateDer<'static>>,
     authorities: Authorities,
+    revoked: Arc<Revoked>,
     /// The DNS name of all nodes.
     name: String,
     clients: Clients,
@@ -38,11 +42,19 @@ impl Trust {
     pub fn new(
         list: Vec<CertificateDer<'static>>,
         authorities: Authorities,
+        revoked: Arc<Revoked>,
         name: String,
         clients: Clients,
         provider: &CryptoProvider,
     ) -> Self {
-        Self { list, authorities, name, clients, algorithms: provider.signature_verification_algorithms }
+        Self {
+            list,
+            authorities,
+            revoked,
+            name,
+            clients,
+            algorithms: provider.signature_verification_algorithms,
+        }
     }
 
     fn lists(&self, leaf: &Leaf<'_>) -> bool {
@@ -56,6 +68,9 @@ impl Trust {
         now: UnixTime,
         usage: KeyUsage,
     ) -> Result<(), CertificateError> {
+        if self.revoked.contains(leaf.parsed.as_raw()) {
+            return Err(CertificateError::Revoked);
+        }
         if self.lists(leaf) {
             return check_dates(leaf.parsed.validity(), now).map_err(of_webpki);
         }

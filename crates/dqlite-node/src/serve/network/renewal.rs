@@ -14,8 +14,8 @@ use super::front_end::is_confirmed;
 use super::{Inside, Network, reach};
 use crate::tls::log;
 
-/// How often the files are checked for other dates.
-const CHECK: Duration = Duration::from_secs(2);
+/// How often the files are checked for changes.
+pub(super) const CHECK: Duration = Duration::from_secs(2);
 
 /// Keeps SIGHUP from ending the process, also during a long start. It starts no thread.
 pub fn survive_hangups() -> io::Result<()> {

@@ -1,0 +1,42 @@
+//! The certificates that the revocation lists (CRLs) in this machine's own files name.
+//!
+//! Those files decide whom the machine trusts, so a list needs no signature check. Its dates are ignored: an overdue
+//! list neither admits a revoked certificate nor locks out the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Context;
+use x509_parser::num_bigint::BigUint;
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+
+use super::pem;
+
+/// Serial numbers, by the name of their CA in DER.
+#[derive(Debug, Default)]
+pub struct Revoked(BTreeMap<Vec<u8>, BTreeSet<BigUint>>);
+
+impl Revoked {
+    /// Reads all lists in these PEM files.
+    pub(super) fn read(files: &[&Path]) -> anyhow::Result<Self> {
+        let mut revoked = Self::default();
+        for path in files {
+            for der in pem::revocation_lists(path)? {
+                let (_, list) = CertificateRevocationList::from_der(&der)
+                    .with_context(|| format!("{}: a revocation list is malformed", path.display()))?;
+                let serials = list.iter_revoked_certificates().map(|entry| entry.serial().clone());
+                revoked.0.entry(list.issuer().as_raw().to_vec()).or_default().extend(serials);
+            }
+        }
+        Ok(revoked)
+    }
+
+    /// Whether a list names this certificate in DER.
+    #[must_use]
+    pub fn contains(&self, certificate: &[u8]) -> bool {
+        !self.0.is_empty()
+            && X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {
+                self.0.get(parsed.issuer().as_raw()).is_some_and(|serials| serials.contains(&parsed.serial))
+            })
+    }
+}
