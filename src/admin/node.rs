@@ -95,6 +95,12 @@ impl Node {
         change(&mut self.options)
     }
 
+    /// Whether the environment forbids this node to vote.
+    #[must_use]
+    pub fn never_votes(&self) -> bool {
+        self.options.settings.never_votes
+    }
+
     /// Changes a setting that may change at any time.
     pub fn adjust(&mut self, change: impl FnOnce(&mut NodeOptions)) {
         change(&mut self.options);

@@ -187,7 +187,11 @@ impl ManagedServer {
                     Err(text) if has_list => log::info!("the list of servers was not written: {text}"),
                     saved => saved?,
                 }
-                Refresh::start(cluster, info.id, period, self.role_targets)
+                // A server that never votes asks for no vote.
+                let claimed = |all: RoleTargets| {
+                    if node.never_votes() { RoleTargets { voters: 0, ..all } } else { all }
+                };
+                Refresh::start(cluster, info.id, period, self.role_targets.map(claimed))
                     .map_err(|error| format!("refresh thread: {error}").into())
             });
         match found {

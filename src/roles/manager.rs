@@ -5,12 +5,12 @@
 //! [`Effect::Assign`], each after [`Manager::handle_ended`] for the one before. A server that does not respond
 //! is awaited for the grace period, counted by each leader anew.
 //!
-//! Invariant: between an `Assign` and its end there is no other effect.
+//! Invariant: between an `Assign` or a `Resign` and its end there is no other effect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::{NodeView, RoleChange, Targets, plan};
+use super::{NodeView, Resignation, RoleChange, Targets, plan, resignation};
 use crate::base::{NodeId, Role, Time};
 
 /// Time between two checks of the cluster.
@@ -19,6 +19,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Timeout for the metadata; the requests themselves time out well before.
 const ANSWERS_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Time between two attempts of a leader to hand over, since writes wait during each.
+const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
+
 /// An effect of role management.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -26,6 +29,8 @@ pub enum Effect {
     Ask { round: u64 },
     /// Change a server's role, then call [`Manager::handle_ended`], whatever the result.
     Assign(RoleChange),
+    /// Take this step, then call [`Manager::handle_ended`], whatever the result.
+    Resign(Resignation),
     /// For the log: this voter or stand-by has ceased to respond.
     Absent(NodeId),
     /// For the log: it responds again.
@@ -42,6 +47,8 @@ pub struct Manager {
     grace: Duration,
     /// Voters and stand-bys that do not respond, and since when.
     absent: BTreeMap<NodeId, Time>,
+    /// The earliest time for the next attempt to hand over.
+    next_transfer: Time,
     round: u64,
     state: State,
     effects: VecDeque<Effect>,
@@ -66,7 +73,8 @@ impl Manager {
     pub fn new(enabled: bool, me: NodeId, targets: Targets) -> Self {
         let state = if enabled { State::Following } else { State::Off };
         let (grace, absent) = (Duration::ZERO, BTreeMap::new());
-        Self { enabled, me, targets, grace, absent, round: 0, state, effects: VecDeque::new() }
+        let next_transfer = Time::default();
+        Self { enabled, me, targets, grace, absent, next_transfer, round: 0, state, effects: VecDeque::new() }
     }
 
     /// The wanted numbers of voters and stand-bys; `None` unless this node manages roles.
@@ -147,8 +155,17 @@ impl Manager {
             let awaited = self.note_absences(servers, now);
             plan(servers, &awaited, self.targets, self.me)
         });
-        self.state = State::Changing(changes.unwrap_or_default().into());
-        self.handle_ended(now);
+        let changes = changes.unwrap_or_default();
+        let step = servers.filter(|_| changes.is_empty()).and_then(|servers| resignation(servers, self.me));
+        self.state = State::Changing(changes.into());
+        match step {
+            Some(step @ Resignation::Demote(_)) => self.effects.push_back(Effect::Resign(step)),
+            Some(step @ Resignation::Transfer) if now >= self.next_transfer => {
+                self.next_transfer = now.after(TRANSFER_PAUSE);
+                self.effects.push_back(Effect::Resign(step));
+            }
+            Some(Resignation::Transfer) | None => self.handle_ended(now),
+        }
     }
 
     /// Returns the servers whose grace period runs.

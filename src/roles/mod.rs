@@ -11,7 +11,7 @@ mod plan;
 mod readiness;
 
 pub use manager::{Effect, Manager};
-pub use plan::{has_majority_without, plan, successor};
+pub use plan::{Resignation, has_majority_without, plan, resignation, successor};
 pub use readiness::{Listed, MemberRoles, Readiness, Replication};
 
 use crate::base::{NodeId, Role};
@@ -23,6 +23,17 @@ pub struct NodeMetadata {
     pub failure_domain: u64,
     /// Servers with a low weight become voters first.
     pub weight: u64,
+}
+
+impl NodeMetadata {
+    /// The weight of a server that must never vote. Leaders that do not know this value promote the server last: it is
+    /// the highest in 32 bits too, which is all that the C library compares.
+    pub const NEVER_VOTES: u64 = 0x7fff_ffff_7fff_ffff;
+
+    #[must_use]
+    pub fn may_vote(self) -> bool {
+        self.weight != Self::NEVER_VOTES
+    }
 }
 
 /// A server of the configuration, with its metadata if it responded.

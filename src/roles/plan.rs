@@ -5,6 +5,7 @@
 //! - a voter loses its vote only while there are too many, so its replacement comes first. A voter that is down
 //!   costs nothing, and with its vote it can restore a majority when it returns;
 //! - an absent server keeps its role as long as it is awaited;
+//! - a server may refuse to vote: it is never promoted to a voter, and resigns if it is one;
 //! - votes move to failure domains that have too few;
 //! - nothing changes while less than a majority of the voters responds: the leader is probably cut off;
 //! - the leader always counts as online, weights are compared in full, and all failure domains are counted.
@@ -36,6 +37,9 @@ pub fn plan(
     }
     round.demote_gone_standbys();
     let [voters, standbys] = [Role::Voter, Role::StandBy].map(|role| targets.of(role));
+    // A leader that must resign needs a voter to hand over to.
+    let must_resign = servers.iter().any(|server| server.id == me && refuses_vote(server));
+    let voters = if must_resign { voters.max(2) } else { voters };
     round.thin_out(Role::Voter, voters);
     while (round.count(Role::Voter) < voters || round.is_lopsided()) && round.promote(Role::Voter) {
         round.thin_out(Role::Voter, voters);
@@ -43,6 +47,27 @@ pub fn plan(
     while round.count(Role::StandBy) < standbys && round.promote(Role::StandBy) {}
     round.thin_out(Role::StandBy, standbys);
     round.changes
+}
+
+/// The next step by which a voter that must never vote gives up its vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resignation {
+    /// This voter becomes a stand-by, with or without a replacement.
+    Demote(NodeId),
+    /// The leader hands over, and the next one demotes it.
+    Transfer,
+}
+
+/// What the leader `me` does about voters that must never vote, when [`plan`] has no change. The voters that remain have
+/// a majority among those that responded.
+#[must_use]
+pub fn resignation(servers: &[NodeView], me: NodeId) -> Option<Resignation> {
+    let can_resign = |server: &&NodeView| {
+        let others: Vec<NodeView> = servers.iter().filter(|other| other.id != server.id).copied().collect();
+        server.role == Role::Voter && refuses_vote(server) && has_majority(&others, |_| true)
+    };
+    let next = servers.iter().filter(can_resign).min_by_key(|server| server.id == me)?;
+    Some(if next.id == me { Resignation::Transfer } else { Resignation::Demote(next.id) })
 }
 
 /// The server that gets the vote of `me` when it leaves: the first in the order of promotion that responded
@@ -78,9 +103,13 @@ fn domains(servers: &[NodeView], role: Role) -> Domains {
     domains
 }
 
-/// Whether the server responded, and `role` is a promotion for it.
+fn refuses_vote(server: &NodeView) -> bool {
+    server.online.is_some_and(|metadata| !metadata.may_vote())
+}
+
+/// Whether the server responded, and `role` is a promotion that it accepts.
 fn is_candidate(server: &NodeView, role: Role) -> bool {
-    server.online.is_some() && server.role > role
+    server.online.is_some() && server.role > role && !(role == Role::Voter && refuses_vote(server))
 }
 
 /// Order of promotion, lowest first: the servers in its failure domain, its weight, and its role.

@@ -37,6 +37,8 @@ pub struct Readiness {
     pub members: MemberRoles,
     /// `None` if it does not manage roles.
     pub targets: Option<Targets>,
+    /// Whether it accepts a vote.
+    pub may_vote: bool,
 }
 
 impl Readiness {
@@ -69,7 +71,9 @@ impl Readiness {
             }
             Some(Role::Voter | Role::StandBy) if !caught_up => Err("it knows no leader"),
             Some(Role::Spare) if !caught_up && listed.is_none() => Err("it knows no leader"),
-            Some(Role::StandBy | Role::Spare) if lacks(Role::Voter) => Err("it waits to become a voter"),
+            Some(Role::StandBy | Role::Spare) if self.may_vote && lacks(Role::Voter) => {
+                Err("it waits to become a voter")
+            }
             Some(Role::Spare) if lacks(Role::StandBy) => Err("it waits to become a stand-by"),
             Some(Role::Voter | Role::StandBy | Role::Spare) => Ok(()),
         }
@@ -114,7 +118,8 @@ mod tests {
             (NoLeader, "vvvsp", Some("pvvvs"), Ok(())),
         ] {
             let targets = Some(Targets { voters: 3, standbys: 1 });
-            let node = Readiness { id: NodeId(1), replication, members: members(own), targets };
+            let node =
+                Readiness { id: NodeId(1), replication, members: members(own), targets, may_vote: true };
             assert_eq!(
                 node.check(listed.map(|it| Listed { members: members(it), targets }).as_ref()),
                 expected,
@@ -125,7 +130,13 @@ mod tests {
 
     #[test]
     fn a_removed_node_is_not_ready_and_one_without_targets_waits_for_no_role() {
-        let node = Readiness { id: NodeId(2), replication: CaughtUp, members: members("vs"), targets: None };
+        let node = Readiness {
+            id: NodeId(2),
+            replication: CaughtUp,
+            members: members("vs"),
+            targets: None,
+            may_vote: true,
+        };
         assert_eq!(node.check(None), Ok(()));
         let node = Readiness { replication: Behind, ..node };
         let listed = Listed { members: members("v"), targets: None };
@@ -140,7 +151,13 @@ mod tests {
         {
             let members = members("svvv");
             let listed = Listed { members: members.clone(), targets: leaders };
-            let node = Readiness { id: NodeId(1), replication: CaughtUp, members, targets: voters(own) };
+            let node = Readiness {
+                id: NodeId(1),
+                replication: CaughtUp,
+                members,
+                targets: voters(own),
+                may_vote: true,
+            };
             assert_eq!(node.check(Some(&listed)).is_ok(), ready, "{own}, {leaders:?}");
         }
     }

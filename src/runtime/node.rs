@@ -206,6 +206,7 @@ impl RunningNode {
         if let Some(file) = &page_file {
             core.set_page_store(Arc::clone(file.store()));
         }
+        core.set_never_votes(options.settings.never_votes);
         if options.role_management {
             let targets = Targets { voters: options.target_voters, standbys: options.target_standbys };
             core.enable_role_management(targets, clock.now());
@@ -266,6 +267,7 @@ impl RunningNode {
             directory,
             compress: options.compression,
             defensive: options.settings.defensive,
+            exact_nulls: options.settings.exact_nulls,
             page_file,
             snapshot_time,
             sockets: Sockets::default(),

@@ -18,6 +18,8 @@
 //! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
 //! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
 //! | `LIBDQLITE_ROLE_GRACE_MS` | milliseconds an absent node keeps its role although another could take it; unless 0, a handover keeps the vote | 0 |
+//! | `LIBDQLITE_NEVER_VOTE` | `0`, `1`: whether role management keeps this node from being a voter | 0 |
+//! | `LIBDQLITE_EXACT_NULLS` | `0`, `1`: whether all clients get NULL as NULL in columns of dates and booleans | 0 |
 //! | `LIBDQLITE_FAILURE_DOMAIN` | the failure domain, unless the program sets one | 0 |
 //!
 //! Four variables are also read under an older name, see [`ALIASES`].
@@ -114,6 +116,10 @@ pub struct Settings {
     pub server_refresh: Duration,
     /// How long an absent node keeps its role although another could take it.
     pub role_grace: Duration,
+    /// Whether role management keeps this node from being a voter.
+    pub never_votes: bool,
+    /// Whether all clients get NULL as NULL in columns of dates and booleans.
+    pub exact_nulls: bool,
     /// The failure domain, unless the program sets one.
     pub failure_domain: u64,
 }
@@ -135,6 +141,8 @@ impl Default for Settings {
             metrics: None,
             server_refresh: Duration::from_secs(30),
             role_grace: Duration::ZERO,
+            never_votes: false,
+            exact_nulls: false,
             failure_domain: 0,
         }
     }
@@ -201,6 +209,8 @@ impl Settings {
         if let Some(ms) = number(&lookup, "LIBDQLITE_ROLE_GRACE_MS", 0, 86_400_000)? {
             settings.role_grace = Duration::from_millis(ms);
         }
+        settings.never_votes = number(&lookup, "LIBDQLITE_NEVER_VOTE", 0, 1)? == Some(1);
+        settings.exact_nulls = number(&lookup, "LIBDQLITE_EXACT_NULLS", 0, 1)? == Some(1);
         settings.failure_domain = number(&lookup, "LIBDQLITE_FAILURE_DOMAIN", 0, u64::MAX)?.unwrap_or(0);
         Ok(settings)
     }

@@ -12,7 +12,7 @@ use crate::consensus::{Change, Started};
 use crate::node::clients::drain::PlannedTransfer;
 use crate::node::core::Core;
 use crate::node::effect::{Effect, HandoverStep};
-use crate::roles::{self, Manager, NodeMetadata, Readiness, Replication, Targets};
+use crate::roles::{self, Manager, NodeMetadata, Readiness, Replication, Resignation, Targets};
 
 /// State of role management on this node.
 pub(in crate::node) struct Roles {
@@ -45,6 +45,15 @@ impl Core {
         self.roles.manager.set_grace(grace);
     }
 
+    /// Sets the weight that tells leaders whether this node must never vote.
+    pub fn set_never_votes(&mut self, never_votes: bool) {
+        self.weight = if never_votes { NodeMetadata::NEVER_VOTES } else { 0 };
+    }
+
+    fn metadata(&self) -> NodeMetadata {
+        NodeMetadata { failure_domain: self.config.failure_domain, weight: self.weight }
+    }
+
     /// The targets as items of the report, from which a new node takes its own.
     pub(in crate::node) fn report_targets(&self) -> impl Iterator<Item = (&'static str, String)> {
         let items = |it: Targets| [("target_voters", it.voters), ("target_standbys", it.standbys)];
@@ -68,12 +77,13 @@ impl Core {
             replication,
             members,
             targets: self.roles.manager.targets(),
+            may_vote: self.metadata().may_vote(),
         }
     }
 
     /// Metadata of the servers that answered in this round; the others are left out.
     pub fn handle_described(&mut self, round: u64, answers: &BTreeMap<NodeId, NodeMetadata>, now: Time) {
-        let own = NodeMetadata { failure_domain: self.config.failure_domain, weight: self.weight };
+        let own = self.metadata();
         let me = self.config.consensus.id;
         let servers = self.roles.asked.servers.iter().map(|server| roles::NodeView {
             id: server.id,
@@ -105,6 +115,8 @@ impl Core {
                     self.effects.push_back(Effect::Describe { round, servers });
                 }
                 roles::Effect::Assign(roles::RoleChange { id, role }) => self.assign_role(id, role, now),
+                roles::Effect::Resign(Resignation::Demote(id)) => self.change_role(id, Role::StandBy, now),
+                roles::Effect::Resign(Resignation::Transfer) => self.resign_leadership(now),
                 roles::Effect::Absent(id) => {
                     log::warn!("node {id} at {} does not answer", self.address_of(id))
                 }
@@ -128,6 +140,18 @@ impl Core {
             log::info!("role management: node {id} keeps its vote: it has no replacement");
             return self.roles.manager.handle_ended(now);
         }
+        self.change_role(id, role, now);
+    }
+
+    fn resign_leadership(&mut self, now: Time) {
+        log::info!("role management: this node must not vote, so it transfers the leadership");
+        match self.consensus.transfer(NodeId(0)) {
+            Ok(target) => self.changes.push_back((ChangeRequester::Roles, Pending::Transfer(target))),
+            Err(_) => self.roles.manager.handle_ended(now),
+        }
+    }
+
+    fn change_role(&mut self, id: NodeId, role: Role, now: Time) {
         log::info!("role management: node {id} is to become a {}", role.name());
         let pending = match self.consensus.request_change(&Change::Assign { id, role }) {
             Ok(Started::Entry(index, term)) => Pending::Entry(index, term),

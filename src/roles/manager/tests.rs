@@ -130,3 +130,18 @@ fn an_absent_voter_is_replaced_after_the_grace_period_which_begins_anew_when_it_
     manager.handle_ended(at(141));
     assert_eq!(drain(&mut manager), [assign(3, Role::Spare)]);
 }
+
+#[test]
+fn a_leader_that_must_not_vote_pauses_between_attempts_to_hand_over() {
+    let (mut manager, mut servers) = (manager(), cluster(2));
+    servers[0].online = Some(NodeMetadata { failure_domain: 0, weight: NodeMetadata::NEVER_VOTES });
+    servers[1].role = Role::Voter;
+    manager.handle_leading(true, at(0));
+    let attempts = (1..=40).filter(|&second| {
+        manager.handle_timeout(at(second));
+        manager.handle_answers(second, Some(&servers), at(second));
+        manager.handle_ended(at(second));
+        drain(&mut manager).contains(&Effect::Resign(Resignation::Transfer))
+    });
+    assert_eq!(attempts.collect::<Vec<_>>(), [1, 31]);
+}

@@ -38,6 +38,40 @@ fn planned(text: &str, voters: i32, standbys: i32) -> String {
     words.join(" ")
 }
 
+/// The cluster with `n` for the weight of a server that never votes.
+fn with_refusals(text: &str) -> String {
+    text.replace('n', &format!("+{}", NodeMetadata::NEVER_VOTES))
+}
+
+#[test]
+fn a_server_that_never_votes_becomes_a_standby_at_most() {
+    for (cluster, voters, changes) in [
+        ("1v 2pn 3p", 3, "3v 2s"),
+        ("1v 2v 3v! 4sn", 3, ""),
+        ("1v@1 2v@1 3v@1 4s@2n", 3, ""),
+        ("1v 2vn 3v 4v", 3, "2s"),
+        ("1vn 2s", 1, "2v"),
+    ] {
+        assert_eq!(planned(&with_refusals(cluster), voters, 1), changes, "{cluster}");
+    }
+    assert_eq!(successor(&servers(&with_refusals("1v 2v 3sn")), NodeId(1)), None);
+}
+
+#[test]
+fn a_voter_that_must_not_vote_resigns_unless_the_majority_needs_it() {
+    for (cluster, expected) in [
+        ("1v 2v 3sn", None),
+        ("1v 2v 3vn", Some(Resignation::Demote(NodeId(3)))),
+        ("1v 2v? 3vn", None),
+        ("1vn 2sn", None),
+        ("1vn 2v", Some(Resignation::Transfer)),
+        ("1vn 2v 3vn", Some(Resignation::Demote(NodeId(3)))),
+        ("1vn 2v 3v!", None),
+    ] {
+        assert_eq!(resignation(&servers(&with_refusals(cluster)), NodeId(1)), expected, "{cluster}");
+    }
+}
+
 #[test]
 fn roles_follow_the_targets() {
     for (cluster, voters, standbys, changes) in [

@@ -179,6 +179,8 @@ pub struct EventLoop {
     pub compress: bool,
     /// Whether connections of clients are in SQLite's defensive mode.
     pub defensive: bool,
+    /// Whether all clients get NULL as NULL, as if they had asked for it.
+    pub exact_nulls: bool,
     /// Takes the pages for which the memory budget leaves no room, if there is one.
     pub page_file: Option<PageFileHandle>,
     /// The greatest time in the name of a snapshot so far.
@@ -417,7 +419,8 @@ impl EventLoop {
                 self.sockets.to_flush.insert(conn);
             }
             Effect::Close { conn } => self.drop_socket(conn, now),
-            Effect::OpenSql { conn, database, detail, access } => {
+            Effect::OpenSql { conn, database, mut detail, access } => {
+                detail.nulls |= self.exact_nulls;
                 self.sockets.sql.insert(conn, SqlOwner::Opening);
                 let defensive = self.defensive;
                 self.pool.submit(SqlWork::Open { conn, database, detail, defensive, access }, now);

@@ -1,4 +1,4 @@
-//! Options for the roles of the nodes, their timeouts, and the log.
+//! Options for the roles of the nodes, their timeouts, NULL in results, and the log.
 
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -73,6 +73,16 @@ pub struct Options {
     #[arg(long, value_name = "MS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     network_latency: Option<u32>,
+    /// Keep this node a stand-by or a spare, as for a remote site or a weak machine. The cluster needs enough other nodes
+    /// for its --voters
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    never_vote: Option<bool>,
+    /// Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C library does.
+    /// Set it on all nodes
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exact_nulls: Option<bool>,
     /// The least severe messages to log; info by default
     #[arg(long, value_name = "LEVEL")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,6 +98,8 @@ impl Options {
             failure_domain: self.failure_domain.or(other.failure_domain),
             role_grace: self.role_grace.or(other.role_grace),
             network_latency: self.network_latency.or(other.network_latency),
+            never_vote: self.never_vote.or(other.never_vote),
+            exact_nulls: self.exact_nulls.or(other.exact_nulls),
             log_level: self.log_level.or(other.log_level),
         }
     }
@@ -109,6 +121,8 @@ impl Options {
             failure_domain: self.failure_domain.clone().filter(|domain| domain.code() != 0),
             role_grace: self.role_grace.filter(|seconds| *seconds != GRACE),
             network_latency: self.network_latency.filter(|ms| *ms != 0),
+            never_vote: self.never_vote.filter(|is_on| *is_on),
+            exact_nulls: self.exact_nulls.filter(|is_on| *is_on),
             log_level: self.log_level.filter(|level| *level != Level::Info),
         }
     }
@@ -122,6 +136,13 @@ impl Options {
         }
         if let Some(ms) = self.network_latency {
             library::set_variable("LIBDQLITE_NETWORK_LATENCY_MS", &ms.to_string());
+        }
+        for (name, given) in
+            [("LIBDQLITE_NEVER_VOTE", self.never_vote), ("LIBDQLITE_EXACT_NULLS", self.exact_nulls)]
+        {
+            if let Some(is_on) = given {
+                library::set_variable(name, if is_on { "1" } else { "0" });
+            }
         }
         let set = if self.role_grace.is_some() { library::set_variable } else { library::set_default };
         set("LIBDQLITE_ROLE_GRACE_MS", &(self.role_grace.unwrap_or(GRACE) * 1000).to_string());

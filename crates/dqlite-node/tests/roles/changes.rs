@@ -136,3 +136,21 @@ fn leadership_does_not_go_to_a_voter_that_is_down() {
     cluster.on_leader(|leader| leader.transfer(0));
     assert_ne!(cluster.leader(), down);
 }
+
+#[test]
+fn a_node_that_never_votes_gives_up_its_vote_and_replaces_no_voter() {
+    let (mut cluster, never) = (Cluster::default(), ["--never-vote", "--role-grace", "0"]);
+    cluster.add(&address(), &never);
+    cluster.write(1);
+    cluster.add(&address(), &never[1..]);
+    cluster.wait_for_roles("sv");
+    cluster.add(&address(), &never);
+    cluster.wait_for_roles("svs");
+    cluster.wait_until_ready(2);
+    // The option is kept, and a node asks for a missing vote at each start.
+    cluster.stop(2);
+    cluster.start(2);
+    cluster.add(&address(), &never[1..]);
+    cluster.wait_for_roles("svsv");
+    cluster.write(1);
+}

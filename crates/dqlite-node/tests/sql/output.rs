@@ -1,5 +1,9 @@
 //! Values that differ in the database differ in the output, or there is a warning.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use crate::support::{Node, PATIENCE};
 use crate::{Scene, quiet, warned};
 
 #[test]
@@ -52,4 +56,36 @@ fn a_text_that_is_cut_at_a_nul_gets_one_warning() {
     }
     let output = scene.print("csv", "SELECT d, a FROM t WHERE n = 2");
     assert_eq!(warned(&output, "row 1, column d: "), "d,a\n\"\",a\n");
+}
+
+/// The types of the first row that a client without open flags gets, two in a byte.
+fn types_for_plain_client(address: &str, sql: &str) -> u8 {
+    let message = |kind: u8, text: &str| {
+        let mut body = [&[0; 8], text.as_bytes(), &[0]].concat();
+        body.resize(body.len().next_multiple_of(8), 0);
+        [&[u8::try_from(body.len() / 8).unwrap(), 0, 0, 0, kind, 0, 0, 0], &body[..]].concat()
+    };
+    let open = [&[3, 0, 0, 0, 3, 0, 0, 0][..], b"app\0\0\0\0\0", &[0; 16]].concat();
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(&[&1_u64.to_le_bytes()[..], &open, &message(9, sql)].concat()).unwrap();
+    // The answer to open; then the header, the count and the two names of the rows.
+    let mut answers = [0; 16 + 32 + 1];
+    stream.read_exact(&mut answers).unwrap();
+    answers[48]
+}
+
+#[test]
+fn the_option_sends_null_as_null_to_all_clients_until_it_is_turned_off() {
+    let mut scene = Scene::new();
+    scene.csv("CREATE TABLE t(d DATE, b BOOLEAN); INSERT INTO t VALUES(NULL, NULL)");
+    let (null, as_in_c) = (0x55, 0xba);
+    assert_eq!(types_for_plain_client(&scene.node.address, "SELECT * FROM t"), as_in_c);
+    for (options, expected) in
+        [(&["--exact-nulls"][..], null), (&[], null), (&["--exact-nulls=false"], as_in_c)]
+    {
+        scene.node.stop();
+        scene.node = Node::start(&scene.place.path().join("data"), options);
+        assert_eq!(types_for_plain_client(&scene.node.address, "SELECT * FROM t"), expected, "{options:?}");
+    }
 }
