@@ -5,6 +5,7 @@
 #                           operator-test, go-test, crash-test, interop-test are the rest
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
+#   make release            make HEAD a release: record its samples, and raise the number
 #   make header             write dqlite.h and cowsql.h in include/ anew from src/ffi and cbindgen.toml
 #   make demo               three nodes, clients, the leader killed again and again: to look at
 #   make demo-programs      the same under a Python program and the sqlite3 shell, which know SQLite alone
@@ -124,13 +125,21 @@ release-test: shared vfs
 	$(BUILD_NODE)
 	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
 
+# Makes HEAD a release: records its samples and interfaces, and raises the number for the work that follows.
+.PHONY: release
+release:
+	@[ -z "$$(git status --porcelain)" ] || { echo 'make release: commit or remove the changes first' >&2; exit 1; }
+	$(MAKE) static release-test
+	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node' --record
+	tools/next-release
+
 # What operators do to a cluster, in random order: for a minute, and for an hour with upgrades from the last release.
 OPERATOR = tests/system/operator/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 operator-test: shared
 	$(BUILD_NODE)
 	$(OPERATOR) --seconds 60
 
-LAST_RELEASE := bd4d8c1
+LAST_RELEASE := 38192132
 soak-operator: shared
 	$(BUILD_NODE)
 	earlier=$$(PROFILE='$(PROFILE)' tools/build-commit $(LAST_RELEASE) programs) && \

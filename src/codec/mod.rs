@@ -6,3 +6,5 @@ pub mod identity;
 pub mod membership;
 pub mod moves;
 pub mod peer;
+
+pub use dqlite_protocol::RELEASE;

@@ -11,6 +11,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
+use crate::codec::RELEASE;
+
 /// Longer messages are cut.
 const MESSAGE_BYTES_MAX: usize = 1023;
 
@@ -91,16 +93,31 @@ impl Log for Stderr {
     }
 
     fn log(&self, record: &Record<'_>) {
+        static FIRST_LINE: Once = Once::new();
         if self.enabled(record.metadata()) {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let thread = std::thread::current();
-            let line = line(format(), now, std::process::id(), thread.name().unwrap_or("-"), record);
-            // If stderr is closed, the line is lost.
-            drop(std::io::stderr().write_all(line.as_bytes()));
+            // Not before there is a log: a start that is refused at once prints only the reason.
+            FIRST_LINE.call_once(write_release);
+            write(record);
         }
     }
 
     fn flush(&self) {}
+}
+
+fn write_release() {
+    if Level::Info <= log::max_level() {
+        let mut record = Record::builder();
+        record.level(Level::Info).target(module_path!()).file(Some(file!())).line(Some(line!()));
+        write(&record.args(format_args!("libdqlite release {RELEASE}")).build());
+    }
+}
+
+fn write(record: &Record<'_>) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let thread = std::thread::current();
+    let line = line(format(), now, std::process::id(), thread.name().unwrap_or("-"), record);
+    // If stderr is closed, the line is lost.
+    drop(std::io::stderr().write_all(line.as_bytes()));
 }
 
 fn line(format: LogFormat, now: Duration, pid: u32, thread: &str, record: &Record<'_>) -> String {

@@ -240,8 +240,7 @@ impl RunningNode {
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), WAKE)?);
         poll.registry().register(acceptor.source(), LISTEN, Interest::READABLE)?;
         set_progress_hook(super::event_loop::inline::handle_progress);
-        let lock = Arc::new(lock);
-        let parked = Arc::new(ParkedLoop::default());
+        let (lock, parked) = (Arc::new(lock), Arc::new(ParkedLoop::default()));
         let handle =
             LoopHandle { parked, mailbox, threads: Arc::default(), recorder: core.recorder().clone() };
         let pool = start_sql_pool(options.settings.sql_workers, &handle)?;

@@ -8,7 +8,7 @@ use crate::{backup, certificate, library, load, manual, members, offline, restor
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
-#[command(name = "dqlite-node", version, long_version = long_version(), args_conflicts_with_subcommands = true)]
+#[command(name = "dqlite-node", version = version(""), long_version = long_version(), args_conflicts_with_subcommands = true)]
 pub struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -49,7 +49,12 @@ enum Command {
 
 /// Names the library too, which is installed and updated on its own.
 fn long_version() -> String {
-    format!("{} (libdqlite {})", env!("CARGO_PKG_VERSION"), library::version())
+    version(&format!(" (libdqlite {})", library::version()))
+}
+
+/// The release comes last, since scripts read the fields before it.
+fn version(library: &str) -> String {
+    format!("{}{library} release {}", env!("CARGO_PKG_VERSION"), dqlite_protocol::RELEASE)
 }
 
 /// Runs what the command line asks for. An error is one sentence for the user.

@@ -161,7 +161,11 @@ impl Status {
             ["ADDRESS", "ROLE", "STATE", "LAG", "VERSION", "SQLITE", "DATA", "FREE"].map(str::to_owned);
         let lines = self.members.iter().map(|member| member.cells(self.leader.as_deref()));
         let lines: Vec<_> = [head].into_iter().chain(lines).collect();
-        let lines = expiry::with_column(lines, &self.members);
+        let mut lines = expiry::with_column(lines, &self.members);
+        let release =
+            |member: &Member| member.number("release").map_or_else(|| "-".to_owned(), |it| it.to_string());
+        let releases = ["RELEASE".to_owned()].into_iter().chain(self.members.iter().map(release));
+        lines.iter_mut().zip(releases).for_each(|(line, cell)| line.push(cell));
         for line in &lines {
             let cells = line.iter().enumerate().map(|(column, cell)| {
                 let width =

@@ -53,6 +53,7 @@ impl Core {
         let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
         let mut items = vec![
             ("version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("release", crate::codec::RELEASE.to_string()),
             ("sqlite", format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000)),
             ("id", stats.id.to_string()),
             ("role", role.to_owned()),

@@ -2,9 +2,10 @@
 
 use std::env;
 use std::fmt::Display;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 
 use clap::ValueEnum;
+use dqlite_protocol::RELEASE;
 use serde::{Deserialize, Serialize};
 
 use crate::library;
@@ -47,18 +48,18 @@ fn is_journal() -> bool {
 
 /// Logs a line at every level, because scripts wait for it.
 pub fn notice(text: impl Display) {
-    write(5, text);
+    write_after_release(5, text);
 }
 
 pub fn info(text: impl Display) {
     if is_logged(Level::Info) {
-        write(6, text);
+        write_after_release(6, text);
     }
 }
 
 pub fn warn(text: impl Display) {
     if is_logged(Level::Warn) {
-        write(4, text);
+        write_after_release(4, text);
     }
 }
 
@@ -68,6 +69,15 @@ pub fn error(text: impl Display) {
 
 fn is_logged(level: Level) -> bool {
     LEVEL.get().is_none_or(|least| level >= *least)
+}
+
+/// The program's first line names its release, unless it is an error: a refused start prints only the reason.
+fn write_after_release(priority: u8, text: impl Display) {
+    static FIRST_LINE: Once = Once::new();
+    if is_logged(Level::Info) {
+        FIRST_LINE.call_once(|| write(6, format_args!("release {RELEASE}")));
+    }
+    write(priority, text);
 }
 
 /// `priority` is that of syslog.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use dqlite_protocol::RELEASE;
 use rustyline::error::ReadlineError;
 use rustyline::history::{DefaultHistory, History};
 use rustyline::{Config, DefaultEditor};
@@ -11,7 +12,10 @@ use super::split::Splitter;
 use crate::stdio::{print, print_error, warn};
 
 pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
-    print(format_args!("dqlite-node {}; .help lists the commands", env!("CARGO_PKG_VERSION")))?;
+    print(format_args!(
+        "dqlite-node {} release {RELEASE}; .help lists the commands",
+        env!("CARGO_PKG_VERSION")
+    ))?;
     let (mut history, mut file) = (DefaultHistory::new(), history_file());
     if let Some(file) = &file {
         // There is none before the first time.

@@ -146,6 +146,8 @@ fn a_node_that_never_votes_gives_up_its_vote_and_replaces_no_voter() {
     cluster.wait_for_roles("sv");
     cluster.add(&address(), &never);
     cluster.wait_for_roles("svs");
+    // Not by way of a vote.
+    cluster.node(1).wait_for_line(&format!("at {} is a stand-by now, was a spare", cluster.addresses[2]));
     cluster.wait_until_ready(2);
     // The option is kept, and a node asks for a missing vote at each start.
     cluster.stop(2);

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 
+use dqlite_protocol::RELEASE;
 use tempfile::TempDir;
 
 use super::cluster::Cluster;
@@ -55,6 +56,26 @@ fn the_option_or_else_the_variable_chooses_the_level() {
     assert!(quiet.starts_with("dqlite-node: node ") && quiet.lines().count() == 1, "{quiet}");
     assert!(log_of(&["--log-level", "debug"], |_, _| {}).contains("Z DEBUG "));
     assert!(log_of(&[], traced).contains("\nLIBDQLITE["));
+}
+
+#[test]
+fn the_release_is_in_the_first_line_the_version_the_status_and_the_metrics() {
+    let (log, release) = (log_of(&[], |_, _| {}), format!(" release {RELEASE}"));
+    assert!(log.lines().next().unwrap().ends_with(&release), "{log}");
+    for source in ["libdqlite", "dqlite-node:"] {
+        assert_eq!(log.matches(&format!("{source}{release}\n")).count(), 1, "{log}");
+    }
+    let printed = |arguments: &[&str]| String::from_utf8(run(arguments).stdout).unwrap();
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(printed(&["-V"]), format!("dqlite-node {version}{release}\n"));
+    assert_eq!(printed(&["--version"]), format!("dqlite-node {version} (libdqlite {version}){release}\n"));
+    let cluster = Cluster::of("v", &[]);
+    assert_eq!(cluster.metric(0, "dqlite_release"), u64::from(RELEASE));
+    let table = printed(&["status", "--servers", &cluster.addresses[0]]);
+    let last_column: Vec<&str> = table.lines().take(2).filter_map(|line| line.rsplit(' ').next()).collect();
+    assert_eq!(last_column, ["RELEASE", &RELEASE.to_string()], "{table}");
+    let json = printed(&["status", "--json", "--servers", &cluster.addresses[0]]);
+    assert!(json.contains(&format!("\"release\": {RELEASE},")), "{json}");
 }
 
 #[test]
