@@ -236,6 +236,7 @@ impl RunningNode {
         let Parts { clock, core, writer, snapshot_time, meters, page_file, .. } = parts;
         let describe = DescribeClient::new(options.connector.clone());
         let dials = Dials::new(options.connector, options.id, &options.address).of(core.cluster_identity());
+        let dials = dials.with_spare_threads()?;
         let poll = Poll::new()?;
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), WAKE)?);
         poll.registry().register(acceptor.source(), LISTEN, Interest::READABLE)?;
@@ -275,7 +276,7 @@ impl RunningNode {
             describe: describe.clone(),
             handovers: Vec::new(),
             snapshots_running: 0,
-            transfers: event_loop::SnapshotTransfers::default(),
+            transfers: event_loop::SnapshotTransfers::start()?,
             phase: Phase::Serving,
             sleeps_until: None,
             ready: VecDeque::new(),

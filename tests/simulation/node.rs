@@ -390,7 +390,9 @@ impl Node {
         };
         let (report, reported) = std::sync::mpsc::channel();
         let done = move |result| report.send(result).unwrap();
-        SnapshotReceiver::start(self.disk.clone(), job, || {}, done).unwrap().push(bytes);
+        SnapshotReceiver::start(&Default::default(), self.disk.clone(), job, || {}, done)
+            .unwrap()
+            .push(bytes);
         match reported.recv().unwrap() {
             Ok(Arrived { files, databases }) => {
                 self.work.push_back(if self.core.handle_intake_stored(self.now) {

@@ -16,6 +16,7 @@ use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::{Database, Version};
 use crate::runtime::log_writer::DiskWork;
 use crate::runtime::os::clock;
+use crate::runtime::os::spare::SpareThreads;
 use crate::runtime::os::threads::{self, DroppedAside};
 use crate::runtime::snapshot::check::ReceivedDamage;
 use crate::runtime::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
@@ -45,6 +46,8 @@ pub struct SnapshotTransfers {
     receiving: u64,
     /// Requests for old entries; the thread behind it starts with the first one.
     entries: Option<Sender<(Index, Index)>>,
+    /// Writes and receives snapshots and reads entries at the thread limit.
+    spare: SpareThreads,
 }
 
 /// A snapshot in transfer to a peer.
@@ -56,6 +59,16 @@ struct Transfer {
 }
 
 impl SnapshotTransfers {
+    /// Starts the spare thread.
+    ///
+    /// # Errors
+    /// The system cannot start another thread.
+    pub fn start() -> std::io::Result<Self> {
+        let mut transfers = Self::default();
+        transfers.spare = SpareThreads::start(1)?;
+        Ok(transfers)
+    }
+
     /// Cancels all transfers.
     pub(super) fn end(&mut self) {
         self.cancel_writing();
@@ -95,7 +108,7 @@ impl EventLoop {
         let (time, compress) = (self.next_snapshot_time(), self.compress);
         let (directory, handle) = (self.directory.metered(&self.meters.snapshots), self.handle.clone());
         let (held, page_file) = (Arc::clone(&self.lock), self.page_file());
-        let started = threads::start("dqlite-snapshot", move || {
+        let started = self.transfers.spare.run("dqlite-snapshot", move || {
             let result = write::write(directory, page_file.as_deref(), job, compress, time, &cancelled);
             // The directory stays locked until its files are finished or removed.
             drop(held);
@@ -123,33 +136,31 @@ impl EventLoop {
     /// Reads old entries of the log for a peer that lags. One thread reads all chunks: each takes a segment's
     /// memory, and the allocator would keep that much for every thread.
     pub(super) fn read_entries(&mut self, first: Index, last: Index, now: Time) {
-        let reader = match self.transfers.entries.take() {
-            Some(reader) => Ok(reader),
-            None => self.start_reader(),
-        };
-        let asked = reader.and_then(|reader| {
-            let asked =
-                reader.send((first, last)).map_err(|_| "the thread that reads them is gone".to_owned());
-            asked.map(|()| self.transfers.entries = Some(reader))
-        });
-        if let Err(text) = asked {
-            // The next one may find room for a thread.
+        if self.transfers.entries.is_none() {
+            let (sender, asked) = unbounded();
+            let mut read = self.entry_reader();
+            let started = threads::start("dqlite-entries", move || asked.into_iter().for_each(&mut read));
+            self.transfers.entries = started.ok().map(|_| sender);
+        }
+        if self.transfers.entries.as_ref().is_some_and(|reader| reader.send((first, last)).is_ok()) {
+            return;
+        }
+        let mut read = self.entry_reader();
+        if let Err(error) = self.transfers.spare.run("dqlite-entries", move || read((first, last))) {
+            let text = format!("no thread to read them: {error}");
             self.core.handle_entries_read(first, Err(Unread { text, passes: true }), now);
         }
     }
 
-    fn start_reader(&self) -> Result<Sender<(Index, Index)>, String> {
+    /// The function that reads a range of entries and reports them to the event loop.
+    fn entry_reader(&self) -> impl FnMut((Index, Index)) + Send + use<> {
         let (mut directory, handle) = (self.directory.clone(), self.handle.clone());
-        let (sender, asked) = unbounded::<(Index, Index)>();
-        let started = threads::start("dqlite-entries", move || {
-            for (first, last) in asked {
-                let read = AssertUnwindSafe(|| entries::read_entries(&mut directory, first, last));
-                let result = catch_unwind(read)
-                    .unwrap_or_else(|_| Err("the thread that reads them panicked".to_owned().into()));
-                handle.deliver(Message::EntriesRead { first, result });
-            }
-        });
-        started.map(|_| sender).map_err(|error| format!("no thread to read them: {error}"))
+        move |(first, last)| {
+            let read = AssertUnwindSafe(|| entries::read_entries(&mut directory, first, last));
+            let result = catch_unwind(read)
+                .unwrap_or_else(|_| Err("the thread that reads them panicked".to_owned().into()));
+            handle.deliver(Message::EntriesRead { first, result });
+        }
     }
 
     /// Starts to receive a leader's snapshot, of which the head has arrived.
@@ -168,6 +179,7 @@ impl EventLoop {
         };
         let (woken, done, held) = (self.handle.clone(), self.handle.clone(), Arc::clone(&self.lock));
         let intake = SnapshotReceiver::start(
+            &self.transfers.spare,
             self.directory.metered(&self.meters.snapshots),
             job,
             move || woken.mailbox.post(Message::IntakeRoom),

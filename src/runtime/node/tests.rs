@@ -110,7 +110,7 @@ fn arrived(directory: &Path, index: u64) -> Arrived {
     };
     let (report, reported) = bounded(1);
     let done = move |result| report.send(result).unwrap();
-    SnapshotReceiver::start(disk, job, || {}, done).unwrap().push(bytes.to_vec());
+    SnapshotReceiver::start(&Default::default(), disk, job, || {}, done).unwrap().push(bytes.to_vec());
     reported.recv_timeout(TIMEOUT).unwrap().unwrap()
 }
 

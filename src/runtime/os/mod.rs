@@ -3,4 +3,5 @@
 pub mod clock;
 pub mod deletions;
 pub mod memory;
+pub mod spare;
 pub mod threads;

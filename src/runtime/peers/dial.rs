@@ -13,10 +13,14 @@ use crate::codec::identity::{self, ClusterIdentity};
 use crate::codec::peer::{encode_connect, with_offer};
 use crate::platform;
 use crate::runtime::net::connector::Connector;
-use crate::runtime::os::threads::{self, Calls};
+use crate::runtime::os::spare::SpareThreads;
+use crate::runtime::os::threads::Calls;
 
 /// Timeout for writing the opening bytes: they fit the buffer of any socket.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Spare threads: a dial to a dead machine, or a snapshot that is being sent, leaves one for the other peers.
+const SPARE_THREADS: usize = 2;
 
 /// Running dials.
 #[derive(Clone)]
@@ -28,19 +32,23 @@ pub struct Dials {
     /// Whether they offer this library's extensions behind the identity.
     offers: bool,
     calls: Calls,
+    spare: SpareThreads,
 }
 
 impl Dials {
     /// Dials of the node with this id and address.
     #[must_use]
     pub fn new(connector: Connector, id: NodeId, address: &str) -> Self {
-        Self {
-            connector,
-            own: (id, address.into()),
-            identity: Arc::default(),
-            offers: true,
-            calls: Calls::default(),
-        }
+        let (identity, calls, spare) = Default::default();
+        Self { connector, own: (id, address.into()), identity, offers: true, calls, spare }
+    }
+
+    /// The same dials, which go on at the thread limit: an election needs new connections.
+    ///
+    /// # Errors
+    /// The system cannot start another thread.
+    pub fn with_spare_threads(self) -> io::Result<Self> {
+        Ok(Self { spare: SpareThreads::start(SPARE_THREADS)?, ..self })
     }
 
     /// The same dials, in the cluster with this identity.
@@ -81,7 +89,7 @@ impl Dials {
     ) -> io::Result<()> {
         let call = self.calls.begin(if member { PEER_DIALS_MAX } else { STRANGER_DIALS_MAX })?;
         let dials = self.clone();
-        threads::start("dqlite-dial", move || {
+        self.spare.run("dqlite-dial", move || {
             if call.is_stopped() {
                 return;
             }
@@ -120,6 +128,7 @@ impl Dials {
 
     /// Prevents further dials, and waits up to `patience` for running connect functions.
     pub fn stop(&self, patience: Duration) {
+        self.spare.end();
         self.calls.stop(patience);
     }
 }

@@ -19,7 +19,8 @@ use crate::disk::Disk;
 use crate::format::snapshot::decode_data_with;
 use crate::node::effect::SnapshotForm;
 use crate::pages::Database;
-use crate::runtime::os::threads::{self, DroppedAside};
+use crate::runtime::os::spare::SpareThreads;
+use crate::runtime::os::threads::DroppedAside;
 use crate::storage::page_file::PageFile;
 use crate::storage::snapshots::{Exactly, FinishedSnapshot, SnapshotHeader, receive_snapshot};
 
@@ -72,6 +73,7 @@ impl SnapshotReceiver {
     /// # Errors
     /// The system has no room for another thread.
     pub fn start<D: Disk + Send + 'static>(
+        spare: &SpareThreads,
         disk: D,
         job: IntakeJob,
         wake: impl Fn() + Send + 'static,
@@ -82,7 +84,7 @@ impl SnapshotReceiver {
         let source =
             Arriving { chunks: arriving, chunk: Vec::new(), given: 0, queued: Arc::clone(&queued), wake };
         let shared = Arc::clone(&queued);
-        threads::start("dqlite-intake", move || {
+        spare.run("dqlite-intake", move || {
             let received = catch_unwind(AssertUnwindSafe(|| receive(disk, &job, source, &shared.cancelled)));
             report(received.unwrap_or_else(|_| Err("the thread panicked".to_owned())));
         })?;
@@ -238,7 +240,7 @@ mod tests {
         };
         let (report, reported) = bounded(1);
         let done = move |result| report.send(result).unwrap();
-        (SnapshotReceiver::start(disk.clone(), job, || {}, done).unwrap(), reported)
+        (SnapshotReceiver::start(&Default::default(), disk.clone(), job, || {}, done).unwrap(), reported)
     }
 
     #[test]

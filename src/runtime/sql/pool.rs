@@ -122,8 +122,8 @@ pub struct SqlPool {
 }
 
 impl SqlPool {
-    /// Starts at least `threads` threads, which pass results to `report`, and at least one for long reads.
-    /// The latter pass results to `post`, which leaves all further work to other threads: a thread that
+    /// Starts `threads` threads, which pass results to `report`. Those for long reads start on demand.
+    /// They pass results to `post`, which leaves all further work to other threads: a thread that
     /// has just used up its time slice should not hold the event loop.
     ///
     /// # Errors
@@ -137,12 +137,10 @@ impl SqlPool {
             ThreadGroup::new(Rules { name: "dqlite-sql", usual: threads, kept: threads }, Arc::new(report));
         let processors = available_parallelism().map_or(1, NonZero::get);
         let readers =
-            ThreadGroup::new(Rules { name: "dqlite-read", usual: processors, kept: 1 }, Arc::new(post));
-        for group in [&normal, &readers] {
-            // Started now: later there may be no room for a thread, and the work would wait for ever.
-            for _ in 0..group.rules.kept {
-                group.add_thread()?;
-            }
+            ThreadGroup::new(Rules { name: "dqlite-read", usual: processors, kept: 0 }, Arc::new(post));
+        // Started now: later the system may refuse a thread, and the work would wait for ever.
+        for _ in 0..threads {
+            normal.add_thread()?;
         }
         Ok(Self { normal, readers, long_reads: LongReadQueue::new(processors) })
     }
@@ -171,7 +169,12 @@ impl SqlPool {
 
     fn start_long_reads(&mut self, now: Time) {
         while let Some(work) = self.long_reads.poll_work(now) {
-            self.readers.submit(work, now);
+            if self.readers.threads() == 0 {
+                self.readers.grow();
+            }
+            // At the limit for threads or memory, long reads share the other threads.
+            let group = if self.readers.threads() == 0 { &mut self.normal } else { &mut self.readers };
+            group.submit(work, now);
         }
     }
 
