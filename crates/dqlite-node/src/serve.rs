@@ -8,6 +8,7 @@ mod cluster;
 pub mod directory;
 mod early_exit;
 pub mod log;
+mod memory;
 mod names;
 mod network;
 mod notify;
@@ -102,7 +103,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if let Some(defensive) = plan.settings.defensive {
         library::set_variable("LIBDQLITE_DEFENSIVE", if defensive { "1" } else { "0" });
     }
-    plan.settings.memory.map(library::set_memory).transpose()?;
+    memory::apply(plan.settings.memory)?;
     // Not before: variables are set while there is one thread.
     early_exit::install()?;
     let listener = listen(&plan)?;

@@ -1,5 +1,7 @@
 //! Calls that only Linux has. `portable.rs` has the same functions for other systems.
 
+mod cgroup;
+
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -10,6 +12,8 @@ use std::os::unix::net::SocketAddr as UnixAddress;
 
 use rustix::fs::{Advice, fadvise};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+pub use cgroup::memory_limit;
 
 /// What `connect` gives on a Unix socket with a full backlog.
 pub const BACKLOG_FULL: io::ErrorKind = io::ErrorKind::WouldBlock;

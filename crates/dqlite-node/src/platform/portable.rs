@@ -1,5 +1,7 @@
 //! The calls of `linux.rs` for macOS and FreeBSD.
 
+mod cgroup;
+
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -11,6 +13,8 @@ use std::path::Path;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::SockRef;
+
+pub use cgroup::memory_limit;
 
 /// What `connect` gives on a Unix socket with a full backlog.
 pub const BACKLOG_FULL: io::ErrorKind =

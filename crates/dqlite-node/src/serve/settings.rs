@@ -68,7 +68,7 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pages: Option<PagesAccess>,
     /// Let databases be larger than memory: keep up to this many MiB of pages in memory (at least 16) and read the rest
-    /// from disk. 0 keeps all pages in memory again
+    /// from disk. 0 keeps all pages in memory again. Under a cgroup's memory limit the default is nearly half of that
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<u32>,
