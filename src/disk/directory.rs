@@ -12,7 +12,7 @@ use rustix::fs::{FileType, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::real::RealDisk;
-use super::seam::Disk;
+use super::seam::{Disk, is_full};
 use crate::platform;
 
 /// The longest path of a data directory, in bytes.
@@ -115,6 +115,8 @@ pub fn probe(disk: &mut RealDisk) -> Result<(), DirectoryError> {
         Ok(_) => {}
         // Left by a process that was killed within those microseconds.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        // A full XFS or Btrfs creates not even an empty file. The node starts, and refuses writes.
+        Err(error) if is_full(&error) => return Ok(()),
         Err(error) => return Err(DirectoryError::Probe(error)),
     }
     disk.unlink(PROBE_NAME).map_err(DirectoryError::Probe)

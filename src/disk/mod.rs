@@ -5,6 +5,7 @@
 //! directory without changing it. [`directory`] checks the real one before it is used, and keeps a second node out.
 
 pub mod copy_on_write;
+mod deferred;
 pub mod directory;
 mod pending;
 pub mod real;
@@ -12,9 +13,10 @@ pub mod seam;
 pub mod shared;
 pub mod simulated;
 
+pub use deferred::open_or_create;
 pub use directory::{DirectoryError, DirectoryLock, LockError, check_directory, probe};
 pub use real::RealDisk;
-pub use seam::{Disk, is_no_space, lacking_resource};
+pub use seam::{Disk, is_full, is_no_space, lacking_resource};
 pub use shared::{SharedDisk, SharedFile};
 pub use simulated::SimulatedDisk;
 

@@ -178,14 +178,13 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&mut self) -> io::Result<u64> {
-        let found = self.pending.run(|| rustix::fs::fstatvfs(&*self.directory))?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        self.pending.run(|| platform::free_space(&self.directory))
     }
 
     fn preallocate(&mut self, file: &mut File, len: u64) -> io::Result<()> {
         self.with_room(|| match retry_on_intr(|| platform::preallocate(file, len)) {
             Ok(()) => Ok(()),
-            Err(error) if platform::is_unsupported(error) => extend_with_zeros(file, len),
+            Err(error) if platform::is_unavailable(error) => extend_with_zeros(file, len),
             Err(error) => Err(error.into()),
         })
     }

@@ -173,6 +173,12 @@ pub fn is_no_space(error: &io::Error) -> bool {
     lacking_resource(error).is_some()
 }
 
+/// Whether an error means that the disk or the quota is full.
+#[must_use]
+pub fn is_full(error: &io::Error) -> bool {
+    lacking_resource(error) == Some(Resource::DiskSpace)
+}
+
 /// What is lacking, if [`is_no_space`].
 #[must_use]
 pub fn lacking_resource(error: &io::Error) -> Option<Resource> {

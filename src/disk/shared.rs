@@ -7,7 +7,7 @@ use std::ops::Range;
 use super::Disk;
 
 /// A disk whose files can be shared.
-pub trait SharedDisk: Disk + Clone {
+pub trait SharedDisk: Disk + Clone + Send + 'static {
     /// The same file, for many threads.
     fn share(&self, file: Self::File) -> Box<dyn SharedFile>;
 }

@@ -8,6 +8,7 @@ mod allocator;
 mod bound_socket;
 mod posix;
 mod socket_file;
+mod space;
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 #[path = "linux/mod.rs"]
@@ -30,8 +31,9 @@ pub use implementation::sockets::{
     accept, adopt_socket, bind_local, interface_index, local_address, peer_pid, send, send_parts,
     set_ack_timeout, socket_family, stream_socket,
 };
-pub use posix::{is_unsupported, keep_alive, thread_cpu_time};
+pub use posix::{is_unavailable, is_unsupported, keep_alive, thread_cpu_time};
 pub use socket_file::SocketFile;
+pub use space::free_space;
 
 /// Whether the program's threads have too little stack to start a node on: musl gives them 128 KiB.
 pub const HAS_SMALL_STACKS: bool = cfg!(target_env = "musl");

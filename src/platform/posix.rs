@@ -20,6 +20,12 @@ pub fn is_unsupported(error: Errno) -> bool {
     [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INVAL].contains(&error)
 }
 
+/// Whether an optional call cannot be used: it is unsupported, or a sandbox's filter refuses it.
+#[must_use]
+pub fn is_unavailable(error: Errno) -> bool {
+    is_unsupported(error) || [Errno::PERM, Errno::ACCESS].contains(&error)
+}
+
 /// Enables TCP keep-alive: the system checks silent connections.
 ///
 /// # Errors

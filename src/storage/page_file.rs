@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::snapshots::{self, FinishedSnapshot, SnapshotHeader};
 use crate::base::counters::PageCounters;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock};
-use crate::disk::{Disk, SharedDisk};
+use crate::disk::{Disk, SharedDisk, open_or_create};
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::format::page_file::PageFileHeader;
 use crate::format::page_table::{PageTable, TableDatabase};
@@ -75,15 +75,13 @@ impl PageFile {
     pub fn open<D: SharedDisk>(disk: &mut D, options: PageFileOptions) -> io::Result<Self> {
         let PageFileOptions { budget, new_id, threads, counters } = options;
         let (header, len) = read::header(disk)?;
-        let file = match disk.open(PAGES) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(PAGES),
-            opened => opened,
-        };
+        let file = open_or_create(disk, PAGES)?;
         let (ended, logged) = Default::default();
-        let access = Arc::new(Access { file: disk.share(file?), threads, counters, ended, logged });
+        let access = Arc::new(Access { file, threads, counters, ended, logged });
         let store = Arc::new(PageStore::new(Arc::clone(&access) as Arc<dyn PageIo>, budget));
         let is_worthless = header.is_some_and(|header| header.generations.is_empty());
-        if is_worthless {
+        // Never extended: a full Btrfs would refuse that.
+        if is_worthless && len > SLOT_BYTES as u64 {
             access.file.set_len(SLOT_BYTES as u64)?;
         }
         let len = if is_worthless { SLOT_BYTES as u64 } else { len };

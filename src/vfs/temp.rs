@@ -40,7 +40,7 @@ pub(super) struct Budget {
 }
 
 /// The budget of the process.
-pub(super) static BUDGET: Budget = Budget::new(TEMPORARY_BYTES_MAX, free_beside);
+pub(super) static BUDGET: Budget = Budget::new(TEMPORARY_BYTES_MAX, platform::free_space);
 
 impl Budget {
     pub(super) const fn new(limit: usize, free: fn(&File) -> io::Result<u64>) -> Self {
@@ -305,11 +305,6 @@ fn write_code(error: &io::Error) -> Code {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ffi::SQLITE_FULL,
         _ => ffi::SQLITE_IOERR_WRITE,
     }
-}
-
-fn free_beside(file: &File) -> io::Result<u64> {
-    let system = rustix::fs::fstatvfs(file)?;
-    Ok(system.f_bavail.saturating_mul(system.f_frsize))
 }
 
 /// A file without a name, in the first of SQLite's usual directories that takes one.

@@ -82,7 +82,8 @@ impl EventLoop {
         let (mut directory, handle) = (self.directory.clone(), self.handle.clone());
         let measure = move || {
             let used = directory.list().map(|files| files.iter().map(|(_, bytes)| bytes).sum());
-            let space = DirectorySpace { free: directory.free_bytes().ok(), used: used.ok() };
+            let free = directory.free_bytes().ok().filter(|free| *free < u64::MAX);
+            let space = DirectorySpace { free, used: used.ok() };
             handle.deliver(Message::Space(space));
         };
         if let Err(error) = threads::start("dqlite-space", measure) {
