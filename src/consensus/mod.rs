@@ -27,6 +27,7 @@
 //! - `membership_change`: `request_change`, `transfer`, `handle_leadership_lost`
 //! - `snapshots`: `handle_snapshot_*`, `handle_tail_lost`
 //! - `disk_full`: `handle_persist_failed`, `handle_space_available`, `handle_room`, `handle_other_leader`
+//! - `full_followers`: `lacks_storing_majority`
 //! - `disk_stall`: `handle_sql_waits`
 //! - `status`: getters
 //!
@@ -70,6 +71,7 @@ mod contact;
 mod disk_full;
 mod disk_stall;
 mod failover;
+mod full_followers;
 mod inbound;
 mod known_peers;
 mod lease;

@@ -127,6 +127,9 @@ impl Consensus {
         // The present commit index: a heartbeat before it in the same row carries it too.
         let commit = Index(raw.raft.raft_log.committed);
         leadership.peer(to).note_sent(end, commit);
+        if let Some(progress) = raw.raft.prs().get(to.0).filter(|_| !entries.is_empty()) {
+            leadership.peer(to).copies.handle_sent(progress.matched, prev_index, self.now);
+        }
         Translated::Message(Message::AppendEntries(AppendEntries {
             term: leadership.term,
             prev_index,

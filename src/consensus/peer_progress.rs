@@ -6,6 +6,7 @@ use std::time::Duration;
 use raft::{GetEntriesContext, RawNode, StateRole};
 
 use super::disk_stall::Lag;
+use super::full_followers::Copies;
 use super::lease::Lease;
 use super::log_view::LogView;
 use super::read_index::ReadIndexRounds;
@@ -51,6 +52,7 @@ pub(super) struct PeerProgress {
     pub(super) heard: Option<Time>,
     /// Answers in a row without entries that it had acknowledged.
     pub(super) denials: u32,
+    pub(super) copies: Copies,
 }
 
 /// The entries that a peer gets after it has installed a snapshot. They stay in the log for it.

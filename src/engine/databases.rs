@@ -406,6 +406,11 @@ impl Databases {
         }
     }
 
+    /// Returns the connections whose replies wait for a commit. They wait no longer.
+    pub fn take_held(&mut self) -> Vec<ConnectionId> {
+        self.list.values_mut().flat_map(|state| state.held.drain(..)).map(|(_, conn)| conn).collect()
+    }
+
     /// Removes the connection from the queue, with its write lock and its waiting reply.
     pub fn forget(&mut self, db: DatabaseId, conn: ConnectionId, now: Time) {
         if let Some(state) = self.get_mut(db) {

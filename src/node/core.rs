@@ -208,6 +208,7 @@ impl Core {
 
     pub fn handle_time(&mut self, now: Time) {
         self.consensus.handle_time(now);
+        self.check_followers(now);
         self.databases.handle_timeout(now);
         self.release_frozen_locks(now);
         self.proposer.handle_timeout(&mut self.databases, now);

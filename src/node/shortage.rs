@@ -13,12 +13,19 @@ use crate::codec::client::{Failure, failure};
 pub(super) struct Shortage {
     /// What the last refused write lacked.
     lacks: Resource,
+    /// This node leads, and too many followers store no entries.
+    of_followers: bool,
     logged: Logged,
 }
 
 impl Shortage {
     pub(super) fn is_of_descriptors(&self) -> bool {
         self.lacks == Resource::FileDescriptors
+    }
+
+    /// Notes whether the followers are short of disk space. Returns whether they were.
+    pub(super) fn replace_of_followers(&mut self, are_full: bool) -> bool {
+        std::mem::replace(&mut self.of_followers, are_full)
     }
 
     /// A write of the log was refused with this text, and may succeed later.
@@ -31,14 +38,18 @@ impl Shortage {
 }
 
 impl Core {
-    /// Replaces the text for a full disk where that is not the cause. The code stays: the write may be repeated later.
+    /// Replaces the text for a full disk where this node's disk is not the cause. The code stays: the write may be
+    /// repeated later.
     pub(super) fn explain_refusal(&self, found: &mut Failure) {
-        if self.full
-            && self.shortage.is_of_descriptors()
+        if ((self.full && self.shortage.is_of_descriptors()) || self.shortage.of_followers)
             && found.code == failure::FULL.code
             && let Some(rest) = found.text.strip_prefix(&*failure::FULL.text)
         {
-            found.text = [self.shortage.to_string().as_bytes(), rest].concat().into();
+            let cause = match self.shortage.of_followers {
+                true => "database or disk is full on other nodes".to_owned(),
+                false => self.shortage.to_string(),
+            };
+            found.text = [cause.as_bytes(), rest].concat().into();
         }
     }
 }

@@ -22,6 +22,7 @@ use network::{Break, Link};
 
 mod faults;
 mod network;
+pub mod space;
 
 /// Events of one cluster.
 const STEPS: usize = 3000;

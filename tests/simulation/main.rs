@@ -33,6 +33,7 @@ mod transactions;
 const SEEDS: u64 = 300;
 const CLUSTER_SEEDS: u64 = 60;
 const SPACE_SEEDS: u64 = 30;
+const CLUSTER_SPACE_SEEDS: u64 = 12;
 
 /// How long a node may take to answer all clients, in seconds of its own time.
 const PATIENCE_S: usize = 90;
@@ -339,6 +340,19 @@ fn a_node_on_a_small_disk_frees_all_space_that_can_be_freed() {
         }
     }
     println!("{counts:?}");
+}
+
+#[test]
+fn clients_of_a_cluster_whose_disks_fill_are_answered() {
+    let mut counts = cluster::space::Counts::default();
+    for seed in seeds(CLUSTER_SPACE_SEEDS) {
+        if let Err(text) = Cluster::new(seed, None).run_on_small_disks(&mut counts) {
+            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
+        }
+    }
+    println!("{counts:?}");
+    let is_one_seed = std::env::var_os("DQLITE_TEST_NODE_SEED").is_some();
+    assert!(is_one_seed || (counts.undecided > 0 && counts.refused_reads > 0), "{counts:?}");
 }
 
 #[test]

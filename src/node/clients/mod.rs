@@ -8,6 +8,7 @@
 pub(in crate::node) mod drain;
 pub(in crate::node) mod dump;
 pub(in crate::node) mod follower_reads;
+mod full_followers;
 mod idle_programs;
 pub(in crate::node) mod linearizable_reads;
 mod open;

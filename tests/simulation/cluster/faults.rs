@@ -87,7 +87,7 @@ impl Cluster {
         self.serve_for(Duration::from_millis(800), 4)
     }
 
-    fn other_than(&mut self, taken: &[usize]) -> usize {
+    pub(super) fn other_than(&mut self, taken: &[usize]) -> usize {
         let others: Vec<usize> = (0..self.places.len()).filter(|place| !taken.contains(place)).collect();
         others[self.below(others.len() as u64)]
     }
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// Asks the node to hand over to another one. Nobody waits for the answer.
-    fn transfer(&mut self, place: usize) {
+    pub(super) fn transfer(&mut self, place: usize) {
         let (id, number) = (NodeId(self.other_than(&[place]) as u64 + 1), self.next_connection());
         if let Some(node) = self.places[place].awake() {
             let conn = node.connect(number);
