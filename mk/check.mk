@@ -114,6 +114,7 @@ program-test: shared vfs
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
+	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) $(TEST)
@@ -215,7 +216,14 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable
+	soak-operator soak-identity soak-applications soak-portable soak-file-systems
+
+# As root: full disks with ext4, XFS and Btrfs, on loop devices.
+.PHONY: soak-file-systems
+soak-file-systems: shared
+	@tools/deps file-systems
+	$(BUILD_NODE)
+	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --file-systems
 
 # Cluster identity beside every library that has none.
 .PHONY: soak-identity

@@ -31,11 +31,11 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self._running.close()
 
-    def add(self, directory: Path, address: str | None = None) -> Node:
+    def add(self, directory: Path, address: str | None = None, wrapper: Sequence[str] = ()) -> Node:
         """Starts the next node and makes it a voter. The first one founds the cluster, unless its directory has one."""
         node_id, address, bind = len(self._ids) + 1, address or free_address(), free_address()
         self._network.route(node_id, address, bind)
-        node = self._running.enter_context(self._library.start(directory, address, *self._options, node_id=node_id, bind=bind))
+        node = self._running.enter_context(self._library.start(directory, address, *self._options, node_id=node_id, bind=bind, wrapper=wrapper))
 
         def votes(leader: Node) -> bool:
             roles = {server["id"]: server["role"] for server in leader.call("cluster", format=1)["servers"]}

@@ -44,6 +44,10 @@ class Node:
         for client in self._clients:
             client.close()
 
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
     def stop(self) -> None:
         """Sends SIGTERM, and expects a clean exit."""
         self._process.terminate()
@@ -96,9 +100,13 @@ class Library:
         node_id: int = 1,
         bind: str | None = None,
         environment: Mapping[str, str] | None = None,
+        wrapper: Sequence[str] = (),
     ) -> Node:
-        """Starts a node through the C API, with options of `tools/host.c`. It listens at `bind`, or else at `address`."""
+        """Starts a node through the C API, with options of `tools/host.c`. It listens at `bind`, or else at `address`.
+
+        `wrapper` is a command that executes the node in its own process, such as `prlimit`.
+        """
         directory.mkdir(exist_ok=True)
         bind = bind or address
         command = self._library.command([self._host, str(node_id), address, str(directory), f"bind={bind}", *options])
-        return Node(command, self._library.environment(**(environment or {})), directory, bind)
+        return Node([*wrapper, *command], self._library.environment(**(environment or {})), directory, bind)
