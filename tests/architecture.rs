@@ -67,6 +67,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("lz4_flex", &["format"]),
     ("mimalloc", &["platform"]),
     ("mio", &["runtime"]),
+    ("psm", &["sqlite"]),
     ("raft", &["consensus"]),
     ("rustix", &["platform", "disk", "vfs", "runtime"]),
     ("sha1", &["admin"]),

@@ -162,17 +162,22 @@ pub const STATEMENT_CACHE_BYTES_MAX: usize = 64 << 10;
 pub const STATEMENT_CACHE_COUNT_MAX: usize = 32;
 
 /// The stack of threads that run SQL, in bytes. Only the part that was used takes memory. Beside
-/// [`SQL_STACK_COMPILING_MAX`] it holds four times [`SQL_NESTING_MAX`] levels of up to 500 bytes: a statement on a
-/// temporary view of a view of a table with generated columns. A pattern of 25,000 wildcards takes 3.1 MiB.
-pub const SQL_STACK_BYTES: usize = 32 << 20;
+/// [`SQL_STACK_COMPILING_MAX`] it holds 3,500 levels, or a pattern of 25,000 wildcards, which takes 3.1 MiB.
+pub const SQL_STACK_BYTES: usize = 8 << 20;
 
 /// The used part of it up to which SQLite may begin to compile another trigger, cascade or subquery, or to run
 /// a statement of a virtual table; beyond, the statement is refused. The rest is for recursion without a check.
 pub const SQL_STACK_COMPILING_MAX: usize = 4 << 20;
 
-/// The nesting depth of a statement, a trigger, a table's generated columns, or a view with the views that it
-/// reads; more is refused with code 18. An operator counts 1 and a query 9, so 1,000 chained queries fit.
-pub const SQL_NESTING_MAX: usize = 10_000;
+/// The stack for each keyword, operator or parenthesis of a statement and its schema. Without address space for that,
+/// the statement fails with code 7. SQLite 3.34 to 3.53 uses up to 550 bytes on x86-64.
+pub const SQL_STACK_BYTES_PER_LEVEL: usize = 1 << 10;
+
+/// The largest stack for recursion that is not proportional to the length of a text.
+pub const SQL_STACK_SPARE_MAX: usize = if IS_32_BIT { 64 << 20 } else { 4096_usize.saturating_mul(1 << 20) };
+
+/// The largest mapped stack that a thread keeps for its next statement; a larger one is unmapped.
+pub const SQL_STACK_KEPT_MAX: usize = if IS_32_BIT { 32 << 20 } else { 64 << 20 };
 
 /// The depth of one expression: SQLite's usual limit, whatever it was built with.
 pub const SQL_EXPRESSION_DEPTH_MAX: u16 = 1000;

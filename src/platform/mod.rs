@@ -4,6 +4,7 @@
 //! a few lines for each system. macOS and FreeBSD use it, and so does Linux with the feature `portable`, where it is
 //! tested.
 
+mod address_space;
 mod allocator;
 mod bound_socket;
 mod posix;
@@ -20,6 +21,7 @@ mod implementation;
 #[cfg(test)]
 mod tests;
 
+pub use address_space::{MAP_UNRESERVED, address_space_limit};
 pub use allocator::{Heap, trim_heap};
 pub use bound_socket::BoundSocket;
 pub use implementation::files::{

@@ -18,6 +18,8 @@ pub const CORRUPT: i32 = 11;
 pub const FULL: i32 = 13;
 /// A database could not be opened.
 pub const CANTOPEN: i32 = 14;
+/// The schema has changed under a statement.
+pub const SCHEMA: i32 = 17;
 /// A text or a blob is too long.
 pub const TOOBIG: i32 = 18;
 /// A constraint was violated.

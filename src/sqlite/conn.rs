@@ -96,10 +96,10 @@ impl fmt::Debug for Conn {
 impl Drop for Conn {
     fn drop(&mut self) {
         let _guard = threads::enter();
-        self.finalize_all();
+        self.freeing(Self::finalize_all);
         self.shared.detach();
         // SAFETY: the last use of the handle; no interrupter reaches it any more, and no statement is left.
-        let code = unsafe { ffi::sqlite3_close(self.db.as_ptr()) };
+        let code = self.freeing(|conn| unsafe { ffi::sqlite3_close(conn.db.as_ptr()) });
         if code != ffi::SQLITE_OK {
             // An extension keeps a statement of its own: the handle stays, so its callbacks' data must too.
             log::warn!("a SQLite connection cannot be closed, code {code}");
@@ -160,7 +160,7 @@ impl Conn {
         match conn.configure(options) {
             // Some settings need the schema. A client must be able to repair one that SQLite cannot read, or to delete
             // its database.
-            Err(error) if matches!(error.primary(), codes::CORRUPT | codes::TOOBIG) => {
+            Err(error) if error.primary() == codes::CORRUPT => {
                 // Apple's SQLite begins in defensive mode, which ignores the pragma. The rules set the mode again.
                 conn.switch(ffi::SQLITE_DBCONFIG_DEFENSIVE, Some(false));
                 conn.run_all(b"PRAGMA writable_schema=ON")?;
@@ -169,7 +169,6 @@ impl Conn {
             }
             configured => configured?,
         }
-        conn.guard_against_clients();
         // SAFETY: the connection is open, and `shared` is dropped after it is closed.
         unsafe { hooks::install(conn.db.as_ptr(), Arc::as_ptr(&conn.shared)) }?;
         // SAFETY: the connection is open.
@@ -232,12 +231,6 @@ impl Conn {
             rest = rest.get(prepared.tail..).unwrap_or_default();
         }
         Ok(texts)
-    }
-
-    /// Sets whether the progress handler is called as often as SQLite can.
-    pub(super) fn set_eager_progress(&mut self, is_eager: bool) {
-        // SAFETY: the connection is open, and `shared` is dropped after it is closed.
-        unsafe { hooks::set_progress_handler(self.db.as_ptr(), Arc::as_ptr(&self.shared), is_eager) };
     }
 
     /// Whether a transaction is open: begun by the client, and not rolled back by an error.

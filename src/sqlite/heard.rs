@@ -5,7 +5,7 @@ use std::ffi::c_int;
 
 use libsqlite3_sys as ffi;
 
-use super::nesting::Dropped;
+use super::depth::Depth;
 
 /// The reported effects of one statement.
 #[derive(Clone, Debug, Default)]
@@ -15,12 +15,12 @@ pub(super) struct Heard {
     pub(super) indexes: bool,
     /// It is a VACUUM. SQLite does not report that: the text tells.
     pub(super) vacuums: bool,
-    /// What it drops. The text tells that too, since it must be known before SQLite reads the schema.
-    pub(super) dropped: Option<Dropped>,
     /// It writes rows of the replicated database.
     pub(super) writes_rows: bool,
     /// It reads a table that shows the database's header.
     pub(super) reads_header: bool,
+    /// The depth bound of its text.
+    pub(super) depth: Depth,
     /// It goes back to a savepoint.
     pub(super) goes_back: bool,
     /// It is an ALTER TABLE.

@@ -84,23 +84,13 @@ impl Shared {
 /// # Safety
 /// `db` is an open connection, and `shared` outlives it.
 pub(super) unsafe fn install(db: *mut ffi::sqlite3, shared: *const Shared) -> Result<(), SqlError> {
-    // SAFETY: the caller's contract.
-    unsafe { set_progress_handler(db, shared, false) };
+    // SAFETY: the caller's contract; the handler only reads `shared`.
+    unsafe { ffi::sqlite3_progress_handler(db, PROGRESS_STEPS, Some(progress), shared.cast_mut().cast()) };
     if threads::mode().is_some_and(|mode| mode.single) {
         // SAFETY: the caller's contract.
         unsafe { replace_random(db) }?;
     }
     Ok(())
-}
-
-/// Installs the progress handler. An eager one is called at each jump of a statement.
-///
-/// # Safety
-/// As [`install`].
-pub(super) unsafe fn set_progress_handler(db: *mut ffi::sqlite3, shared: *const Shared, is_eager: bool) {
-    let steps = if is_eager { 1 } else { PROGRESS_STEPS };
-    // SAFETY: the caller's contract; the handler only reads `shared`.
-    unsafe { ffi::sqlite3_progress_handler(db, steps, Some(progress), shared.cast_mut().cast()) };
 }
 
 unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
@@ -109,8 +99,7 @@ unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
         if let Some(hook) = PROGRESS_HOOK.get() {
             hook();
         }
-        // SAFETY: the connection runs a statement, and keeps the data that it has.
-        recursion::handle_progress(|db| unsafe { set_progress_handler(db, data.cast(), false) })
+        recursion::handle_progress()
     });
     // SAFETY: `install`'s caller promised that the data outlives the connection, which runs a statement.
     let shared = unsafe { &*data.cast::<Shared>() };

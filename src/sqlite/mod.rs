@@ -6,25 +6,25 @@
 mod cache_limit;
 pub mod codes;
 mod conn;
+mod depth;
 mod erasure;
 mod heard;
 mod hooks;
 pub mod lock;
 pub mod memory;
-mod nesting;
 mod recursion;
 mod repeatable;
 mod rules;
+mod stack;
 mod stmt;
-mod stored_schema;
 pub mod threads;
 mod value;
 
 pub use codes::SqlError;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
 pub use heard::Boundary;
-pub use recursion::set_stack;
 pub use repeatable::HostFunctions;
+pub use stack::set_stack;
 pub use stmt::{Prepared, Step, StmtId};
 pub use value::{Value, ValueRef};
 

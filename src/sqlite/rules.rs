@@ -219,7 +219,7 @@ pub(super) fn is_known_pragma(name: &[u8], known: &[Vec<u8>]) -> bool {
 }
 
 fn verdict(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) -> c_int {
-    if recursion::refuses(action) {
+    if recursion::refuses() {
         return ffi::SQLITE_DENY;
     }
     let refused = match action {

@@ -9,10 +9,12 @@ use std::slice;
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
+use super::depth::Depth;
 use super::erasure::Erasure;
 use super::heard::{self, Boundary, Heard};
 use super::recursion::Kind;
-use super::{Conn, ValueRef, nesting, threads};
+use super::{Conn, ValueRef, threads};
+use crate::base::sql_tokens::Tokens;
 use crate::base::{limits, memory};
 
 /// A statement of one connection, valid until it is finalized.
@@ -105,7 +107,7 @@ impl Conn {
     /// of a long text one by one puts one there.
     ///
     /// # Errors
-    /// [`SqlError`] when the text does not compile, is nested too deeply, or the authorizer refuses it.
+    /// [`SqlError`] when the text does not compile, there is no stack for it, or the authorizer refuses it.
     pub fn prepare(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         let text = sql.strip_suffix(b"\0").unwrap_or(sql);
         if cached && let Some((statement, tail)) = self.statements.take_cached(text) {
@@ -115,18 +117,17 @@ impl Conn {
         let Ok(length) = c_int::try_from(sql.len()) else {
             return Err(SqlError::new(codes::TOOBIG, "string or blob too big"));
         };
-        nesting::check(sql, || "the statement".to_owned()).map_err(|refused| refused.error)?;
-        let (dropped, _of_an_earlier_one) = (nesting::dropped(sql), heard::take());
+        let depth = Depth::of(sql);
         let (mut raw, mut end) = (ptr::null_mut(), ptr::null());
         let (start, flags) = (sql.as_ptr().cast::<c_char>(), ffi::SQLITE_PREPARE_PERSISTENT);
         let mut compile = |conn: &Self| {
-            let db = conn.db.as_ptr();
+            let (db, _of_an_earlier_one) = (conn.db.as_ptr(), heard::take());
             // SAFETY: the handle is open, the text has this length, and both results have a place.
             let code =
                 unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
             if code == ffi::SQLITE_OK { Ok(()) } else { Err(conn.last_error()) }
         };
-        let kind = dropped.map_or(Kind::Other, Kind::Drop);
+        let kind = Kind::Compile(depth);
         match self.guarded(kind, &mut compile) {
             // An interrupt stops running statements. Perhaps there is no statement at all, but a long comment
             // after the last one.
@@ -141,7 +142,7 @@ impl Conn {
         let followed = text.get(tail).is_some_and(|next| *next != 0);
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
-        let heard = Heard { vacuums: nesting::begins_with(sql, "VACUUM"), dropped, ..heard::take() };
+        let heard = Heard { vacuums: Tokens::new(sql).accept(&["VACUUM"]), depth, ..heard::take() };
         if heard.sets_secure_delete {
             self.erasure = Erasure::Fixed;
         }
@@ -300,7 +301,7 @@ impl Conn {
         let Some(raw) = self.raw(id) else { return false };
         // SAFETY: the statement is live, so it has its text, which stays where it is until it is finalized.
         let text = unsafe { CStr::from_ptr(ffi::sqlite3_sql(raw)) };
-        nesting::begins_with(text.to_bytes(), "PRAGMA")
+        Tokens::new(text.to_bytes()).accept(&["PRAGMA"])
     }
 
     /// The declared type of the table column that a result column shows, if it is one.
@@ -352,9 +353,8 @@ impl Conn {
         let raw = self.raw(id).ok_or_else(no_statement)?;
         let kind = match self.heard(id) {
             _ if self.is_running(id) => Kind::Continued,
-            Some(Heard { dropped: Some(dropped), .. }) => Kind::Drop(*dropped),
-            Some(Heard { alters: true, .. } | Heard { vacuums: true, .. }) => Kind::Reparse,
-            _ => Kind::Other,
+            Some(heard) if heard.alters || heard.vacuums => Kind::Reparse(raw, heard.depth),
+            heard => Kind::Start(raw, heard.map(|heard| heard.depth).unwrap_or_default()),
         };
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
         let step = |conn: &Self| match unsafe { ffi::sqlite3_step(raw) } {
@@ -409,12 +409,16 @@ impl Conn {
     /// # Errors
     /// [`SqlError`] as the last step gave it, or as the commit gives it.
     pub fn reset(&mut self, id: StmtId) -> Result<(), SqlError> {
-        let code = self.number(id, ffi::sqlite3_reset);
+        let code = self.freeing(|conn| conn.number(id, ffi::sqlite3_reset));
         if code == ffi::SQLITE_OK { Ok(()) } else { Err(self.last_error()) }
     }
 
     /// Releases the statement; one from a cached text is kept for the next caller with that text.
     pub fn finalize(&mut self, id: StmtId) {
+        self.freeing(|conn| conn.cache_or_finalize(id));
+    }
+
+    fn cache_or_finalize(&mut self, id: StmtId) {
         let Some(statement) = self.statements.remove(id) else { return };
         let _guard = threads::enter();
         let Some(text) = statement.text.as_ref() else { return finalize_raw(&statement) };
@@ -440,7 +444,7 @@ impl Conn {
     pub fn discard(&mut self, id: StmtId) {
         if let Some(statement) = self.statements.remove(id) {
             let _guard = threads::enter();
-            finalize_raw(&statement);
+            self.freeing(|_| finalize_raw(&statement));
         }
     }
 

@@ -319,9 +319,8 @@ impl SqlConn {
         // compilation would be the first read; there the error shows when the statement runs.
         if !self.conn.in_transaction()
             && let Err(error) = self.check_schema()
-            // A schema that is too deep or malformed still lets its repair compile; other statements get this error
-            // again.
-            && !matches!(error.primary(), codes::TOOBIG | codes::CORRUPT)
+            // A malformed schema still lets its repair compile; other statements get this error again.
+            && error.primary() != codes::CORRUPT
         {
             return Err(statement::failure_of(error));
         }

@@ -1,8 +1,8 @@
-//! Schemas that are too deep, and were written through `writable_schema`.
+//! Deep schemas, also those that were written through `writable_schema`.
 
 use std::sync::Arc;
 
-use super::{Conn, ConnOptions, Control, Value, WriterId, one, open, prepare, refusal, rows};
+use super::{Conn, ConnOptions, Control, Step, Value, ValueRef, WriterId, one, open, prepare, refusal, rows};
 use crate::pages::{Database, View};
 
 fn connect(database: &Arc<Database>, who: u64) -> Conn {
@@ -30,57 +30,72 @@ fn write_schema(database: &Arc<Database>, count: usize, query: &str) {
     }
 }
 
-#[test]
-fn a_stored_chain_of_views_is_refused_by_name_and_can_be_dropped() {
-    let (database, mut old) = database();
-    let compiled_before = prepare(&mut old, "SELECT a FROM v0");
-    let view = "'CREATE VIEW v' || i || ' AS SELECT a FROM v' || (i - 1)";
+/// Stores the views `v1` to `v{count}`, each of which adds 1 to the one before.
+fn write_views(database: &Arc<Database>, count: usize) {
+    let view = "'CREATE VIEW v' || i || '(a) AS SELECT a + 1 FROM v' || (i - 1)";
     write_schema(
-        &database,
-        1500,
+        database,
+        count,
         &format!("SELECT 'view', 'v' || i, 'v' || i, 0, {view} FROM n ORDER BY -i"),
     );
-    let is_named = |text: &str| text.starts_with("view v1112 is nested too deeply");
-    assert!(is_named(&old.step(compiled_before).unwrap_err().to_string()));
-    old.finalize(compiled_before);
+}
 
-    let mut new = connect(&database, 3);
-    for sql in
-        ["SELECT a FROM v1500", "INSERT INTO v0 VALUES(1)", "DROP TABLE v0", "PRAGMA table_info(v1500)"]
-    {
-        for before in ["DROP VIEW IF EXISTS missing", "PRAGMA writable_schema = ON"] {
-            rows(&mut new, before).expect(before);
-            match rows(&mut new, sql) {
-                Err(error) => assert!(error.code == 18 && is_named(&error.to_string()), "{sql}: {error}"),
-                // With a writable schema SQLite goes on with the part that it has read.
-                Ok(rows) => assert!(rows.is_empty() && sql.starts_with("PRAGMA"), "{sql}"),
-            }
+#[test]
+fn a_schema_that_outgrows_the_stack_during_a_call_is_read_whole() {
+    for setting in ["OFF", "ON"] {
+        let (database, mut stepping) = database();
+        let (mut compiling, mut listing) = (connect(&database, 3), connect(&database, 4));
+        for conn in [&mut stepping, &mut compiling, &mut listing] {
+            rows(conn, &format!("PRAGMA writable_schema = {setting}")).expect("a setting");
         }
-    }
-    rows(&mut new, "DROP VIEW v1112").expect("the chain is cut");
-    for conn in [&mut new, &mut old] {
-        assert_eq!(one(conn, "SELECT a FROM v50"), Value::Integer(7));
+        let insert = prepare(&mut stepping, "INSERT INTO v0 VALUES(?)");
+        stepping.bind(insert, 1, ValueRef::Integer(9)).expect("a parameter");
+        let columns = "SELECT count(*) FROM pragma_table_info('v9')";
+        assert_eq!(one(&mut listing, columns), Value::Integer(0));
+        write_views(&database, 1500);
+
+        assert_eq!(stepping.step(insert), Ok(Step::Done));
+        assert_eq!(one(&mut compiling, "SELECT sum(a) FROM v9"), Value::Integer(16 + 18));
+        assert_eq!(one(&mut listing, columns), Value::Integer(1));
+        for conn in [&mut stepping, &mut compiling, &mut listing, &mut connect(&database, 5)] {
+            assert_eq!(one(conn, "SELECT count(*) FROM v1"), Value::Integer(2));
+        }
+        assert_eq!(one(&mut compiling, "PRAGMA writable_schema"), Value::Integer((setting == "ON").into()));
     }
 }
 
 #[test]
-fn a_stored_chain_of_generated_columns_is_refused_by_name_and_can_be_dropped() {
-    let (database, mut conn) = database();
-    rows(&mut conn, "CREATE TABLE g(c0)").expect("a table");
-    let column = "', c' || i || ' AS (c' || (i - 1) || replace(hex(zeroblob(900)), '00', '+1') || ')'";
-    let table = format!("'CREATE TABLE g(c0' || group_concat({column}, '') || ')'");
-    write_schema(
-        &database,
-        20,
-        &format!(
-            "(rowid, type, name, tbl_name, rootpage, sql) SELECT 2, 'table', 'g', 'g', 3, {table} FROM n"
-        ),
-    );
-    let (code, text) = refusal(&mut conn, "SELECT * FROM g");
-    assert!(code == 18 && text.starts_with("the definition of g is nested too deeply"), "{text}");
-    for sql in ["PRAGMA foreign_keys = OFF", "DROP TABLE g", "SELECT a FROM v0"] {
+fn a_schema_can_grow_and_be_renamed_within_one_transaction() {
+    let (_database, mut conn) = database();
+    let sum = "+1".repeat(500);
+    rows(&mut conn, "BEGIN").expect("a transaction");
+    for at in 0..40 {
+        rows(&mut conn, &format!("CREATE VIEW w{at}(a) AS SELECT a{sum} FROM v0")).expect("a view");
+        rows(&mut conn, "INSERT INTO v0 VALUES(1)").expect("a row");
+    }
+    for sql in ["ALTER TABLE v0 RENAME TO t", "COMMIT", "VACUUM"] {
         rows(&mut conn, sql).expect(sql);
     }
+    assert_eq!(one(&mut conn, "SELECT sum(a) FROM w39"), Value::Integer(507 + 40 * 501));
+}
+
+#[test]
+fn dropped_views_and_values_in_statistics_do_not_add_to_the_bound() {
+    let (database, mut conn) = database();
+    let fill = "INSERT INTO v0 VALUES(replace(hex(zeroblob(11000)), '00', ':( '))";
+    for sql in ["CREATE INDEX i ON v0(a)", fill, "ANALYZE"] {
+        rows(&mut conn, sql).expect(sql);
+    }
+    let mut conn = connect(&database, 3);
+    assert_eq!(one(&mut conn, "SELECT count(*) FROM v0"), Value::Integer(2));
+    assert!(conn.guard.schema_levels() < 10);
+    let sum = "+1".repeat(500);
+    for at in 0..40 {
+        rows(&mut conn, &format!("CREATE TEMP VIEW w{at} AS SELECT 1{sum}")).expect("a view");
+        rows(&mut conn, &format!("DROP VIEW w{at}")).expect("no view");
+    }
+    let forgets = crate::sqlite::threads::library_version() >= 3_035_000;
+    assert_eq!(conn.guard.schema_levels() < 4000, forgets);
 }
 
 #[test]
