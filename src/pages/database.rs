@@ -165,6 +165,9 @@ impl Database {
     /// # Errors
     /// The reason why the write lock was refused.
     pub fn reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
+        if u16::try_from(pinned.page_size()).is_err() {
+            return Err(WriteLockError::Denied(CommitDenied::PageSize));
+        }
         let mut chain = self.chain();
         if self.store.get().is_some_and(|store| store.is_full()) && chain.check_writable().is_ok() {
             return Err(WriteLockError::Denied(CommitDenied::Full));

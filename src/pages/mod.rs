@@ -102,6 +102,10 @@ pub enum CommitDenied {
         found: u64,
         max: u64,
     },
+    /// The database would grow by more unwritten pages than the written ones can list as free.
+    Unwritten { found: u64, max: u64 },
+    /// The database came from a snapshot with pages of 65,536 bytes, which no log entry can carry.
+    PageSize,
 }
 
 impl fmt::Display for CommitDenied {
@@ -110,6 +114,13 @@ impl fmt::Display for CommitDenied {
             Self::NotLeader => write!(f, "not leader"),
             Self::LeadershipLost => write!(f, "leadership lost"),
             Self::Full => write!(f, "database or disk is full"),
+            Self::Unwritten { found, max } => {
+                write!(f, "at most {max} new pages that are not written expected, found {found}")
+            }
+            Self::PageSize => f.write_str(
+                "the database is read-only: pages of at most 32768 bytes expected, found 65536; load a backup of it \
+                 under another name",
+            ),
             Self::TooLarge { found, max } => {
                 write!(
                     f,
@@ -129,7 +140,8 @@ impl CommitDenied {
         match self {
             Self::NotLeader => 10_250,
             Self::LeadershipLost => 10_506,
-            Self::Full | Self::TooLarge { .. } => 13,
+            Self::Full | Self::TooLarge { .. } | Self::Unwritten { .. } => 13,
+            Self::PageSize => 8,
         }
     }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::control::Control;
+use super::growth::commit_bytes;
 use crate::base::{CommitId, PageNo, memory};
 use crate::pages::{Changes, CommitDenied, Database, Page, Version, View, WriteLockError, WriterId, page1};
 use crate::pages::{PAGE_NO_MAX, pending_page};
@@ -148,7 +149,9 @@ impl ClientFile {
         if database.is_lost(id) {
             return Err(CommitError::Lost);
         }
-        database.check_commit(self.control.who(), images.len() as u64).map_err(CommitError::Denied)?;
+        commit_bytes(&pin, n_pages, pages.iter().copied())
+            .and_then(|bytes| database.check_commit(self.control.who(), bytes))
+            .map_err(CommitError::Denied)?;
         let bytes = images.len().saturating_add(pages.len().saturating_mul(COMMIT_BYTES_PER_PAGE));
         if !memory::has_room(bytes) {
             return Err(CommitError::NoMemory);

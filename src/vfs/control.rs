@@ -9,7 +9,7 @@ use super::VFS_NAME;
 use super::main_file::Code;
 use super::read_set::ReadSet;
 use crate::base::{PageNo, lock};
-use crate::pages::{Database, Pin, Pinned, Version, View, WriteLockError, WriterId};
+use crate::pages::{CommitDenied, Database, Pin, Pinned, Version, View, WriteLockError, WriterId};
 
 const NONE: u64 = u64::MAX;
 /// The file name for SQLite when it must not see the client's name, since it would give that a special
@@ -272,10 +272,13 @@ impl Control {
 
     /// Whether a transaction that changes so many bytes of pages may be committed; else SQLite's error code.
     pub(super) fn check_commit(&self, bytes: u64) -> Result<(), Code> {
-        self.database.check_commit(self.who, bytes).map_err(|denied| {
-            self.note_refusal(WriteLockError::Denied(denied));
-            denied.code()
-        })
+        self.database.check_commit(self.who, bytes).map_err(|denied| self.deny(denied))
+    }
+
+    /// Records why the commit is refused, and returns SQLite's error code.
+    pub(super) fn deny(&self, denied: CommitDenied) -> Code {
+        self.note_refusal(WriteLockError::Denied(denied));
+        denied.code()
     }
 
     pub(super) fn note_lock(&self, held: bool) {

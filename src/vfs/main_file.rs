@@ -9,6 +9,7 @@ use std::sync::Arc;
 use libsqlite3_sys as ffi;
 
 use super::control::Control;
+use super::growth::commit_bytes;
 use super::write_set::{fill, grow, has_equal_header, locate, untouched};
 use crate::base::limits::ERASED_BYTES_MAX;
 use crate::base::{PageNo, memory};
@@ -354,7 +355,7 @@ impl MainFile {
         // follows adds a few pages: it is far from the next check.
         match before / PAGES_PER_CHECK == writes.pages.len() / PAGES_PER_CHECK {
             true => Ok(()),
-            false => self.before_commit(),
+            false => self.check_writes(),
         }
     }
 
@@ -381,6 +382,17 @@ impl MainFile {
 
     /// The last moment to refuse the commit.
     pub(super) fn before_commit(&self) -> Result<(), Code> {
+        self.check_writes()?;
+        let Some((pin, writes)) = self.pin.as_ref().zip(self.writes.as_ref()) else { return Ok(()) };
+        if writes.n_pages <= pin.n_pages() {
+            return Ok(());
+        }
+        let bytes = commit_bytes(pin, writes.n_pages, writes.pages.keys().copied());
+        self.control.check_commit(bytes.map_err(|denied| self.control.deny(denied))?)
+    }
+
+    /// Checks the pages written so far. SQLite may still have others in its cache.
+    fn check_writes(&self) -> Result<(), Code> {
         let (true, Some(writes)) = (self.holds_lock, &self.writes) else { return Ok(()) };
         // SQL can write raw pages where SQLite has `sqlite_dbpage`. Without this header no snapshot could be read.
         if writes.pages.get(&PageNo(1)).is_some_and(|first| page1::check_format(first.as_slice()).is_err()) {

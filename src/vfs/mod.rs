@@ -10,6 +10,7 @@
 
 mod client_file;
 mod control;
+mod growth;
 mod main_file;
 mod raw;
 mod read_set;

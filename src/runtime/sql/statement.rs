@@ -55,9 +55,10 @@ pub(super) fn failure_of(error: SqlError) -> Failure {
 /// Like `failure_of`, for a commit that was refused for a reason that SQLite has no text for.
 fn explained(refusal: Option<WriteLockError>, error: SqlError) -> Failure {
     match refusal {
-        Some(WriteLockError::Denied(denied @ CommitDenied::TooLarge { .. }))
-            if error.code == denied.code() =>
-        {
+        Some(WriteLockError::Denied(
+            denied
+            @ (CommitDenied::TooLarge { .. } | CommitDenied::Unwritten { .. } | CommitDenied::PageSize),
+        )) if error.code == denied.code() => {
             Failure::new(u64::from(denied.code().unsigned_abs()), denied.to_string())
         }
         _ => failure_of(error),

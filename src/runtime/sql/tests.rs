@@ -20,6 +20,7 @@ mod pages;
 mod queries;
 mod refresh;
 mod schemas;
+mod sizes;
 mod transactions;
 
 fn database() -> Arc<Database> {
