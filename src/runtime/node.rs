@@ -240,10 +240,10 @@ impl RunningNode {
         let poll = Poll::new()?;
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), WAKE)?);
         poll.registry().register(acceptor.source(), LISTEN, Interest::READABLE)?;
-        set_progress_hook(super::event_loop::inline::handle_progress);
         let (lock, parked) = (Arc::new(lock), Arc::new(ParkedLoop::default()));
         let handle =
             LoopHandle { parked, mailbox, threads: Arc::default(), recorder: core.recorder().clone() };
+        let _panics = handle.fail_on_panics();
         let pool = start_sql_pool(options.settings.sql_workers, &handle)?;
         // If a later step fails, these threads have ended when this returns: the directory is free again.
         let report = handle.clone();
@@ -422,6 +422,7 @@ fn wait_for_start<T>(started: &crossbeam_channel::Receiver<T>) {
 
 /// Starts the threads that run SQL. They step the event loop with their results; those of long reads only post them.
 fn start_sql_pool(threads: usize, handle: &LoopHandle) -> std::io::Result<SqlPool> {
+    set_progress_hook(super::event_loop::inline::handle_progress);
     let (report, mailbox) = (handle.clone(), handle.mailbox.clone());
     let step = move |done| report.deliver(Message::Sql(done));
     SqlPool::start(threads, step, move |done| mailbox.post(Message::Sql(done)))

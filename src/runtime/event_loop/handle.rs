@@ -8,6 +8,7 @@ use super::parked::{ParkedLoop, Tried};
 use super::{EventLoop, Message, Phase, Poller};
 use crate::base::FlightRecorder;
 use crate::runtime::net::SharedSocket;
+use crate::runtime::os::panics;
 
 /// Through this, other threads reach the event loop. Cheap to clone.
 #[derive(Clone)]
@@ -22,6 +23,18 @@ pub struct LoopHandle {
 }
 
 impl LoopHandle {
+    /// Makes the node fail if a panic ends a thread that is started while the result lives.
+    pub fn fail_on_panics(&self) -> panics::Scope {
+        // Threads that serve all nodes of the process outlive this one.
+        let parked = Arc::downgrade(&self.parked);
+        panics::report_to(Arc::new(move || {
+            if let Some(parked) = parked.upgrade().filter(|parked| !parked.is_closed()) {
+                log::error!("a thread of the node panicked: the node is unavailable");
+                parked.close(true);
+            }
+        }))
+    }
+
     /// Steps the event loop with `message` on this thread, if the loop is parked. Else the message goes to the
     /// mailbox.
     pub fn deliver(&self, message: Message) {

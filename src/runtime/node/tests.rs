@@ -151,3 +151,23 @@ fn a_snapshot_is_not_installed_in_place_of_the_one_that_a_later_leader_has_begun
     assert_eq!(node.stop(), 0);
     assert_eq!(complete_snapshots(&RealDisk::open(place.path()).unwrap().list().unwrap()), []);
 }
+
+#[test]
+fn a_panic_in_any_thread_fails_the_node_visibly() {
+    for in_loop in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        let node = start(directory.path());
+        assert_eq!(node.failure(), None);
+        if in_loop {
+            while node.handle.parked.try_step((), |_, ()| panic!("planned")) != Tried::Failed {
+                yield_now();
+            }
+        } else {
+            let _panics = node.handle.fail_on_panics();
+            let parent = || drop(threads::start("child", || panic!("planned")).unwrap().join());
+            threads::start_for_sql("parent", parent).unwrap().join().unwrap();
+        }
+        assert_eq!(node.failure().as_deref(), Some("internal error, see the log"));
+        assert_eq!(node.stop(), 1);
+    }
+}

@@ -4,4 +4,5 @@ pub mod clock;
 pub mod deletions;
 pub mod memory;
 pub mod spare;
+pub mod panics;
 pub mod threads;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use super::memory;
+use super::{memory, panics};
 use crate::base::limits::SQL_STACK_BYTES;
 use crate::base::lock;
 use crate::sqlite;
@@ -19,7 +19,7 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// The system has no room for another thread.
 pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    Builder::new().name(name.to_owned()).spawn(body)
+    Builder::new().name(name.to_owned()).spawn(panics::reported(body))
 }
 
 /// Starts a thread that runs SQL, with the stack that SQLite needs, whatever the program's threads have.
@@ -27,6 +27,7 @@ pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
 /// # Errors
 /// The system has no room for another thread.
 pub fn start_for_sql(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    let body = panics::reported(body);
     Builder::new().name(name.to_owned()).stack_size(SQL_STACK_BYTES).spawn(|| {
         sqlite::set_stack(SQL_STACK_BYTES);
         body();
