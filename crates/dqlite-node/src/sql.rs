@@ -5,6 +5,7 @@
 
 mod command;
 mod dump;
+mod float;
 mod import;
 mod inserts;
 mod literal;

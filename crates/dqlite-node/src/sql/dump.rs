@@ -1,13 +1,14 @@
 //! `.tables`, `.schema` and `.dump`. A dump has the text that the shell of SQLite 3.40 writes, which every release loads.
 //!
-//! It differs only where that shell loses something: text behind a NUL, and the indexes and triggers of a table that a
-//! pattern selects.
+//! It differs only where that shell loses something: text behind a NUL, the indexes and triggers of a table that a
+//! pattern selects, and the last digits of floats.
 
 use std::io::{BufWriter, Write};
 
 use anyhow::{Context, bail};
 use dqlite_wire::Value;
 
+use super::float;
 use super::literal::{self, sql};
 use super::session::Session;
 use super::state::tokens;
@@ -165,12 +166,10 @@ fn write_rows(
 }
 
 /// An expression that gets a column through the protocol whole, which cuts text at a NUL and may not have NULL for a
-/// declared type. A text comes behind a letter that says what it is. The digits of a fraction are SQLite's own, which
-/// it reads back best. The node may not have the column's collation.
+/// declared type. A text comes behind a letter that says what it is.
 fn tagged(column: &[u8]) -> Vec<u8> {
     let expression = "CASE typeof(?) WHEN 'text' THEN CASE WHEN instr(?, char(0)) THEN 'h' || hex(?) ELSE 't' || ? END \
-        WHEN 'real' THEN CASE WHEN ? COLLATE BINARY = CAST(? AS INTEGER) OR abs(?) = 9e999 THEN ? \
-        ELSE printf('r%!.20g', ?) END ELSE ? END";
+        ELSE ? END";
     expression.split('?').map(str::as_bytes).collect::<Vec<_>>().join(column)
 }
 
@@ -179,13 +178,10 @@ fn untagged(value: &Value, encoding: &'static encoding_rs::Encoding) -> anyhow::
     Ok(match value {
         Value::Null => sql!("NULL"),
         Value::Integer(number) => number.to_string().into(),
-        Value::Float(number) if number.is_infinite() => sql!(if *number < 0.0 { "-1e999" } else { "1e999" }),
-        // The sum has no negative zero.
-        Value::Float(number) => format!("{:.1}", number + 0.0).into(),
+        Value::Float(number) => float::literal(*number).into(),
         Value::Blob(bytes) => sql!("X'", literal::hex(bytes), "'"),
         Value::Text(text) => match text.split_first() {
             Some((b't', text)) => literal::one_line_text(text),
-            Some((b'r', digits)) => digits.to_vec(),
             Some((b'h', digits)) => {
                 let bytes = digits.chunks(2).map(|pair| Ok(u8::from_str_radix(str::from_utf8(pair)?, 16)?));
                 let mut bytes = bytes.collect::<anyhow::Result<Vec<u8>>>()?;

@@ -40,6 +40,17 @@ fn sqlite_dump(scene: &Scene, file: &str, script: &[u8]) -> Vec<u8> {
     dump
 }
 
+/// The line with each float in its shortest form. Beyond 17 digits, those of SQLite are not exact.
+fn with_short_floats(line: &[u8]) -> Vec<u8> {
+    let shorten = |part: &[u8]| {
+        let (end, value) = part.split_last()?;
+        let number: f64 = str::from_utf8(value).ok().filter(|it| it.contains('.'))?.parse().ok()?;
+        Some([format!("{number:?}").as_bytes(), &[*end]].concat())
+    };
+    let parts = line.split_inclusive(|byte| b"(,)".contains(byte));
+    parts.flat_map(|part| shorten(part).unwrap_or_else(|| part.to_vec())).collect()
+}
+
 /// Loads the dump of what `script` makes. Then the cluster must have what SQLite's shell would have loaded.
 fn check_round_trip(scene: &Scene, name: &str, script: &str, is_same_release: bool) {
     let same = |found: &[u8], expected: &[u8], what| {
@@ -47,8 +58,9 @@ fn check_round_trip(scene: &Scene, name: &str, script: &str, is_same_release: bo
         let is_kept = |line: &&[u8]| {
             is_same_release || !line.starts_with(b"ANALYZE") && !line.starts_with(b"INSERT INTO sqlite_stat4")
         };
-        let [found, expected] = [found, expected]
-            .map(|dump| dump.split(|byte| *byte == b'\n').filter(is_kept).collect::<Vec<_>>());
+        let [found, expected] = [found, expected].map(|dump| {
+            dump.split(|byte| *byte == b'\n').filter(is_kept).map(with_short_floats).collect::<Vec<_>>()
+        });
         let differ = found.iter().zip(&expected).find(|(a, b)| a != b);
         assert!(found == expected, "{name}: {what}: {:?}", differ.map(|(a, b)| (text(a), text(b))));
     };
@@ -102,6 +114,16 @@ fn a_dump_keeps_what_the_one_of_sqlite_loses() {
     );
     let dump = scene.csv(".dump");
     assert_eq!(quiet(&scene.script("copy", format!("{dump}.dump"))), dump);
+}
+
+#[test]
+fn extreme_floats_are_dumped_exactly() {
+    let scene = Scene::new();
+    let file = rusqlite::Connection::open(scene.place.path().join("own.db")).unwrap();
+    file.execute_batch("CREATE TABLE t(a, b)").unwrap();
+    file.execute("INSERT INTO t VALUES(?, ?)", [f64::MAX, f64::MIN_POSITIVE]).unwrap();
+    quiet(&scene.command("load", &["app", "own.db"]).output().unwrap());
+    assert!(scene.csv(".dump").contains("VALUES(1.7976931348623157081e+308,2.2250738585072013831e-308);"));
 }
 
 #[test]
