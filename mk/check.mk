@@ -13,7 +13,7 @@
 #   make soak               what takes hours: mixed clusters and Debian's programs in every assignment, go-dqlite's suites in full and with
 #                           the race detector, histories of clusters under faults, random sessions beside the C library; in parts: soak-programs,
 #                           soak-incus, soak-go, soak-race, soak-cluster (ROWS=4 for some of its rows), soak-histories (EPISODES=240), soak-sessions,
-#                           soak-packages, soak-arm64, soak-vfs, soak-applications, soak-large, soak-operator, soak-portable
+#                           soak-packages, soak-arm64, soak-vfs, soak-applications, soak-large, soak-operator, soak-portable, soak-sqlite
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
 
@@ -90,6 +90,16 @@ test: shared
 
 newest-sqlite-test:
 	tests/system/newest-sqlite
+
+# Releases that distributions ship. CI runs the first target, `make check` does not.
+.PHONY: sqlite-releases-test soak-sqlite
+SQLITE_RELEASES = tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(PROGRAMS_TARGET)/debug/dqlite-node
+sqlite-releases-test: shared
+	$(BUILD_NODE)
+	$(SQLITE_RELEASES) --only-load 3.34.0 3.46.1 3.53.4
+
+soak-sqlite: sqlite-releases-test
+	$(SQLITE_RELEASES) 3.34.0 3.37.1 3.45.3 3.50.4
 
 # An earlier name.
 bundled-test: newest-sqlite-test
@@ -216,7 +226,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable soak-file-systems
+	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 .PHONY: soak-file-systems

@@ -18,5 +18,8 @@ fn main() {
     if is_macos {
         // `make install` writes the library's final path into the program.
         println!("cargo::rustc-link-arg-bins=-Wl,-headerpad_max_install_names");
+    } else {
+        // See `src/sqlite/old_releases.rs`.
+        println!("cargo::rustc-link-arg-bins=-Wl,--wrap=sqlite3_changes64,--wrap=sqlite3_error_offset");
     }
 }
