@@ -604,8 +604,9 @@ int dqlite_node_restore(struct dqlite_node *n,
  * Tell what a node would start with in a data directory, and what it would repair or lose. Nothing changes there.
  *
  * The function gets arg, and two strings for each finding, which are valid until it returns. The first is the kind
- * of finding: "log", "database", "member", "cluster" for its identity, "repair" for damage that a start repairs,
- * "damage" for pages on disk that stay unreadable, or "error".
+ * of finding: "log", "database", "member", "cluster" for its identity, "recovery" for one with which no node has
+ * started yet, "loss" for entries that this recovery gives up, "repair" for damage that a start repairs, "damage" for
+ * pages on disk that stay unreadable, or "error".
  *
  * Returns DQLITE_ERROR if no node can start, or one is running; then "error" says why. The id is that of the node,
  * or 0 if it is not known.

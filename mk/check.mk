@@ -145,14 +145,17 @@ release:
 	tools/next-release
 
 # What operators do to a cluster, in random order: for a minute, and for an hour with upgrades from the last release.
-OPERATOR = tests/system/operator/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+OPERATOR = tests/system/operator/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --control sid
+COMMAND_FAULTS = tests/system/operator/commands '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 operator-test: shared
 	$(BUILD_NODE)
+	$(COMMAND_FAULTS)
 	$(OPERATOR) --seconds 60
 
 LAST_RELEASE := 38192132
 soak-operator: shared
 	$(BUILD_NODE)
+	$(COMMAND_FAULTS) --all
 	earlier=$$(PROFILE='$(PROFILE)' tools/build-commit $(LAST_RELEASE) programs) && \
 		$(OPERATOR) --seconds 3600 --seeds 10000 --steps 30 $${earlier:+--earlier "$$earlier"}
 

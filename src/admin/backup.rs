@@ -153,6 +153,8 @@ mod tests {
             closed_segments: Vec::new(),
             newest_snapshot_time: 0,
             lacks: None,
+            recovery: None,
+            given_up: None,
             notes: Vec::new(),
         }
     }

@@ -9,7 +9,7 @@ use crate::codec::identity::{ClusterId, ClusterIdentity, Origin};
 use crate::codec::membership::Configuration;
 use crate::disk::Disk;
 use crate::runtime::os::clock;
-use crate::storage::identity;
+use crate::storage::{identity, records};
 
 /// Gives an empty directory a new identity, then lets `begin` restore a node there.
 ///
@@ -20,13 +20,13 @@ pub fn restoring<D: Disk>(
     begin: impl FnOnce(&mut D) -> Result<(), String>,
 ) -> Result<(), String> {
     let new = ClusterIdentity::new(random(), Origin::Restored);
-    let stored = identity::forget(disk).and_then(|()| identity::write(disk, &new));
+    let stored = records::forget(disk).and_then(|()| identity::write(disk, &new));
     stored
         .map_err(|error| format!("write the cluster's identity: {error}"))
         .and_then(|()| begin(disk))
         .inspect_err(|_| {
             // The first error says more, and an identity without a log binds no node.
-            let _ = identity::forget(disk);
+            let _ = records::forget(disk);
         })
 }
 

@@ -31,6 +31,10 @@ pub enum Subject {
     Member,
     /// The identity of the cluster.
     Cluster,
+    /// The name of a recovery with which no node has started yet.
+    Recovery,
+    /// Lost entries that this recovery gives up.
+    Loss,
     /// Damage that a start mends, and what is lost with that.
     Repair,
     /// A page that stays unreadable after a start.
@@ -48,6 +52,8 @@ impl Subject {
             Self::Database => c"database",
             Self::Member => c"member",
             Self::Cluster => c"cluster",
+            Self::Recovery => c"recovery",
+            Self::Loss => c"loss",
             Self::Repair => c"repair",
             Self::Damage => c"damage",
             Self::Error => c"error",
@@ -148,7 +154,7 @@ fn check_pages<D: Disk>(
     }
     if damaged > 0 {
         let advice =
-            "remove this node from the cluster, empty its directory and add it again, or restore a backup";
+            "replace this node if the others have a leader; else keep its files and restore a backup";
         report(Subject::Damage, format!("pages that cannot be read: {damaged}; {advice}"));
     }
     Ok(())
@@ -171,6 +177,12 @@ fn describe(
             role: server.role,
         };
         report(Subject::Member, member.encode_finding());
+    }
+    if let Some(entry) = loaded.recovery {
+        report(Subject::Recovery, entry.to_string());
+    }
+    if let Some(index) = loaded.given_up {
+        report(Subject::Loss, format!("the log was damaged: its last entries, up to {index}, are given up"));
     }
     for note in &loaded.notes {
         report(Subject::Repair, note.clone());

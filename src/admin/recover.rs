@@ -1,20 +1,20 @@
 //! Recovery: operations on the log of a stopped node.
 
-use std::io;
+use std::{fmt, io};
 
 use super::failure::AdminError;
 use super::member::{self, Member};
 use super::{backup, identity};
-use crate::base::{Entry, EntryKind, Index, Payload, Term};
+use crate::base::{Index, Term};
 use crate::codec::membership::{Configuration, Server};
 use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
-use crate::format::names::{CLUSTER_ID_AFTER_RECOVER, FileName, METADATA, closed_name, temporary_name};
-use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
+use crate::format::names::{CLUSTER_ID_AFTER_RECOVER, METADATA, closed_name, temporary_name};
 use crate::runtime::NodeOptions;
 use crate::runtime::os::clock;
-use crate::storage::identity::after_recover;
+use crate::storage::identity::{LoadedLog, after_recover};
 use crate::storage::loader::{self, LoadOptions, Loaded};
+use crate::storage::records::{self, RecoveryEntry};
 
 /// Start of error texts, as in C.
 const PREFIX: &str = "raft_recover(): ";
@@ -24,6 +24,34 @@ const PREFIX: &str = "raft_recover(): ";
 pub struct LastEntry {
     pub index: Index,
     pub term: Term,
+}
+
+/// A recovery that could not write its files.
+#[derive(Debug)]
+enum WriteError {
+    /// The log does not have the entry.
+    Unchanged(io::Error),
+    /// The log has the entry, but a crash may take it.
+    NotDurable(io::Error),
+}
+
+impl From<io::Error> for WriteError {
+    fn from(error: io::Error) -> Self {
+        Self::Unchanged(error)
+    }
+}
+
+impl fmt::Display for WriteError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unchanged(error) => {
+                write!(f, "{error}; the members are as they were: fix that and try again")
+            }
+            Self::NotDurable(error) => {
+                write!(f, "{error}; the new members are set, but not durably: fix that and try again")
+            }
+        }
+    }
 }
 
 /// Appends an entry that makes `members` the whole cluster.
@@ -43,16 +71,12 @@ pub fn recover(config: &NodeOptions, members: Vec<Member>) -> Result<(), AdminEr
         };
         AdminError::error(format!("{PREFIX}{error}; {advice}"))
     })?;
-    let failed = |error: io::Error| {
-        let place = config.directory.display();
-        let advice = "the members are as they were: fix that and try again";
-        AdminError::error(format!("{PREFIX}io: '{place}': {error}; {advice}"))
-    };
-    let mut disk = RealDisk::open(&config.directory).map_err(failed)?;
+    let place = config.directory.display();
+    let failed = |error: WriteError| AdminError::error(format!("{PREFIX}io: '{place}': {error}"));
+    let mut disk = RealDisk::open(&config.directory).map_err(|error| failed(error.into()))?;
     let loaded = loader::load_to_recover(&mut disk, &options(config))
         .map_err(|error| AdminError::error(format!("{PREFIX}{error}")))?;
     loaded.notes.iter().for_each(|note| log::warn!("{note}"));
-    let place = config.directory.display();
     log::info!("recover '{place}': last entry: index {}, term {}", loaded.last_index, loaded.last_term);
     change(&mut disk, &loaded, &configuration).map_err(failed)?;
     log::info!(
@@ -82,8 +106,13 @@ fn in_words(configuration: &Configuration) -> String {
     configuration.servers.iter().map(server).collect::<Vec<_>>().join(", ")
 }
 
-/// Writes the backup file and the new identity, then appends the entry.
-fn change<D: Disk>(disk: &mut D, loaded: &Loaded<()>, configuration: &Configuration) -> io::Result<()> {
+/// Writes the backup file and the new identity, then appends the entry as a closed segment. The next start voids the
+/// directory's other records.
+fn change<D: Disk>(
+    disk: &mut D,
+    loaded: &Loaded<()>,
+    configuration: &Configuration,
+) -> Result<(), WriteError> {
     let next = loaded.last_index.next();
     let name = closed_name(next, next);
     let files = disk.list()?;
@@ -97,35 +126,18 @@ fn change<D: Disk>(disk: &mut D, loaded: &Loaded<()>, configuration: &Configurat
     if before != Some(content.as_bytes()) {
         place(disk, backup::NAME, content.as_bytes())?;
     }
-    let identity = after_recover(&identity::recovered(disk, configuration)?, configuration, next);
-    write(disk, CLUSTER_ID_AFTER_RECOVER, identity.as_bytes())?;
-    append(disk, next, &name, configuration)?;
-    // Lost entries are no part of the log that begins here.
-    let lacking = files.iter().filter(|(name, _)| matches!(FileName::parse(name), FileName::Lacking(..)));
-    let mut lacking = lacking.map(|(name, _)| name).peekable();
-    if lacking.peek().is_none() {
-        return Ok(());
-    }
-    lacking.try_for_each(|name| disk.unlink(name))?;
-    // Before success is reported: else a crash keeps this node from leading.
-    disk.sync_dir()
-}
-
-/// Writes the entry as a closed segment. Its term is 1 whatever the log's is, as in C.
-fn append<D: Disk>(disk: &mut D, index: Index, name: &str, configuration: &Configuration) -> io::Result<()> {
-    let payload = Payload::from_bytes(&configuration.encode());
-    let entry = Entry { term: Term(1), index, kind: EntryKind::Change, payload };
-    let mut bytes = SEGMENT_HEADER.to_vec();
-    encode_batch(&[entry], Before::Durable, &mut bytes);
-    write(disk, name, &bytes)
-}
-
-/// Writes a file; it is durable with its name when this returns.
-fn write<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
-    place(disk, name, bytes)?;
-    // Before the entry: else a crash can keep the new members and lose the old ones, or the new identity. And before
-    // success is reported: the directory is copied to other machines next.
-    disk.sync_dir().map_err(|error| named(name, &error))
+    let identity = identity::recovered(disk, configuration)?;
+    let newest = (&loaded.configuration, loaded.configuration_index);
+    let log = LoadedLog { entries: &loaded.entries, configuration: newest };
+    let entry = RecoveryEntry::new(next, configuration);
+    let identity = after_recover(disk, identity, entry, log)?;
+    records::expect_recovery(disk, entry)?;
+    place(disk, CLUSTER_ID_AFTER_RECOVER, identity.as_bytes())?;
+    // Before the entry: else a crash can keep the new members and lose the old ones, or the new identity.
+    disk.sync_dir().map_err(|error| named(CLUSTER_ID_AFTER_RECOVER, &error))?;
+    place(disk, &name, &RecoveryEntry::segment(next, configuration, loaded.highest_term()))?;
+    // Before success is reported: the directory is copied to other machines next.
+    disk.sync_dir().map_err(|error| WriteError::NotDurable(named(&name, &error)))
 }
 
 /// Writes a file; its name is not durable yet.
@@ -178,131 +190,4 @@ fn load<D: Disk>(disk: &mut D, config: &NodeOptions) -> Result<Loaded<()>, Strin
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::{NodeId, Role};
-    use crate::disk::SimulatedDisk;
-    use crate::disk::simulated::{Fault, Survival};
-    use crate::storage::identity::{LoadedLog, settle};
-
-    fn servers(ids: &[u64]) -> Configuration {
-        let server = |&id: &u64| Server { id: NodeId(id), address: id.to_string(), role: Role::Voter };
-        Configuration { servers: ids.iter().map(server).collect() }
-    }
-
-    fn load(disk: &mut SimulatedDisk) -> Result<Loaded<()>, String> {
-        let options = LoadOptions { auto_recovery: false, id: NodeId(1), wall_ns: 7 };
-        loader::load_offline(disk, &options).map_err(|error| error.to_string())
-    }
-
-    fn recover(disk: &mut SimulatedDisk) -> Result<(), String> {
-        let loaded = load(disk)?;
-        change(disk, &loaded, &servers(&[1])).map_err(|error| error.to_string())
-    }
-
-    /// The directory of a killed node, from a cluster of three: two entries, the second in an open segment.
-    fn killed() -> SimulatedDisk {
-        let disk = SimulatedDisk::new(1);
-        for (name, index) in [("0000000000000001-0000000000000001", 1), ("open-1", 2)] {
-            let payload = Payload::from_bytes(&servers(&[1, 2, 3]).encode());
-            let entry = Entry { index: Index(index), term: Term(4), kind: EntryKind::Change, payload };
-            let mut bytes = SEGMENT_HEADER.to_vec();
-            encode_batch(&[entry], Before::Durable, &mut bytes);
-            if index == 2 {
-                bytes.resize(4096, 0);
-            }
-            disk.put(name, &bytes);
-        }
-        disk
-    }
-
-    /// Simulates a power failure at each operation of a recovery of `begun`, whose log ends at `last`. Syncs
-    /// of the class `ignored` have no effect. Returns the first error.
-    fn sweep(begun: &SimulatedDisk, last: u64, ignored: Option<&str>) -> Result<(), String> {
-        for number in 0.. {
-            let mut done = false;
-            for seed in 0..16 {
-                let mut disk = begun.fork(seed);
-                disk.ignore_syncs(ignored);
-                disk.fail_at(number, Fault::PowerOff);
-                done = recover(&mut disk).is_ok();
-                let left = done.then(|| disk.fork(seed));
-                disk.crash(if seed == 0 { Survival::Nothing } else { Survival::Torn });
-                let lengths = |mut disk: SimulatedDisk| disk.list().unwrap();
-                if left.is_some_and(|left| lengths(left) != lengths(disk.fork(seed))) {
-                    return Err("what a recovery left is not durable".to_owned());
-                }
-                let loaded = load(&mut disk.fork(seed))?;
-                let members = if last == 2 { servers(&[1, 2, 3]) } else { servers(&[1]) };
-                let old = !done && loaded.last_index == Index(last) && loaded.configuration == members;
-                let new = loaded.last_index == Index(last + 1) && loaded.configuration == servers(&[1]);
-                if !old && !new {
-                    return Err(format!("a log up to {} after operation {number}", loaded.last_index));
-                }
-                check_backup(&disk, loaded.last_index, number)?;
-                let configuration = (&loaded.configuration, loaded.configuration_index);
-                let log = LoadedLog { entries: &loaded.entries, configuration };
-                if new && settle(&mut disk.fork(seed), log).unwrap().is_none() {
-                    return Err(format!("new members without an identity after operation {number}"));
-                }
-                // The operator repeats an interrupted recovery.
-                recover(&mut disk)?;
-                let again = load(&mut disk)?.last_index;
-                check_backup(&disk, again, number)?;
-            }
-            if done {
-                return Ok(());
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that the backup has the three members of entry 2 and the way back, if there are new members.
-    fn check_backup(disk: &SimulatedDisk, last: Index, number: u64) -> Result<(), String> {
-        let text = disk.content(backup::NAME).map(|bytes| String::from_utf8(bytes).unwrap());
-        let Some(text) = text.filter(|text| !text.is_empty() || last > Index(2)) else {
-            let fine = last == Index(2) && disk.content(backup::NAME).is_none();
-            return if fine { Ok(()) } else { Err(format!("no backup after operation {number}")) };
-        };
-        let added = (3..=last.0)
-            .all(|at| text.contains(&format!("# added: {}\n", closed_name(Index(at), Index(at)))));
-        let whole =
-            text.contains("# last entry: index 2, term 4\n") && text.ends_with("  ID: 3\n  Role: 0\n");
-        if whole && added { Ok(()) } else { Err(format!("after operation {number} it is kept that\n{text}")) }
-    }
-
-    #[test]
-    fn an_interrupted_recovery_has_happened_or_not_and_every_sync_of_it_is_needed() {
-        sweep(&killed(), 2, None).unwrap();
-        let mut disk = killed();
-        recover(&mut disk).unwrap();
-        let classes = disk.sync_classes();
-        let needless: Vec<_> =
-            classes.iter().filter(|class| sweep(&killed(), 2, Some(class)).is_ok()).collect();
-        // The last sync of a load that had nothing to write, and one that the sync after the backup's rename
-        // repeats.
-        assert_eq!(needless, ["sync_dir: nothing", "sync_dir: rename open-# #-#"]);
-        assert!(classes.len() >= 6, "{classes:?}");
-    }
-
-    #[test]
-    fn a_second_recovery_that_is_interrupted_keeps_what_was_before_the_first() {
-        let mut disk = killed();
-        recover(&mut disk).unwrap();
-        sweep(&disk, 3, None).unwrap();
-    }
-
-    #[test]
-    fn a_recovery_is_undone_by_deleting_what_it_added() {
-        let mut disk = killed();
-        recover(&mut disk).unwrap();
-        recover(&mut disk).unwrap();
-        let text = String::from_utf8(disk.content(backup::NAME).unwrap()).unwrap();
-        for name in text.lines().filter_map(|line| line.strip_prefix("# added: ")) {
-            disk.unlink(name).unwrap();
-        }
-        let loaded = load(&mut disk).unwrap();
-        assert_eq!((loaded.last_index, loaded.last_term), (Index(2), Term(4)));
-        assert_eq!(loaded.configuration, servers(&[1, 2, 3]));
-    }
-}
+mod tests;

@@ -1,6 +1,6 @@
 //! Restore: makes the data directory of a new cluster from SQLite files.
 //!
-//! The databases become a snapshot at the first entry, with the node as the only member. So every release of the C
+//! The databases become the first snapshot, with the node as the only member. So every release of the C
 //! library starts with the directory, too, and nodes that join get the databases as from any leader. With a memory
 //! budget large databases go to the page file instead, as that node's own snapshots would have them.
 
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::failure::AdminError;
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
-use crate::base::{Index, Role, Term};
+use crate::base::{Role, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::disk::{DirectoryLock, RealDisk, SharedDisk};
 use crate::format::snapshot::SnapshotDatabase;
@@ -43,7 +43,8 @@ pub struct DatabaseFile {
 ///
 /// # Errors
 /// `DQLITE_MISUSE` for names that no client could open; `DQLITE_ERROR` if the directory has a node already, if a file
-/// is not a database that a node can have, or if the disk fails. The directory has no node then.
+/// is not a database that a node can have, or if the disk fails. The directory has no node then. After a crash
+/// it has the whole node, or the call can be repeated.
 pub fn restore(options: &NodeOptions, databases: &[DatabaseFile]) -> Result<(), AdminError> {
     const CALL: &str = "dqlite_node_restore()";
     check_names(databases).map_err(|text| AdminError::misuse(format!("{CALL}: {text}")))?;
@@ -72,7 +73,7 @@ fn write(options: &NodeOptions, databases: &[DatabaseFile]) -> Result<(), String
     let sources = databases.iter().map(SourceFile::open).collect::<Result<Vec<_>, _>>()?;
     let _lock = DirectoryLock::take(&options.directory).map_err(|error| error.to_string())?;
     let mut disk = RealDisk::open(&options.directory).map_err(|error| error.to_string())?;
-    if !loader::is_new(&mut disk).map_err(|error| error.to_string())? {
+    if !loader::make_new(&mut disk).map_err(|error| error.to_string())? {
         let place = options.directory.display();
         return Err(format!("an empty directory expected, '{place}' has a node, or a part of one"));
     }
@@ -82,10 +83,10 @@ fn write(options: &NodeOptions, databases: &[DatabaseFile]) -> Result<(), String
 fn begin<D: SharedDisk>(disk: &mut D, options: &NodeOptions, sources: &[SourceFile]) -> Result<(), String> {
     let servers = vec![Server { id: options.id, address: options.address.clone(), role: Role::Voter }];
     let meta = SnapshotMeta {
-        index: Index(1),
+        index: loader::RESTORED_AT,
         term: Term(1),
         configuration: Configuration { servers },
-        configuration_index: Index(1),
+        configuration_index: loader::RESTORED_AT,
     };
     let header = SnapshotHeader::new(meta, clock::boot_ms());
     let bytes = sources.iter().map(|source| u64::from(source.n_pages) * u64::from(PAGE_BYTES)).sum();

@@ -303,6 +303,11 @@ impl LogView {
         if bytes > bytes_max || entries > limits::PEER_ENTRIES_MAX || !self.is_readable(low) {
             return None;
         }
+        // Releases 2 and 3 restored databases as a snapshot at entry 1, which matches the first entry of a new node with
+        // a bootstrap id. A later snapshot reaches that node too; one can be taken once entry 2 is applied.
+        if self.before.0 == 1 && low == 2 && self.pinned_after >= low {
+            return None;
+        }
         let mut end = least;
         let skip = usize::try_from(end - self.first()).unwrap_or(usize::MAX);
         for shape in self.shapes.iter().skip(skip).take(limits::PEER_ENTRIES_MAX - entries) {

@@ -117,6 +117,25 @@ impl Consensus {
         self.moves = moves;
     }
 
+    /// Drops the moves once the cluster has committed them, or an only member's own address supersedes them. Returns
+    /// whether that has just happened.
+    pub fn end_moves(&mut self) -> bool {
+        if self.moves == Moves::default() {
+            return false;
+        }
+        // Before that the log may still get older entries, with the old addresses.
+        let is_current = self.leader().is_some() && self.term_at(self.applied) == Some(self.term());
+        let have_ended = match self.configuration().servers.as_slice() {
+            [only] if only.id == self.config.id => true,
+            servers => servers.iter().all(|server| *self.moves.address(server) == server.address),
+        };
+        let ends = is_current && have_ended && !self.has_pending_change();
+        if ends {
+            self.moves = Moves::default();
+        }
+        ends
+    }
+
     /// The address at which this member is now.
     #[must_use]
     pub fn address_of<'a>(&'a self, server: &'a Server) -> &'a str {

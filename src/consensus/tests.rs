@@ -16,6 +16,7 @@ mod peers;
 mod raft_rs;
 mod random;
 mod reads;
+mod records;
 mod room;
 mod simulation;
 mod single;

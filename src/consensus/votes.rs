@@ -79,7 +79,8 @@ impl Consensus {
     }
 
     /// The last entry that this node had and lost, while its log is shorter than that.
-    pub(super) fn lacks(&self) -> Option<(Term, Index)> {
+    #[must_use]
+    pub fn lacks(&self) -> Option<(Term, Index)> {
         let log = &self.raw.as_ref()?.raft.raft_log;
         self.lacks.filter(|lost| (Term(log.last_term()), Index(log.last_index())) < *lost)
     }

@@ -333,6 +333,7 @@ impl Core {
             self.databases.limit_transactions(self.consensus.transaction_max());
             self.check_intake(now);
             self.log_leader(now);
+            self.effects.extend(self.consensus.end_moves().then_some(Effect::EndMoves));
         }
         if self.databases.has_garbage() || self.consensus.has_garbage() {
             let (garbage, payloads) = (self.databases.take_garbage(), self.consensus.take_garbage());

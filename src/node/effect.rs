@@ -132,6 +132,10 @@ pub enum Effect {
     },
     /// Look how much room the data directory takes, and how much is left. Result: `handle_space`.
     MeasureSpace { conn: ConnectionId },
+    /// The pending moves have ended: delete their record.
+    EndMoves,
+    /// Write this warning to standard error if the log is off: only an operator can help.
+    Alert(String),
     /// Drop these values where that delays no client.
     Drop(Discarded),
     /// For the caller of `handle_handover`.

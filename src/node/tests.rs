@@ -211,6 +211,8 @@ impl World {
                 | Effect::SnapshotBytes { .. }
                 | Effect::DropSnapshot
                 | Effect::Identity(_)
+                | Effect::EndMoves
+                | Effect::Alert(_)
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),
                 Effect::AcceptOffer { .. }

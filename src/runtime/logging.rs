@@ -66,6 +66,18 @@ pub fn log_refusal(text: impl std::fmt::Display) {
     }
 }
 
+/// Writes a warning that was logged to stderr, if the log does not show it.
+pub fn alert(text: &str) {
+    if !log::log_enabled!(Level::Warn) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let mut record = Record::builder();
+        let message = format_args!("libdqlite: {text}");
+        let line = line(LogFormat::Plain, now, 0, "", &record.level(Level::Warn).args(message).build());
+        // If stderr is closed, the line is lost.
+        drop(std::io::stderr().write_all(line.as_bytes()));
+    }
+}
+
 fn format() -> LogFormat {
     FORMAT.get().copied().unwrap_or(LogFormat::Trace)
 }

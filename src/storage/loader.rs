@@ -5,6 +5,7 @@
 //! runs, and reads the others when it needs them.
 
 mod bootstrap;
+mod choice;
 mod loss;
 mod read;
 mod repair;
@@ -16,22 +17,24 @@ use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 
+use super::records::{FoundLog, History, RecoveryEntry};
 use crate::base::{Entry, EntryKind, Index, NodeId, PageAddress, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::disk::Disk;
 use crate::format::metadata::Metadata;
 use crate::format::names::SnapshotName;
-use crate::format::recovery::{self, Listing, Log, LogPlan, RecoverySettings, SnapshotFiles};
+use crate::format::recovery::{Listing, LogPlan, RecoverySettings, SnapshotFiles};
 use crate::format::snapshot::SnapshotDatabase;
 use crate::format::{Class, FormatError};
 use crate::pages::StoredPage;
+use choice::{Start, choose};
 
-pub use bootstrap::{begin_with, bootstrap, check, is_new, prepare};
+pub use bootstrap::{RESTORED_AT, begin_with, bootstrap, check, make_new, prepare};
 pub use read::snapshot as read_snapshot;
 
-/// Advice for a directory that cannot be repaired.
+/// Advice for a directory that cannot be repaired. It may hold the only copy of the data.
 const ADVICE: &str =
-    "restore the file, or remove this node from the cluster, empty its directory and add it again";
+    "restore the file, or replace this node if the others have a leader; else keep its files";
 
 /// Options of a start.
 #[derive(Clone, Copy, Debug)]
@@ -144,6 +147,23 @@ pub struct Loaded<P = Arc<[u8]>> {
     pub notes: Vec<String>,
     /// Term and index of the last entry that this node had and lost, if its log is still shorter than that.
     pub lacks: Option<(Term, Index)>,
+    /// The recovery that voids the directory's [records](super::records), if no node has started since.
+    pub recovery: Option<RecoveryEntry>,
+    /// The last of the lost entries that this recovery gives up.
+    pub given_up: Option<Index>,
+}
+
+impl<P> Loaded<P> {
+    /// The highest term of log and snapshot; after a recovery it is not the last.
+    #[must_use]
+    pub fn highest_term(&self) -> Term {
+        highest_term(&self.entries, self.snapshot.as_ref())
+    }
+}
+
+fn highest_term<P>(entries: &[Entry], snapshot: Option<&LoadedSnapshot<P>>) -> Term {
+    let terms = entries.iter().map(|entry| entry.term);
+    terms.chain(snapshot.map(|snapshot| snapshot.meta.term)).max().unwrap_or_default()
 }
 
 /// The reason why a start is refused. Shows C's text first, without `raft_start(): ` or `raft_init(): `.
@@ -169,6 +189,12 @@ impl fmt::Display for LoadError {
 }
 
 impl std::error::Error for LoadError {}
+
+impl From<std::io::Error> for LoadError {
+    fn from(error: std::io::Error) -> Self {
+        Self::new(error)
+    }
+}
 
 impl From<FormatError> for LoadError {
     fn from(error: FormatError) -> Self {
@@ -224,7 +250,8 @@ pub fn load_offline<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Load
     load_for(disk, options, &Loading::new(Purpose::Describe, &|_| Ok(()), &|_| Ok(())))
 }
 
-/// As [`load_offline`], for a recovery: the content of the directory counts from now on, whatever is lost.
+/// As [`load_offline`], for a recovery: a damaged log is cut, and the loss is recorded until a node starts with the
+/// recovery's entry.
 ///
 /// # Errors
 /// The reason why the log cannot be read.
@@ -296,49 +323,41 @@ fn load_for<D: Disk, P: LoadedPage>(
     let start = choose(disk, &listing, &log, settings, loading);
     let Start { snapshot, mut plan, damaged } =
         loading.not_kept.take().map_or(start, |text| Err(LoadError::new(text)))?;
-    let (mut configuration, configuration_index) = effective_configuration(snapshot.as_ref(), &plan)?;
+    let (logged, configuration_index) = effective_configuration(snapshot.as_ref(), &plan)?;
     let snapshot_index = snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index);
-    let none = Metadata { version: 0, term: Term(0), voted_for: NodeId(0) };
-    let stored = metadata.unwrap_or(none);
+    let stored = metadata.unwrap_or(Metadata { version: 0, term: Term(0), voted_for: NodeId(0) });
     let last = plan.entries.last().map(|entry| entry.term);
     let last_term = last.or(snapshot.as_ref().map(|snapshot| snapshot.meta.term)).unwrap_or_default();
-    let remains = loss::Remains {
-        listing: &listing,
-        configuration: &configuration,
-        last_term,
-        stored_term: stored.term,
-    };
+    let highest_term = highest_term(&plan.entries, snapshot.as_ref());
+    let newest = (&logged, configuration_index);
+    let history =
+        History::find(disk, FoundLog { files: &log, plan: &plan, configuration: newest, highest_term })?;
+    let marks = if history.recovery().is_some() { &[][..] } else { &listing.lacking };
+    let remains = loss::Remains { marks, configuration: &logged, last_term, stored_term: stored.term };
     let lack = loss::check(disk, &remains, &mut plan, options, purpose)?;
-    if let Some(lack) = lack.as_ref().filter(|_| configuration_index > Index(0))
-        && !loss::has_other_voters(&configuration, options.id)
-    {
-        // By the rest of its log it would lead at once, beside the leader of the others.
-        configuration = lack.configuration.clone();
-    }
     if metadata.is_none() && purpose.is_start() {
-        let newest = lack.as_ref().map_or(&configuration, |lack| &lack.configuration);
+        let newest = lack.as_ref().map_or(&logged, |lack| &lack.configuration);
         let last = lack.as_ref().map_or(plan.last_index(), |lack| lack.last.1);
-        vote::check_lost(options.id, newest, last, snapshot_index)?;
+        vote::check_lost(options.id, newest, last, snapshot_index, history)?;
     }
 
-    let terms = plan.entries.iter().map(|entry| entry.term);
-    let highest = terms.chain(snapshot.as_ref().map(|snapshot| snapshot.meta.term)).max().unwrap_or_default();
-    let raised = Metadata { version: stored.version.saturating_add(1), term: highest, voted_for: NodeId(0) };
-    let current = if highest > stored.term && purpose.is_start() { raised } else { stored };
-
+    history.keep_records(disk)?;
     if let Some(lack) = lack.as_ref().filter(|_| plan.loss.is_some()) {
         loss::record(disk, &listing, lack)?;
     }
     repair::put_snapshots_aside(&damaged, settings, &mut plan);
     plan.notes.extend(repair::carry_out(disk, &listing, &files, &plan.steps)?);
+    let mut current = stored;
     if purpose.is_start() {
-        repair::sync_metadata(disk, &files)?;
+        current = vote::store(disk, &files, stored, highest_term, &mut plan.notes)?;
+        history
+            .void_records(disk, FoundLog { files: &log, plan: &plan, configuration: newest, highest_term })?;
     }
-    if current != stored {
-        plan.notes.push(format!("term raised from {} to that of the log, {highest}", stored.term));
-        // Before this node acts in that term: else a crash forgets a vote given in it.
-        repair::store_metadata(disk, &current)?;
-    }
+    // By the rest of its log an only voter would lead at once, beside the leader of the others.
+    let is_alone = configuration_index > Index(0) && !loss::has_other_voters(&logged, options.id);
+    let configuration = lack.as_ref().filter(|_| is_alone).map_or(logged, |lack| lack.configuration.clone());
+    let before = snapshot.as_ref().map(|snapshot| (snapshot.meta.term, snapshot.meta.index));
+    let given_up = history.recovery().and_then(|entry| loss::given_up(&listing, before, &plan, entry.index));
 
     Ok(Loaded {
         term: current.term,
@@ -354,84 +373,11 @@ fn load_for<D: Disk, P: LoadedPage>(
         newest_snapshot_time: listing.newest_time,
         notes: plan.notes,
         lacks: lack.map(|lack| lack.last),
+        recovery: history.recovery(),
+        given_up,
         entries: plan.entries,
         snapshot,
     })
-}
-
-/// The snapshot and the log with which a start can begin.
-struct Start<P> {
-    snapshot: Option<LoadedSnapshot<P>>,
-    plan: LogPlan,
-    /// Newer snapshots that cannot be read.
-    damaged: Vec<(SnapshotFiles, FormatError)>,
-}
-
-/// Chooses the newest snapshot that the log continues. Older ones count when the log has all that newer ones
-/// promise. C tries the newest only.
-fn choose<D: Disk, P: LoadedPage>(
-    disk: &mut D,
-    listing: &Listing,
-    log: &Log,
-    settings: RecoverySettings,
-    loading: &Loading<'_, P>,
-) -> Result<Start<P>, LoadError> {
-    let mut damaged: Vec<(SnapshotFiles, FormatError)> = Vec::new();
-    let mut refused: Option<FormatError> = None;
-    let mut reach = Index(0);
-    for candidate in listing.snapshots.iter().map(Some).chain([None]) {
-        if candidate.is_none_or(|files| files.size > 0) {
-            let found = recovery::plan_log(log, candidate, reach, settings).and_then(|plan| {
-                let snapshot = candidate.map(|files| loading.snapshot(disk, files)).transpose();
-                snapshot.map(|snapshot| (plan, snapshot)).inspect_err(|error| {
-                    damaged.extend(candidate.map(|files| (files.clone(), error.clone())));
-                })
-            });
-            match (found, &mut refused) {
-                (Ok((plan, snapshot)), _) => {
-                    let start = Start { snapshot, plan, damaged };
-                    return Ok(prefer_higher(disk, listing, log, settings, loading, start));
-                }
-                (Err(error), None) => refused = Some(error),
-                (Err(error), Some(refused)) => refused.text.push_str(&format!("; without it: {error}")),
-            }
-        }
-        // All entries that a snapshot covers were acknowledged, whether it can be read or not.
-        reach = reach.max(candidate.map_or(Index(0), |files| files.name.index));
-    }
-    let mut refused = refused.unwrap_or_else(|| FormatError::new(Class::Corrupt, "no snapshot, no log"));
-    if !listing.orphans.is_empty() {
-        let orphans = listing.orphans.join(", ");
-        refused.text.push_str(&format!("; {orphans}: only one of the two files of a snapshot found"));
-    }
-    Err(refused.into())
-}
-
-/// C's order puts the term before the index. So an entry of an older term behind one of a newer (left by
-/// `dqlite_node_recover`) makes a newer snapshot count as an older one. The log shows which is newer.
-fn prefer_higher<D: Disk, P: LoadedPage>(
-    disk: &mut D,
-    listing: &Listing,
-    log: &Log,
-    settings: RecoverySettings,
-    loading: &Loading<'_, P>,
-    start: Start<P>,
-) -> Start<P> {
-    let index = start.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index);
-    let borne_out = |files: &&SnapshotFiles| {
-        let same = start.plan.entry(files.name.index).is_some_and(|entry| entry.term == files.name.term);
-        files.size > 0
-            && files.name.index > index
-            && same
-            && !start.damaged.iter().any(|(bad, _)| bad == *files)
-    };
-    let better = listing.snapshots.iter().filter(borne_out).max_by_key(|files| files.name.index);
-    let Some(files) = better else { return start };
-    let plan = recovery::plan_log(log, Some(files), Index(0), settings);
-    match (plan, loading.snapshot(disk, files)) {
-        (Ok(plan), Ok(snapshot)) => Start { snapshot: Some(snapshot), plan, damaged: start.damaged },
-        _ => start,
-    }
 }
 
 fn effective_configuration<P>(

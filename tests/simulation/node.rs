@@ -240,6 +240,8 @@ impl Node {
                 | Effect::Describe { .. }
                 | Effect::Handover(_)
                 | Effect::Identity(_)
+                | Effect::EndMoves
+                | Effect::Alert(_)
                 | Effect::MeasureSpace { .. }
                 | Effect::Drop(_) => {}
             }

@@ -163,7 +163,7 @@ fn a_recovery_appends_what_the_c_library_appends() {
 }
 
 #[test]
-fn a_recovery_of_one_of_many_voters_needs_no_metadata_and_only_a_start_does() {
+fn a_recovery_of_one_of_many_voters_needs_no_metadata_and_only_a_later_start_does() {
     for name in ["c1186-three-leader", "c1186-three-follower", "c1186-recover", "c1186-recover-started"] {
         let voters = |count: u64| -> Vec<Member> {
             (1..=count).map(|id| member(id, &format!("127.0.0.1:2799{id}"), Role::Voter)).collect()
@@ -180,6 +180,13 @@ fn a_recovery_of_one_of_many_voters_needs_no_metadata_and_only_a_start_does() {
         assert_eq!(last(&first), (index + 1, 1), "{name}");
         assert!(files(place.path()).keys().all(|name| !name.starts_with("metadata")), "{name}");
 
+        first.bind(b"127.0.0.1:0").unwrap();
+        first.start().unwrap_or_else(|failure| panic!("{name}: {failure:?}"));
+        first.stop().unwrap();
+        for file in files(place.path()).keys().filter(|file| file.starts_with("metadata")) {
+            fs::remove_file(place.path().join(file)).unwrap();
+        }
+        let (mut first, _) = node(place.path(), 2);
         first.bind(b"127.0.0.1:0").unwrap();
         let text = first.start().unwrap_err().text.unwrap();
         assert!(text.starts_with("raft_start(): io: neither metadata1 nor metadata2 is there"), "{text}");

@@ -2,6 +2,9 @@
 
 use crate::NodeId;
 
+/// The start of the line that names the history of the moves. Release 3 takes it for the move of no member.
+const HISTORY: &str = "0\thistory\t";
+
 /// A new address of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
@@ -24,13 +27,29 @@ pub fn decode(text: &str) -> Result<Vec<Move>, String> {
     };
     let wrong =
         |at: usize| format!("line {}: an id, an old and a new address expected, between tabs", at + 1);
-    text.lines().enumerate().map(|(at, line)| decode(line).ok_or_else(|| wrong(at))).collect()
+    text.lines()
+        .enumerate()
+        .filter(|(_, line)| !line.starts_with(HISTORY))
+        .map(|(at, line)| decode(line).ok_or_else(|| wrong(at)))
+        .collect()
 }
 
 /// The content of the file.
 #[must_use]
 pub fn encode(moves: &[Move]) -> String {
     moves.iter().map(|Move { id, old, new }| format!("{id}\t{old}\t{new}\n")).collect()
+}
+
+/// The first line of the file. `recovery`: the name of a recovery with which no node has started here yet.
+#[must_use]
+pub fn history_line(recovery: Option<&str>) -> String {
+    format!("{HISTORY}{}\n", recovery.unwrap_or("-"))
+}
+
+/// Whether the file is older than this recovery. A file of release 3 does not say, and stays valid.
+#[must_use]
+pub fn are_void(text: &str, recovery: &str) -> bool {
+    text.lines().next().and_then(|line| line.strip_prefix(HISTORY)).is_some_and(|name| name != recovery)
 }
 
 #[cfg(test)]

@@ -1,17 +1,20 @@
 //! Looks after the directory of a node that does not run.
 
+mod journal;
+mod recover;
 mod renumber;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::bail;
 use clap::Args;
 
-use crate::library::offline::{OfflineNode, inspect};
+use crate::library::offline::inspect;
 use crate::progress::Progress;
-use crate::serve::directory::{Content, check_owner, keep_only_member};
+use crate::serve::directory::{Content, LOCK, names};
 use crate::stdio::print;
+use journal::Journal;
+pub use recover::{Recover, recover};
 pub use renumber::{Renumber, moved, renumber};
 
 #[derive(Args)]
@@ -21,19 +24,21 @@ pub struct Check {
     directory: PathBuf,
 }
 
-#[derive(Args)]
-pub struct Recover {
-    /// The data directory of the surviving node
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
-}
-
 /// Prints what a start would find. The exit status says whether something is damaged, or no start is possible.
 pub fn check(options: &Check) -> anyhow::Result<ExitCode> {
     // Directories of other programs do not say whose they are.
     let content = Content::of(&options.directory).unwrap_or(Content::Nothing);
     let id = content.identity().map_or(0, |(id, _)| id);
-    let (starts, found) = Progress::during("checking", |_| inspect(&options.directory, id))?;
+    let directory = &options.directory;
+    let (mut starts, mut found) = Progress::during("checking", |_| inspect(directory, id))?;
+    if starts && id == 0 && !has_run(directory) && !found.iter().any(|(kind, _)| kind == "member") {
+        (starts, found) = (false, vec![("error".to_owned(), no_node(directory))]);
+    }
+    let renumbered = || Journal::read(directory)?.map_or(Ok(()), |journal| journal.check_finished(directory));
+    if let Err(error) = crate::restore::check_finished(directory).and_then(|()| renumbered()) {
+        starts = false;
+        found.push(("error".to_owned(), format!("{error:#}")));
+    }
     for (kind, text) in &found {
         print(format_args!("{kind:8}  {text}"))?;
     }
@@ -41,17 +46,15 @@ pub fn check(options: &Check) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(if starts { u8::from(repairs) } else { 2 }))
 }
 
-/// Makes a node the only member of its cluster.
-pub fn recover(options: &Recover) -> anyhow::Result<ExitCode> {
-    let directory = &options.directory;
-    let content = Content::of(directory)?;
-    let Some((id, address)) = content.identity() else { bail!("{} has no node", directory.display()) };
-    check_owner(directory)?;
-    OfflineNode::new(id, address, directory)?.recover_alone()?;
-    // Else the next start would look for the old members, and might find some.
-    keep_only_member(directory, id, address)?;
-    print(format_args!(
-        "{address} is the only member now. Start it, then let others join it with empty directories (--join {address})"
-    ))?;
-    Ok(ExitCode::SUCCESS)
+/// Whether a node has run here, even one that has no log yet.
+fn has_run(directory: &Path) -> bool {
+    [LOCK, "metadata1", "metadata2"].iter().any(|name| directory.join(name).exists())
+}
+
+/// The error for a directory without a node. It names a subdirectory with one, as in the container image.
+fn no_node(directory: &Path) -> String {
+    let below = names(directory).unwrap_or_default().into_iter().map(|name| directory.join(name));
+    let hint =
+        below.filter(|path| has_run(path)).min().map(|path| format!(": check {} instead", path.display()));
+    format!("{} has no node{}", directory.display(), hint.unwrap_or_default())
 }

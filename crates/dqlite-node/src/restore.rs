@@ -1,5 +1,6 @@
 //! Makes the first node of a new cluster from a backup, or from SQLite files of any origin.
 
+mod restoration;
 mod sources;
 
 use std::fs::Permissions;
@@ -10,6 +11,8 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::Args;
 
+use self::restoration::Restoration;
+pub use self::restoration::check_finished;
 use self::sources::{Source, databases};
 use crate::cancel::until_signal;
 use crate::import::{AS_IT_IS, Flaw, Import};
@@ -17,7 +20,7 @@ use crate::library;
 use crate::library::offline::OfflineNode;
 use crate::progress::Progress;
 use crate::serve::check_address;
-use crate::serve::directory::{Restoration, keep_only_member};
+use crate::serve::directory::keep_only_member;
 use crate::serve::settings::Settings;
 use crate::stdio::print;
 
@@ -44,8 +47,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let databases = databases(&options.from)?;
     let (target, place) = (&options.new, options.new.display());
     let made = Restoration::begin(target)?;
-    // Says whether a node can be there at all.
-    OfflineNode::with_new_id(&options.address, target)?;
+    if let Err(error) = OfflineNode::with_new_id(&options.address, made.unfinished()) {
+        // The same error is clearer with the user's directory in it. The probe could leave a file there, so not before.
+        return Err(OfflineNode::with_new_id(&options.address, target).err().unwrap_or(error));
+    }
     let (directory, address, count) =
         (made.unfinished().to_owned(), options.address.clone(), databases.len());
     Progress::during("copying", |progress| {

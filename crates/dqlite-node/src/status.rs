@@ -230,6 +230,7 @@ mod tests {
         assert_eq!(member(&[], 0).problems(LAG_MAX), [""; 0], "a server of the C library tells nothing");
         for (name, value, lag, problem) in [
             ("available", "0", 0, "has given up"),
+            ("lost_index", "60", 0, "has lost its log entries up to 60"),
             ("free_bytes", "999", 0, "bytes free"),
             ("snapshot_bytes_max", "9000000000", 0, "too little for the next snapshot"),
             ("x", "y", LAG_MAX + 1, "behind"),

@@ -3,7 +3,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
-use crate::base::NodeId;
+use crate::base::{Index, NodeId};
 use crate::disk::Disk;
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::{Fault, Survival};
@@ -56,7 +56,7 @@ fn the_databases_are_those_of_the_new_clusters_first_snapshot() {
     restore(&place.options(), &files).unwrap();
     let options = loader::LoadOptions { auto_recovery: false, id: NodeId(7), wall_ns: 1 };
     let loaded = loader::load(&mut RealDisk::open(place.data.path()).unwrap(), &options).unwrap();
-    assert_eq!((loaded.term, loaded.last_index, loaded.entries.len()), (Term(1), Index(1), 0));
+    assert_eq!((loaded.term, loaded.last_index, loaded.entries.len()), (Term(1), Index(2), 0));
     assert_eq!(loaded.configuration.servers[0].address, "127.0.0.1:9");
     let databases = loaded.snapshot.unwrap().databases;
     for (database, file) in databases.iter().zip(&files) {
@@ -151,6 +151,39 @@ fn what_was_restored_survives_a_power_failure_and_every_sync_is_needed() {
     let classes = disk.sync_classes();
     let needless: Vec<_> = classes.iter().filter(|class| sweep(Some(class)).is_ok()).collect();
     assert!(needless.is_empty() && classes.len() >= 4, "{needless:?} of {classes:?}");
+}
+
+#[test]
+fn an_interrupted_restore_has_left_the_whole_node_or_can_be_repeated() {
+    let place = Place::new();
+    let (options, file) = (place.options(), place.file("a", &sqlite_file(3)));
+    let run = |disk: &mut SimulatedDisk| {
+        assert!(loader::make_new(disk).unwrap());
+        let sources = [SourceFile::open(&file).unwrap()];
+        crate::admin::identity::restoring(disk, |disk| begin(disk, &options, &sources))
+    };
+    let mut whole = SimulatedDisk::new(1);
+    run(&mut whole).unwrap();
+    let kills = [Survival::Nothing, Survival::Everything, Survival::Torn, Survival::Torn].map(Some);
+    let faults = kills.map(|it| (Fault::PowerOff, it)).into_iter();
+    for (seed, (fault, survival)) in (0..).zip(faults.chain([(Fault::Broken, None), (Fault::NoSpace, None)]))
+    {
+        for number in 0..whole.operations() {
+            let mut disk = SimulatedDisk::new(number * 8 + seed);
+            disk.fail_at(number, fault);
+            let failed = run(&mut disk).is_err();
+            survival.into_iter().for_each(|survival| disk.crash(survival));
+            let is_new = loader::make_new(&mut disk).unwrap();
+            assert!(is_new == failed || survival.is_some(), "{fault:?} at {number}: the result is not true");
+            if is_new {
+                run(&mut disk).unwrap();
+            }
+            let load = loader::LoadOptions { auto_recovery: false, id: NodeId(7), wall_ns: 1 };
+            let databases = loader::load(&mut disk, &load).unwrap().snapshot.map(|it| it.databases.len());
+            let has_identity = crate::storage::identity::read(&mut disk).unwrap().is_some();
+            assert_eq!((databases, has_identity), (Some(1), true), "{fault:?} at {number}");
+        }
+    }
 }
 
 #[test]

@@ -250,7 +250,8 @@ impl Planner<'_> {
 
 impl ClosedSegment {
     /// Whether it has batches of ours.
-    pub(super) fn is_marked(&self) -> bool {
+    #[must_use]
+    pub fn is_marked(&self) -> bool {
         self.file.first(self.first).is_some() || !self.file.own_behind(&(self.first..=self.first)).is_empty()
     }
 

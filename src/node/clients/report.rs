@@ -70,6 +70,7 @@ impl Core {
         ];
         let in_contact: Vec<String> = self.consensus.in_contact().map(|id| id.to_string()).collect();
         items.push(("in_contact", in_contact.join(",")));
+        items.extend(self.consensus.lacks().map(|(_, index)| ("lost_index", index.to_string())));
         items.extend(self.report_targets());
         items.extend(self.identity_items());
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));

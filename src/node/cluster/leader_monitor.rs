@@ -6,9 +6,10 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::member_log::MemberLog;
-use crate::base::{NodeId, Role, Term, Time};
+use crate::base::{Index, NodeId, Role, Term, Time};
 use crate::codec::membership::Configuration;
 use crate::node::core::Core;
+use crate::node::effect::Effect;
 
 /// Time between two warnings about a missing leader.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -30,6 +31,8 @@ pub(in crate::node) struct View<'a> {
     pub(in crate::node) term: Term,
     pub(in crate::node) leader: Option<NodeId>,
     pub(in crate::node) configuration: &'a Configuration,
+    /// The last entry that this node has lost and not fetched again.
+    pub(in crate::node) lacks: Option<Index>,
 }
 
 /// What was logged last, and when to log next.
@@ -42,6 +45,8 @@ pub(in crate::node) struct LeaderMonitor {
     missing_since: Option<Time>,
     next: Option<Time>,
     members: MemberLog,
+    /// Whether the operator was told that lost entries block an election.
+    has_alerted: bool,
 }
 
 impl Core {
@@ -58,6 +63,7 @@ impl Core {
             term,
             leader,
             configuration: self.consensus.configuration(),
+            lacks: self.consensus.lacks().map(|(_, index)| index),
         };
         if log::log_enabled!(log::Level::Info) && !self.consensus.has_pending_change() {
             for line in self.leader_monitor.members.poll_lines(view.configuration) {
@@ -67,7 +73,12 @@ impl Core {
         // Longer than a usual election takes.
         match self.leader_monitor.poll_line(view, 2 * self.config.consensus.election_timeout, now) {
             Some(Ok(line)) => log::info!("{line}"),
-            Some(Err(line)) => log::warn!("{line}"),
+            Some(Err(line)) => {
+                log::warn!("{line}");
+                if view.lacks.is_some() && !std::mem::replace(&mut self.leader_monitor.has_alerted, true) {
+                    self.effects.push_back(Effect::Alert(line));
+                }
+            }
             None => {}
         }
     }
@@ -142,14 +153,17 @@ impl LeaderMonitor {
 
     fn missing_line(&self, view: View<'_>, missing: Duration, now: Time) -> String {
         let voters = view.configuration.voters().count();
-        let mut line = format!(
-            "no leader is known for {} s, term {}: {} of {voters} voters have to reach each other",
-            missing.as_secs(),
-            view.term,
-            voters / 2 + 1,
-        );
+        let mut line = format!("no leader is known for {} s, term {}: ", missing.as_secs(), view.term);
+        // Writing to a string does not fail.
+        let _ = match view.lacks {
+            Some(index) => write!(
+                line,
+                "this node has lost its log entries up to {index}, and votes only for a node that has them; if no such \
+                 node can run, recover the cluster"
+            ),
+            None => write!(line, "{} of {voters} voters have to reach each other", voters / 2 + 1),
+        };
         for voter in view.configuration.voters() {
-            // Writing to a string does not fail.
             let _ = write!(line, "; node {} at {}: ", voter.id, voter.address);
             let Some(contact) = self.contacts.get(&voter.id).filter(|_| voter.id != view.id) else {
                 line.push_str(if voter.id == view.id { "this one" } else { "never heard from" });
@@ -205,7 +219,7 @@ mod tests {
         now: u64,
     ) -> Option<Result<String, String>> {
         let leader = (leader != 0).then_some(NodeId(leader));
-        let view = View { id: NodeId(1), term: Term(4), leader, configuration };
+        let view = View { id: NodeId(1), term: Term(4), leader, configuration, lacks: None };
         leader_monitor.poll_line(view, TIMEOUT, at(now))
     }
 
@@ -242,6 +256,17 @@ mod tests {
         // After that, the same leader is logged again.
         assert!(poll_line(&mut leader_monitor, &servers, 2, 47).is_some());
         assert_eq!(leader_monitor.poll_timeout(), None);
+    }
+
+    #[test]
+    fn lost_entries_are_named_in_place_of_the_network() {
+        let configuration = &configuration(&[Role::Voter; 3]);
+        let view = View { id: NodeId(1), term: Term(4), leader: None, configuration, lacks: Some(Index(60)) };
+        let line = LeaderMonitor::default().missing_line(view, TIMEOUT, at(6));
+        assert!(
+            line.contains("has lost its log entries up to 60") && !line.contains("reach each other"),
+            "{line}"
+        );
     }
 
     #[test]

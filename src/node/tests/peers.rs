@@ -350,7 +350,8 @@ fn the_last_error_of_a_connection_is_not_that_of_a_server_which_was_added_under_
     change(&Request::Add { id: NodeId(2), address: b"127.0.0.1:9012" });
     let server = |id| Server { id: NodeId(id), address: "there".to_owned(), role: Role::Voter };
     let configuration = Configuration { servers: vec![server(1), server(2), server(3)] };
-    let view = View { id: NodeId(1), term: Term(9), leader: None, configuration: &configuration };
+    let view =
+        View { id: NodeId(1), term: Term(9), leader: None, configuration: &configuration, lacks: None };
     let told = world.core.leader_monitor.poll_line(view, Duration::ZERO, world.now).unwrap().unwrap_err();
     assert!(told.contains("node 2 at there: never heard from; node 3"), "{told}");
     assert!(told.ends_with("no route to host"), "{told}");

@@ -1,17 +1,19 @@
 //! Cluster identity: stores it, tells it to peers, and asks members about unknown ones.
 
+use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use super::{EventLoop, LoopHandle, Message};
 use crate::base::lock;
 use crate::codec::identity::ClusterIdentity;
+use crate::disk::RealDisk;
 use crate::node::cluster::admission::{IdentityEffect, IdentityEvent};
 use crate::runtime::os::threads;
 use crate::runtime::peers::dial::Dials;
-use crate::storage::identity;
+use crate::storage::{identity, records};
 
-/// The name of the thread that stores the identity.
+/// The name of the thread that stores the identity, and deletes finished moves.
 const THREAD: &str = "dqlite-identity";
 
 /// The identity of a running node, for other threads. Cheap to clone.
@@ -60,20 +62,39 @@ impl EventLoop {
 
     /// Nothing waits for this: a node that loses a new identity in a crash is admitted as a member, and learns it again.
     fn store_identity(&self) {
-        let (mut directory, dials) = (self.directory.clone(), self.dials.clone());
+        let dials = self.dials.clone();
+        let store = move |disk: &mut RealDisk| {
+            dials.identity().map_or(Ok(()), |newest| identity::write(disk, &newest))
+        };
+        self.change_record(store, identity::report_not_stored);
+    }
+
+    /// If this fails, the moves end again after the next start.
+    pub(super) fn end_moves(&self) {
+        self.change_record(records::end_moves, |error| {
+            log::info!("the finished moves were not deleted: {error}")
+        });
+    }
+
+    /// Changes a file on a thread of its own, after all earlier changes.
+    fn change_record(
+        &self,
+        change: impl FnOnce(&mut RealDisk) -> io::Result<()> + Send + 'static,
+        report: fn(&io::Error),
+    ) {
+        let mut directory = self.directory.clone();
         let (directory_lock, mut threads) = (Arc::clone(&self.lock), lock(&self.handle.threads));
         let earlier =
             threads.iter().position(|it| it.thread().name() == Some(THREAD)).map(|at| threads.remove(at));
-        let store = move || {
-            // One thread after the other, each with the newest identity. A panic of that one has been logged.
+        let work = move || {
+            // A panic of the earlier thread has been logged.
             let _held = (directory_lock, earlier.map(JoinHandle::join));
-            let stored = dials.identity().map_or(Ok(()), |newest| identity::write(&mut directory, &newest));
-            stored.unwrap_or_else(|error| identity::report_not_stored(&error));
+            change(&mut directory).unwrap_or_else(|error| report(&error));
         };
-        match threads::start(THREAD, store) {
+        match threads::start(THREAD, work) {
             // A stop waits for it.
             Ok(thread) => threads.push(thread),
-            Err(error) => identity::report_not_stored(&error),
+            Err(error) => report(&error),
         }
     }
 }

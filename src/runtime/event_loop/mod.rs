@@ -461,6 +461,8 @@ impl EventLoop {
             Effect::AcceptOffer { conn } => self.accept_offer(conn),
             Effect::SendPeer { to, address, message } => self.send_peer(to, &address, &message, now),
             Effect::Identity(effect) => self.execute_identity(effect),
+            Effect::EndMoves => self.end_moves(),
+            Effect::Alert(text) => crate::runtime::logging::alert(&text),
             Effect::ConnectPeer { to, address } => self.peers.connect(to, &address),
             Effect::ProbeLeader { probe, id, address, patience } => {
                 self.probe_leader(probe, (id, address), patience, now);

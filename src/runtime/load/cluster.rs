@@ -3,13 +3,13 @@
 use std::io::{self, ErrorKind};
 
 use crate::base::limits::CONFIGURATION_BYTES_MAX;
-use crate::codec::membership::Configuration;
 use crate::codec::moves::Moves;
 use crate::consensus::Restored;
 use crate::disk::Disk;
 use crate::format::names::MOVED_MEMBERS;
 use crate::node::cluster::admission::ClusterFiles;
 use crate::storage::identity::{self, LoadedLog};
+use crate::storage::records;
 
 /// Reads both, after the log was loaded.
 ///
@@ -18,17 +18,16 @@ use crate::storage::identity::{self, LoadedLog};
 pub fn load<D: Disk>(disk: &mut D, log: &Restored) -> Result<ClusterFiles, String> {
     let failed = |error: io::Error| format!("io: {error}");
     if log.bootstrapped_now {
-        identity::forget(disk).map_err(failed)?;
+        records::forget(disk).map_err(failed)?;
     }
     let found =
         LoadedLog { entries: &log.entries, configuration: (&log.configuration, log.configuration_index) };
     let identity = identity::settle(disk, found).map_err(failed)?;
-    let moves = moves(disk, &log.configuration).map_err(|text| format!("io: {MOVED_MEMBERS}: {text}"))?;
+    let moves = moves(disk).map_err(|text| format!("io: {MOVED_MEMBERS}: {text}"))?;
     Ok(ClusterFiles { identity, moves })
 }
 
-/// Deletes the file once the log has its addresses: a later change must not be undone by it.
-fn moves<D: Disk>(disk: &mut D, configuration: &Configuration) -> Result<Moves, String> {
+fn moves<D: Disk>(disk: &mut D) -> Result<Moves, String> {
     let bytes = match disk.read_all(MOVED_MEMBERS) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Moves::default()),
         bytes => bytes.map_err(|error| error.to_string())?,
@@ -36,9 +35,5 @@ fn moves<D: Disk>(disk: &mut D, configuration: &Configuration) -> Result<Moves, 
     if bytes.len() as u64 > CONFIGURATION_BYTES_MAX / 2 {
         return Err(format!("at most {} bytes expected, found {}", CONFIGURATION_BYTES_MAX / 2, bytes.len()));
     }
-    let moves = Moves::decode(&String::from_utf8_lossy(&bytes))?;
-    if configuration.servers.iter().all(|server| *moves.address(server) == server.address) {
-        disk.unlink(MOVED_MEMBERS).map_err(|error| error.to_string())?;
-    }
-    Ok(moves)
+    Moves::decode(&String::from_utf8_lossy(&bytes))
 }

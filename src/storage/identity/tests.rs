@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::{NodeId, Payload, Role, Term};
+use crate::base::{EntryKind, NodeId, Payload, Role, Term};
 use crate::codec::identity::ClusterId;
 use crate::codec::membership::Server;
 use crate::disk::SimulatedDisk;
@@ -17,7 +17,8 @@ fn only(id: u64) -> Configuration {
 fn recovered() -> SimulatedDisk {
     let mut disk = SimulatedDisk::new(1);
     write(&mut disk, &identity(1)).unwrap();
-    disk.put(CLUSTER_ID_AFTER_RECOVER, after_recover(&identity(2), &only(1), Index(5)).as_bytes());
+    let recovered = Recovered { identity: identity(2), entry: RecoveryEntry::new(Index(5), &only(1)) };
+    disk.put(CLUSTER_ID_AFTER_RECOVER, recovered.lines().as_bytes());
     disk
 }
 

@@ -13,6 +13,10 @@ use crate::format::recovery::Listing;
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use crate::storage::snapshots::FinishedSnapshot;
 
+/// The index of a restored cluster's snapshot. At index 1 it would match the first entry of a new node with a bootstrap
+/// id, which would then follow the log without getting the databases.
+pub const RESTORED_AT: Index = Index(2);
+
 /// Checks that a node can be created on the directory, and changes nothing.
 ///
 /// # Errors
@@ -74,13 +78,28 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
     Ok(true)
 }
 
-/// Whether the directory has neither a log nor a vote.
+/// Returns whether the directory has neither a log nor a vote. If so, deletes what an interrupted restore has left:
+/// temporary files, and one of the two files of its snapshot.
 ///
 /// # Errors
 /// When the disk fails.
-pub fn is_new<D: Disk>(disk: &mut D) -> Result<bool, LoadError> {
+pub fn make_new<D: Disk>(disk: &mut D) -> Result<bool, LoadError> {
+    let files = list(disk)?;
+    let listing = Listing::new(&files);
+    let is_of_restore = |name: &&String| match FileName::parse(name) {
+        FileName::SnapshotData(it) | FileName::SnapshotMeta(it) => {
+            it.term == Term(1) && it.index <= RESTORED_AT
+        }
+        _ => false,
+    };
+    let left: Vec<&str> =
+        listing.orphans.iter().filter(is_of_restore).chain(&listing.temporary).map(String::as_str).collect();
     let is_metadata = |name: &str| matches!(FileName::parse(name), FileName::Metadata(_));
-    Ok(!list(disk)?.iter().any(|(name, size)| is_metadata(name) || holds_a_log(name, *size)))
+    let mut others = files.iter().filter(|(name, _)| !left.contains(&name.as_str()));
+    if others.any(|(name, size)| is_metadata(name) || holds_a_log(name, *size)) {
+        return Ok(false);
+    }
+    delete(disk, &left).map(|()| true)
 }
 
 /// Makes a new directory that of a cluster which begins with this snapshot.

@@ -20,7 +20,8 @@ const ADVICE_UNSURE: &str = "if there are other voters, replace this node; only 
 
 /// The state that a start found, without the lost entries.
 pub(super) struct Remains<'a> {
-    pub listing: &'a Listing,
+    /// The last entries of earlier losses.
+    pub marks: &'a [(Term, Index)],
     pub configuration: &'a Configuration,
     /// The term of the last entry.
     pub last_term: Term,
@@ -52,7 +53,7 @@ pub(super) fn check<D: Disk>(
         let highest = remains.stored_term.max(remains.last_term);
         (loss.term().unwrap_or(highest).max(remains.last_term), loss.last)
     });
-    let earlier = remains.listing.lacking.iter().copied().filter(|lost| *lost > end).max();
+    let earlier = remains.marks.iter().copied().filter(|lost| *lost > end).max();
     let recorded = earlier.map(|last| read::whole(disk, &lacking_name(last.0, last.1))).transpose()?;
     let recorded = recorded.and_then(|bytes| Configuration::decode(&bytes).ok());
     let found = plan.loss.as_ref().and_then(Loss::configuration);
@@ -74,11 +75,12 @@ pub(super) fn check<D: Disk>(
         }
         plan.notes.push(loss.to_string());
     }
-    if !purpose.is_start() {
-        return Ok(None);
-    }
     let lacks = earlier.max(lost);
-    for &(term, index) in remains.listing.lacking.iter().filter(|lost| Some(**lost) != lacks) {
+    if !purpose.is_start() {
+        // A recovery may fail or be undone, and then the loss still counts.
+        return Ok(lacks.filter(|_| lost.is_some()).map(|last| Lack { last, configuration }));
+    }
+    for &(term, index) in remains.marks.iter().filter(|lost| Some(**lost) != lacks) {
         plan.steps.push(RecoveryStep::Unlink { name: lacking_name(term, index) });
     }
     match lacks {
@@ -87,6 +89,20 @@ pub(super) fn check<D: Disk>(
         }
         lacks => Ok(lacks.map(|last| Lack { last, configuration })),
     }
+}
+
+/// The last lost entry that was not fetched again before the recovery at `index`. `snapshot`: the entry that the log
+/// follows.
+pub(super) fn given_up(
+    listing: &Listing,
+    snapshot: Option<(Term, Index)>,
+    plan: &LogPlan,
+    index: Index,
+) -> Option<Index> {
+    let before =
+        plan.entries.iter().filter(|entry| entry.index < index).map(|entry| (entry.term, entry.index));
+    let end = before.chain(snapshot).max();
+    listing.lacking.iter().max().filter(|lost| Some(**lost) > end).map(|(_, index)| *index)
 }
 
 pub(super) fn has_other_voters(configuration: &Configuration, id: NodeId) -> bool {

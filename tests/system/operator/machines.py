@@ -11,6 +11,7 @@ from pathlib import Path
 
 from harness import Client, Failure, free_address, until
 from harness.waiting import TIMEOUT, Unavailable
+from offline import Fault
 
 VOTER = 0
 
@@ -36,6 +37,13 @@ class Release:
         if done.returncode:
             raise Failure(f"dqlite-node {' '.join(map(str, arguments))}: exit status {done.returncode}: {done.stderr.strip()}")
         return done.stdout
+
+    def is_interrupted(self, fault: Fault | None, trace: Path, *arguments: str | Path) -> bool:
+        """Runs a command with a fault, if there is one. Returns whether it was interrupted."""
+        if fault:
+            return fault.run([self.program, *arguments], self.environment(), trace) is not None
+        self.require(*arguments)
+        return False
 
     def attempt(self, *arguments: str | Path) -> str:
         """The same for a command that `until` may repeat."""

@@ -22,9 +22,12 @@ class Rows:
         self._acknowledged: set[int] = set()
         self._writing = threading.RLock()
 
+    def create_table(self) -> None:
+        until("the table", lambda: self._sql("CREATE TABLE IF NOT EXISTS t(a INTEGER PRIMARY KEY)") is not None)
+
     @contextmanager
     def written_in_background(self) -> Iterator[None]:
-        until("the table", lambda: self._sql("CREATE TABLE IF NOT EXISTS t(a INTEGER PRIMARY KEY)") is not None)
+        self.create_table()
         done = threading.Event()
 
         def write() -> None:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 from harness import Failure, free_address, until
 from machines import Machine, Release
+from offline import Fault, copy_log_as_documented, damage_log
+from procedures import Embedded
 from site_state import VOTERS, Site
 
 MEMBERS_MAX = 5
@@ -18,8 +20,8 @@ AWAY_SECONDS = 2.5
 
 
 class Operator:
-    def __init__(self, site: Site, seed: int) -> None:
-        self._site, self._random = site, random.Random(seed)
+    def __init__(self, site: Site, seed: int, embedded: Embedded) -> None:
+        self._site, self._random, self._embedded = site, random.Random(seed), embedded
         self._backups: list[tuple[Path, frozenset[int]]] = []
 
     def found(self, release: Release) -> str:
@@ -43,7 +45,7 @@ class Operator:
         # The earlier release takes the vote of a node that is away.
         if self._site.is_upgraded():
             weights |= {self.stop: 4, self.start: 10, self.reboot: 2, self.cut_power: 1}
-            weights |= {self.lose_disk: 2, self.replace: 2, self.shrink: 1, self.renumber: 1}
+            weights |= {self.lose_disk: 2, self.replace: 2, self.shrink: 1, self.renumber: 1, self.recover_two: 1}
         while True:
             if done := self._random.choices(list(weights), list(weights.values()))[0]():
                 return done
@@ -128,11 +130,11 @@ class Operator:
         if not (lost := self._expendable()):
             return None
         lost.kill()
-        old_ids = self._ids()
+        old_ids = set(self._ids().values())
         machine = site.new_machine(site.release, lost.address)
         site.members[site.members.index(lost)] = machine
         machine.launch("--peers", site.servers())
-        until(f"a new ID for {machine}", lambda: bool(self._ids() - old_ids))
+        until(f"a new ID for {machine}", lambda: bool(set(self._ids().values()) - old_ids))
         site.settle()
         return f"{lost} loses its disk, and starts empty with --peers"
 
@@ -154,7 +156,9 @@ class Operator:
             wiped = self._random.choice(site.members)
             self._give_up_all_but(wiped)
             machine = site.new_machine(site.release, wiped.address)
-            site.release.require("restore", "--new", machine.directory, "--address", machine.address, folder)
+            words = ("restore", "--new", machine.directory, "--address", machine.address, folder)
+            if self._is_killed(*words) and not (machine.directory / "info.yaml").exists():
+                site.release.require(*words)
             site.members = [machine]
             site.rows.go_back_to(rows)
             machine.start()
@@ -170,12 +174,34 @@ class Operator:
             machine = self._random.choice([machine for machine in site.members if machine.address in view.voters])
             self._give_up_all_but(machine)
             machine.release, machine.generation = site.release, site.generation
-            site.release.require("recover", machine.directory)
+            if is_damaged := self._random.random() < 0.3:
+                damage_log(machine.directory)
+            self._finish("recover", machine.directory)
             site.members = [machine]
             machine.start()
-            if machine.address != view.leader:
+            if is_damaged or machine.address != view.leader:
+                site.rows.create_table()
                 site.rows.go_back_to(site.rows.read())
-        return f"recover {machine}"
+        return f"recover {machine}" + (", which is damaged" if is_damaged else "")
+
+    def recover_two(self) -> str | None:
+        site = self._site
+        if len(site.members) < VOTERS or not site.is_whole():
+            return None
+        site.settle()
+        with site.rows.paused():
+            ids, leader = self._ids(), site.leader_view().leader
+            (source,) = [machine for machine in site.members if machine.address == leader]
+            other = self._random.choice([machine for machine in site.members if machine is not source])
+            self._give_up_all_but(source, other)
+            site.members = [source, other]
+            self._embedded.recovery.set_members(source.directory, [(ids[machine.address], machine.address) for machine in site.members], self._fault())
+            copy_log_as_documented(source.directory, other.directory)
+            for machine in self._shuffled(site.members):
+                machine.generation = site.generation
+                machine.start()
+        site.settle()
+        return f"recover {source}, and copy its log to {other}"
 
     def bring_back(self) -> str | None:
         strays = [stray for stray in self._site.strays if not stray.started]
@@ -203,12 +229,23 @@ class Operator:
             moves = {machine.address: free_address() for machine in site.members}
             for machine in site.members:
                 if len(site.members) > 1:
-                    site.release.require("renumber", machine.directory, *(f"{old}={new}" for old, new in moves.items()))
+                    self._finish("renumber", machine.directory, *(f"{old}={new}" for old, new in moves.items()))
                 machine.address = moves[machine.address]
             for machine in self._shuffled(site.members):
                 machine.start()
         site.settle()
         return f"renumber: {moves}"
+
+    def _fault(self) -> Fault | None:
+        fault = Fault.draw(self._random)
+        return fault if self._random.random() < 0.5 and self._embedded.interrupts else None
+
+    def _is_killed(self, *words: str | Path) -> bool:
+        return self._site.release.is_interrupted(self._fault(), self._site.folder / "trace", *words)
+
+    def _finish(self, *words: str | Path) -> None:
+        if self._is_killed(*words):
+            self._site.release.require(*words)
 
     def _pick(self, machines: list[Machine]) -> Machine | None:
         return self._random.choice(machines) if machines else None
@@ -231,12 +268,12 @@ class Operator:
         site.settle()
         return self._random.choice(site.members)
 
-    def _ids(self) -> set[int]:
+    def _ids(self) -> dict[str, int]:
         site = self._site
         status = site.release.run("status", "--servers", site.servers(), "--json").stdout
         if not (members := json.loads(status)["members"]):
             raise Failure(f"status lists no members: {status}")
-        return {member["id"] for member in members}
+        return {member["address"]: member["id"] for member in members}
 
     def _join(self, address: str | None) -> Machine:
         site = self._site
@@ -254,10 +291,10 @@ class Operator:
         site.release.require("remove", "--servers", f"{site.servers()},{machine.address}", "--timeout", "60", machine.address)
         site.settle()
 
-    def _give_up_all_but(self, kept: Machine) -> None:
+    def _give_up_all_but(self, *kept: Machine) -> None:
         """Kills the members. The others are taken for lost, and may come back."""
         site = self._site
         for machine in site.members:
             machine.kill()
-        site.strays += [machine for machine in site.members if machine is not kept]
+        site.strays += [machine for machine in site.members if machine not in kept]
         site.generation += 1

@@ -12,7 +12,7 @@ use dqlite_cluster::moves::{self, Move};
 use dqlite_cluster::names::MOVED_MEMBERS;
 use dqlite_wire::with_port;
 
-use crate::files;
+use super::journal::{Journal, NewFiles};
 use crate::library::offline::inspect;
 use crate::serve::check_address;
 use crate::serve::directory::{Content, LOCK, Member, check_owner};
@@ -32,12 +32,16 @@ pub struct Renumber {
     changes: Vec<String>,
 }
 
-/// The content of the directory for a start at `address`: an only member moves there.
+/// The content of the directory for a start at `address`: an only member moves there. Fails after an unfinished
+/// `renumber`.
 pub fn moved(directory: &Path, content: Content, address: Option<&str>) -> anyhow::Result<Content> {
+    Journal::close(directory)?;
     let Some(((id, known), address)) = content.identity().zip(address) else { return Ok(content) };
     // Only the log is sure: the list of members beside it may be some seconds old.
-    let is_alone =
-        || logged_members(directory, id).is_ok_and(|found| matches!(found[..], [(only, _)] if only == id));
+    let is_alone = || {
+        let members = findings(directory, id).and_then(|found| logged_members(&found));
+        members.is_ok_and(|found| matches!(found[..], [(only, _)] if only == id))
+    };
     if known == address || !is_alone() {
         return Ok(content);
     }
@@ -49,19 +53,35 @@ pub fn moved(directory: &Path, content: Content, address: Option<&str>) -> anyho
 /// Gives members new addresses in one directory. The log stays as it is: the first leader commits them.
 pub fn renumber(options: &Renumber) -> anyhow::Result<ExitCode> {
     let (directory, changes) = (&options.directory, parse(&options.changes)?);
+    let changes = changes.into_iter().map(|(old, new)| (old.to_owned(), new.to_owned())).collect();
+    let mut journal = match Journal::read(directory)? {
+        Some(earlier) if earlier.changes == changes => earlier,
+        Some(earlier) => earlier.check_finished(directory).and_then(|()| plan(directory, changes))?,
+        None => plan(directory, changes)?,
+    };
+    let lock = File::open(directory.join(LOCK));
+    ensure!(!lock.as_ref().is_ok_and(|lock| lock.try_lock().is_err()), "{} is in use", directory.display());
+    check_owner(directory)?;
+    journal.carry_out(directory).context("the change of addresses has not finished: run it again")?;
+    print(format_args!("the node is at {} now. Start it when all nodes are renumbered", journal.address))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Works out the new files, and changes nothing.
+fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<Journal> {
     let content = Content::of(directory)?;
     let Some((id, address)) = content.identity() else { bail!("{} has no node", directory.display()) };
     check_owner(directory)?;
-    let logged = logged_members(directory, id)?;
-    let lock = File::open(directory.join(LOCK));
-    ensure!(!lock.as_ref().is_ok_and(|lock| lock.try_lock().is_err()), "{} is in use", directory.display());
+    let found = findings(directory, id)?;
+    let recovery = found.iter().find(|(kind, _)| kind == "recovery").map(|(_, name)| name.as_str());
 
-    let renumbered = |address: &str| changes.get(address).map_or(address, |new| new).to_owned();
+    let renumbered = |address: &str| changes.get(address).map_or(address, String::as_str).to_owned();
     let mut members = content.members(directory);
     let earlier = fs::read_to_string(directory.join(MOVED_MEMBERS)).unwrap_or_default();
-    let known = Addresses::collect(&logged, &earlier, &members);
+    let earlier = if recovery.is_some_and(|name| moves::are_void(&earlier, name)) { "" } else { &earlier };
+    let known = Addresses::collect(&logged_members(&found)?, earlier, &members);
     let unknown: Vec<&str> =
-        changes.keys().copied().filter(|old| !known.has(old) && *old != address).collect();
+        changes.keys().map(String::as_str).filter(|old| !known.has(old) && *old != address).collect();
     if unknown.len() == changes.len() {
         let all: Vec<&str> = known.0.values().map(|(now, _)| now.as_str()).collect();
         bail!("no member has the address {}; the cluster has {}", unknown.join(" or "), all.join(", "));
@@ -72,20 +92,22 @@ pub fn renumber(options: &Renumber) -> anyhow::Result<ExitCode> {
         bail!("two members would have the address {}; nothing was changed", twice.address);
     }
 
-    let new = renumbered(address);
-    files::replace(&directory.join(MOVED_MEMBERS), known.moves(renumbered).as_bytes(), 0o600)?;
-    if Settings::are_kept(directory) {
-        let mut kept = Settings::read(&directory.join(KEPT), false)?;
-        kept.address = Some(new.clone());
-        kept.bind.iter_mut().chain(&mut kept.join).for_each(|address| *address = renumbered(address));
-        kept.keep(directory)?;
-    }
-    content.keep_addresses(directory, &new, &members)?;
     for old in unknown {
         print_error(format_args!("dqlite-node: this directory knows no member at {old}"));
     }
-    print(format_args!("the node is at {new} now. Start it when all nodes are renumbered"))?;
-    Ok(ExitCode::SUCCESS)
+
+    let kept =
+        Settings::are_kept(directory).then(|| Settings::read(&directory.join(KEPT), false)).transpose()?;
+    let files = NewFiles {
+        id,
+        app_role: if let Content::App { own, .. } = &content { Some(own.role) } else { None },
+        members: members.into_iter().map(|Member { id, address, role }| (id, address, role)).collect(),
+        moves: moves::history_line(recovery) + &known.moves(renumbered),
+        kept: kept.map(|kept| {
+            (kept.bind.as_deref().map(renumbered), kept.join.iter().map(|old| renumbered(old)).collect())
+        }),
+    };
+    Ok(Journal { address: renumbered(address), unfinished: Some(files), changes })
 }
 
 /// The new address for each old one.
@@ -110,12 +132,17 @@ fn check_new(address: &str) -> anyhow::Result<()> {
     check_address(address)
 }
 
-/// The ids and addresses of the members in the log of a stopped node.
-fn logged_members(directory: &Path, id: u64) -> anyhow::Result<Vec<(u64, String)>> {
+/// What the library finds in the directory of a stopped node that can start.
+fn findings(directory: &Path, id: u64) -> anyhow::Result<Vec<(String, String)>> {
     let (_, found) = inspect(directory, id)?;
     if let Some((_, text)) = found.iter().find(|(kind, _)| kind == "error") {
         bail!("{text}");
     }
+    Ok(found)
+}
+
+/// The ids and addresses of the members in the log.
+fn logged_members(found: &[(String, String)]) -> anyhow::Result<Vec<(u64, String)>> {
     let member = |text: &str| {
         let member = dqlite_cluster::Member::decode_finding(text)?;
         Some((member.id.0, String::from_utf8(member.address).ok()?))

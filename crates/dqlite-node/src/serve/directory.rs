@@ -5,7 +5,7 @@
 use std::error::Error;
 use std::ffi::OsString;
 use std::fmt::{self, Display, Formatter};
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::files;
 use crate::stdio::print_error;
 
 /// The files of go-dqlite's `app` package: the node itself, and the members.
-const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];
+pub const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];
 
 /// The roles, by their numbers.
 const ROLES: [Role; 3] = [Role::Voter, Role::StandBy, Role::Spare];
@@ -42,9 +42,6 @@ impl Display for Removed {
 }
 
 impl Error for Removed {}
-
-/// The subdirectory in which a restore makes its node.
-const UNFINISHED: &str = ".restore";
 
 /// A member of a cluster, as a program with go-dqlite's `app` package writes it down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +80,7 @@ pub enum Content {
 impl Content {
     /// Looks at the directory, and changes nothing.
     pub fn of(directory: &Path) -> anyhow::Result<Self> {
+        crate::restore::check_finished(directory)?;
         let names = names(directory)?;
         let read = |name: &str| {
             let path = directory.join(name);
@@ -205,7 +203,7 @@ fn keep_app(directory: &Path, own: &Member, members: &[Member]) -> anyhow::Resul
 }
 
 /// The names in the directory; none where it is missing.
-fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
+pub fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
     let place = || format!("cannot use the directory {}", directory.display());
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -216,7 +214,7 @@ fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
 }
 
 /// Makes the directory if it is missing, and returns whether it was. Only the node's user may look into it.
-fn make(directory: &Path) -> anyhow::Result<bool> {
+pub fn make(directory: &Path) -> anyhow::Result<bool> {
     match DirBuilder::new().mode(0o700).create(directory) {
         Ok(()) => {
             // Before the node is a member: else a power cut can take all that it has promised.
@@ -265,67 +263,6 @@ impl Drop for FirstStart {
                 "dqlite-node: {} could not be emptied again: {error}",
                 self.directory.display()
             ));
-        }
-    }
-}
-
-/// The directory of a node that is being restored, in a subdirectory until it is whole. Dropping this removes that; what a
-/// run that was killed has left there goes with the next. No node can start in the directory meanwhile.
-pub struct Restoration {
-    directory: PathBuf,
-    unfinished: PathBuf,
-    made: bool,
-    /// The library locks the directories of its nodes, too.
-    _lock: File,
-}
-
-impl Restoration {
-    /// Takes an empty directory, or makes one.
-    pub fn begin(directory: &Path) -> anyhow::Result<Self> {
-        let (made, place) = (make(directory)?, directory.display());
-        let lock = File::open(directory).with_context(|| format!("cannot use the directory {place}"))?;
-        // Some file systems lock no directories.
-        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-            bail!("{place}: an empty directory expected, found one that is in use");
-        }
-        check_owner(directory)?;
-        let (directory, unfinished) = (directory.to_owned(), directory.join(UNFINISHED));
-        files::remove(&unfinished)?;
-        let restoration = Self { directory, unfinished, made, _lock: lock };
-        if !names(&restoration.directory)?.is_empty() {
-            bail!("{place}: an empty directory expected, found files");
-        }
-        let made = DirBuilder::new().mode(0o700).create(&restoration.unfinished);
-        made.with_context(|| format!("cannot write to {place}"))?;
-        Ok(restoration)
-    }
-
-    /// Where to make the node.
-    pub fn unfinished(&self) -> &Path {
-        &self.unfinished
-    }
-
-    /// Gives the node its place.
-    pub fn finish(self) -> anyhow::Result<()> {
-        let mut names = names(&self.unfinished)?;
-        // Without this file there is no node.
-        names.sort_by_key(|name| name == APP[0]);
-        for name in names {
-            fs::rename(self.unfinished.join(&name), self.directory.join(&name))?;
-        }
-        // Before this is reported: else a power cut can take it.
-        Ok(files::sync_names(&self.directory)?)
-    }
-}
-
-impl Drop for Restoration {
-    fn drop(&mut self) {
-        if let Err(error) = files::remove(&self.unfinished) {
-            print_error(format_args!("dqlite-node: cannot delete {}: {error}", self.unfinished.display()));
-        }
-        if self.made {
-            // Fails where it has a node now.
-            let _ = fs::remove_dir(&self.directory);
         }
     }
 }

@@ -95,6 +95,11 @@ impl Member {
         if self.value("available") == Some("0") {
             problems.push(format!("{address} has given up after an error: see its log, and start it again"));
         }
+        if let Some(index) = self.number("lost_index") {
+            problems.push(format!(
+                "{address} has lost its log entries up to {index}, and votes only for a node that has them"
+            ));
+        }
         if self.catches_up && self.answer.is_ok() {
             problems.push(format!("{address} is getting the databases"));
         } else if let Some(lag) = self.lag.filter(|lag| *lag > lag_max) {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::storage::loader::{load_offline, load_to_recover};
+use crate::storage::records::RecoveryEntry;
 
 /// Entries 1 to 6 of term 3 of a cluster of `ids`, the fifth of them damaged.
 fn damaged(ids: &[u64]) -> SimulatedDisk {
@@ -32,8 +33,10 @@ fn the_only_voter_says_what_is_lost_and_starts_when_that_was_accepted() {
     load_to_recover(&mut disk, &strict).unwrap_err();
 
     let accepted = load_to_recover(&mut disk, &options).unwrap();
-    assert_eq!((accepted.last_index, accepted.lacks), (Index(4), None));
-    assert_eq!(start(&mut disk, 2).unwrap().last_index, Index(4));
+    assert_eq!((accepted.last_index, accepted.lacks), (Index(4), Some((Term(3), Index(6)))));
+    start(&mut disk, 2).expect_err("the loss counts until the recovery has appended its entry");
+    disk.put(&closed_name(Index(5), Index(5)), &RecoveryEntry::segment(Index(5), &servers(&[2]), Term(3)));
+    assert_eq!(start(&mut disk, 2).unwrap().given_up, Some(Index(6)));
 }
 
 #[test]

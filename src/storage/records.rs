@@ -1,0 +1,245 @@
+//! Records: what a data directory knows beside its log. They are the vote, the loss marks (`lacking-*`), the cluster
+//! identity and the pending moves.
+//!
+//! One rule decides whether they still count. A recovery's entry begins a new history, and the file `last-recovery`
+//! names the history that the records belong to. When a start finds a recovery that this file does not name, the
+//! records are void: an operator may have copied the log from another node. Nothing else voids them, not even the
+//! recovery command, so deleting its entry undoes it completely.
+//!
+//! | Void record | Effect |
+//! |---|---|
+//! | vote | may be missing; a stored one is kept |
+//! | loss marks, pending moves | deleted |
+//! | identity | no longer binds, so the node takes that of the recovered cluster |
+//!
+//! An identity or moves that were made for the new history name its recovery, and stay.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+
+use dqlite_cluster::moves;
+
+use super::identity::{self, LoadedLog};
+use crate::base::{Entry, EntryKind, Index, Payload, Term, crc};
+use crate::codec::membership::Configuration;
+use crate::disk::{Disk, is_no_space};
+use crate::format::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, FileName, MOVED_MEMBERS, temporary_name};
+use crate::format::recovery::{Log, LogPlan};
+use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
+
+/// The file that names the history of the records. No release of the C library reads or deletes it.
+const LAST_RECOVERY: &str = "last-recovery";
+
+/// Limit for what is read of a record: more than two of the longest identities.
+const RECORD_BYTES_MAX: usize = 16 << 10;
+
+/// The term of every recovery's entry, as in C.
+const RECOVERY_TERM: Term = Term(1);
+
+/// The entry of a recovery. Its text is the name of the history that begins there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecoveryEntry {
+    pub index: Index,
+    checksum: u32,
+}
+
+impl RecoveryEntry {
+    /// The entry that sets these members at `index`.
+    #[must_use]
+    pub fn new(index: Index, members: &Configuration) -> Self {
+        Self { index, checksum: crc::checksum(0, &members.encode()) }
+    }
+
+    /// The name that this entry has if it is a recovery's.
+    pub(super) fn of(entry: &Entry) -> Option<Self> {
+        let payload = (entry.kind == EntryKind::Change).then(|| entry.payload.contiguous())?;
+        Some(Self::new(entry.index, &Configuration::decode(&payload).ok()?))
+    }
+
+    /// The closed segment with the entry, for a log whose highest term is `highest`.
+    #[must_use]
+    pub fn segment(index: Index, members: &Configuration, highest: Term) -> Vec<u8> {
+        let payload = Payload::from_bytes(&members.encode());
+        // Where the term does not fall, only the missing mark tells the entry from a leader's. Index 0 gives no mark.
+        let index = if highest > RECOVERY_TERM { index } else { Index(0) };
+        let entry = Entry { term: RECOVERY_TERM, index, kind: EntryKind::Change, payload };
+        let mut bytes = SEGMENT_HEADER.to_vec();
+        encode_batch(&[entry], Before::Durable, &mut bytes);
+        bytes
+    }
+
+    /// The recovery's entry with which the log ends, if any: a configuration of term 1 in a closed segment of its own,
+    /// after a higher term or without a mark. A running C node can leave such a segment too, but has ignored the records
+    /// then.
+    fn at_end(found: &FoundLog<'_>, own: Option<Self>) -> Option<Self> {
+        let last = found.plan.entries.last().filter(|it| it.term == RECOVERY_TERM && it.index > Index(1))?;
+        let segment = found.files.closed.iter().find(|it| (it.first, it.last) == (last.index, last.index))?;
+        let entry = Self::of(last)?;
+        (found.highest_term > RECOVERY_TERM || !segment.is_marked() || own == Some(entry)).then_some(entry)
+    }
+}
+
+impl fmt::Display for RecoveryEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {} {:08x}", self.index, self.checksum)
+    }
+}
+
+/// A log as the loader has read it, before any repair.
+#[derive(Clone, Copy)]
+pub(super) struct FoundLog<'a> {
+    pub files: &'a Log,
+    pub plan: &'a LogPlan,
+    /// The newest configuration, and its index.
+    pub configuration: (&'a Configuration, Index),
+    /// Of all entries and the snapshot.
+    pub highest_term: Term,
+}
+
+impl<'a> FoundLog<'a> {
+    fn loaded(self) -> LoadedLog<'a> {
+        LoadedLog { entries: &self.plan.entries, configuration: self.configuration }
+    }
+}
+
+/// How the history of the log relates to that of the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum History {
+    /// The records belong to this log.
+    Same,
+    /// The same, and the log still ends with the recovery with which a node has started here.
+    Resumes,
+    /// The same, but damage cuts the log back, perhaps to this recovery. The next start must not take it for a new one.
+    Cut(RecoveryEntry),
+    /// The log ends with a new recovery.
+    Begins(RecoveryEntry),
+    /// The directory was recovered, and only another library has run here since.
+    HasBegun(RecoveryEntry),
+}
+
+impl History {
+    /// Compares the log with `last-recovery`, and changes nothing.
+    pub(super) fn find<D: Disk>(disk: &mut D, found: FoundLog<'_>) -> io::Result<Self> {
+        let own = identity::own_recovery(disk, found.loaded())?;
+        let last = RecoveryEntry::at_end(&found, own);
+        let Some(entry) = last.or(own) else { return Ok(Self::Same) };
+        if is_recorded(disk, entry)? {
+            return Ok(if last.is_some() { Self::Resumes } else { Self::Same });
+        }
+        Ok(match (&found.plan.loss, last) {
+            (Some(_), _) => Self::Cut(entry),
+            (None, Some(_)) => Self::Begins(entry),
+            (None, None) => Self::HasBegun(entry),
+        })
+    }
+
+    /// The recovery that voids the records.
+    pub(super) fn recovery(self) -> Option<RecoveryEntry> {
+        match self {
+            Self::Same | Self::Resumes | Self::Cut(_) => None,
+            Self::Begins(entry) | Self::HasBegun(entry) => Some(entry),
+        }
+    }
+
+    /// Keeps the records valid; call it before a damaged log is cut.
+    pub(super) fn keep_records<D: Disk>(self, disk: &mut D) -> io::Result<()> {
+        match self {
+            Self::Cut(entry) => write(disk, LAST_RECOVERY, &format!("{entry}\n")),
+            Self::Same | Self::Resumes | Self::Begins(_) | Self::HasBegun(_) => Ok(()),
+        }
+    }
+
+    /// Removes the void records; call it at a start, once the term is stored.
+    pub(super) fn void_records<D: Disk>(self, disk: &mut D, found: FoundLog<'_>) -> io::Result<()> {
+        let Some(entry) = self.recovery() else { return Ok(()) };
+        let name = entry.to_string();
+        let moves_are_void = read(disk, MOVED_MEMBERS)?.is_some_and(|text| moves::are_void(&text, &name));
+        let is_void = |file: &str| {
+            matches!(FileName::parse(file), FileName::Lacking(..))
+                || (file == MOVED_MEMBERS && moves_are_void)
+        };
+        if delete(disk, is_void)? {
+            // Before the new history is recorded: else a crash makes these files part of it.
+            disk.sync_dir()?;
+        }
+        let recorded = identity::unbind_unless_of(disk, entry, found.loaded())
+            .and_then(|()| write(disk, LAST_RECOVERY, &format!("{name}\n")));
+        // An only voter serves reads on a full disk. The next start tries again.
+        recorded.or_else(|error| if is_no_space(&error) { Ok(()) } else { Err(error) })
+    }
+}
+
+/// Deletes the records of an earlier cluster, where a new one begins in a directory without a log.
+///
+/// # Errors
+/// When the disk fails.
+pub fn forget<D: Disk>(disk: &mut D) -> io::Result<()> {
+    let records = [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY];
+    delete(disk, |name| records.contains(&name)).map(drop)
+}
+
+/// Makes the history that will begin with `entry` a new one; call it before a recovery appends the entry. A node may have
+/// started with the same entry before the log was cut or replaced.
+///
+/// # Errors
+/// When the disk fails.
+pub fn expect_recovery<D: Disk>(disk: &mut D, entry: RecoveryEntry) -> io::Result<()> {
+    if is_recorded(disk, entry)? { disk.unlink(LAST_RECOVERY) } else { Ok(()) }
+}
+
+fn is_recorded<D: Disk>(disk: &mut D, entry: RecoveryEntry) -> io::Result<bool> {
+    Ok(read(disk, LAST_RECOVERY)?.is_some_and(|text| text.trim_end() == entry.to_string()))
+}
+
+/// Deletes the moves, once they are committed or superseded.
+///
+/// # Errors
+/// When the disk fails.
+pub fn end_moves<D: Disk>(disk: &mut D) -> io::Result<()> {
+    delete(disk, |name| name == MOVED_MEMBERS)?;
+    // Else a crash brings back moves that would undo a later change of address.
+    disk.sync_dir()
+}
+
+/// Returns whether there was such a file.
+fn delete<D: Disk>(disk: &mut D, is_meant: impl Fn(&str) -> bool) -> io::Result<bool> {
+    let mut files = disk.list()?;
+    files.retain(|(name, _)| is_meant(name));
+    files
+        .iter()
+        .try_for_each(|(name, _)| disk.unlink(name).map_err(|error| named("unlink", name, &error)))?;
+    Ok(!files.is_empty())
+}
+
+/// The text of a record; `None` if its file is missing.
+pub(super) fn read<D: Disk>(disk: &mut D, name: &str) -> io::Result<Option<String>> {
+    let file = match disk.open(name) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(|error| named("read", name, &error))?,
+    };
+    let mut bytes = vec![0; RECORD_BYTES_MAX];
+    let len = disk.read_at(&file, 0, &mut bytes).map_err(|error| named("read", name, &error))?;
+    bytes.truncate(len);
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Replaces a record durably. After a failure its file is the old or the new one.
+pub(super) fn write<D: Disk>(disk: &mut D, name: &str, text: &str) -> io::Result<()> {
+    let temporary = temporary_name(name);
+    // A killed process may have left one.
+    delete(disk, |file| file == temporary)?;
+    let mut file = disk.create(&temporary)?;
+    let written = disk.write_at(&mut file, 0, text.as_bytes());
+    // Before the rename: else a crash can leave an empty file in place of the record.
+    let placed = written.and_then(|()| disk.sync(&mut file)).and_then(|()| disk.rename(&temporary, name));
+    if placed.is_err() {
+        // The disk has failed already; the first error says more.
+        let _ = disk.unlink(&temporary);
+    }
+    // Before the node acts on the record: else a crash brings the old one back.
+    placed.and_then(|()| disk.sync_dir())
+}
+
+fn named(operation: &str, name: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{operation} {name}: {error}"))
+}
