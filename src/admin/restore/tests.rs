@@ -110,7 +110,7 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
 }
 
 /// Restores with a power failure at each operation; syncs of the class `ignored` have no effect. What was reported as
-/// done has to be there afterwards.
+/// done, or has its metadata, has to be there afterwards.
 fn sweep(ignored: Option<&str>) -> Result<(), String> {
     let place = Place::new();
     let (options, file) = (place.options(), place.file("a", &sqlite_file(3)));
@@ -122,7 +122,7 @@ fn sweep(ignored: Option<&str>) -> Result<(), String> {
             disk.fail_at(number, Fault::PowerOff);
             done = begin(&mut disk, &options, &[SourceFile::open(&file)?]).is_ok();
             disk.crash(if seed == 0 { Survival::Nothing } else { Survival::Torn });
-            if !done {
+            if !done && disk.content("metadata1").is_none() {
                 continue;
             }
             if disk.content("metadata1").is_none_or(|bytes| bytes.len() != 32) {

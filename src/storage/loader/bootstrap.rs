@@ -1,7 +1,7 @@
 //! Before a start: checks a directory, and creates the log of a new cluster.
 
 use super::LoadError;
-use super::repair::{delete, store_metadata, write_whole};
+use super::repair::{delete, store_metadata, sync_dir, write_whole};
 use super::vote;
 use crate::base::ids::BOOTSTRAP_IDS;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term};
@@ -114,7 +114,8 @@ pub fn begin_with<D: Disk>(disk: &mut D, snapshot: &FinishedSnapshot) -> Result<
         disk.rename(from, to).map_err(|error| LoadError::disk("rename", from, &error))
     };
     let placed = renames.iter().try_for_each(&mut rename);
-    // This makes the names of the snapshot durable, too.
+    // Before the metadata: else a crash can leave a node without its databases, where no restore can be repeated.
+    let placed = placed.and_then(|()| sync_dir(disk));
     placed.and_then(|()| store_metadata(disk, &first)).inspect_err(|_| {
         let files = renames.iter().flat_map(|(from, to)| [from.as_str(), to]);
         for name in files.chain([names::metadata_name(first.version)]) {

@@ -96,12 +96,14 @@ pub(super) fn delete<D: Disk>(disk: &mut D, files: &[&str]) -> Result<(), LoadEr
 }
 
 fn unlink<D: Disk>(disk: &mut D, files: &[&str]) -> Result<(), LoadError> {
-    files
-        .iter()
-        .try_for_each(|name| disk.unlink(name).map_err(|error| LoadError::disk("unlink", name, &error)))
+    files.iter().try_for_each(|name| match disk.unlink(name) {
+        // A temporary file may have been replaced and renamed since the listing.
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(LoadError::disk("unlink", name, &error)),
+        _ => Ok(()),
+    })
 }
 
-fn sync_dir<D: Disk>(disk: &mut D) -> Result<(), LoadError> {
+pub(super) fn sync_dir<D: Disk>(disk: &mut D) -> Result<(), LoadError> {
     disk.sync_dir().map_err(|error| LoadError::disk("sync", "the directory", &error))
 }
 
