@@ -291,8 +291,7 @@ impl RunningNode {
         event_loop::start(&handle, event_loop, Box::new(Poller::new(poll)))?;
         wait_for_start(&started);
         let source = stats_source(options.id, &handle, meters);
-        let registration =
-            Mutex::new(options.settings.metrics.as_deref().and_then(|text| register_metrics(text, &source)));
+        let metrics = options.settings.metrics.as_deref().and_then(|text| register_metrics(text, &source));
         Ok(Self {
             handle,
             dials,
@@ -300,7 +299,7 @@ impl RunningNode {
             election_timeout: options.election_timeout,
             keeps_vote: !options.settings.role_grace.is_zero(),
             source,
-            registration,
+            registration: Mutex::new(metrics),
             disk: Mutex::new(disk_threads.into_handles()),
             _memory: memory,
         })

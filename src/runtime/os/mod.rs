@@ -3,6 +3,6 @@
 pub mod clock;
 pub mod deletions;
 pub mod memory;
-pub mod spare;
 pub mod panics;
+pub mod spare;
 pub mod threads;
