@@ -127,6 +127,13 @@ impl Client {
         self.send(node, &request, Asked::Read(mark));
     }
 
+    /// A sample is read before the first write, which may refresh the transaction, and again after it.
+    fn may_read_sample(&self) -> bool {
+        let written = self.transaction.as_ref().filter(|_| !self.only_reads && !self.immediate);
+        written
+            .is_some_and(|rows| if self.sample.is_some() { !rows.is_empty() } else { self.pinned.is_none() })
+    }
+
     fn read_sample(&mut self, node: &mut Node) {
         let (sql, params) = (b"SELECT id FROM log WHERE id % 8 = 0", OwnedParams::new(&[] as &[Param<'_>]));
         self.found.clear();
@@ -148,11 +155,7 @@ impl Client {
         if !self.is_open {
             return self.open(node, "test");
         }
-        // A sample is read before the first write, which may refresh the transaction, and again after it.
-        if let Some(written) = self.transaction.as_ref().filter(|_| !self.only_reads && !self.immediate)
-            && if self.sample.is_some() { !written.is_empty() } else { self.pinned.is_none() }
-            && prng.below(3) > 0
-        {
+        if self.may_read_sample() && prng.below(3) > 0 {
             self.pinned.get_or_insert(history.mark());
             return self.read_sample(node);
         }
