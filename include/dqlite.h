@@ -572,6 +572,13 @@ int dqlite_server_set_role_targets(struct dqlite_server *server,
                                    int standbys);
 
 /**
+ * Make the server's /readyz fail with this reason, until a call with NULL withdraws it. The server keeps serving.
+ *
+ * Before or after dqlite_server_start(). The reason is copied; it is one line of at most 1,000 bytes.
+ */
+DQLITE_API int dqlite_server_set_not_ready(struct dqlite_server *server, const char *reason);
+
+/**
  * Let the first start continue a node that another program ran in the directory, one with go-dqlite's app package for
  * example: the node has this id, and these are the members of its cluster, itself included, as the program knew them.
  *

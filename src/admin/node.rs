@@ -230,6 +230,11 @@ impl Node {
         self.running("leader list").map(RunningNode::leader_list).unwrap_or_default()
     }
 
+    /// As [`RunningNode::set_not_ready`], if the node runs.
+    pub fn set_not_ready(&self, reason: Option<String>) {
+        self.running("readiness").into_iter().for_each(|node| node.set_not_ready(reason.clone()));
+    }
+
     /// Checks that the node still serves. Blocks for a moment.
     ///
     /// # Errors

@@ -46,6 +46,8 @@ pub struct ManagedServer {
     role_targets: Option<RoleTargets>,
     /// A node of another program in the directory, and its cluster.
     taken_over: Option<(NodeId, Vec<Member>)>,
+    /// The program's reason why the server is not ready.
+    not_ready: Option<String>,
     id: NodeId,
     started: Option<Started>,
 }
@@ -69,6 +71,7 @@ impl ManagedServer {
             refresh_period: None,
             role_targets: None,
             taken_over: None,
+            not_ready: None,
             id: NodeId(0),
             started: None,
         }
@@ -108,6 +111,12 @@ impl ManagedServer {
     /// Once it was removed from its cluster it does not join again.
     pub fn set_role_targets(&mut self, targets: RoleTargets) {
         self.role_targets = Some(targets);
+    }
+
+    /// Makes the readiness check fail with this reason, now and after later starts, until it is withdrawn with `None`.
+    pub fn set_not_ready(&mut self, reason: Option<String>) {
+        self.started.iter().for_each(|started| started.node.set_not_ready(reason.clone()));
+        self.not_ready = reason;
     }
 
     /// Makes the first start continue the node that another program ran in the directory.
@@ -289,6 +298,7 @@ impl ManagedServer {
             .and_then(|()| node.bind(self.bind_address.as_deref().unwrap_or(address)).map(drop))
             .and_then(|()| node.start());
         started.map_err(|failure| failure.to_string())?;
+        node.set_not_ready(self.not_ready.clone());
         Ok(node)
     }
 

@@ -3,11 +3,15 @@
 
 use std::ffi::{c_char, c_int};
 
+use super::guard::bytes;
 use super::handle::{dqlite_node, dqlite_node_id, dqlite_node_info_ext, dqlite_server, with_node};
 use super::recover::member;
 use super::server::{refused, run};
 use crate::admin::server::{RoleTargets, ServerErrorKind};
 use crate::base::NodeId;
+
+/// Limit for the reason why a server is not ready.
+const REASON_BYTES_MAX: usize = 1000;
 
 /// Tell whether the node still serves.
 ///
@@ -68,6 +72,29 @@ pub unsafe extern "C" fn dqlite_server_set_role_targets(
             )));
         }
         server.set_role_targets(RoleTargets { voters, standbys });
+        Ok(())
+    };
+    // SAFETY: the caller passes null or a live handle.
+    unsafe { run(server, set) }
+}
+
+/// Make the server's /readyz fail with this reason, until a call with NULL withdraws it. The server keeps serving.
+///
+/// Before or after dqlite_server_start(). The reason is copied; it is one line of at most 1,000 bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn dqlite_server_set_not_ready(
+    server: *mut dqlite_server,
+    reason: *const c_char,
+) -> c_int {
+    // SAFETY: the caller passes null or a string.
+    let reason = unsafe { bytes(reason) };
+    let set = |server: &mut crate::admin::ManagedServer| {
+        if reason
+            .is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.iter().any(u8::is_ascii_control))
+        {
+            return Err(refused(format!("not ready: one line of at most {REASON_BYTES_MAX} bytes expected")));
+        }
+        server.set_not_ready(reason.map(|reason| String::from_utf8_lossy(reason).into_owned()));
         Ok(())
     };
     // SAFETY: the caller passes null or a live handle.

@@ -349,6 +349,11 @@ impl RunningNode {
         self.source.meters.leader_list.clone()
     }
 
+    /// Makes the readiness check fail with this reason, until it is withdrawn with `None`.
+    pub fn set_not_ready(&self, reason: Option<String>) {
+        self.source.meters.not_ready.set(reason);
+    }
+
     /// Sets the numbers of voters and stand-bys that role management aims at.
     pub fn set_role_targets(&self, voters: i32, standbys: i32) {
         self.handle.mailbox.post(Message::RoleTargets(Targets { voters, standbys }));

@@ -608,6 +608,8 @@ fn server_extensions(table: &mut Table) {
         assert_eq!((dqlite_server_errcode(server), dqlite_server_errcode(null_mut())), (0, 1));
         let mut refused = |call, found, part| table.logs(call, null_mut(), (1, found), part);
         refused("server_check", dqlite_server_check(server), "check: a running server expected");
+        let line = "not ready: one line of at most 1000 bytes expected";
+        refused("server_set_not_ready", dqlite_server_set_not_ready(server, c"two\nlines".as_ptr()), line);
         let few = "role targets: at least one voter and no negative number expected, found 0 and 3";
         refused("server_set_role_targets", dqlite_server_set_role_targets(server, 0, 3), few);
         let alone = [member(1, c"127.0.0.1:1", 0)];

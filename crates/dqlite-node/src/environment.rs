@@ -5,6 +5,7 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
@@ -21,6 +22,27 @@ const CLIENT_OPTIONS: [&str; 4] = ["servers", "cert", "key", "ca"];
 /// Whether the environment sets this option of a node.
 pub fn sets(option: &str) -> bool {
     value_of(&variable(NODE_PREFIX, option)).is_some()
+}
+
+/// Refuses to make a node in a directory that contains the one which the environment names for nodes, as the volume of
+/// a container does: a node would start there, empty. Any other difference gets a warning.
+pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
+    let name = variable(NODE_PREFIX, "data");
+    let Some(data) = value_of(&name) else { return Ok(()) };
+    let resolved = |path: &Path| {
+        let path = std::path::absolute(path)?;
+        let known =
+            path.ancestors().find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)));
+        std::io::Result::Ok(known.unwrap_or(path))
+    };
+    let (data, new) = (resolved(Path::new(&data))?, resolved(target)?);
+    if data != new {
+        let text =
+            format!("{name} is {}, so a node would not start with {}", data.display(), target.display());
+        anyhow::ensure!(!data.starts_with(&new), "{text}: use --new {}; nothing was changed", data.display());
+        crate::stdio::warn(format_args!("{text} unless it gets --data"));
+    }
+    Ok(())
 }
 
 /// Adds the name of its variable to the help of each option.

@@ -24,7 +24,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 const ASKED_MAX: usize = 64;
 
 /// What the stopped node in this directory knows of its cluster.
-fn read_view(directory: &Path) -> Option<NodeView> {
+pub fn read_view(directory: &Path) -> Option<NodeView> {
     let content = Content::of(directory).ok()?;
     // The identity of a recovery counts first.
     let text = [CLUSTER_ID_AFTER_RECOVER, CLUSTER_ID]
@@ -35,11 +35,11 @@ fn read_view(directory: &Path) -> Option<NodeView> {
         identity: text.and_then(|text| ClusterIdentity::of_file(&text)),
         members: content.members(directory).iter().map(Member::stored).collect(),
     };
-    Some(NodeView { place: directory.display().to_string(), view })
+    Some(NodeView::new(directory.display().to_string(), view))
 }
 
 /// The views of the servers that answer in time, in the order of `addresses`.
-fn ask_all(cluster: &Cluster, addresses: &[String], timeout: Duration) -> Vec<NodeView> {
+pub fn ask_all(cluster: &Cluster, addresses: &[String], timeout: Duration) -> Vec<NodeView> {
     let (report, reports) = channel();
     for (at, address) in addresses.iter().take(ASKED_MAX).cloned().enumerate() {
         let (cluster, report) = (cluster.clone(), report.clone());
@@ -58,9 +58,7 @@ fn ask_all(cluster: &Cluster, addresses: &[String], timeout: Duration) -> Vec<No
 
 fn check_views(views: &[NodeView]) -> anyhow::Result<()> {
     for (at, first) in views.iter().enumerate() {
-        if let Some(other) = views.iter().skip(at + 1).find(|other| first.is_foreign_to(other)) {
-            bail!("{other} belongs to another cluster than {first}: name the servers of one cluster only");
-        }
+        first.refuse_foreign(views.get(at + 1..).unwrap_or_default())?;
     }
     Ok(())
 }

@@ -43,6 +43,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
+    crate::environment::check_data_directory(&options.new)?;
     options.memory.map(library::set_memory).transpose()?;
     let databases = databases(&options.from)?;
     let (target, place) = (&options.new, options.new.display());

@@ -156,6 +156,7 @@ impl Plan {
         let address = address(&settings, &directory, &content)?;
         if !settings.peers.is_empty() && content == Content::Nothing {
             peers::check(options, &settings.peers, &address)?;
+            peers::refuse_node_above(&directory, &address)?;
         }
         // The same list may stand in the files of all nodes.
         settings.join.retain(|other| addresses::canonical(other) != addresses::canonical(&address));

@@ -148,6 +148,36 @@ fn refusal(program: &mut Command) -> String {
 }
 
 #[test]
+fn a_restore_into_the_volume_of_a_container_does_not_end_in_an_empty_cluster() {
+    let (place, own) = (TempDir::new().unwrap(), address());
+    let (volume, source) = (place.path().join("volume"), place.path().join("app.db"));
+    rusqlite::Connection::open(&source).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
+    let restore = |target: &Path, data: &Path| {
+        let mut program = program();
+        program.env("DQLITE_NODE_DATA", data).args(["restore", "--address", &own, "--new"]).arg(target);
+        program.arg(format!("app={}", source.display()));
+        program
+    };
+    let said = refusal(&mut restore(&volume, &volume.join("node")));
+    assert!(said.contains("DQLITE_NODE_DATA is ") && !volume.exists(), "{said}");
+    let elsewhere = restore(&volume, &place.path().join("other")).output().unwrap();
+    assert!(
+        elsewhere.status.success()
+            && String::from_utf8_lossy(&elsewhere.stderr).contains("warning: DQLITE_NODE_DATA")
+    );
+
+    let start = |address: &str| {
+        refusal(program().args(["--address", address, "--peers", address, "--data"]).arg(volume.join("node")))
+    };
+    assert!(start(&address()).contains("volume has the node "), "whatever address the restore was given");
+    Node::start(&volume, &[]).stop();
+    assert!(start(&own).contains("volume has the node "));
+    // Any other node may keep its directory there.
+    let other = address();
+    Node::start(&volume.join("node"), &["--address", &other, "--peers", &other]).stop();
+}
+
+#[test]
 fn a_list_that_could_found_a_second_cluster_or_none_is_refused() {
     let (place, own) = (TempDir::new().unwrap(), address());
     for (peers, more, part) in [

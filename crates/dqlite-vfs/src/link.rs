@@ -14,7 +14,7 @@ use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, Cluster, Connection, Error, PageSet};
+use dqlite_wire::{Access, Cluster, Connection, Error, OneCluster, PageSet};
 
 use crate::cache::Cache;
 use crate::platform::Uptime;
@@ -73,6 +73,7 @@ pub struct Link {
     /// One of the two names that the target may stand for.
     database: String,
     cluster: Cluster,
+    one_cluster: OneCluster,
     line: Line,
     version: Option<Version>,
     /// How the current transaction began. All but reads have the write lock.
@@ -115,6 +116,7 @@ impl Link {
             // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
             target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
             cluster: Cluster::new(connector, &target.servers),
+            one_cluster: OneCluster::default(),
             database: target.database.clone(),
             line: Line::new(pid),
             version: None,

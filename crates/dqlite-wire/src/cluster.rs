@@ -67,6 +67,11 @@ impl Cluster {
         }
     }
 
+    /// Connects to a server. The connection fails after `deadline`.
+    pub(crate) fn connect_until(&self, address: &str, deadline: Instant) -> Result<Connection, Error> {
+        Connection::connect(&self.connector, address, deadline)
+    }
+
     /// Connects to the leader. Waits for an election, until `limit` has passed.
     pub fn leader(&self, limit: Duration) -> Result<Connection, Error> {
         let (begun, connector) = (Instant::now(), Arc::clone(&self.connector));

@@ -1,12 +1,55 @@
 //! Which cluster a server belongs to.
 
 use std::fmt;
+use std::time::{Duration, Instant};
 
-use dqlite_cluster::{ClusterIdentity, ClusterView, Member, NodeId, REPORT_ITEM};
+use dqlite_cluster::{ClusterId, ClusterIdentity, ClusterView, Member, NodeId, REPORT_ITEM};
 
+use crate::cluster::Cluster;
 use crate::codec::{Role, Server};
 use crate::connection::Connection;
 use crate::error::Error;
+
+/// How long [`OneCluster`] waits for one server, and for all. A silent server must not hold up those that serve.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Refuses a list of servers that belong to different clusters. It starts no thread.
+#[derive(Debug, Default)]
+pub struct OneCluster {
+    /// The cluster of the last leader that was accepted: `Some(None)` for one without an identity.
+    accepted: Option<Option<ClusterId>>,
+}
+
+impl OneCluster {
+    /// Checks the servers of `cluster` against its `leader`. Those that answer the leader are not asked, and none is
+    /// if the leader's cluster was accepted before: a failover does not wait for the server that failed.
+    pub fn check(&mut self, cluster: &Cluster, leader: &mut Connection) -> Result<(), Error> {
+        if cluster.servers().iter().all(|server| server == leader.address()) {
+            return Ok(());
+        }
+        let Some(mut own) = NodeView::ask(leader)? else { return Ok(()) };
+        let id = own.view.identity.as_ref().map(|identity| identity.id);
+        if self.accepted == Some(id) {
+            return Ok(());
+        }
+        let end = Instant::now() + CHECK_TIMEOUT;
+        let ask = |server: &String| {
+            let now = Some(Instant::now()).filter(|now| *now < end)?;
+            NodeView::ask(&mut cluster.connect_until(server, end.min(now + ANSWER_TIMEOUT)).ok()?).ok()?
+        };
+        let others = cluster.servers().iter().filter(|server| !own.is_in_contact(server));
+        let foreign: Vec<NodeView> =
+            others.filter_map(ask).filter(|other| own.is_foreign_to(other)).collect();
+        if !foreign.is_empty() {
+            // One of them may have joined meanwhile.
+            own = NodeView::ask(leader)?.unwrap_or(own);
+        }
+        own.refuse_foreign(&foreign)?;
+        self.accepted = Some(id);
+        Ok(())
+    }
+}
 
 /// A node, and what it knows of its cluster.
 #[derive(Clone, Debug)]
@@ -14,9 +57,17 @@ pub struct NodeView {
     /// The node's address or directory.
     pub place: String,
     pub view: ClusterView,
+    /// The members that answer this node, if it leads and tells them.
+    in_contact: Option<Vec<NodeId>>,
 }
 
 impl NodeView {
+    /// A node that was not asked, such as a stopped one.
+    #[must_use]
+    pub fn new(place: String, view: ClusterView) -> Self {
+        Self { place, view, in_contact: None }
+    }
+
     /// Asks a server. `None` for a node of the C library, and for one that has no cluster yet.
     pub fn ask(connection: &mut Connection) -> Result<Option<Self>, Error> {
         let report = if connection.has_extensions()? { connection.report()? } else { Vec::new() };
@@ -24,14 +75,37 @@ impl NodeView {
             |name: &str| report.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str());
         let Some(id) = item("id").and_then(|id| id.parse().ok()).map(NodeId) else { return Ok(None) };
         let identity = item(REPORT_ITEM).and_then(|line| ClusterIdentity::decode(line.as_bytes()));
+        let ids = |list: &str| list.split(',').filter_map(|id| id.parse().ok().map(NodeId)).collect();
+        let in_contact = item("in_contact").map(ids);
         let members = connection.servers()?.into_iter().map(member).collect();
-        Ok(Some(Self { place: connection.address().to_owned(), view: ClusterView { id, identity, members } }))
+        Ok(Some(Self {
+            place: connection.address().to_owned(),
+            view: ClusterView { id, identity, members },
+            in_contact,
+        }))
     }
 
     /// Whether the two nodes belong to different clusters.
     #[must_use]
     pub fn is_foreign_to(&self, other: &Self) -> bool {
         self.view.is_foreign_to(&other.view)
+    }
+
+    /// Fails if one of the others belongs to another cluster than this node.
+    pub fn refuse_foreign(&self, others: &[Self]) -> Result<(), Error> {
+        others.iter().find(|other| self.is_foreign_to(other)).map_or(Ok(()), |other| {
+            let text = format!(
+                "{other} belongs to another cluster than {self}: name the servers of one cluster only"
+            );
+            Err(Error::Invalid(text))
+        })
+    }
+
+    /// Whether this leader knows that the server at `address` is its member.
+    fn is_in_contact(&self, address: &str) -> bool {
+        let answers = |id| self.in_contact.as_ref().is_none_or(|ids| ids.contains(&id));
+        address == self.place
+            || self.view.members.iter().any(|it| it.address == address.as_bytes() && answers(it.id))
     }
 }
 

@@ -31,7 +31,7 @@ pub use codec::{Role, Server, Value};
 pub use connection::{Changes, Connection, Statement};
 pub use error::{Error, code};
 pub use files::{CopyError, Files};
-pub use identity::NodeView;
+pub use identity::{NodeView, OneCluster};
 pub use name::check_name;
 pub use pages::{Access, CommitId, Identity, PageSet};
 pub use parts::Parts;

@@ -18,6 +18,17 @@ impl LeaderList {
     }
 }
 
+/// The program's own reason why its node is not ready.
+#[derive(Clone, Debug, Default)]
+pub struct NotReady(Arc<Mutex<Option<String>>>);
+
+impl NotReady {
+    /// Sets the reason, or withdraws it.
+    pub fn set(&self, reason: Option<String>) {
+        *lock(&self.0) = reason;
+    }
+}
+
 impl StatsSource {
     /// Checks that the node works, with or without its cluster.
     ///
@@ -36,6 +47,7 @@ impl StatsSource {
     }
 
     pub(super) fn ready_by(&self, report: Option<&StatsReport>) -> Result<(), String> {
+        lock(&self.meters.not_ready.0).clone().map_or(Ok(()), Err)?;
         let listed = lock(&self.meters.leader_list.0);
         available(report)?.readiness.check(listed.as_ref()).map_err(str::to_owned)
     }

@@ -26,7 +26,7 @@ use crate::node::stats::{MessageCounts, NodeStats, Snapshots};
 use crate::pages::PageStore;
 use crate::roles::Readiness;
 use checksum::Checksums;
-use health::LeaderList;
+use health::{LeaderList, NotReady};
 use text::{Exposition, label_value};
 
 /// Time limit for the event loop's report.
@@ -57,6 +57,7 @@ pub struct Meters {
     /// Checksums of the databases that were computed on request.
     pub checksums: Mutex<Checksums>,
     pub leader_list: LeaderList,
+    pub not_ready: NotReady,
 }
 
 impl Default for Meters {
@@ -74,6 +75,7 @@ impl Default for Meters {
             snapshot_bytes: AtomicU64::new(0),
             checksums: Mutex::default(),
             leader_list: LeaderList::default(),
+            not_ready: NotReady::default(),
         }
     }
 }

@@ -1,13 +1,16 @@
 """What operators do with dqlite-node: restore, recover, move, and look at the status."""
 
+import http.client
 import shutil
 import socket
+import sqlite3
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
 from harness import free_address, until
+from harness.waiting import TIMEOUT
 from scene import expect
 
 FOREIGN = "another cluster"
@@ -207,7 +210,55 @@ def a_node_of_go_dqlite_that_has_not_joined_is_told_so(scene):
     scene.refuse(f"has not joined its cluster yet: let its program join first, or use an empty directory with --join {seed}", "--data", node.directory)
 
 
+def readiness(address):
+    """The status and the text of /readyz."""
+    with closing(http.client.HTTPConnection(address, timeout=TIMEOUT)) as connection:
+        connection.request("GET", "/readyz")
+        answer = connection.getresponse()
+        return answer.status, answer.read().decode()
+
+
+def a_restore_on_every_node_is_not_ready_until_one_cluster_has_most_peers(scene):
+    with closing(sqlite3.connect(scene.folder / "app.db")) as source:
+        source.executescript("CREATE TABLE t(a); INSERT INTO t VALUES('restored')")
+    first, second, third = machines = [scene.machine() for _ in range(3)]
+    peers, probes = ",".join(machine.address for machine in machines), {machine: free_address() for machine in machines}
+
+    def serve(machine):
+        scene.serve(machine, "--address", machine.address, "--peers", peers, "--pages", "write", "--metrics", probes[machine])
+
+    def wait_for(machine, status, text=""):
+        until(f"{status} from {machine.directory}", lambda: (found := readiness(probes[machine]))[0] == status and text in found[1])
+
+    def program():
+        return scene.program(f"dqlite://{peers}/app", "SELECT a FROM t")
+
+    for machine in machines:
+        scene.succeed("restore", "--new", machine.directory, "--address", machine.address, f"app={scene.folder / 'app.db'}")
+        serve(machine)
+    for machine in machines:
+        wait_for(machine, 503, FOREIGN)
+        machine.wait_for_line(f"{FOREIGN} than {machine.address}")
+    # A program does not wait long for servers besides the leader.
+    until("a refused program", lambda: (found := program())[0] != 0 and FOREIGN in found[1])
+
+    second.kill()
+    third.kill()
+    shutil.rmtree(second.directory)
+    serve(second)
+    wait_for(second, 200)
+    # One stray node leaves the others in service.
+    serve(third)
+    second.wait_for_line(f"--peers: {third.address}")
+    wait_for(third, 503, FOREIGN)
+    wait_for(first, 200)
+    wait_for(second, 200)
+    third.kill()
+    expect(program() == (0, "[('restored',)]\n"), "a server that is down must not keep a program out")
+
+
 SCENARIOS = [
+    a_restore_on_every_node_is_not_ready_until_one_cluster_has_most_peers,
     old_nodes_of_an_upgraded_cluster_do_not_undo_a_recovery,
     old_nodes_do_not_undo_a_restore,
     old_nodes_do_not_undo_a_recovery,

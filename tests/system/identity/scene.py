@@ -90,6 +90,13 @@ class Scene:
         done = subprocess.run(command, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT, check=False)
         return done.returncode, done.stdout if done.stdout.startswith("{") else done.stdout + done.stderr
 
+    def program(self, url, statement):
+        """The exit status and all output of a SQLite program."""
+        code = "import sqlite3, sys; print(sqlite3.connect(sys.argv[1]).execute(sys.argv[2]).fetchall())"
+        environment = {**self._environment, "LD_PRELOAD": self._environment["LD_LIBRARY_PATH"] + "/libdqlitevfs.so"}
+        done = subprocess.run([sys.executable, "-c", code, url, statement], env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        return done.returncode, done.stdout + done.stderr
+
     def succeed(self, *words):
         code, text = self.tool(*words)
         expect(code == 0, f"{words}: exit status {code}: {text}")

@@ -77,6 +77,7 @@ unsafe extern "C" {
     fn dqlite_server_set_role_targets(server: *mut DqliteServer, voters: c_int, standbys: c_int) -> c_int;
     fn dqlite_server_take_over(server: *mut DqliteServer, id: u64, infos: *const NodeInfo, n: c_int)
     -> c_int;
+    fn dqlite_server_set_not_ready(server: *mut DqliteServer, reason: *const c_char) -> c_int;
     fn dqlite_server_start(server: *mut DqliteServer) -> c_int;
     fn dqlite_server_get_id(server: *mut DqliteServer) -> u64;
     fn dqlite_server_check(server: *mut DqliteServer) -> c_int;
@@ -171,6 +172,14 @@ impl Server {
         let argument = Box::into_raw(Box::new(connect)).cast();
         // SAFETY: a live handle, and a function that fits its argument, which lives for ever.
         self.call(|server| unsafe { dqlite_server_set_connect_func(server, connect_to, argument) })
+    }
+
+    /// Makes `/readyz` fail with this reason, or withdraws the reason.
+    pub fn set_not_ready(&mut self, reason: Option<&str>) -> anyhow::Result<()> {
+        let reason = reason.map(text).transpose()?;
+        let pointer = reason.as_ref().map_or(std::ptr::null(), |reason| reason.as_ptr());
+        // SAFETY: a live handle, and null or a string, which the library copies.
+        self.call(|server| unsafe { dqlite_server_set_not_ready(server, pointer) })
     }
 
     /// Starts the server; blocks until it has found its cluster.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Server, Socket, Stream, with_port};
+use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
 
 use super::Plan;
 use super::log;
@@ -118,6 +118,13 @@ impl Connector for Inward {
         stream.set_nonblocking(false)?;
         Ok(Box::new(Socket::from(stream)))
     }
+}
+
+/// What this process's own node knows of its cluster; `None` if it does not answer.
+pub fn own_view(network: &Arc<Network>, own: &str) -> Option<NodeView> {
+    let inward: Arc<dyn Connector> = Arc::new(Inward(Arc::clone(network)));
+    let mut connection = Connection::connect(&inward, own, Instant::now() + LEADER_TIMEOUT).ok()?;
+    NodeView::ask(&mut connection).ok()?
 }
 
 /// Whether another member accepts connections: only then can one take over.

@@ -1,29 +1,34 @@
 //! A first start with `--peers`: the same options on every node, and one cluster.
 //!
 //! An empty node asks all peers in rounds. `decision` says what follows from their answers, and why that never gives two
-//! clusters. Meanwhile `responder` answers the rounds of the others, and the probes of a container.
+//! clusters. Meanwhile `responder` answers the rounds of the others, and the probes of a container. Once the node runs,
+//! `watch` looks for peers of another cluster.
 
 mod decision;
 mod responder;
+mod watch;
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use dqlite_cluster::Origin;
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::{Options, Plan, Start, directory, listen, log, running};
 use crate::addresses::{self, canonical};
 use crate::members::ids;
-use crate::tls;
+use crate::{files, identity, tls};
 use decision::{Answer, Candidate, Leader, Step, Survey};
 use responder::Responder;
+pub use watch::PeerWatch;
 
 /// How long a peer may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,6 +55,26 @@ pub fn check(options: &Options, peers: &[String], address: &str) -> anyhow::Resu
         peers.join(",")
     );
     addresses::check("--peers", peers)
+}
+
+/// Refuses an empty directory inside that of a node which was meant to run in its place. The image keeps its node in a
+/// subdirectory of the volume, and a restore into the volume itself must not end in an empty cluster.
+pub fn refuse_node_above(directory: &Path, address: &str) -> anyhow::Result<()> {
+    let absolute = std::path::absolute(directory)?;
+    let above = files::parent(&absolute);
+    let Ok(content) = directory::Content::of(above) else { return Ok(()) };
+    let Some((_, known)) = content.identity() else { return Ok(()) };
+    let identity = identity::read_view(above).and_then(|it| it.view.identity);
+    // Its first start replaces the files of the `app` package.
+    let is_unused_restore = matches!(content, directory::Content::App { .. })
+        && identity.is_some_and(|it| it.origin == Origin::Restored);
+    let (above, directory) = (above.display(), directory.display());
+    ensure!(
+        canonical(known) != canonical(address) && !is_unused_restore,
+        "{directory} is empty, but {above} has the node {known}: move its files into {directory}, or start with --data \
+         {above}"
+    );
+    Ok(())
 }
 
 /// Runs the node. If it is no member yet, it tries for as long as that takes.

@@ -16,6 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::directory::{Member, REMOVED, Removed};
 use super::network::accept;
 use super::notify::{READY, STOPPING, notify};
+use super::peers::PeerWatch;
 use super::{FirstStart, Inside, Network, Plan, Start, cluster, log, report};
 use crate::library::{self, ErrorKind, Server};
 use crate::platform;
@@ -108,7 +109,7 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     // Not before: whoever waits for this may send a signal at once.
     log::notice(format_args!("node {id} serves at {}", plan.address));
     notify(READY);
-    let ended = serve(&plan, &mut server, &signals, kept.is_ok());
+    let ended = serve(&plan, &network, &mut server, &signals, kept.is_ok());
     notify(STOPPING);
     log::info("the node stops");
     // Before the end, which may not come: the process then ends with this status, too.
@@ -172,6 +173,7 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
     }
     let (voters, standbys) = plan.settings.policy.counts();
     server.set_role_targets(voters.try_into()?, standbys.try_into()?)?;
+    PeerWatch::prepare(plan, &mut server)?;
     match &plan.start {
         Start::NewCluster => server.found_cluster()?,
         Start::Join | Start::Again => server.join(&plan.settings.join)?,
@@ -215,9 +217,19 @@ fn signals(runtime: &Runtime) -> anyhow::Result<Receiver<()>> {
 }
 
 /// Returns at the first signal, or fails when the node cannot go on. `kept`: whether the directory has the options.
-fn serve(plan: &Plan, server: &mut Server, signals: &Receiver<()>, mut kept: bool) -> anyhow::Result<()> {
-    let mut expiry = ExpiryWatch::default();
-    while signals.recv_timeout(CHECK) == Err(RecvTimeoutError::Timeout) {
+fn serve(
+    plan: &Plan,
+    network: &Arc<Network>,
+    server: &mut Server,
+    signals: &Receiver<()>,
+    mut kept: bool,
+) -> anyhow::Result<()> {
+    let (mut expiry, mut peers) = (ExpiryWatch::default(), PeerWatch::default());
+    loop {
+        peers.check(plan, server, || cluster::own_view(network, &plan.address))?;
+        if signals.recv_timeout(CHECK) != Err(RecvTimeoutError::Timeout) {
+            return Ok(());
+        }
         if let Err(error) = server.check() {
             if ErrorKind::Removed.is_cause_of(&error) {
                 return Err(removed(plan).into());
@@ -232,7 +244,6 @@ fn serve(plan: &Plan, server: &mut Server, signals: &Receiver<()>, mut kept: boo
             log::warn("the certificate or its CA expires within a month: renew it (dqlite-node certificate)");
         }
     }
-    Ok(())
 }
 
 /// Writes down that the node was removed, so that the next start says so at once.

@@ -43,7 +43,7 @@ impl Link {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let limit = if is_reported { left } else { left.min(CONNECT) };
-            match self.cluster.leader(limit).and_then(|leader| open(leader, &self.database)) {
+            match self.cluster.leader(limit).and_then(|leader| self.open_on(leader)) {
                 Ok(connection) => {
                     self.line.set(Some(connection));
                     self.counts.connects += 1;
@@ -66,6 +66,20 @@ impl Link {
             }
         }
     }
+
+    /// Opens the database on the leader.
+    fn open_on(&mut self, mut leader: Connection) -> Result<Connection, Error> {
+        if !leader.has_extensions()? {
+            let text = format!(
+                "the leader at {} is a server of the C library, which serves no pages to programs",
+                leader.address()
+            );
+            return Err(Error::Invalid(text));
+        }
+        self.one_cluster.check(&self.cluster, &mut leader)?;
+        leader.open(&self.database)?;
+        Ok(leader)
+    }
 }
 
 /// Whether another server leads now, or this one cannot be reached.
@@ -78,17 +92,4 @@ pub(super) fn is_another_leaders(error: &Error) -> bool {
         }
         _ => false,
     }
-}
-
-/// Opens the database on the leader.
-fn open(mut leader: Connection, database: &str) -> Result<Connection, Error> {
-    if !leader.has_extensions()? {
-        let text = format!(
-            "the leader at {} is a server of the C library, which serves no pages to programs",
-            leader.address()
-        );
-        return Err(Error::Invalid(text));
-    }
-    leader.open(database)?;
-    Ok(leader)
 }
