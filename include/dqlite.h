@@ -576,7 +576,9 @@ int dqlite_server_set_role_targets(struct dqlite_server *server,
  *
  * Before or after dqlite_server_start(). The reason is copied; it is one line of at most 1,000 bytes.
  */
-DQLITE_API int dqlite_server_set_not_ready(struct dqlite_server *server, const char *reason);
+DQLITE_API
+int dqlite_server_set_not_ready(struct dqlite_server *server,
+                                const char *reason);
 
 /**
  * Let the first start continue a node that another program ran in the directory, one with go-dqlite's app package for
@@ -623,6 +625,25 @@ int dqlite_directory_inspect(const char *data_dir,
                              dqlite_node_id id,
                              void (*f)(void *arg, const char *kind, const char *text),
                              void *arg);
+
+/**
+ * Write one database of a stopped node's data directory to a new SQLite file. Nothing changes in the directory.
+ *
+ * The file has the state after the log entry at position, or after the last one for 0. The end of a log may have
+ * entries that its cluster never committed. The file is in WAL mode, and is not synced.
+ *
+ * The function is called as by dqlite_directory_inspect(), with these kinds: "position" for the last entry that was
+ * applied, in decimal digits; "note"; "damage" for a damaged file, and for what the export lacks; or "error".
+ *
+ * Returns 0 if the file was written, also from a damaged directory. Otherwise there is no file, and "error" says why.
+ */
+DQLITE_API
+int dqlite_directory_export(const char *data_dir,
+                            const char *database,
+                            uint64_t position,
+                            const char *file,
+                            void (*f)(void *arg, const char *kind, const char *text),
+                            void *arg);
 
 #ifdef __cplusplus
 }  // extern "C"

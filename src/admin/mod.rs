@@ -4,6 +4,7 @@
 mod backup;
 pub mod config;
 pub mod directory;
+pub mod export;
 pub mod failure;
 mod identity;
 pub mod inspect;

@@ -40,6 +40,8 @@ pub struct Deletions {
 #[derive(Clone, Debug)]
 pub struct RealDisk {
     directory: Arc<File>,
+    /// How existing files are opened.
+    access: OFlags,
     meter: Option<Arc<DiskCounters>>,
     deletions: Option<Deletions>,
     pending: Arc<Pending>,
@@ -55,6 +57,7 @@ impl RealDisk {
         let directory = retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?;
         Ok(Self {
             directory: Arc::new(File::from(directory)),
+            access: OFlags::RDWR,
             meter: None,
             deletions: None,
             pending: Arc::default(),
@@ -71,6 +74,12 @@ impl RealDisk {
     #[must_use]
     pub fn metered(&self, meter: &Arc<DiskCounters>) -> Self {
         Self { meter: Some(Arc::clone(meter)), ..self.clone() }
+    }
+
+    /// The same directory; its files are opened only for reading, so it may be on a read-only file system.
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        Self { access: OFlags::RDONLY, ..self }
     }
 
     /// The same directory; large files that are deleted through this value go to `deletions`, still open.
@@ -153,7 +162,7 @@ impl Disk for RealDisk {
     }
 
     fn open(&mut self, name: &str) -> io::Result<File> {
-        self.open_with(name, OFlags::RDWR)
+        self.open_with(name, self.access)
     }
 
     fn read_at(&mut self, file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {

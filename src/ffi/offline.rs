@@ -8,9 +8,10 @@ use super::errors::{ERROR, MISUSE, OK};
 use super::guard::{bytes, guarded};
 use super::handle::{dqlite_node, dqlite_node_id, with_node};
 use crate::admin::AdminError;
+use crate::admin::export::{Export, Finding};
 use crate::admin::inspect::inspect;
 use crate::admin::restore::DatabaseFile;
-use crate::base::NodeId;
+use crate::base::{Index, NodeId};
 
 /// Create a new cluster from SQLite files: the node is its only member, and has these databases.
 ///
@@ -70,4 +71,38 @@ pub unsafe extern "C" fn dqlite_directory_inspect(
         unsafe { f(arg, subject.name().as_ptr(), text.as_ptr()) };
     };
     guarded(ERROR, || if inspect(OsStr::from_bytes(path).as_ref(), NodeId(id), report) { OK } else { ERROR })
+}
+
+/// Write one database of a stopped node's data directory to a new SQLite file. Nothing changes in the directory.
+///
+/// The file has the state after the log entry at position, or after the last one for 0. The end of a log may have
+/// entries that its cluster never committed. The file is in WAL mode, and is not synced.
+///
+/// The function is called as by dqlite_directory_inspect(), with these kinds: "position" for the last entry that was
+/// applied, in decimal digits; "note"; "damage" for a damaged file, and for what the export lacks; or "error".
+///
+/// Returns 0 if the file was written, also from a damaged directory. Otherwise there is no file, and "error" says why.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn dqlite_directory_export(
+    data_dir: *const c_char,
+    database: *const c_char,
+    position: u64,
+    file: *const c_char,
+    f: Option<unsafe extern "C" fn(arg: *mut c_void, kind: *const c_char, text: *const c_char)>,
+    arg: *mut c_void,
+) -> c_int {
+    // SAFETY: the caller passes nulls or strings.
+    let (Some(f), Some(directory), Some(database), Some(target)) =
+        (unsafe { (f, bytes(data_dir), bytes(database), bytes(file)) })
+    else {
+        return MISUSE;
+    };
+    let (directory, target) = (OsStr::from_bytes(directory).as_ref(), OsStr::from_bytes(target).as_ref());
+    let export = Export { directory, database, position: (position > 0).then_some(Index(position)), target };
+    let report = |finding: Finding, text: String| {
+        let text = CString::new(text.replace('\0', " ")).unwrap_or_default();
+        // SAFETY: the caller's function takes its own argument and two strings.
+        unsafe { f(arg, finding.name().as_ptr(), text.as_ptr()) };
+    };
+    guarded(ERROR, || if export.run(report) { OK } else { ERROR })
 }

@@ -9,6 +9,7 @@ pub mod names;
 pub mod page_file;
 pub mod page_table;
 pub mod recovery;
+pub mod salvage;
 pub mod segment;
 pub mod snapshot;
 

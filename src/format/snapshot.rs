@@ -7,6 +7,7 @@
 mod payload;
 #[cfg(test)]
 mod tests;
+pub mod unchecked;
 
 use std::io::Read;
 use std::ops::Range;

@@ -30,7 +30,7 @@ use crate::pages::StoredPage;
 use choice::{Start, choose};
 
 pub use bootstrap::{RESTORED_AT, begin_with, bootstrap, check, make_new, prepare};
-pub use read::snapshot as read_snapshot;
+pub use read::{log as read_log, snapshot as read_snapshot};
 
 /// Advice for a directory that cannot be repaired. It may hold the only copy of the data.
 const ADVICE: &str =

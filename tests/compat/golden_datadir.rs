@@ -19,20 +19,20 @@ use crate::support::datadir::{Golden, load_all, rebuild, rebuild_up_to};
 const WALL_NS: u64 = 1_700_000_000_000_000_000;
 
 /// Shared, since they take 1 GiB: a 32-bit process has no addresses for a copy in each test.
-static GOLDENS: LazyLock<Vec<Golden>> = LazyLock::new(load_all);
+pub static GOLDENS: LazyLock<Vec<Golden>> = LazyLock::new(load_all);
 
-fn sha1(bytes: &[u8]) -> String {
+pub fn sha1(bytes: &[u8]) -> String {
     Sha1::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn disk_of(files: &BTreeMap<String, Vec<u8>>) -> SimulatedDisk {
+pub fn disk_of(files: &BTreeMap<String, Vec<u8>>) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     files.iter().for_each(|(name, bytes)| disk.put(name, bytes));
     disk
 }
 
 /// The file operations of `dqlite_node_create` and `dqlite_node_start`.
-fn start(disk: &mut SimulatedDisk, id: NodeId, auto_recovery: bool) -> Result<Loaded, LoadError> {
+pub fn start(disk: &mut SimulatedDisk, id: NodeId, auto_recovery: bool) -> Result<Loaded, LoadError> {
     prepare(disk)?;
     assert!(!bootstrap(disk, id, "127.0.0.1:9001")?, "a new cluster was begun in an old directory");
     load(disk, &LoadOptions { auto_recovery, id, wall_ns: WALL_NS })

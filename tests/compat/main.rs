@@ -9,6 +9,7 @@ mod support;
 
 mod golden_client;
 mod golden_datadir;
+mod golden_export;
 mod golden_peer;
 mod golden_start;
 mod independent_reader;

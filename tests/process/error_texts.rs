@@ -670,6 +670,13 @@ fn offline(table: &mut Table) {
         assert_eq!((inspect(null()), inspect(directory.as_ptr())), (2, 1));
         assert!(said.starts_with("error couldn't lock the raft directory: "), "{said}");
         table.note("directory_inspect");
+        let (target, argument) = (path(&place.path().join("exported")), (&raw mut said).cast());
+        let export = |name| {
+            dqlite_directory_export(directory.as_ptr(), name, 0, target.as_ptr(), Some(keep), argument)
+        };
+        assert_eq!((export(null()), export(c"app".as_ptr())), (2, 1));
+        assert!(said.starts_with("error ") && said.contains(" is in use"), "{said}");
+        table.note("directory_export");
         destroy(node);
     }
 }

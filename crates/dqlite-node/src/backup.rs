@@ -19,7 +19,7 @@ use dqlite_wire::{Connection, Error, Parts, code};
 
 pub use self::collection::newest_backup;
 use self::partial::Partial;
-use self::unfinished::Unfinished;
+pub use self::unfinished::Unfinished;
 use crate::cancel::until_signal;
 use crate::files::{parent, sync_names};
 use crate::import::{AS_IT_IS, Flaw};
@@ -98,7 +98,7 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
 }
 
 /// What `restore` and `load` would refuse the file for. The cluster may have no better state, so it is kept.
-fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
+pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
     let (first, file) = (sqlite::read_header(path)?, fs::File::open(path)?);
     let size = header::page_size(&first).context("the server sent no database")?;
     let found = u32::try_from(file.metadata()?.len() / u64::from(size))?;
@@ -114,7 +114,7 @@ fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
 }
 
 /// Refuses to replace anything but an older backup that is closed: a stub of `dqlite-run` for example.
-fn check_replaceable(target: &Path) -> anyhow::Result<()> {
+pub fn check_replaceable(target: &Path) -> anyhow::Result<()> {
     let place = target.display();
     if let Ok(found) = fs::metadata(target) {
         let is_database = found.is_file() && (found.len() == 0 || sqlite::is_database(target));

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::{backup, certificate, library, load, manual, members, offline, restore, serve, sql, status};
+use crate::{
+    backup, certificate, export, library, load, manual, members, offline, restore, serve, sql, status,
+};
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
@@ -28,6 +30,8 @@ enum Command {
     Restore(restore::Options),
     /// Create or replace a database of the running cluster with an SQLite file, in one transaction
     Load(load::Options),
+    /// Write a database of a stopped node as an SQLite file, without a cluster; exit status 1 if the directory is damaged
+    Export(export::Options),
     /// Inspect the directory of a stopped node: its contents, any damage, and what would be lost; exit status 1 if
     /// repairs are needed, 2 if the node cannot start
     Check(offline::Check),
@@ -67,6 +71,7 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Backup(options) => backup::run(&options),
             Command::Restore(options) => restore::run(&options),
             Command::Load(options) => load::run(&options),
+            Command::Export(options) => export::run(&options),
             Command::Check(options) => offline::check(&options),
             Command::Recover(options) => offline::recover(&options),
             Command::Renumber(options) => offline::renumber(&options),

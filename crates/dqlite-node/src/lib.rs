@@ -16,6 +16,7 @@ mod cli;
 mod connect;
 mod database_name;
 mod environment;
+mod export;
 mod files;
 mod identity;
 mod import;

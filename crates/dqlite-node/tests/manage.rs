@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 mod backup;
 mod damaged;
+mod export;
 mod support;
 
 /// A subcommand on the cluster of `node`.

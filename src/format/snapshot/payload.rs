@@ -22,8 +22,19 @@ const WRAP: u64 = 1 << 32;
 pub(super) fn decode<P>(
     reader: impl Read,
     len: u64,
-    mut keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
+    keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
 ) -> Result<Vec<SnapshotDatabase<P>>, FormatError> {
+    let mut databases = Vec::new();
+    decode_into(reader, len, keep, &mut databases).map(|()| databases)
+}
+
+/// As [`decode`]. After an error `databases` has those before the defect.
+pub(super) fn decode_into<P>(
+    reader: impl Read,
+    len: u64,
+    mut keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
+    databases: &mut Vec<SnapshotDatabase<P>>,
+) -> Result<(), FormatError> {
     let mut source = Source { reader, left: len, ahead: Vec::new() };
     let format = source.u64("format")?;
     if format != FORMAT {
@@ -34,7 +45,7 @@ pub(super) fn decode<P>(
     if count > fits {
         return Err(malformed(format!("number of databases: at most {fits}, found {count}")));
     }
-    let (mut databases, mut names) = (Vec::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
     for _ in 0..count {
         let name = source.name()?;
         let database = decode_database(&mut source, &name, &mut keep).map_err(|error| {
@@ -46,7 +57,7 @@ pub(super) fn decode<P>(
         }
         databases.push(database);
     }
-    Ok(databases)
+    Ok(())
 }
 
 fn malformed(text: String) -> FormatError {

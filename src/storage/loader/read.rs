@@ -30,11 +30,10 @@ pub(super) fn is_short_metadata(name: &str, size: u64) -> bool {
 }
 
 /// All segments. Of the payloads of commands the last ones are kept, and the lengths of all.
-pub(super) fn log<D: Disk>(
-    disk: &mut D,
-    listing: &Listing,
-    files: &[(String, u64)],
-) -> Result<Log, LoadError> {
+///
+/// # Errors
+/// A segment cannot be read.
+pub fn log<D: Disk>(disk: &mut D, listing: &Listing, files: &[(String, u64)]) -> Result<Log, LoadError> {
     let mut log = Log::default();
     let mut kept = Kept { bytes: 0, files: 0, compared: overlapping(listing) };
     // Before page tables up to a gigabyte of log stays for peers that lag. It is checked when they need it.

@@ -35,6 +35,14 @@ unsafe extern "C" {
     fn dqlite_node_recover_ext(node: *mut DqliteNode, infos: *mut NodeInfo, n: c_int) -> c_int;
     fn dqlite_node_errmsg(node: *mut DqliteNode) -> *const c_char;
     fn dqlite_node_destroy(node: *mut DqliteNode);
+    fn dqlite_directory_export(
+        directory: *const c_char,
+        database: *const c_char,
+        position: u64,
+        file: *const c_char,
+        f: FindingFunction,
+        argument: *mut c_void,
+    ) -> c_int;
     fn dqlite_directory_inspect(
         directory: *const c_char,
         id: u64,
@@ -118,18 +126,43 @@ impl Drop for OfflineNode {
 /// Whether a node with this id, or 0 if it is not known, could start with the directory; and what it would find there:
 /// kinds and texts.
 pub fn inspect(directory: &Path, id: u64) -> anyhow::Result<(bool, Vec<(String, String)>)> {
-    unsafe extern "C" fn keep(found: *mut c_void, kind: *const c_char, text: *const c_char) {
-        // SAFETY: the library passes on the argument of the call below, and two strings.
-        let (found, kind, text) = unsafe {
-            (&mut *found.cast::<Vec<(String, String)>>(), CStr::from_ptr(kind), CStr::from_ptr(text))
-        };
-        found.push((kind.to_string_lossy().into_owned(), text.to_string_lossy().into_owned()));
-    }
     let directory = path(directory)?;
     let mut found = Vec::new();
     // SAFETY: a string, and a function with its argument, which are not used after the call.
     let code = unsafe { dqlite_directory_inspect(directory.as_ptr(), id, keep, (&raw mut found).cast()) };
     Ok((code == 0, found))
+}
+
+/// Writes a database of the directory to a new file, as of the entry at `position`, or the last one for 0. Returns
+/// whether there is a file, and the findings: kinds and texts.
+pub fn export(
+    directory: &Path,
+    database: &[u8],
+    position: u64,
+    file: &Path,
+) -> anyhow::Result<(bool, Vec<(String, String)>)> {
+    let (directory, database, file) = (path(directory)?, CString::new(database)?, path(file)?);
+    let mut found: Vec<(String, String)> = Vec::new();
+    // SAFETY: three strings, and a function with its argument, which are not used after the call.
+    let code = unsafe {
+        dqlite_directory_export(
+            directory.as_ptr(),
+            database.as_ptr(),
+            position,
+            file.as_ptr(),
+            keep,
+            (&raw mut found).cast(),
+        )
+    };
+    Ok((code == 0, found))
+}
+
+/// Adds a finding to the list behind `found`.
+unsafe extern "C" fn keep(found: *mut c_void, kind: *const c_char, text: *const c_char) {
+    // SAFETY: the library passes on the argument of `inspect` or `export`, and two strings.
+    let (found, kind, text) =
+        unsafe { (&mut *found.cast::<Vec<(String, String)>>(), CStr::from_ptr(kind), CStr::from_ptr(text)) };
+    found.push((kind.to_string_lossy().into_owned(), text.to_string_lossy().into_owned()));
 }
 
 fn path(path: &Path) -> anyhow::Result<CString> {

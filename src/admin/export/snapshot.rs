@@ -1,0 +1,126 @@
+//! Copies one database of a snapshot to the file of an export.
+//!
+//! A stream of pages is read twice: only its end shows whether it is intact, and to which page each image belongs.
+
+use std::cell::Cell;
+use std::io::BufReader;
+use std::sync::Arc;
+
+use super::Failure;
+use super::output::Output;
+use crate::base::{PageAddress, PageNo, SLOT_BYTES, slot_offset};
+use crate::disk::{Disk, RealDisk};
+use crate::format::names::PAGES;
+use crate::format::page_table::{self, PageTable};
+use crate::format::recovery::SnapshotFiles;
+use crate::format::snapshot::{SnapshotDatabase, unchecked};
+use crate::storage::loader::{LoadedPage, read_snapshot};
+
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// What is asked of a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trust {
+    /// That both of its files are intact.
+    Checked,
+    /// Only that the database can be found in it.
+    Unchecked,
+}
+
+/// The place of an image in the stream, from 1. Page tables are read by [`copy_table`], not through this.
+#[derive(Clone, Copy)]
+struct Ordinal(u64);
+
+impl LoadedPage for Ordinal {
+    fn held(_: Arc<[u8]>) -> Self {
+        Self(0)
+    }
+
+    fn evicted(_: PageAddress) -> Option<Self> {
+        None
+    }
+}
+
+/// Writes the database as the snapshot has it, if it has it.
+pub(super) fn copy(
+    disk: &mut RealDisk,
+    files: &SnapshotFiles,
+    trust: Trust,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let damaged = |text: &dyn std::fmt::Display| Failure::Source(format!("{}: {text}", files.data));
+    let open = |disk: &mut RealDisk| disk.open(&files.data).map_err(|error| damaged(&error));
+    let (file, mut magic) = (open(disk)?, [0; page_table::MAGIC.len()]);
+    disk.read_at(&file, 0, &mut magic).map_err(|error| damaged(&error))?;
+    if magic == page_table::MAGIC {
+        let bytes = disk.read_all(&files.data).map_err(|error| damaged(&error))?;
+        return copy_table(disk, PageTable::decode(&bytes).map_err(|error| damaged(&error))?, output);
+    }
+    let count = Cell::new(0);
+    let number = |_| Ok(Ordinal(count.replace(count.get() + 1) + 1));
+    let (databases, is_whole) = match trust {
+        Trust::Checked => (
+            read_snapshot(disk, files, &number).map_err(|error| Failure::Source(error.text))?.databases,
+            true,
+        ),
+        Trust::Unchecked => {
+            let decoded = unchecked::decode(BufReader::with_capacity(CHUNK_BYTES, file), files.size, number);
+            (decoded.databases, decoded.is_whole)
+        }
+    };
+    databases.iter().for_each(|database| output.note_database(&database.name, database.n_pages));
+    let Some(SnapshotDatabase { page_size, n_pages, pages, .. }) =
+        databases.into_iter().find(|it| it.name == output.database())
+    else {
+        return if is_whole {
+            Ok(())
+        } else {
+            Err(damaged(&"the database is not in the part that can be read"))
+        };
+    };
+    output.begin(page_size, n_pages)?;
+    // The images of a WAL come after the others.
+    let mut order: Vec<u32> = (0..n_pages).collect();
+    let ordinal = |at: u32| pages.get(at as usize).map(|ordinal| ordinal.0);
+    order.sort_unstable_by_key(|at| ordinal(*at));
+    let (mut wanted, mut seen, mut written) = (order.into_iter().peekable(), 0, Ok(()));
+    let again = unchecked::decode(BufReader::with_capacity(CHUNK_BYTES, open(disk)?), files.size, |image| {
+        seen += 1;
+        if let Some(at) = wanted.next_if(|at| ordinal(*at) == Some(seen)) {
+            written = output.write(PageNo(at + 1), &image);
+        }
+        // An error ends the reading.
+        if written.is_ok() && wanted.peek().is_some() { Ok(()) } else { Err(String::new()) }
+    });
+    written?;
+    match again.unreadable.filter(|_| trust == Trust::Checked) {
+        Some(text) => Err(damaged(&text)),
+        None if wanted.peek().is_some() => Err(damaged(&"it has changed while it was read")),
+        None => Ok(()),
+    }
+}
+
+/// Each page in the page file has a checksum in the table, so the rest of that file does not matter.
+fn copy_table(disk: &mut RealDisk, table: PageTable, output: &mut Output) -> Result<(), Failure> {
+    table.databases.iter().for_each(|database| output.note_database(&database.name, database.n_pages()));
+    let Some(database) = table.databases.into_iter().find(|it| it.name == output.database()) else {
+        return Ok(());
+    };
+    output.begin(database.page_size, database.n_pages())?;
+    let mut numbers = (1..).map(PageNo);
+    for (image, no) in database.images.iter().zip(&mut numbers) {
+        output.write(no, image)?;
+    }
+    let (file, mut image) = (disk.open(PAGES).ok(), [0; SLOT_BYTES]);
+    for (address, no) in database.addresses.into_iter().zip(numbers) {
+        let Some(address) = address else { continue };
+        let read =
+            file.as_ref().and_then(|file| disk.read_at(file, slot_offset(address.slot()), &mut image).ok());
+        if read == Some(SLOT_BYTES) && address.verify(&image).is_ok() {
+            output.write(no, &image)?;
+        } else {
+            output.note_unreadable(no);
+        }
+    }
+    Ok(())
+}

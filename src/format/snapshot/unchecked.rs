@@ -1,0 +1,67 @@
+//! Reads as much of a snapshot's data as can be decoded, whatever its checksum says.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use super::{SnapshotDatabase, payload};
+use crate::format::lz4;
+
+/// What could be decoded.
+#[derive(Debug)]
+pub struct Decoded<P> {
+    /// The databases before the first defect of the payload's structure.
+    pub databases: Vec<SnapshotDatabase<P>>,
+    /// Whether those are all.
+    pub is_whole: bool,
+    /// Why the bytes from some point on could not be read. Zeros stand in their place.
+    pub unreadable: Option<String>,
+}
+
+/// As [`super::decode_data_with`], and calls `keep` for the same pages in the same order.
+pub fn decode<P>(
+    mut data: impl Read,
+    len: u64,
+    keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
+) -> Decoded<P> {
+    let mut magic = Vec::new();
+    let begun = data.by_ref().take(lz4::MAGIC.len() as u64).read_to_end(&mut magic);
+    let whole = magic.as_slice().chain(data);
+    let decoded = begun.and_then(|_| match magic == lz4::MAGIC {
+        true => lz4::Lz4Reader::open(whole).map(|frame| decode_padded(frame.content_size(), frame, keep)),
+        false => Ok(decode_padded(len, whole, keep)),
+    });
+    decoded.unwrap_or_else(|error| Decoded {
+        databases: Vec::new(),
+        is_whole: false,
+        unreadable: Some(error.to_string()),
+    })
+}
+
+fn decode_padded<P>(
+    len: u64,
+    inner: impl Read,
+    keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
+) -> Decoded<P> {
+    let (mut padded, mut databases) = (Padded { inner, unreadable: None }, Vec::new());
+    let is_whole = payload::decode_into(&mut padded, len, keep, &mut databases).is_ok();
+    Decoded { databases, is_whole: is_whole && padded.unreadable.is_none(), unreadable: padded.unreadable }
+}
+
+/// Gives zeros from the first error on.
+struct Padded<R> {
+    inner: R,
+    unreadable: Option<String>,
+}
+
+impl<R: Read> Read for Padded<R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.unreadable.is_none() {
+            match self.inner.read(buf) {
+                Err(error) => self.unreadable = Some(error.to_string()),
+                read => return read,
+            }
+        }
+        buf.fill(0);
+        Ok(buf.len())
+    }
+}
