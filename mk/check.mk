@@ -229,7 +229,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite
+	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-containers
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 .PHONY: soak-file-systems
@@ -244,6 +244,12 @@ soak-identity: shared
 	$(BUILD_NODE)
 	older=$$(PROFILE='$(PROFILE)' tools/build-commit bd4d8c1) && tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node \
 		--other bookworm --other trixie --other sid $${older:+--other "$$older"}
+
+# The runbook for Kubernetes; `make check` follows the one for Compose.
+.PHONY: soak-containers
+soak-containers: shared vfs
+	$(BUILD_NODE)
+	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node kubernetes_runbook kubernetes_growth
 
 # The packages as they are given out, in three releases of Debian.
 soak-packages: deb

@@ -160,8 +160,13 @@ class Container:
 
     def run(self, *command, **variables):
         """As `docker exec`."""
+        return self.run_with((subprocess.DEVNULL, subprocess.PIPE, subprocess.PIPE), *command, **variables)
+
+    def run_with(self, streams, *command, **variables):
+        """As `run`, with this standard input, output and error."""
         enter = ["nsenter", "--net", "--mount", f"--target={self.pid}", *self._confined(command, **variables)]
-        return subprocess.run(enter, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT, check=False, env={"PATH": PATH})
+        stdin, stdout, stderr = streams
+        return subprocess.run(enter, stdin=stdin, stdout=stdout, stderr=stderr, text=True, timeout=TIMEOUT, check=False, env={"PATH": PATH})
 
     def output(self, *command, **variables):
         done = self.run(*command, **variables)

@@ -9,6 +9,7 @@ from engine import Spec
 from harness import ROOT
 
 EXAMPLES = ROOT / "examples/containers"
+PAGE = ROOT / "docs/containers.md"
 NAMESPACE = "shop"
 
 
@@ -24,11 +25,16 @@ def image(name, arguments, environment, mounts, search=""):
 
 
 def documented(start):
-    """The words of each command of the manual that begins like this."""
-    lines = (ROOT / "docs/containers.md").read_text().splitlines()
+    """The words of each command before the runbook that begins like this."""
+    lines = PAGE.read_text().split("\n## Runbook")[0].splitlines()
     found = [shlex.split(line[len(start) :]) for line in lines if line.startswith(start)]
     assert found, start
     return found
+
+
+def script(heading):
+    """The first block of commands under this heading of the manual."""
+    return PAGE.read_text().split(f"# {heading}\n")[1].split("```sh\n")[1].split("```")[0]
 
 
 def services():
@@ -52,8 +58,8 @@ def pod_container():
     return container
 
 
-def pod(engine, ordinal):
-    """Its claims are the volumes CLAIM-POD, and a Secret is the volume secret-NAME."""
+def pod(engine, ordinal, changed=()):
+    """Its claims are the volumes CLAIM-POD, and a Secret is the volume secret-NAME. `changed` has other values for variables."""
     stateful, headless, container = resource("StatefulSet"), resource("Service"), pod_container()
     spec, name = stateful["spec"], f"{stateful['metadata']['name']}-{ordinal}"
     # What gives a pod a name before it is ready, and starts all pods at once.
@@ -67,7 +73,9 @@ def pod(engine, ordinal):
     def expand(text):
         return re.sub(r"\$\((\w+)\)", lambda found: environment.get(found[1], found[0]), text)
 
-    for variable in container["env"]:
+    variables = {variable["name"]: variable for variable in container["env"]}
+    variables.update({name: {"name": name, "value": value} for name, value in changed})
+    for variable in variables.values():
         environment[variable["name"]] = expand(variable["value"]) if "value" in variable else fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
     volumes = {claim["metadata"]["name"]: f"{claim['metadata']['name']}-{name}" for claim in spec["volumeClaimTemplates"]}
     volumes.update({volume["name"]: f"secret-{volume['secret']['secretName']}" for volume in spec["template"]["spec"]["volumes"]})

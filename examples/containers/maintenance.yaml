@@ -1,0 +1,11 @@
+# A patch for statefulset.yaml: the pods keep their volumes and run no node, for the runbook of docs/containers.md.
+spec:
+  template:
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: node
+          command: [sleep, infinity]
+          startupProbe: null
+          livenessProbe: null
+          readinessProbe: null
