@@ -118,6 +118,14 @@ class Operator:
         assert self.nodes[0].run("dqlite-node", "sql", "app", "SELECT a FROM t", **files).returncode == 1
 
 
+def matches(words, *pattern):
+    """In the pattern None stands for any word, and a last `...` for any number of words."""
+    if pattern[-1] is ...:
+        pattern = pattern[:-1]
+        words = words[: len(pattern)]
+    return len(words) == len(pattern) and all(wanted in (None, word) for word, wanted in zip(words, pattern))
+
+
 class Compose(Operator):
     name, command = "Compose", "docker"
 
@@ -125,20 +133,23 @@ class Compose(Operator):
         return self.engine.volume(f"db{at + 1}")
 
     def handle(self, words, streams):
-        match words:
-            case ["compose", "up", "-d", "--wait"]:
-                self.engine.start(manifests.service(self.engine, "certificate")).wait()
-                self.nodes = {at: self.engine.start(manifests.service(self.engine, f"db{at + 1}")) for at in range(3)}
-                for node in self.nodes.values():
-                    self.wait_until_ready(node)
-            case ["compose", "stop"]:
-                self.stop_nodes()
-            case ["compose", "run", "--rm", "-T", "--no-deps", "--entrypoint", "", service, *command]:
-                return self.run_once(service, command, streams)
-            case ["compose", "run", "--rm", service, *arguments]:
-                return self.run_once(service, manifests.image(service, arguments, {}, {}).command, streams)
-            case _:
-                raise Failure(f"no stand-in for docker {words}")
+        if matches(words, "compose", "up", "-d", "--wait"):
+            self.engine.start(manifests.service(self.engine, "certificate")).wait()
+            self.nodes = {at: self.engine.start(manifests.service(self.engine, f"db{at + 1}")) for at in range(3)}
+            for node in self.nodes.values():
+                self.wait_until_ready(node)
+        elif matches(words, "compose", "stop"):
+            self.stop_nodes()
+        elif matches(words, "compose", "run", "--rm", "-T", "--no-deps", "--entrypoint", "", None, ...):
+            service = words[7]
+            command = words[8:]
+            return self.run_once(service, command, streams)
+        elif matches(words, "compose", "run", "--rm", None, ...):
+            service = words[3]
+            arguments = words[4:]
+            return self.run_once(service, manifests.image(service, arguments, {}, {}).command, streams)
+        else:
+            raise Failure(f"no stand-in for docker {words}")
 
     def run_once(self, service, command, streams):
         """Such a container does not get the name of its service."""
@@ -158,29 +169,36 @@ class Kubernetes(Operator):
         return self.engine.volume(f"data-dqlite-{at}")
 
     def handle(self, words, streams):
-        match words:
-            case ["exec", "-i", pod, "--", *command]:
-                return self.nodes[int(pod.removeprefix("dqlite-"))].run_with(streams, *command).returncode
-            case ["create", "secret", "tls", secret, "--cert", certificate, "--key", key]:
-                for source, name in ((certificate, "tls.crt"), (key, "tls.key")):
-                    shutil.copy(self.work / source, self.engine.volume(f"secret-{secret}") / name)
-            case ["patch", "statefulset", "dqlite", "--patch-file", path]:
-                (self.patched,) = yaml.safe_load((ROOT / path).read_text())["spec"]["template"]["spec"]["containers"]
-                container = manifests.pod_container()
-                assert self.patched["name"] == container["name"]
-                assert all(self.patched[key] is None for key in container if key.endswith("Probe"))
-            case ["rollout", "undo", "statefulset/dqlite"]:
-                self.patched = None
-            case ["set", "env", "statefulset/dqlite", *settings]:
-                self.variables = [setting.split("=", 1) for setting in settings]
-            case ["scale", "statefulset/dqlite", replicas]:
-                self.replicas = int(replicas.removeprefix("--replicas="))
-            case ["delete", "pod", "-l", "app=dqlite"]:
-                self.stop_nodes()
-            case ["rollout", "status", "statefulset/dqlite"]:
-                self.roll_out()
-            case _:
-                raise Failure(f"no stand-in for kubectl {words}")
+        if matches(words, "exec", "-i", None, "--", ...):
+            pod = words[2]
+            command = words[4:]
+            return self.nodes[int(pod.removeprefix("dqlite-"))].run_with(streams, *command).returncode
+        elif matches(words, "create", "secret", "tls", None, "--cert", None, "--key", None):
+            secret = words[3]
+            certificate = words[5]
+            key = words[7]
+            for source, name in ((certificate, "tls.crt"), (key, "tls.key")):
+                shutil.copy(self.work / source, self.engine.volume(f"secret-{secret}") / name)
+        elif matches(words, "patch", "statefulset", "dqlite", "--patch-file", None):
+            path = words[4]
+            (self.patched,) = yaml.safe_load((ROOT / path).read_text())["spec"]["template"]["spec"]["containers"]
+            container = manifests.pod_container()
+            assert self.patched["name"] == container["name"]
+            assert all(self.patched[key] is None for key in container if key.endswith("Probe"))
+        elif matches(words, "rollout", "undo", "statefulset/dqlite"):
+            self.patched = None
+        elif matches(words, "set", "env", "statefulset/dqlite", ...):
+            settings = words[3:]
+            self.variables = [setting.split("=", 1) for setting in settings]
+        elif matches(words, "scale", "statefulset/dqlite", None):
+            replicas = words[2]
+            self.replicas = int(replicas.removeprefix("--replicas="))
+        elif matches(words, "delete", "pod", "-l", "app=dqlite"):
+            self.stop_nodes()
+        elif matches(words, "rollout", "status", "statefulset/dqlite"):
+            self.roll_out()
+        else:
+            raise Failure(f"no stand-in for kubectl {words}")
 
     def roll_out(self):
         """Starts the missing pods at once, then replaces the outdated ones from the last on."""
