@@ -52,6 +52,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         // The same error is clearer with the user's directory in it. The probe could leave a file there, so not before.
         return Err(OfflineNode::with_new_id(&options.address, target).err().unwrap_or(error));
     }
+    // Root can write there, but a node would not start. The library says why.
+    if std::fs::metadata(target)?.permissions().mode() & 0o200 == 0 {
+        OfflineNode::with_new_id(&options.address, target)?;
+    }
     let (directory, address, count) =
         (made.unfinished().to_owned(), options.address.clone(), databases.len());
     Progress::during("copying", |progress| {
