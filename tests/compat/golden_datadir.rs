@@ -258,7 +258,10 @@ fn a_sound_directory_starts_as_c_starts_it() {
         for (field, found) in found.as_object().unwrap() {
             assert_eq!(found, &expected[field], "{place}: {field}");
         }
-        assert_eq!(files_json(&before, &sizes(&mut disk)), changes_json(expected), "{place}");
+        let mut after = sizes(&mut disk);
+        // A file of this library alone, after the first start with a recovery.
+        assert_eq!(after.remove("last-recovery").is_some(), place.ends_with("-recover"), "{place}");
+        assert_eq!(files_json(&before, &after), changes_json(expected), "{place}");
         let databases: BTreeMap<String, Value> = rebuild(&loaded)
             .iter()
             .map(|(name, image)| (name.clone(), json!([image.bytes().len(), sha1(&image.bytes())])))
