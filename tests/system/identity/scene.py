@@ -141,7 +141,7 @@ class Scene:
     def documented(start, machine, **addresses):
         """The arguments of the manual's command that begins with `start`, for this machine. `_1_2` stands for 10.0.1.2:9001."""
         page = (ROOT / "docs/operations.md").read_text().replace("\\\n", "")
-        lines = [line for line in page.splitlines() if line.startswith(f"dqlite-node {start}")]
+        lines = [line for line in map(str.strip, page.splitlines()) if line.startswith(f"dqlite-node {start}")]
         expect(len(lines) == 1, f"one command '{start}' expected in the manual, found {lines}")
         line = re.sub(r"10\.0\.(\d)\.(\d):9001", lambda found: addresses[f"_{found[1]}_{found[2]}"], lines[0])
         return [word.replace("/var/lib/dqlite", str(machine.directory)) for word in shlex.split(line, comments=True)[1:]]
