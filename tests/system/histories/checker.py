@@ -44,10 +44,11 @@ WRITES, READS = ("append", "write", "add"), ("list", "read", "set")
 def read_at_once(statements, began, immediate, provisional):
     """What a transaction has read that is a fact however it ends, as a transaction of its own: (begin, end, facts).
 
-    That one ends with the first answer, since later statements read the same version. `statements`: (whether it asks to write, its facts,
+    That one ends with the first answer, since later statements read the same version; or with the first answer after a write, which may
+    have moved the transaction to a newer version on which its reads hold. `statements`: (whether it asks to write, its facts,
     when it was answered) in order. Who has asked to write, by BEGIN IMMEDIATE (`immediate`) or by a statement, is confirmed only at the end.
     Until then it reads committed data of any age; or, where the node is `provisional`, what may never be committed."""
-    facts, first, asked, written = [], None, immediate, set()
+    facts, first, asked, written, may_move = [], None, immediate, set(), False
     for writes, told, answered in statements:
         asked |= writes
         if asked and provisional:
@@ -56,7 +57,9 @@ def read_at_once(statements, began, immediate, provisional):
         if not writes:
             facts += [fact for fact in told if fact[1] not in written]
             if first is None:
-                began, first = -math.inf if asked else began, answered
+                began, first, may_move = -math.inf if asked else began, answered, not asked
+            elif asked and may_move:
+                first, may_move = answered, False
     return began, first, facts
 
 
