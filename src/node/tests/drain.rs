@@ -82,13 +82,15 @@ fn new_readers_run_beside_an_earlier_transaction_and_are_waited_for_too() {
     let (mut world, last) = (World::draining(), ConnectionId(9));
     world.open(last);
     world.ask_to_begin(B, Access::Read);
-    let reader = world.jobs.pop_front().unwrap();
-    assert_eq!(reader.0, B);
+    assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
     world.program_reads(false);
     world.ask_to_begin(last, Access::Read);
     assert!(!world.transfers() && world.jobs.is_empty());
-    world.jobs.push_back(reader);
-    world.answer_program(false);
+    // The reader never ends, so the drain lasts for its limit of five seconds.
+    for _ in 0..50 {
+        assert!(!world.transfers());
+        world.step();
+    }
     assert!(world.transfers());
 }
 
