@@ -20,10 +20,11 @@ fn operators(column: &str) -> String {
     format!(" LIKE {column}").repeat(900)
 }
 
-/// Newer releases of SQLite refuse much of this themselves, each in its own words.
+/// Newer releases of SQLite refuse much of this themselves, each in its own words. The guard refuses subqueries that
+/// begin too deep.
 #[track_caller]
 fn assert_survived(answer: &Answer) {
-    assert!(!matches!(answer, Answer::Failure { code, .. } if ![1, 11, 18].contains(code)), "{answer:?}");
+    assert!(!matches!(answer, Answer::Failure { code, .. } if ![1, 11, 18, 23].contains(code)), "{answer:?}");
 }
 
 /// More than a thread's stack holds: each of the [`operators`] takes at least 400 bytes.

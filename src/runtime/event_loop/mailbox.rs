@@ -51,8 +51,20 @@ impl<T> Mailbox<T> {
 
     /// Wakes the event loop, if it sleeps.
     pub fn wake(&self) {
-        if self.wake.asleep.swap(false, Ordering::SeqCst)
-            && let Err(error) = self.wake.waker.wake()
+        self.wake.wake();
+    }
+
+    /// A function like [`Self::wake`] that does not keep the waker's descriptor open.
+    pub fn weak_waker(&self) -> impl Fn() + Send + Sync + use<T> {
+        let wake = Arc::downgrade(&self.wake);
+        move || wake.upgrade().into_iter().for_each(|wake| wake.wake())
+    }
+}
+
+impl Wake {
+    fn wake(&self) {
+        if self.asleep.swap(false, Ordering::SeqCst)
+            && let Err(error) = self.waker.wake()
         {
             // The event loop looks again at its next timeout.
             log::warn!("the event loop could not be woken: {error}");

@@ -162,6 +162,8 @@ fn a_panic_in_any_thread_fails_the_node_visibly() {
             while node.handle.parked.try_step((), |_, ()| panic!("planned")) != Tried::Failed {
                 yield_now();
             }
+            // As `LoopHandle::deliver` does.
+            node.handle.mailbox.wake();
         } else {
             let _panics = node.handle.fail_on_panics();
             let parent = || drop(threads::start("child", || panic!("planned")).unwrap().join());

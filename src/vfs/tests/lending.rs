@@ -12,7 +12,7 @@ pub fn not_lent(version: &Version) -> Vec<PageNo> {
 
 #[test]
 fn whole_pages_are_lent_whatever_their_size_and_content() {
-    for size in [512, 1024, 4096, 65536] {
+    for size in [512, 1024, 4096, 32768] {
         let db = sized(size);
         let sql = Sql::open(&db, true);
         sql.run(

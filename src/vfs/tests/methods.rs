@@ -128,9 +128,11 @@ fn a_page_beyond_sqlites_numbers_does_not_fit_and_the_lock_page_is_not_stored() 
     let beyond = (1 << 30) + P;
     assert_eq!((file.write(beyond, &[1; SIZE]), file.pages()), (0, beyond / P + 1));
     assert_eq!(file.read(1 << 30, 2), (0, vec![0, 0]));
+    assert_eq!(file.sync(), ffi::SQLITE_FULL, "one page cannot list so many as free");
+    assert_eq!((1..=256).map(|at| file.write(at * P, &[1; SIZE])).max(), Some(0));
     assert_eq!((file.sync(), file.commit(), file.unlock(0)), (0, 0, 0));
     let group = db.take_group(256, 1 << 20).unwrap();
-    assert_eq!(group.pages.iter().map(|(no, _)| no.0).collect::<Vec<_>>(), [1, group.n_pages]);
+    assert!(group.pages.iter().map(|(no, _)| no.0).eq((1..=257).chain([group.n_pages])));
     assert_eq!(db.pin(View::Head).held(PageNo((1 << 18) + 1)), None);
 }
 

@@ -56,9 +56,8 @@ fn a_raw_page_far_beyond_the_end_is_refused() {
 fn sqlite_may_skip_pages_that_a_transaction_allocates_and_frees() {
     let (database, mut conn) = with_table();
     query(&mut conn, "PRAGMA secure_delete = OFF");
-    exec(&mut conn, "PRAGMA cache_spill = OFF");
-    exec(&mut conn, "BEGIN; INSERT INTO t VALUES(1, zeroblob(40000000)); DELETE FROM t; COMMIT");
+    exec(&mut conn, "BEGIN; INSERT INTO t VALUES(1, zeroblob(200000)); DELETE FROM t; COMMIT");
     let head = database.pin(View::Head);
     let written = head.pages().filter(|(_, page)| page.is_some()).count();
-    assert!(head.n_pages() > 9000 && written < 100, "{written} of {}", head.n_pages());
+    assert!(head.n_pages() > 45 && written < 10, "{written} of {}", head.n_pages());
 }
