@@ -62,6 +62,7 @@ fn snapshot(node: &mut TestNode, compression: bool, memory: MemorySetting) -> St
     node.change_options(|options| {
         (options.compression, options.settings.memory) = (compression, memory);
         options.snapshots = SnapshotPolicy::Given { threshold: 4, trailing: 4, dynamic: false };
+        options.settings.exact_snapshots = true;
     });
     let mut disk = RealDisk::open(node.directory()).unwrap();
     let mut newest = || complete_snapshots(&disk.list().unwrap()).pop();
