@@ -93,7 +93,7 @@ newest-sqlite-test:
 
 # Releases that distributions ship. CI runs the first target, `make check` does not.
 .PHONY: sqlite-releases-test soak-sqlite
-SQLITE_RELEASES = tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(PROGRAMS_TARGET)/debug/dqlite-node
+SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(PROGRAMS_TARGET)/debug/dqlite-node
 sqlite-releases-test: shared
 	$(BUILD_NODE)
 	$(SQLITE_RELEASES) --only-load 3.34.0 3.46.1 3.53.4
