@@ -120,7 +120,9 @@ fn a_full_text_index_that_is_a_long_chain_does_not_overflow_the_stack() {
     let root =
         "UPDATE f_segdir SET start_block = 1, leaves_end_block = 1, end_block = 600000, root = substr(?, -6)";
     client.exec(root, &[Param::Blob(&nodes)]).ok();
-    let (_, text) = client.query("SELECT * FROM f WHERE f MATCH 'a'", &[]).failure();
-    assert!(text.contains("nested too deeply"), "{text}");
+    let (code, text) = client.query("SELECT * FROM f WHERE f MATCH 'a'", &[]).failure();
+    // Newer releases of SQLite limit the height themselves, and report corruption.
+    let is_corrupt = code & 0xff == 11 && rusqlite::version_number() > 3_046_001;
+    assert!(text.contains("nested too deeply") || is_corrupt, "{text}");
     host.end();
 }

@@ -13,9 +13,10 @@ use dqlite::pages::MemoryBudget;
 use dqlite::runtime::settings::MemorySetting;
 use dqlite::storage::snapshots::complete_snapshots;
 
+use crate::Alone;
 use crate::support::client::Client;
+use crate::support::cluster::wait_for;
 use crate::support::node::TestNode;
-use crate::{Alone, await_that};
 
 /// The variable that makes this program an inspection; its value is the directory.
 const DIRECTORY: &str = "HOSTILE_INSPECTED";
@@ -70,9 +71,9 @@ fn snapshot(node: &mut TestNode, compression: bool, memory: MemorySetting) -> St
     let mut client = Client::with_database(node.address(), "other");
     // Earlier ones may be made while the log is applied.
     let last = node.stats().last;
-    await_that("a snapshot", || {
+    wait_for("a snapshot", || {
         client.exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)", &[]).ok();
-        newest().is_some_and(|name| name.index > last)
+        newest().filter(|name| name.index > last)
     });
     node.stop();
     snapshot_name(newest().unwrap())
