@@ -65,7 +65,7 @@ impl Finding {
 enum Failure {
     /// Another way may do.
     Source(String),
-    /// The export ends.
+    /// No other way would succeed either, so none is tried.
     Final(String),
 }
 
