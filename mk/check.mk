@@ -76,6 +76,7 @@ deny:
 
 # Scripts and Go files, except those in tools/unlinted.txt.
 lint:
+	@tests/system/skip_test.py
 	@tools/lint
 
 # The second run takes turns in SQLite, as in a Go program that put it into single-thread mode. Last, the checker of histories must
@@ -135,6 +136,13 @@ program-test: shared vfs
 release-test: shared vfs
 	$(BUILD_NODE)
 	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
+
+# Release 2 knows no client certificates, and must refuse them. This builds that release, so `make check` leaves it out.
+.PHONY: earlier-tls-test
+earlier-tls-test: shared vfs
+	$(BUILD_NODE)
+	older=$$(PROFILE=dev tools/build-commit bd4d8c1 programs) && { [ -z "$$older" ] || \
+		tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node --old "$$older" --only an_earlier_release; }
 
 # Makes HEAD a release: records its samples and interfaces, and raises the number for the work that follows.
 .PHONY: release
@@ -229,7 +237,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-containers
+	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-containers earlier-tls-test
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 .PHONY: soak-file-systems

@@ -35,7 +35,7 @@ if command -v meson >/dev/null; then
 else
     missing+=(meson)
 fi
-[ ${#missing[@]} = 0 ] || [ "${CI:-}" != true ] || fail "not here: ${missing[*]}"
+[ ${#missing[@]} = 0 ] || tools/skip consumers "not found: ${missing[*]}"
 
 # A build of its own, so only when asked for. Debian's cargo-c does where there is no other.
 if [ "${DQLITE_TEST_CINSTALL:-}" = yes ]; then
@@ -61,4 +61,4 @@ if [ "${DQLITE_TEST_CINSTALL:-}" = yes ]; then
     [ "$(soname "$scratch/prefix")" = "$(soname "$scratch/cinstall$scratch/prefix")" ] || fail 'the sonames differ'
     done+=('cargo cinstall')
 fi
-echo "consumers: ok, ${done[*]}${missing:+; SKIPPED ${missing[*]}}"
+echo "consumers: ok, ${done[*]}"

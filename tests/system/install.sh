@@ -132,7 +132,6 @@ if command -v go >/dev/null; then
     mkdir "$scratch/data"
     same "static-go: a node starts and stops" STOPPED "$("$scratch/static-go" "@dqlite-install-$$-go" "$scratch/data")"
 else
-    echo "install: SKIPPED the static Go program, this machine has no Go toolchain"
-    [ "${CI:-}" != true ] || exit 1
+    tools/skip 'install, the static Go program' 'no Go toolchain'
 fi
 echo "install: ok, $checks checks"

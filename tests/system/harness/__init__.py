@@ -18,6 +18,7 @@ from .installation import Installation
 from .machine import enter_private_network, free_address, require_free, workspace
 from .network import Network
 from .node import Library, Node
+from .skips import skip
 from .tools import ROOT
 from .waiting import Failure, until
 
@@ -34,6 +35,7 @@ __all__ = [
     "enter_private_network",
     "free_address",
     "require_free",
+    "skip",
     "until",
     "workspace",
 ]

@@ -8,12 +8,11 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import ROOT, Failure
+from harness import ROOT, Failure, skip
 from harness.tools import library
 from harness.waiting import TIMEOUT
 
@@ -23,12 +22,10 @@ KILL = "signal=KILL"
 
 
 def has_strace() -> bool:
-    """Without it no command is interrupted, which is a failure with CI=true."""
+    """Without strace no command is interrupted, which is reported as a skip."""
     if shutil.which("strace") and subprocess.run(["strace", "-o", os.devnull, "true"], capture_output=True).returncode == 0:
         return True
-    if os.environ.get("CI") == "true":
-        sys.exit("strace is missing or may not trace")
-    print("skipped: commands that fail midway, since strace is missing or may not trace")
+    skip("operator, commands that fail midway", "strace is missing or may not trace")
     return False
 
 

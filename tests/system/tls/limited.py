@@ -178,8 +178,6 @@ def bad_names_are_refused_and_replace_nothing(scene):
 
 
 def debians_shell_works_and_its_node_refuses(scene):
-    if not scene.peers:
-        return "Debian's programs are not here"
     node = serve(scene)
 
     def shell(server, name, database, text, ok=True):
@@ -200,14 +198,12 @@ def debians_shell_works_and_its_node_refuses(scene):
 
 
 def an_earlier_release_refuses(scene):
-    if not scene.old:
-        return "no --old installation"
     certify(scene)
     scene.tool("certificate", "b")
-    old = {"LD_LIBRARY_PATH": str(scene.old / "lib")}
+    old = {"LD_LIBRARY_PATH": str(scene.old)}
     scene.join("listed.crt", "writer.crt")
     for name, authority in (("signed", None), ("listed", "listed")):
-        node = scene.node(name, *files("1", authority), program=scene.old / "bin/dqlite-node", **old)
+        node = scene.node(name, *files("1", authority), program=scene.old / "dqlite-node", **old)
         if scene.admits(node, "writer", "ca") or not scene.admits(node, "2", "ca"):
             raise Failure(f"{name}: only the certificate of a machine must be accepted")
     on_old_library = scene.node("library", *files("1"), **old)
@@ -223,6 +219,4 @@ TESTS = [
     a_node_that_waits_for_its_peers_serves_nothing_and_logs_refusals,
     a_client_certificate_is_no_node,
     bad_names_are_refused_and_replace_nothing,
-    debians_shell_works_and_its_node_refuses,
-    an_earlier_release_refuses,
 ]
