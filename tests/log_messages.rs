@@ -7,6 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const PAGE: &str = "docs/log-messages.md";
+/// The messages that the page itself leaves out.
+const CATALOGUE: &str = "docs/log-messages.tsv";
 
 /// Stands for a placeholder of a format string, and on the page also for the omitted end of a message.
 const GAP: &str = "...";
@@ -81,10 +83,12 @@ fn logged(code: &str) -> Vec<String> {
         .collect()
 }
 
-/// The code spans in the first column of the page's tables.
-fn documented(page: &str) -> Vec<&str> {
+/// The code spans in the first column of the page's tables, and the second column of the catalogue.
+fn documented() -> Vec<String> {
+    let (page, catalogue) = (fs::read_to_string(PAGE).unwrap(), fs::read_to_string(CATALOGUE).unwrap());
+    let listed = catalogue.lines().skip(1).map(|row| row.split('\t').nth(1).unwrap());
     let cells = page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
-    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).chain(listed).map(str::to_owned).collect()
 }
 
 fn covers(entry: &str, message: &str) -> bool {
@@ -106,8 +110,7 @@ fn every_warning_and_error_is_on_the_page() {
     assert!(covers("the log could not be written...", "the log could not be written: ..."));
     assert!(!covers("the log ...", "the log could not be written: ..."));
 
-    let page = fs::read_to_string(PAGE).unwrap();
-    let entries = documented(&page);
+    let entries = documented();
     let (mut missing, mut indirect) = (Vec::new(), Vec::new());
     for (path, code) in library() {
         for message in logged(&code) {
@@ -122,11 +125,11 @@ fn every_warning_and_error_is_on_the_page() {
         let absent = starts.iter().filter(|start| !entries.iter().any(|entry| entry.starts_with(**start)));
         missing.extend(absent.map(|start| format!("{path}: {start}")));
     }
-    assert!(missing.is_empty(), "not in {PAGE}:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "not in {CATALOGUE}:\n{}", missing.join("\n"));
 
     let mut listed: Vec<_> = INDIRECT.iter().map(|(path, _)| PathBuf::from(path)).collect();
     listed.sort();
-    assert_eq!(indirect, listed, "add the text to {PAGE}, and its call to INDIRECT");
+    assert_eq!(indirect, listed, "add the text to {CATALOGUE}, and its call to INDIRECT");
 }
 
 #[test]
@@ -134,8 +137,7 @@ fn every_message_on_the_page_is_in_the_code() {
     assert!(occurs("node ... left", "warn!(\"node {id} left\")"));
     assert!(!occurs("node ... left", "warn!(\"node {id} has gone\")"));
 
-    let (page, library) = (fs::read_to_string(PAGE).unwrap(), library());
-    let mut stale = documented(&page);
+    let (mut stale, library) = (documented(), library());
     stale.retain(|entry| !library.iter().any(|(_, code)| occurs(entry, code)));
-    assert!(stale.is_empty(), "in {PAGE}, but not in the code:\n{}", stale.join("\n"));
+    assert!(stale.is_empty(), "documented, but not in the code:\n{}", stale.join("\n"));
 }

@@ -364,13 +364,13 @@ fn replicas_have_equal_checksums_at_equal_entries_and_count_what_they_say_to_eac
 /// The table in the documentation is the list that operators may rely on.
 #[test]
 fn every_figure_is_documented_with_its_kind_and_nothing_else_is() {
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
-    let rows = text.lines().filter_map(|line| line.strip_prefix("| `dqlite_"));
-    let documented: Vec<(String, String)> = rows
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.tsv")).unwrap();
+    let documented: Vec<(String, String)> = text
+        .lines()
+        .skip(1)
         .map(|row| {
-            let mut cells = row.split('|');
-            let name = cells.next().unwrap().split(['`', '{']).next().unwrap();
-            (format!("dqlite_{name}"), cells.next().unwrap().trim().to_owned())
+            let mut cells = row.split('\t').map(str::to_owned);
+            (cells.next().unwrap(), cells.next().unwrap())
         })
         .collect();
     let kind = |kind| match kind {

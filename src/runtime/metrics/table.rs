@@ -1,4 +1,4 @@
-//! Table of all metrics, in the order of the page. `docs/monitoring.md` has the same table.
+//! Table of all metrics, in the order of the page. `docs/metrics.tsv` has the same table.
 
 use super::text::MetricKind::{Counter, Gauge, Histogram};
 use super::text::{Metric, MetricKind};
