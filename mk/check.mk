@@ -121,7 +121,7 @@ package-test: shared static vfs
 program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
 program-test: shared vfs
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
-	LD_LIBRARY_PATH='$(abspath $(DIST))' crates/dqlite-node/tests/page $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
@@ -176,6 +176,13 @@ soak-vfs: shared vfs
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node --seconds 60 \
 		--divert $(TARGET)/divert/debug/libdqlitevfs.so --languages
 	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
+
+# The manual's examples for SQLAlchemy, Rust and Node.js, which download their libraries.
+.PHONY: soak-manual
+soak-manual: shared static vfs
+	@tools/deps languages
+	$(BUILD_NODE)
+	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --downloads
 
 # Synapse and JupyterHub under load through rolling restarts; APSW's tests, each database in a cluster.
 .PHONY: soak-applications
@@ -237,7 +244,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-containers earlier-tls-test
+	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-containers soak-manual earlier-tls-test
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 .PHONY: soak-file-systems

@@ -1,5 +1,18 @@
-//! Wire checks W1 to W11 of `docs/internals/testing.md`: rules for the messages between all nodes, checked
-//! over the connections of a run.
+//! Rules for the messages between all nodes. W1 to W11 are checked here, over the connections of a run.
+//!
+//! - W1: Handshake and CONNECT are exact, with or without a cluster identity and an offer, and only an
+//!   offer's acceptance is written back.
+//! - W2: Each message has a length that its kind of sender uses.
+//! - W3: Entry lengths are multiples of 8.
+//! - W4: A term has one leader, unless a sole C voter succeeds it.
+//! - W5: Term and index determine an entry.
+//! - W6: This library's appends end in the leader's term, or are partial.
+//! - W7: A node acknowledges only what it was sent or wrote as leader.
+//! - W8: A node votes once per term.
+//! - W9: A node's term never decreases, even across restarts.
+//! - W10: C nodes respond to every vote request.
+//! - W11: A leader's commit index never decreases within a term, except in partial appends.
+//! - W12: It advances only to entries delivered to a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
