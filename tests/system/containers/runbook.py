@@ -95,7 +95,8 @@ class Operator:
         self.sql("CREATE TABLE t(a); INSERT INTO t VALUES('saved')")
         self.follow("Backup")
         self.sql("INSERT INTO t VALUES('mistake')")
-        shutil.rmtree(self.volume(0) / "backups")
+        # The volume gets a newer backup than the archive that is restored.
+        self.shell("on 1 dqlite-node backup --all /var/lib/dqlite/backups --keep 7")
         self.follow("Restore")
         self.wait_for_voters(3)
         assert self.sql("SELECT a FROM t") == ["saved"]
