@@ -9,15 +9,24 @@ A script puts `tests/system` on `sys.path` and imports from here:
             network.cut(1, 3)
             cluster.on_leader(lambda leader: leader.open("app").execute("CREATE TABLE IF NOT EXISTS t(a)"), nodes[1:])
 
+The same for `dqlite-node`:
+
+    program = NodeProgram(["dist/dev/dqlite-node"], {**os.environ, "LD_LIBRARY_PATH": "dist/dev"})
+    with workspace() as folder, Servers(program, folder, "--pages", "write") as servers:
+        servers.grow(3)
+        program.require("sql", "--servers", servers.leader(), "app", "CREATE TABLE t(a)")
+
 Every wait is for a condition and has a time limit. Whatever goes wrong raises `Failure`.
 """
 
 from .client import Client, Value
-from .cluster import Cluster
+from .cluster import Cluster, make_voter, on_leader
 from .installation import Installation
 from .machine import enter_private_network, free_address, require_free, workspace
 from .network import Network
 from .node import Library, Node
+from .process import Process
+from .servers import NodeProgram, Servers
 from .skips import skip
 from .tools import ROOT
 from .waiting import Failure, until
@@ -31,9 +40,14 @@ __all__ = [
     "Library",
     "Network",
     "Node",
+    "NodeProgram",
+    "Process",
+    "Servers",
     "Value",
     "enter_private_network",
     "free_address",
+    "make_voter",
+    "on_leader",
     "require_free",
     "skip",
     "until",

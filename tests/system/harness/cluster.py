@@ -1,8 +1,8 @@
-"""A cluster of voters whose links go through a `Network`. Clients reach the nodes directly."""
+"""Clusters of nodes on the C API. A `Cluster` has voters whose links go through a `Network`. Clients reach the nodes directly."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar
@@ -36,29 +36,13 @@ class Cluster:
         node_id, address, bind = len(self._ids) + 1, address or free_address(), free_address()
         self._network.route(node_id, address, bind)
         node = self._running.enter_context(self._library.start(directory, address, *self._options, node_id=node_id, bind=bind, wrapper=wrapper))
-
-        def votes(leader: Node) -> bool:
-            roles = {server["id"]: server["role"] for server in leader.call("cluster", format=1)["servers"]}
-            if node_id not in roles:
-                _request_change(leader, "add", id=node_id, address=address)
-            elif roles[node_id] != VOTER:
-                _request_change(leader, "assign", id=node_id, role=VOTER)
-            return roles.get(node_id) == VOTER
-
         self._ids[node] = node_id
-        self.on_leader(votes, list(self._ids))
+        make_voter(node_id, address, {self._ids[it]: it for it in self._ids})
         return node
 
     def on_leader(self, work: Callable[[Node], T], among: Sequence[Node]) -> T:
         """Runs `work` once one of these nodes leads. Repeats it if it returns False or the leader changes meanwhile."""
-
-        def attempt() -> T:
-            for node in among:
-                if node.call("leader")["id"] == self._ids[node]:
-                    return work(node)
-            raise Unavailable("none of them leads")
-
-        return until(f"the leader among nodes {[self._ids[node] for node in among]}", attempt)
+        return on_leader({self._ids[node]: node for node in among}, work)
 
     def on_node(self, work: Callable[[Node], T], node: Node) -> T:
         """Transfers the leadership to this node, and runs `work` there."""
@@ -69,6 +53,35 @@ class Cluster:
             return work(node)
 
         return self.on_leader(attempt, list(self._ids))
+
+
+def on_leader(nodes: Mapping[int, Node], work: Callable[[Node], T], retry: type[Failure] = Unavailable) -> T:
+    """Runs `work` once one of these nodes, by their IDs, leads. Repeats it if it returns False or raises `retry`."""
+
+    def attempt() -> T:
+        for node_id, node in nodes.items():
+            if node.call("leader")["id"] == node_id:
+                try:
+                    return work(node)
+                except retry as error:
+                    raise Unavailable(str(error)) from None
+        raise Unavailable("none of them leads")
+
+    return until(f"the leader among nodes {list(nodes)}", attempt)
+
+
+def make_voter(node_id: int, address: str, nodes: Mapping[int, Node]) -> None:
+    """Has the leader among `nodes` add a running node, and waits until that node votes."""
+
+    def votes(leader: Node) -> bool:
+        roles = {server["id"]: server["role"] for server in leader.call("cluster", format=1)["servers"]}
+        if node_id not in roles:
+            _request_change(leader, "add", id=node_id, address=address)
+        elif roles[node_id] != VOTER:
+            _request_change(leader, "assign", id=node_id, role=VOTER)
+        return roles.get(node_id) == VOTER
+
+    on_leader(nodes, votes)
 
 
 def _request_change(leader: Node, request: str, **fields: object) -> None:

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 from .node import Library, Node
+from .servers import NodeProgram
 from .tools import ROOT
 from .waiting import TIMEOUT, Failure
 
@@ -25,6 +26,7 @@ class Installation:
         self.run("make", "-C", ROOT, "install", "CARGO=/nonexistent", f"DIST={dist.resolve()}", *places)
         self.node_program = prefix / "bin/dqlite-node"
         self.node_program.symlink_to(node_program.resolve())
+        self.program = NodeProgram([self.node_program], self._environment)
         self.library = Library(str(prefix), prefix.parent)
 
     def run(self, *command: str | Path, check: bool = True) -> str:
@@ -42,4 +44,4 @@ class Installation:
 
     def serve(self, directory: Path, address: str, *options: str) -> Node:
         """Starts `dqlite-node --data DIRECTORY OPTIONS`. `address` is where the options or the directory make it listen."""
-        return Node([str(self.node_program), "--data", str(directory), *options], self._environment, directory, address)
+        return self.program.serve(directory, address, *options)

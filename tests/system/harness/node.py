@@ -4,55 +4,41 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from .client import Client
+from .process import Process
 from .tools import ROOT, library
-from .waiting import TIMEOUT, Failure, until
+from .waiting import until
 
 # What `tools/host.c` and `dqlite-node` print once they accept connections.
 READY = re.compile(r"^READY | serves at ", re.MULTILINE)
 
 
-class Node:
-    """A process that accepts clients at `address`. The end of its `with` block kills it, as a crash would."""
+class Node(Process):
+    """A process that accepts clients at `address`."""
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str], directory: Path, address: str) -> None:
-        """Waits until the node is ready. Its output goes to a file named after `directory`, with the suffix `.log`."""
+    def __init__(
+        self, command: Sequence[str | Path], environment: Mapping[str, str], directory: Path, address: str, cwd: Path | None = None, wait: bool = True
+    ) -> None:
+        """With `wait`, waits until the node is ready. Its output goes to a file named after `directory`, with the suffix `.log`."""
+        super().__init__(command, environment, directory.with_name(directory.name + ".log"), cwd)
         self.address = address
-        self._log = directory.with_name(directory.name + ".log")
         self._clients: list[Client] = []
-        with self._log.open("ab") as log:
-            self._log_start = log.tell()
-            self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=log, stderr=log)
         try:
-            until(f"the start of {directory}", self._is_ready)
+            if wait:
+                until(f"the start of {directory}", self._is_ready)
         except BaseException:
-            self.__exit__()
+            self.kill()
             raise
 
-    def __enter__(self) -> Node:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._process.kill()
-        self._process.communicate()
+    def kill(self) -> None:
+        super().kill()
         for client in self._clients:
             client.close()
-
-    @property
-    def pid(self) -> int:
-        return self._process.pid
-
-    def stop(self) -> None:
-        """Sends SIGTERM, and expects a clean exit."""
-        self._process.terminate()
-        if self._process.wait(TIMEOUT):
-            raise Failure(f"the node exited with {self._process.returncode}: {self._output()[-2000:]}")
 
     def connect(self) -> Client:
         """A connection that lasts as long as the node."""
@@ -73,13 +59,9 @@ class Node:
     def wait_for_leader(self) -> None:
         until(f"a leader at {self.address}", lambda: bool(self.call("leader")["address"]))
 
-    def _output(self) -> str:
-        return self._log.read_bytes()[self._log_start :].decode(errors="replace")
-
     def _is_ready(self) -> bool:
-        if self._process.poll() is not None:
-            raise Failure(f"the node exited with {self._process.returncode}: {self._output()[-2000:].strip()}")
-        return READY.search(self._output()) is not None
+        self.require_running()
+        return READY.search(self.output()) is not None
 
 
 class Library:

@@ -10,10 +10,10 @@ import subprocess
 import sys
 from contextlib import ExitStack, closing
 
-from harness import ROOT, Client, Failure, Node, free_address, until
+from harness import ROOT, Client, Failure, NodeProgram, free_address, make_voter, on_leader, until
 from harness.waiting import TIMEOUT, Unavailable
 
-CLIENT, REPORT, VOTER = 1, 64, 0
+CLIENT, REPORT = 1, 64
 
 # dqlite_node_recover() on a directory, as LXD and go-dqlite's shell call it.
 RECOVER = """
@@ -32,6 +32,11 @@ def expect(holds, text):
         raise Failure(text)
 
 
+def running(machines):
+    """Their nodes by ID."""
+    return {machine.id: machine.node for machine in machines if machine.node}
+
+
 class Machine:
     """A directory and an address, with or without a running node."""
 
@@ -40,7 +45,7 @@ class Machine:
 
     def kill(self):
         if self.node:
-            self.node.__exit__()
+            self.node.kill()
         self.node = None
 
     def log(self):
@@ -67,8 +72,9 @@ class Scene:
 
     def __init__(self, folder, dist, program, library):
         folder.mkdir()
-        self.folder, self.library, self._program = folder, library, program
+        self.folder, self.library = folder, library
         self._environment = {**os.environ, "LD_LIBRARY_PATH": str(dist), "LIBDQLITE_TRACE": "3", "LIBDQLITE_SERVER_REFRESH_MS": "200"}
+        self._program = NodeProgram([program], self._environment)
         self._running, self._names = ExitStack(), itertools.count(1)
 
     def __enter__(self):
@@ -86,8 +92,7 @@ class Scene:
 
     def tool(self, *words):
         """The exit status, and all output."""
-        command = [self._program, *map(str, words)]
-        done = subprocess.run(command, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        done = self._program.run(*map(str, words))
         return done.returncode, done.stdout if done.stdout.startswith("{") else done.stdout + done.stderr
 
     def program(self, url, statement):
@@ -107,14 +112,13 @@ class Scene:
         expect(code == 1 and expected in text, f"{words}: {expected!r} expected, found exit status {code}: {text}")
 
     def serve(self, machine, *options):
-        command = [str(self._program), "--data", str(machine.directory), *options]
-        machine.node = Node(command, self._environment, machine.directory, machine.address)
+        machine.node = self._program.serve(machine.directory, machine.address, *options)
 
     def found(self, count=3):
         machines = [self.machine() for _ in range(count)]
         for machine in machines:
             self.serve(machine, "--address", machine.address, *(["--new-cluster"] if machine is machines[0] else ["--join", machines[0].address]))
-        self.wait_for_status(machines[0], lambda status: status["state"] == "healthy" and self.count(status, "voter") == min(count, 3))
+        self._program.wait_until_healthy([machine.address for machine in machines])
         return machines
 
     @staticmethod
@@ -122,8 +126,7 @@ class Scene:
         return sum(member["role"] == role for member in status["members"])
 
     def status(self, *machines):
-        code, text = self.tool("status", "--json", "--servers", ",".join(machine.address for machine in machines))
-        return {**json.loads(text), "code": code}
+        return self._program.status([machine.address for machine in machines])
 
     def wait_for_status(self, machine, holds):
         def attempt():
@@ -164,27 +167,12 @@ class Scene:
 
     @staticmethod
     def on_leader(machines, work):
-        def attempt():
-            for machine in machines:
-                if machine.node and machine.node.call("leader")["id"] == machine.id:
-                    try:
-                        return work(machine)
-                    except Failure as error:
-                        raise Unavailable(str(error)) from None
-            raise Unavailable("none of them leads")
+        by_node = {machine.node: machine for machine in machines}
+        return on_leader(running(machines), lambda leader: work(by_node[leader]), retry=Failure)
 
-        return until(f"the leader of {[machine.directory.name for machine in machines]}", attempt)
-
-    def add(self, machine, others):
-        def votes(leader):
-            roles = {server["id"]: server["role"] for server in leader.node.call("cluster", format=1)["servers"]}
-            if machine.id not in roles:
-                leader.node.call("add", id=machine.id, address=machine.address)
-            elif roles[machine.id] != VOTER:
-                leader.node.call("assign", id=machine.id, role=VOTER)
-            return roles.get(machine.id) == VOTER
-
-        self.on_leader(others, votes)
+    @staticmethod
+    def add(machine, others):
+        make_voter(machine.id, machine.address, running(others))
 
     def make_leader(self, machine, machines):
         self.on_leader(machines, lambda leader: leader is machine or not leader.node.call("transfer", id=machine.id))

@@ -18,7 +18,7 @@ def file_system_without_a_size_is_not_full(scene):
             client = node.open("app")
             client.execute("CREATE TABLE t(a); INSERT INTO t VALUES(1), (2), (3), (4)")
             client.execute("CREATE TEMP TABLE large AS SELECT zeroblob(18000000) FROM t")
-            scene.run("status", "--servers", address)
+            scene.program.require("status", "--servers", address)
 
 
 def fill(disk):

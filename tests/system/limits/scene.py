@@ -5,7 +5,7 @@ import shutil
 import subprocess
 from contextlib import contextmanager
 
-from harness import Failure, Node
+from harness import Failure, NodeProgram
 
 
 class Skipped(Exception):
@@ -39,16 +39,10 @@ def private_mounts(command):
 class Scene:
     def __init__(self, folder, dist, program, library):
         folder.mkdir()
-        self.folder, self.library, self._program = folder, library, program
-        self._environment = {name: value for name, value in os.environ.items() if not name.startswith(("DQLITE_", "LIBDQLITE_"))}
-        self._environment["LD_LIBRARY_PATH"] = str(dist)
+        self.folder, self.library = folder, library
+        environment = {name: value for name, value in os.environ.items() if not name.startswith(("DQLITE_", "LIBDQLITE_"))}
+        self.program = NodeProgram([program], {**environment, "LD_LIBRARY_PATH": str(dist)})
 
     def serve(self, data, address, *options, wrapper=(), **variables):
         """Starts `dqlite-node`. Its log is `node.log` in the scenario's folder."""
-        command = [*wrapper, str(self._program), "--data", str(data), "--address", address, *options]
-        return Node(command, {**self._environment, **variables}, self.folder / "node", address)
-
-    def run(self, *words):
-        """Runs a command of `dqlite-node`, which must succeed."""
-        done = subprocess.run([self._program, *words], env=self._environment, capture_output=True, text=True, timeout=60, check=False)
-        expect(done.returncode, 0, f"the status of {words[0]}, which said {done.stdout + done.stderr!r}")
+        return self.program.serve(data, address, "--address", address, *options, environment=variables, wrapper=wrapper, log_name=self.folder / "node")

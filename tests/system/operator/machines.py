@@ -3,54 +3,30 @@
 from __future__ import annotations
 
 import os
-import signal
-import subprocess
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import Client, Failure, free_address, until
-from harness.waiting import TIMEOUT, Unavailable
+from harness import Client, Failure, Node, NodeProgram, free_address, until
+from harness.waiting import Unavailable
 from offline import Fault
 
 VOTER = 0
 
 
-@dataclass(frozen=True)
-class Release:
+class Release(NodeProgram):
     """A `dqlite-node`, the folder of its library, and the options of every node that it runs."""
 
-    program: Path
-    library: Path
-    options: tuple[str, ...] = ()
-
-    def environment(self) -> dict[str, str]:
-        return {**os.environ, "LD_LIBRARY_PATH": str(self.library)}
-
-    def run(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-        command = [self.program, *arguments]
-        return subprocess.run(command, env=self.environment(), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * TIMEOUT)
-
-    def require(self, *arguments: str | Path) -> str:
-        """The output of a command that must succeed."""
-        done = self.run(*arguments)
-        if done.returncode:
-            raise Failure(f"dqlite-node {' '.join(map(str, arguments))}: exit status {done.returncode}: {done.stderr.strip()}")
-        return done.stdout
+    def __init__(self, program: Path, library: Path, options: tuple[str, ...] = ()) -> None:
+        super().__init__([program], {**os.environ, "LD_LIBRARY_PATH": str(library)})
+        self.library, self.options = library, options
 
     def is_interrupted(self, fault: Fault | None, trace: Path, *arguments: str | Path) -> bool:
         """Runs a command with a fault, if there is one. Returns whether it was interrupted."""
         if fault:
-            return fault.run([self.program, *arguments], self.environment(), trace) is not None
+            return fault.run([*self.command, *arguments], self.environment, trace) is not None
         self.require(*arguments)
         return False
-
-    def attempt(self, *arguments: str | Path) -> str:
-        """The same for a command that `until` may repeat."""
-        try:
-            return self.require(*arguments)
-        except Failure as error:
-            raise Unavailable(str(error)) from None
 
 
 @dataclass(frozen=True)
@@ -69,8 +45,7 @@ class Machine:
         self.directory, self.release, self.generation = directory, release, generation
         self.address = address or free_address()
         self.removed = False
-        self._log = directory.with_suffix(".log")
-        self._process: subprocess.Popen[bytes] | None = None
+        self._node: Node | None = None
 
     def __str__(self) -> str:
         return f"{self.directory.name} ({self.address})"
@@ -78,19 +53,17 @@ class Machine:
     @property
     def started(self) -> bool:
         """Whether the operator expects it to run."""
-        return self._process is not None
+        return self._node is not None
 
     def exit_status(self) -> int | None:
         """Set if the node has exited by itself."""
-        return self._process.poll() if self._process else None
+        return self._node.exit_status() if self._node else None
 
     def last_words(self) -> str:
-        return self._log.read_text(errors="replace")[-600:].strip()
+        return self.directory.with_name(self.directory.name + ".log").read_text(errors="replace")[-600:].strip()
 
     def launch(self, *options: str) -> None:
-        command = [self.release.program, "--data", self.directory, "--address", self.address, *self.release.options, *options]
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(command, env=self.release.environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self._node = self.release.serve(self.directory, self.address, "--address", self.address, *self.release.options, *options, wait=False)
 
     def start(self, *options: str) -> None:
         """Launches the node, and waits until it answers."""
@@ -98,11 +71,14 @@ class Machine:
         until(f"an answer of {self}", self._answers)
 
     def stop(self) -> None:
-        if (status := self._end(signal.SIGTERM)) != 0:
-            raise Failure(f"{self} exited with {status} after SIGTERM: {self.last_words()}")
+        if self._node:
+            self._node.stop()
+        self.kill()
 
     def kill(self) -> None:
-        self._end(signal.SIGKILL)
+        if self._node:
+            self._node.kill()
+        self._node = None
 
     def view(self) -> View:
         with closing(Client(self.address)) as client:
@@ -118,11 +94,3 @@ class Machine:
         except Failure as error:
             raise Unavailable(str(error)) from None
         return True
-
-    def _end(self, how: signal.Signals) -> int:
-        if self._process is None:
-            return 0
-        self._process.send_signal(how)
-        status = self._process.wait(TIMEOUT)
-        self._process = None
-        return status

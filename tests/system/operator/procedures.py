@@ -14,12 +14,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import Failure, Library, Node, free_address, until
+from harness import Failure, Library, Node, free_address, make_voter, on_leader
 from harness.tools import library
-from harness.waiting import Unavailable
 from offline import Fault, Recovery, copy_log_as_documented, damage_log
-
-VOTER = 0
 
 
 @dataclass(eq=False)
@@ -179,22 +176,14 @@ class Rescue:
     def _kill(hosts: list[Host]) -> None:
         for host in hosts:
             if host.node:
-                host.node.__exit__()
+                host.node.kill()
             host.node = None
 
     def _grow(self, members: list[Host]) -> list[Host]:
-        def votes(leader: Host) -> bool:
-            roles = {server["id"]: server["role"] for server in leader.node.call("cluster", format=1)["servers"]}
-            if new.id not in roles:
-                leader.node.call("add", id=new.id, address=new.address)
-            elif roles[new.id] != VOTER:
-                leader.node.call("assign", id=new.id, role=VOTER)
-            return roles.get(new.id) == VOTER
-
         while len(members) < 3:
             self._start(new := self._new_host())
             members = [*members, new]
-            self._on_leader(members, votes)
+            make_voter(new.id, new.address, {host.id: host.node for host in members})
         return members
 
     def _write(self, host: Host, members: list[Host], count: int = 12) -> None:
@@ -217,13 +206,5 @@ class Rescue:
 
     @staticmethod
     def _on_leader(hosts: list[Host], work: Callable[[Host], object]) -> object:
-        def attempt() -> object:
-            for host in hosts:
-                if host.node.call("leader")["id"] == host.id:
-                    try:
-                        return work(host)
-                    except Failure as error:
-                        raise Unavailable(str(error)) from None
-            raise Unavailable("none of them leads")
-
-        return until(f"a leader among the nodes {[host.id for host in hosts]}", attempt)
+        by_node = {host.node: host for host in hosts}
+        return on_leader({host.id: host.node for host in hosts}, lambda leader: work(by_node[leader]), retry=Failure)

@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 import ssl
 import time
 import urllib.request
@@ -30,7 +31,7 @@ def what_go_accepts_forms_a_cluster(scene):
         second = scene.node(kind + "2", *files(kind + "2", how["by"]), join=first)
         for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
             if not scene.admits(first, kind + "2", how["by"], version):
-                raise Failure(f"{kind}: OpenSSL is refused with {version}: {first.said()}")
+                raise Failure(f"{kind}: OpenSSL is refused with {version}: {first.output()}")
         if scene.peers and "wildcard" not in kind:
             scene.join("go.crt", f"{kind}2.crt", f"{how['by']}.crt")
             expect(scene.run(scene.peers / "run", "dqlite", "-s", first.address, "-c", "go.crt", "-k", f"{kind}2.key", "app", ".cluster"), second.address)
@@ -141,8 +142,8 @@ def a_full_chain_admits_no_strangers(scene):
     scene.openssl("direct", by="root")
     scene.join("direct.crt", "direct.crt", "root.crt")
     rooted = scene.node("rooted", *files("direct"))
-    expect(rooted.said(), "every certificate of the CA", "--ca")
-    if not scene.admits(rooted, "shop", "root") or "every certificate" in named.said():
+    expect(rooted.output(), "every certificate of the CA", "--ca")
+    if not scene.admits(rooted, "shop", "root") or "every certificate" in named.output():
         raise Failure("a root is trusted, with a warning only where --ca is missing")
 
 
@@ -164,21 +165,21 @@ def status_and_metrics_show_the_expiry_and_sighup_reloads(scene):
     until("the dates", lambda: scraped() == {"node": ends("1.crt"), "ca": ends("ca.crt")})
     expect(status(), "EXPIRES", time.strftime("%Y-%m-%d", time.gmtime(ends("1.crt"))), "healthy")
     expect(str(json.loads(status("--json"))["members"][0]["report"]["ca_expires"]), str(ends("ca.crt")))
-    node.hang_up()
+    node.send_signal(signal.SIGHUP)
     node.wait_for("the new certificate is in use")
     scene.join("good.key", "1.key")
     (scene.folder / "1.key").write_text("")
-    node.hang_up()
+    node.send_signal(signal.SIGHUP)
     node.wait_for("the last certificate stays in use")
     # A CA with a day left.
     scene.run("openssl", "x509", "-in", "ca.crt", "-signkey", "ca.key", "-days", "1", "-out", "short.crt")
     scene.join("ca.crt", "short.crt")
     scene.tool("certificate", "a")
-    node.hang_up()
+    node.send_signal(signal.SIGHUP)
     until("the new dates", lambda: scraped() == {"node": ends("1.crt"), "ca": ends("short.crt")})
     expect(status(ok=False), "degraded", "has a CA that expires on")
     plain = scene.node("plain")
-    plain.hang_up()
+    plain.send_signal(signal.SIGHUP)
     plain.wait_for("no certificate to reload")
     if "EXPIRES" in scene.tool("status", "--servers", plain.address):
         raise Failure("a cluster without TLS has no dates")

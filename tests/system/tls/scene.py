@@ -1,15 +1,13 @@
 """What the tests of TLS share: certificates, nodes that use them, and clients."""
 
 import os
-import signal
 import socket
 import ssl
 import subprocess
 import sys
 from contextlib import ExitStack
-from pathlib import Path
 
-from harness import Failure, free_address, until
+from harness import Failure, Node, NodeProgram, free_address
 from harness.tools import wire_client
 from harness.waiting import TIMEOUT
 
@@ -62,17 +60,15 @@ class Scene(ExitStack):
     def join(self, target, *sources):
         (self.folder / target).write_bytes(b"".join((self.folder / source).read_bytes() for source in sources))
 
-    def start(self, name, command, address, **environment):
-        process = Process(command, self.folder / f"{name}.log", {**self.environment, **environment}, address)
-        self.callback(process.kill)
-        return process
+    def start(self, name, command, address):
+        """A process that does not say when it is ready."""
+        return self.enter_context(Node(command, self.environment, self.folder / name, address, cwd=self.folder, wait=False))
 
     def node(self, name, *options, join=None, program=None, **environment):
         address = free_address()
         how = ["--join", join.address] if join else ["--new-cluster"]
-        node = self.start(name, [program or self.program, "--data", name, "--address", address, *how, *options], address, **environment)
-        node.wait_for(" serves at ")
-        return node
+        program = NodeProgram([program or self.program], {**self.environment, **environment}, self.folder)
+        return self.enter_context(program.serve(self.folder / name, address, "--address", address, *how, *options))
 
     def refused_start(self, *options):
         return self.tool("--data", "refused", "--address", free_address(), "--new-cluster", *options, ok=False)
@@ -107,29 +103,3 @@ class Scene(ExitStack):
 
 def files(name, authority=None):
     return ["--cert", f"{name}.crt", "--key", f"{name}.key", *(["--ca", f"{authority}.crt"] if authority else [])]
-
-
-class Process:
-    def __init__(self, command, log: Path, environment, address):
-        self.address, self._log = address, log
-        with log.open("w") as output:
-            self._process = subprocess.Popen([str(word) for word in command], cwd=log.parent, env=environment,
-                                             stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-
-    def said(self):
-        return self._log.read_text(errors="replace")
-
-    def wait_for(self, part, count=1):
-        def is_there():
-            if self._process.poll() is not None:
-                raise Failure(f"exit status {self._process.returncode} before {part!r}: {self.said()}")
-            return self.said().count(part) >= count
-
-        until(f"{part!r} in {self._log}", is_there)
-
-    def hang_up(self):
-        self._process.send_signal(signal.SIGHUP)
-
-    def kill(self):
-        self._process.kill()
-        self._process.wait()

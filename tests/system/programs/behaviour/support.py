@@ -9,7 +9,7 @@ import unittest
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from harness import Client, Node, free_address
+from harness import Client, NodeProgram, free_address
 from harness.waiting import TIMEOUT
 
 PRELUDE = """
@@ -38,14 +38,14 @@ class Setup:
     def start(cls, folder, libdir, run, node_program):
         cls.folder, cls.run, cls.node_program = folder, run, node_program
         cls.environment = {**os.environ, "LD_LIBRARY_PATH": libdir}
+        cls.program = NodeProgram([node_program], cls.environment)
         cls.address = free_address()
         with cls.serve(folder / "node", cls.address, "--new-cluster"):
             yield
 
     @classmethod
     def serve(cls, directory, address, *options, **environment):
-        command = [cls.node_program, "--data", str(directory), "--address", address, "--pages", "write", *options]
-        return Node(command, {**cls.environment, **environment}, directory, address)
+        return cls.program.serve(directory, address, "--address", address, "--pages", "write", *options, environment=environment)
 
 
 class Case(unittest.TestCase):

@@ -1,9 +1,8 @@
 """Transactions that last, cross a fork, or meet a planned change of the leader."""
 
-import json
 from contextlib import closing
 
-from harness import Client, free_address, until
+from harness import Client, Servers, free_address, until
 from support import Case, Setup
 
 
@@ -73,22 +72,12 @@ class Handovers(Case):
     """
 
     def test_programs_notice_no_handover_rolling_restart_or_removal_of_the_leader(self):
-        addresses = [free_address() for _ in range(3)]
-        servers = ",".join(addresses)
-
-        def serve(at, *options):
-            return self.enter(Setup.serve(self.folder / f"node{at}", addresses[at], *options))
-
-        def status():
-            out, _ = self.start(Setup.node_program, "status", "--json", "--servers", servers).communicate()
-            return json.loads(out or "{}")
-
-        def is_healthy():
-            found = status()
-            return found.get("state") == "healthy" and [member["role"] for member in found["members"]] == ["voter"] * 3
+        cluster = self.enter(Servers(Setup.program, self.folder, "--pages", "write"))
+        cluster.grow(3)
+        servers = ",".join(cluster.addresses)
 
         def rows():
-            with closing(Client(status().get("leader") or addresses[0])) as leader:
+            with closing(Client(cluster.leader())) as leader:
                 leader.call("open", filename="app")
                 return leader.query("SELECT count(DISTINCT a), count(*) FROM t")[0]
 
@@ -96,9 +85,7 @@ class Handovers(Case):
             before = until("the rows", rows)[1]
             until("more rows", lambda: any(it.poll() is not None for it in programs) or (found := rows())[0] == 4 and found[1] > before)
 
-        nodes = [serve(0, "--new-cluster"), serve(1, "--join", addresses[0]), serve(2, "--join", addresses[0])]
-        until("three voters", is_healthy)
-        stub = self.stub(f"dqlite://{servers}/app")
+        stub = self.stub(cluster.url("app"))
         self.python("connect().executescript('CREATE TABLE t(a); CREATE TABLE u AS SELECT zeroblob(200000) AS b')", stub)
         scripts = [
             "INSERT INTO t VALUES(0)",
@@ -110,15 +97,12 @@ class Handovers(Case):
         programs = [self.start_python(self.WORKER, stub, script, DQLITE_CACHE_KIB="40", DQLITE_TRACE="1") for script in scripts]
         for at in [1, 2, 0]:
             wait_for_writes()
-            self.start(Setup.node_program, "transfer", "--servers", servers, addresses[at]).communicate()
+            Setup.program.run("transfer", "--servers", servers, cluster.addresses[at])
         for _ in range(2):
             wait_for_writes()
-            at = addresses.index(until("a leader", lambda: status().get("leader") or False))
-            nodes[at].stop()
-            nodes[at] = serve(at)
-            until("three voters", is_healthy)
+            cluster.restart(cluster.leader())
         wait_for_writes()
-        self.finish(self.start(Setup.node_program, "remove", "--servers", servers, until("a leader", lambda: status().get("leader") or False)))
+        Setup.program.require("remove", "--servers", servers, cluster.leader())
         wait_for_writes()
         (self.folder / "stop").touch()
         done = [int(self.finish(program)[0]) for program in programs]

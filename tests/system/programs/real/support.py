@@ -1,41 +1,20 @@
 """Three `dqlite-node` nodes, and programs that run on them."""
 
-import json
 import os
 import subprocess
-from contextlib import ExitStack, closing
+from contextlib import closing
 
-from harness import Client, Failure, Node, free_address, until
+from harness import Client, Failure, NodeProgram, Servers, until
 from harness.waiting import TIMEOUT
 
 
-class Three(ExitStack):
-    """A cluster of three voters that serves pages. The end of the `with` block kills them, and all that `spawn` has started."""
+class Three(Servers):
+    """Three voters that serve pages. The end of the `with` block also kills all that `spawn` has started."""
 
     def __init__(self, folder, libdir, dqlite_run, node_program):
-        super().__init__()
-        self.folder, self.dqlite_run, self._node_program = folder, dqlite_run, node_program
+        self.folder, self.dqlite_run = folder, dqlite_run
         self._environment = {**os.environ, "LD_LIBRARY_PATH": libdir, "DQLITE_TRACE": "1"}
-        self.addresses = [free_address() for _ in range(3)]
-        self._nodes = {}
-
-    def start(self):
-        self._serve(self.addresses[0], "--new-cluster")
-        for address in self.addresses[1:]:
-            self._serve(address, "--join", self.addresses[0])
-        self._wait_until_healthy()
-
-    def restart(self, address):
-        """Stops a node as a service manager does, and starts it again."""
-        self._nodes[address].stop()
-        self._serve(address)
-        self._wait_until_healthy()
-
-    def leader(self):
-        return until("a leader", lambda: self._status().get("leader") or False)
-
-    def url(self, database):
-        return f"dqlite://{','.join(self.addresses)}/{database}"
+        super().__init__(NodeProgram([node_program], self._environment), folder, "--pages", "write")
 
     def query(self, database, sql):
         """Rows as the leader's own SQLite reads them."""
@@ -59,19 +38,3 @@ class Three(ExitStack):
         """As `spawn`, and waits for the program to succeed."""
         if self.spawn(folder, name, *command).wait(timeout):
             raise Failure(f"{name} failed: {(folder / f'{name}.log').read_text(errors='replace')[-2000:]}")
-
-    def _serve(self, address, *options):
-        directory = self.folder / f"node{self.addresses.index(address)}"
-        command = [self._node_program, "--data", str(directory), "--address", address, "--pages", "write", *options]
-        self._nodes[address] = self.enter_context(Node(command, self._environment, directory, address))
-
-    def _status(self):
-        command = [self._node_program, "status", "--json", "--servers", ",".join(self.addresses)]
-        return json.loads(subprocess.run(command, env=self._environment, capture_output=True, timeout=TIMEOUT, check=False).stdout or "{}")
-
-    def _wait_until_healthy(self):
-        def is_healthy():
-            status = self._status()
-            return status.get("state") == "healthy" and [member["role"] for member in status["members"]] == ["voter"] * 3
-
-        until("three voters", is_healthy)

@@ -1,0 +1,112 @@
+"""The program `dqlite-node`: its commands, its nodes, and clusters of them."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from .machine import free_address
+from .node import Node
+from .waiting import TIMEOUT, Failure, Unavailable, until
+
+
+class NodeProgram:
+    """A `dqlite-node`. `command` ends with its path, after any wrapper such as an emulator; `environment` leads it to its library."""
+
+    def __init__(self, command: Sequence[str | Path], environment: Mapping[str, str], cwd: Path | None = None) -> None:
+        self.command, self.environment, self._cwd = [str(word) for word in command], environment, cwd
+
+    def run(self, *words: str | Path) -> subprocess.CompletedProcess[str]:
+        """Runs a command, which may fail."""
+        command = [*self.command, *words]
+        return subprocess.run(
+            command, cwd=self._cwd, env=self.environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False
+        )
+
+    def require(self, *words: str | Path) -> str:
+        """The standard output of a command that must succeed."""
+        done = self.run(*words)
+        if done.returncode:
+            raise Failure(f"dqlite-node {' '.join(map(str, words))}: exit status {done.returncode}: {(done.stdout + done.stderr).strip()}")
+        return done.stdout
+
+    def attempt(self, *words: str | Path) -> str:
+        """As `require`, for a command that `until` may repeat."""
+        try:
+            return self.require(*words)
+        except Failure as error:
+            raise Unavailable(str(error)) from None
+
+    def status(self, addresses: Sequence[str], *options: str) -> dict[str, Any]:
+        """What `status --json` prints, and its exit status as `code`."""
+        done = self.run("status", "--json", "--servers", ",".join(addresses), *options)
+        if not done.stdout:
+            raise Unavailable(f"status: {done.stderr.strip()}")
+        return {**json.loads(done.stdout), "code": done.returncode}
+
+    def wait_until_healthy(self, addresses: Sequence[str], *options: str) -> None:
+        """Waits until the cluster is healthy with a voter for each address, up to the default of three."""
+
+        def attempt() -> None:
+            status = self.status(addresses, *options)
+            if status["state"] != "healthy" or sum(member["role"] == "voter" for member in status["members"]) != min(len(addresses), 3):
+                raise Unavailable(json.dumps(status))
+
+        until("a healthy cluster", attempt)
+
+    def serve(
+        self,
+        directory: Path,
+        address: str,
+        *options: str,
+        environment: Mapping[str, str] | None = None,
+        wrapper: Sequence[str] = (),
+        log_name: Path | None = None,
+        wait: bool = True,
+    ) -> Node:
+        """Starts `dqlite-node --data DIRECTORY OPTIONS`. `address` is where the options or the directory make it listen.
+
+        `wrapper` executes the node in its own process, as `prlimit` does. The log is named after `log_name`, or else the directory.
+        """
+        command = [*wrapper, *self.command, "--data", str(directory), *options]
+        return Node(command, {**self.environment, **(environment or {})}, log_name or directory, address, cwd=self._cwd, wait=wait)
+
+
+class Servers(ExitStack):
+    """A cluster of `dqlite-node` without TLS, whose nodes have the same options. The end of the `with` block kills them."""
+
+    def __init__(self, program: NodeProgram, folder: Path, *options: str) -> None:
+        super().__init__()
+        self._program, self._folder, self._options = program, folder, options
+        self.addresses: list[str] = []
+        self.nodes: dict[str, Node] = {}
+
+    def grow(self, count: int) -> None:
+        """Adds nodes, and waits until the cluster is healthy. The first node founds it."""
+        for _ in range(count):
+            how = ["--join", ",".join(self.addresses)] if self.addresses else ["--new-cluster"]
+            self.addresses.append(free_address())
+            self._serve(self.addresses[-1], *how)
+        self._program.wait_until_healthy(self.addresses)
+
+    def restart(self, address: str) -> None:
+        """Stops a node as a service manager does, starts it again, and waits until the cluster is healthy."""
+        self.nodes[address].stop()
+        self._serve(address)
+        self._program.wait_until_healthy(self.addresses)
+
+    def leader(self) -> str:
+        """Waits for a leader, and returns its address."""
+        return str(until("a leader", lambda: self._program.status(self.addresses).get("leader") or False))
+
+    def url(self, database: str) -> str:
+        """For a stub."""
+        return f"dqlite://{','.join(self.addresses)}/{database}"
+
+    def _serve(self, address: str, *options: str) -> None:
+        directory = self._folder / f"node{self.addresses.index(address)}"
+        self.nodes[address] = self.enter_context(self._program.serve(directory, address, "--address", address, *self._options, *options))
