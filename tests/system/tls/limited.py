@@ -206,9 +206,9 @@ def an_earlier_release_refuses(scene):
         node = scene.node(name, *files("1", authority), program=scene.old / "dqlite-node", **old)
         if scene.admits(node, "writer", "ca") or not scene.admits(node, "2", "ca"):
             raise Failure(f"{name}: only the certificate of a machine must be accepted")
-    on_old_library = scene.node("library", *files("1"), **old)
-    scene.sql(on_old_library, files("2"), "SELECT 1")
-    expect(scene.connect(on_old_library, "writer", "ca").call("open", filename="app")["message"], "cannot enforce")
+    # That library could not enforce the limits.
+    start = [scene.program, "--data", "library", "--address", free_address(), "--new-cluster", *files("1")]
+    expect(scene.run(*start, ok=False, **old), "undefined symbol")
 
 
 TESTS = [
