@@ -96,6 +96,10 @@ pub enum CommitDenied {
     LeadershipLost,
     /// The disk is full.
     Full,
+    /// The disks of too many followers are full.
+    FollowersFull,
+    /// The log cannot be written, since the process has no free file descriptors.
+    NoDescriptors,
     /// The transaction is larger than the log takes.
     TooLarge {
         /// Bytes of its pages.
@@ -114,6 +118,8 @@ impl fmt::Display for CommitDenied {
             Self::NotLeader => write!(f, "not leader"),
             Self::LeadershipLost => write!(f, "leadership lost"),
             Self::Full => write!(f, "database or disk is full"),
+            Self::FollowersFull => write!(f, "database or disk is full on other nodes"),
+            Self::NoDescriptors => write!(f, "the node's process has no free file descriptors"),
             Self::Unwritten { found, max } => {
                 write!(f, "at most {max} new pages that are not written expected, found {found}")
             }
@@ -134,13 +140,23 @@ impl fmt::Display for CommitDenied {
 }
 
 impl CommitDenied {
+    /// Whether the log takes no entries for now, so that the same write may succeed later.
+    #[must_use]
+    pub fn is_shortage(self) -> bool {
+        matches!(self, Self::Full | Self::FollowersFull | Self::NoDescriptors)
+    }
+
     /// The extended SQLite result code.
     #[must_use]
     pub fn code(self) -> i32 {
         match self {
             Self::NotLeader => 10_250,
             Self::LeadershipLost => 10_506,
-            Self::Full | Self::TooLarge { .. } | Self::Unwritten { .. } => 13,
+            Self::Full
+            | Self::FollowersFull
+            | Self::NoDescriptors
+            | Self::TooLarge { .. }
+            | Self::Unwritten { .. } => 13,
             Self::PageSize => 8,
         }
     }

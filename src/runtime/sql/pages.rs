@@ -16,9 +16,11 @@ pub(super) fn denied(denied: CommitDenied) -> Failure {
         // Nothing of the transaction is in the log.
         CommitDenied::NotLeader | CommitDenied::LeadershipLost => failure::NOT_LEADER,
         CommitDenied::Full => failure::FULL,
-        CommitDenied::TooLarge { .. } | CommitDenied::Unwritten { .. } | CommitDenied::PageSize => {
-            Failure::new(u64::from(denied.code().unsigned_abs()), denied.to_string())
-        }
+        CommitDenied::FollowersFull
+        | CommitDenied::NoDescriptors
+        | CommitDenied::TooLarge { .. }
+        | CommitDenied::Unwritten { .. }
+        | CommitDenied::PageSize => Failure::new(u64::from(denied.code().unsigned_abs()), denied.to_string()),
     }
 }
 

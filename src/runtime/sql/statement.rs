@@ -55,12 +55,10 @@ pub(super) fn failure_of(error: SqlError) -> Failure {
 /// Like `failure_of`, for a commit that was refused for a reason that SQLite has no text for.
 fn explained(refusal: Option<WriteLockError>, error: SqlError) -> Failure {
     match refusal {
-        Some(WriteLockError::Denied(
-            denied
-            @ (CommitDenied::TooLarge { .. } | CommitDenied::Unwritten { .. } | CommitDenied::PageSize),
-        )) if error.code == denied.code() => {
-            Failure::new(u64::from(denied.code().unsigned_abs()), denied.to_string())
+        Some(WriteLockError::Denied(CommitDenied::NotLeader | CommitDenied::LeadershipLost)) => {
+            failure_of(error)
         }
+        Some(WriteLockError::Denied(denied)) if error.code == denied.code() => super::pages::denied(denied),
         _ => failure_of(error),
     }
 }

@@ -199,6 +199,8 @@ fn a_refused_commit_fails_with_its_own_text_and_leaves_nothing() {
         (CommitDenied::NotLeader, 10250, "not leader"),
         (CommitDenied::LeadershipLost, 10506, "leadership lost"),
         (CommitDenied::Full, 13, "database or disk is full"),
+        (CommitDenied::FollowersFull, 13, "database or disk is full on other nodes"),
+        (CommitDenied::NoDescriptors, 13, "the node's process has no free file descriptors"),
     ] {
         let told = (code, text.to_owned());
         exec(&mut conn, "BEGIN; INSERT INTO t VALUES(1, 1)");
