@@ -28,7 +28,7 @@ const INDIRECT: &[(&str, &[&str])] = &[
     ("src/node/cluster/leader_monitor.rs", &["no leader is known"]),
     ("src/node/cluster/peers.rs", &["a silent connection"]),
     ("src/node/cluster/peers.rs", &["connection of node"]),
-    ("src/node/core/apply.rs", &["cannot apply"]),
+    ("src/node/core.rs", &["cannot apply"]),
     // The rate limiter behind `.warn(`, whose callers are checked.
     ("src/node/logged.rs", &[]),
     ("src/runtime/load.rs", NOTES),

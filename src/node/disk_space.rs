@@ -24,6 +24,7 @@ use crate::base::{FileUsage, SpaceRequest};
 use crate::engine::DataSize;
 use crate::pages::{MemoryBudget, PageUsage};
 use snapshot_cost::Holdings;
+pub(super) use snapshot_cost::table_bytes;
 
 /// Segments that should stay free beside the space for the next snapshot.
 const SPARE_SEGMENTS: u64 = 4;
@@ -87,13 +88,19 @@ struct Writing {
     cost: u64,
 }
 
-/// See the module's description.
+/// The last reports.
 #[derive(Debug, Default)]
-pub struct DiskSpace {
-    budget: Option<MemoryBudget>,
-    /// The last reports. That of the page file only holds for its round, and the snapshot that this begins.
+struct Reports {
     files: Option<FileUsage>,
+    /// This report only holds for its round, and for the snapshot that the round begins.
     pages: Option<PageUsage>,
+    /// The size of the databases when the files were measured.
+    data_bytes: u64,
+}
+
+/// How much the log has grown, and may grow.
+#[derive(Debug, Default)]
+struct Growth {
     /// Bytes of entries that were applied since the newest snapshot, and since the last report.
     uncovered: u64,
     unmeasured: u64,
@@ -101,6 +108,14 @@ pub struct DiskSpace {
     interval: u64,
     /// Bytes of entries that may be applied until that round has ended, or the snapshot that is being written.
     allowance: u64,
+}
+
+/// See the module's description.
+#[derive(Debug, Default)]
+pub struct DiskSpace {
+    budget: Option<MemoryBudget>,
+    last: Reports,
+    growth: Growth,
     round: Option<Round>,
     next_round: Option<Cause>,
     /// Bytes that a leader's snapshot is about to take.
@@ -110,8 +125,6 @@ pub struct DiskSpace {
     failed: Option<Writing>,
     /// The last round found too little space.
     is_short: bool,
-    /// The size of the databases in the last report.
-    data_bytes: u64,
     /// A write was refused, no step could help, and nothing was applied since.
     is_exhausted: bool,
     ends_readers: bool,
@@ -122,7 +135,8 @@ impl DiskSpace {
     /// An owner that begins its first round.
     #[must_use]
     pub fn new() -> Self {
-        let mut space = Self { allowance: u64::MAX, ..Self::default() };
+        let mut space =
+            Self { growth: Growth { allowance: u64::MAX, ..Growth::default() }, ..Self::default() };
         space.want_round(Cause::Growth);
         space
     }
@@ -139,7 +153,7 @@ impl DiskSpace {
     /// Whether writers and spills must wait, since a snapshot needs the space that is left.
     #[must_use]
     pub fn holds_writers(&self) -> bool {
-        (self.allowance == 0 && (self.round.is_some() || self.writing.is_some()))
+        (self.growth.allowance == 0 && (self.round.is_some() || self.writing.is_some()))
             || self.round.is_some_and(|round| matches!(round.stage, Stage::Unreserving(_)))
     }
 
@@ -157,11 +171,11 @@ impl DiskSpace {
 
     /// An entry of so many bytes was applied.
     pub fn handle_applied(&mut self, bytes: u64) {
-        self.uncovered = self.uncovered.saturating_add(bytes);
-        self.unmeasured = self.unmeasured.saturating_add(bytes);
-        self.allowance = self.allowance.saturating_sub(bytes);
+        self.growth.uncovered = self.growth.uncovered.saturating_add(bytes);
+        self.growth.unmeasured = self.growth.unmeasured.saturating_add(bytes);
+        self.growth.allowance = self.growth.allowance.saturating_sub(bytes);
         self.is_exhausted = false;
-        if self.unmeasured >= self.interval && self.round.is_none() {
+        if self.growth.unmeasured >= self.growth.interval && self.round.is_none() {
             self.want_round(Cause::Growth);
         }
     }
@@ -170,9 +184,9 @@ impl DiskSpace {
     /// writes would crowd out.
     pub fn handle_size(&mut self, data: DataSize) {
         if self.is_short
-            && self.data_bytes.saturating_sub(data.bytes) >= self.holdings(data).gain_min().max(1)
+            && self.last.data_bytes.saturating_sub(data.bytes) >= self.holdings(data).gain_min().max(1)
         {
-            (self.data_bytes, self.allowance) = (data.bytes, 0);
+            (self.last.data_bytes, self.growth.allowance) = (data.bytes, 0);
             self.want_round(Cause::Growth);
         }
     }
@@ -191,10 +205,10 @@ impl DiskSpace {
     /// A snapshot of this node's databases begins.
     pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
         let holdings = self.holdings(data);
-        (self.allowance, self.pages) = (holdings.allowance(form), None);
+        (self.growth.allowance, self.last.pages) = (holdings.allowance(form), None);
         self.writing = Some(Writing {
             form,
-            covers: self.uncovered,
+            covers: self.growth.uncovered,
             usable: holdings.usable(),
             cost: holdings.cost(form),
         });
@@ -206,7 +220,7 @@ impl DiskSpace {
         self.failed = (!is_installed).then_some(writing);
         if is_installed {
             self.is_exhausted = false;
-            self.uncovered = self.uncovered.saturating_sub(writing.covers);
+            self.growth.uncovered = self.growth.uncovered.saturating_sub(writing.covers);
         }
         self.want_round(Cause::Growth);
     }
@@ -226,7 +240,7 @@ impl DiskSpace {
 
     /// That snapshot has replaced the log.
     pub fn handle_restored(&mut self) {
-        (self.uncovered, self.failed) = (0, None);
+        (self.growth.uncovered, self.failed) = (0, None);
         self.writing.iter_mut().for_each(|writing| writing.covers = 0);
         self.want_round(Cause::Growth);
     }
@@ -234,7 +248,8 @@ impl DiskSpace {
     /// The log writer has done what it was asked, and measured.
     pub fn handle_files(&mut self, files: FileUsage, situation: Situation) {
         let Some(mut round) = self.round else { return };
-        (self.files, self.unmeasured, self.data_bytes) = (Some(files), 0, situation.data.bytes);
+        (self.last.files, self.growth.unmeasured, self.last.data_bytes) =
+            (Some(files), 0, situation.data.bytes);
         let wanted = self.holdings(situation.data).wanted().saturating_add(self.incoming);
         let is_enough = files.free >= wanted;
         round.is_blind |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
@@ -255,7 +270,7 @@ impl DiskSpace {
     /// The page file has returned its free slots.
     pub fn handle_pages(&mut self, pages: PageUsage) {
         if let Some(round) = self.round.filter(|round| round.stage == Stage::Sweeping) {
-            self.pages = Some(pages);
+            self.last.pages = Some(pages);
             self.take(round, Stage::Remeasuring, SpaceStep::Files(SpaceRequest::default()));
         }
     }
@@ -294,12 +309,12 @@ impl DiskSpace {
 
     fn end_round(&mut self, snapshot: Option<SnapshotForm>, situation: Situation) {
         let holdings = self.holdings(situation.data);
-        self.interval = holdings.interval();
+        self.growth.interval = holdings.interval();
         if self.writing.is_none() {
-            self.allowance = holdings.share();
+            self.growth.allowance = holdings.share();
         }
         self.round = None;
-        self.pages.take_if(|_| snapshot.is_none());
+        self.last.pages.take_if(|_| snapshot.is_none());
         if let Some(form) = snapshot {
             // Another round would let the log reserve space again. One follows the snapshot.
             self.next_round = None;
@@ -322,10 +337,16 @@ impl DiskSpace {
     }
 
     fn holdings(&self, data: DataSize) -> Holdings {
-        let mut files = self.files.unwrap_or(FileUsage { free: u64::MAX, ..FileUsage::default() });
+        let mut files = self.last.files.unwrap_or(FileUsage { free: u64::MAX, ..FileUsage::default() });
         // An entry takes space in the log, and its pages as much in the page file.
         let copies = if self.budget.is_some() { 2 } else { 1 };
-        files.free = files.free.saturating_sub(self.unmeasured.saturating_mul(copies));
-        Holdings { files, pages: self.pages, budget: self.budget, data, uncovered: self.uncovered }
+        files.free = files.free.saturating_sub(self.growth.unmeasured.saturating_mul(copies));
+        Holdings {
+            files,
+            pages: self.last.pages,
+            budget: self.budget,
+            data,
+            uncovered: self.growth.uncovered,
+        }
     }
 }

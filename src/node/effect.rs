@@ -1,10 +1,12 @@
 //! Effects: what the core requests from the event loop.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::{Entry, Index, NodeId, PageNo, Payload, SpaceRequest, Term};
+use crate::base::{Entry, Event, FlightRecorder, Index, NodeId, PageNo, Payload, SpaceRequest, Term, Time};
 use crate::codec::client::RowDetail;
+use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message};
 use crate::engine::jobs::SqlRequest;
@@ -42,6 +44,15 @@ pub enum HandoverStep {
     },
     /// No other node can take over leadership.
     Impossible,
+}
+
+/// What admission requests from the event loop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IdentityEffect {
+    /// Store this identity, and connect to all peers anew with it.
+    Changed(ClusterIdentity),
+    /// Ask these servers whether both nodes are members. Result, if so: `IdentityEvent::Confirmed`.
+    Confirm { peer: NodeId, own: NodeId, servers: Vec<Server> },
 }
 
 /// Values that are perhaps no longer needed, and slow to drop.
@@ -91,7 +102,7 @@ pub enum Effect {
     /// Tell the server on this connection that its offer of extensions is accepted.
     AcceptOffer { conn: ConnectionId },
     /// Work for the cluster's identity.
-    Identity(super::cluster::admission::IdentityEffect),
+    Identity(IdentityEffect),
     /// Connect to this peer, unless there is a connection.
     ConnectPeer { to: NodeId, address: String },
     /// Ask this node on a new connection whether it leads, for at most `patience`. Result: `handle_probed`.
@@ -130,7 +141,7 @@ pub enum Effect {
         round: u64,
         servers: Vec<Server>,
     },
-    /// Look how much room the data directory takes, and how much is left. Result: `handle_space`.
+    /// Measure how much disk space the data directory takes, and how much is left. Result: `handle_space`.
     MeasureSpace { conn: ConnectionId },
     /// The pending moves have ended: delete their record.
     EndMoves,
@@ -140,4 +151,34 @@ pub enum Effect {
     Drop(Discarded),
     /// For the caller of `handle_handover`.
     Handover(HandoverStep),
+}
+
+/// What leaves the core: effects in the order of their causes, and notes for the flight recorder.
+#[derive(Default)]
+pub(super) struct Outbox {
+    effects: VecDeque<Effect>,
+    recorder: FlightRecorder,
+}
+
+impl Outbox {
+    pub fn push(&mut self, effect: Effect) {
+        self.effects.push_back(effect);
+    }
+
+    pub fn pop(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    /// Removes the effects that would begin to write or receive a snapshot.
+    pub fn withdraw_snapshots(&mut self) {
+        self.effects.retain(|effect| !matches!(effect, Effect::Snapshot(_) | Effect::TakeSnapshot(..)));
+    }
+
+    pub fn note(&self, now: Time, event: Event, numbers: [u64; 2]) {
+        self.recorder.note(now, event, numbers);
+    }
+
+    pub fn recorder(&self) -> &FlightRecorder {
+        &self.recorder
+    }
 }

@@ -1,18 +1,34 @@
 //! The whole node as one state machine over sessions, engine and consensus. Events come in, effects go out,
 //! time is an argument; there is no I/O.
+//!
+//! [`Core`] only routes. Each piece of state has one owner, which never calls the core: the arguments of a method are
+//! all that it may touch. `tests/architecture.rs` has the order of imports.
+//!
+//! | Owner | State | May also change |
+//! |---|---|---|
+//! | `Replica` | whether the node leads and takes writes; proposed and applied entries | consensus, databases |
+//! | `Clients` | sessions, requests, dumps, old readers, the drain | databases; requests read indexes |
+//! | `Peers` | connections of other servers, the cluster's identity | |
+//! | `Membership` | changes of members, role management, handover | consensus |
+//! | `LeaderMonitor` | what was logged about the leader | |
+//! | `Snapshotter` | this node's snapshots, disk space | consensus, the pause of writers |
+//! | `Intake` | a leader's snapshot while it arrives | consensus |
+//! | `Backpressure` | what waits for the page file | consensus |
 
 pub mod clients;
 pub mod cluster;
+mod config;
 pub mod core;
 mod disk_space;
 pub mod effect;
 pub mod logged;
 mod memory_budget;
+mod replica;
 mod shortage;
 pub mod snapshots;
 pub mod stats;
-#[cfg(test)]
-mod tests;
+mod status;
 
-pub use core::{Core, CoreConfig};
+pub use config::CoreConfig;
+pub use core::Core;
 pub use effect::Effect;

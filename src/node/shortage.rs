@@ -1,12 +1,11 @@
-//! Shortage: what the log lacks while writes are refused. The node treats a lack of file descriptors like a full disk,
-//! but the operator has to do something else about it.
+//! Shortage: what the log lacks while writes are refused. The node treats a lack of file descriptors, or of space on its
+//! followers, like a full disk, but the operator has to do something else about each.
 
 use std::fmt;
 
-use super::core::Core;
 use super::logged::Logged;
 use crate::base::{Resource, Time};
-use crate::codec::client::{Failure, failure};
+use crate::pages::CommitDenied;
 
 /// See the module's description.
 #[derive(Debug, Default)]
@@ -19,47 +18,34 @@ pub(super) struct Shortage {
 }
 
 impl Shortage {
-    pub(super) fn is_of_descriptors(&self) -> bool {
-        self.lacks == Resource::FileDescriptors
-    }
-
     /// Notes whether the followers are short of disk space. Returns whether they were.
-    pub(super) fn replace_of_followers(&mut self, are_full: bool) -> bool {
+    pub fn replace_of_followers(&mut self, are_full: bool) -> bool {
         std::mem::replace(&mut self.of_followers, are_full)
     }
 
     /// A write of the log was refused with this text, and may succeed later.
-    pub(super) fn handle_refused(&mut self, lacks: Resource, text: &str, now: Time) {
+    pub fn handle_refused(&mut self, lacks: Resource, text: &str, now: Time) {
         self.lacks = lacks;
         if self.logged.is_news("", now) {
             log::error!("{self}, the node tries again: {text}");
         }
     }
-}
 
-impl Core {
-    /// Replaces the text for a full disk where this node's disk is not the cause. The code stays: the write may be
-    /// repeated later.
-    pub(super) fn explain_refusal(&self, found: &mut Failure) {
-        if ((self.full && self.shortage.is_of_descriptors()) || self.shortage.of_followers)
-            && found.code == failure::FULL.code
-            && let Some(rest) = found.text.strip_prefix(&*failure::FULL.text)
-        {
-            let cause = match self.shortage.of_followers {
-                true => "database or disk is full on other nodes".to_owned(),
-                false => self.shortage.to_string(),
-            };
-            found.text = [cause.as_bytes(), rest].concat().into();
+    /// The cause to give writers that are refused.
+    pub fn cause(&self) -> CommitDenied {
+        match self.lacks {
+            _ if self.of_followers => CommitDenied::FollowersFull,
+            Resource::FileDescriptors => CommitDenied::NoDescriptors,
+            Resource::DiskSpace => CommitDenied::Full,
         }
     }
 }
 
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_of_descriptors() {
-            "the node's process has no free file descriptors"
-        } else {
-            "the disk is full"
-        })
+        match self.lacks {
+            Resource::FileDescriptors => CommitDenied::NoDescriptors.fmt(f),
+            Resource::DiskSpace => f.write_str("the disk is full"),
+        }
     }
 }

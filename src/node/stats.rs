@@ -3,36 +3,32 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::core::Core;
 use crate::base::histogram::{Latencies, Latency};
-use crate::base::{FlightRecorder, Index, NodeId, Role, Term};
+use crate::base::{Index, NodeId, Role, Term};
 use crate::codec::client::Failure;
-use crate::codec::membership::Configuration;
-use crate::pages::{Database, Version, View};
+use crate::pages::{Database, Version};
 
 /// Limit for counted failure codes; further ones count as code 0. There are far fewer.
 const CODES_MAX: usize = 128;
 
-/// Counters of the core.
+/// Counters of clients' requests; [`NodeStats`] explains each.
 #[derive(Debug, Default)]
-pub(super) struct Counters {
-    pub(super) statements: u64,
-    pub(super) elections_won: u64,
-    leader: Option<(Term, NodeId)>,
-    leaders: u64,
-    entries: u64,
-    entry_bytes: u64,
-    failures: BTreeMap<u64, u64>,
-    pub(super) rolled_back: u64,
-    pub(super) reads_at_once: u64,
-    pub(super) reads_by_quorum: u64,
-    pub(super) refreshed: u64,
-    pub(super) reservations: u64,
-    pub(super) reservations_unused: u64,
-    pub(super) snapshots: Snapshots,
-    pub(super) writers_waited: Latency,
-    /// Messages received from members.
-    received: BTreeMap<NodeId, MessageCounts>,
+pub(super) struct ClientCounters {
+    pub statements: u64,
+    pub failures: BTreeMap<u64, u64>,
+    pub rolled_back: u64,
+    pub refreshed: u64,
+    pub reservations: u64,
+    pub reservations_unused: u64,
+    pub readers_stopped: u64,
+    pub writers_waited: Latency,
+}
+
+impl ClientCounters {
+    pub fn handle_failure(&mut self, failure: &Failure) {
+        let fits = self.failures.len() < CODES_MAX || self.failures.contains_key(&failure.code);
+        *self.failures.entry(if fits { failure.code } else { 0 }).or_default() += 1;
+    }
 }
 
 /// Counters of snapshots.
@@ -54,38 +50,6 @@ pub struct MessageCounts {
     pub messages: u64,
     /// Bytes of any kind.
     pub bytes: u64,
-}
-
-impl Counters {
-    pub(super) fn handle_applied(&mut self, bytes: usize) {
-        self.entries += 1;
-        self.entry_bytes = self.entry_bytes.saturating_add(bytes as u64);
-    }
-
-    pub(super) fn handle_failure(&mut self, failure: &Failure) {
-        let room = self.failures.len() < CODES_MAX || self.failures.contains_key(&failure.code);
-        *self.failures.entry(if room { failure.code } else { 0 }).or_default() += 1;
-    }
-
-    pub(super) fn handle_leader(&mut self, term: Term, leader: Option<NodeId>) {
-        if let Some(leader) = leader
-            && self.leader.replace((term, leader)) != Some((term, leader))
-        {
-            self.leaders += 1;
-        }
-    }
-
-    /// Only for members: any client may claim any id.
-    fn handle_received(&mut self, from: NodeId, messages: u64, bytes: usize) {
-        let received = self.received.entry(from).or_default();
-        received.messages += messages;
-        received.bytes = received.bytes.saturating_add(bytes as u64);
-    }
-
-    /// The configuration has changed: counts end with the member.
-    pub(super) fn forget_removed(&mut self, members: &Configuration) {
-        self.received.retain(|id, _| members.get(*id).is_some());
-    }
 }
 
 /// Statistics of a node.
@@ -160,94 +124,18 @@ pub struct NodeStats {
     pub databases: Vec<(Arc<Database>, Arc<Version>)>,
 }
 
-impl Core {
-    /// The current statistics.
-    #[must_use]
-    pub fn stats(&self) -> NodeStats {
-        let (consensus, counters) = (&self.consensus, &self.counters);
-        let configuration = consensus.configuration();
-        let (commits, commit_latency) = self.proposer.committed();
-        let databases = self.databases.iter();
-        let pinned = databases.map(|(_, it)| (Arc::clone(&it.database), it.database.pin(View::Committed)));
-        NodeStats {
-            id: self.config.consensus.id,
-            role: configuration.get(self.config.consensus.id).map(|own| own.role),
-            leads: self.is_leading(),
-            unavailable: self.unavailable().map(str::to_owned),
-            term: consensus.term(),
-            leader: consensus.leader(),
-            commit: consensus.commit_index(),
-            applied: self.applied_index(),
-            first: consensus.first_index(),
-            last: consensus.last_index(),
-            snapshot: consensus.snapshot().map_or(Index(0), |meta| meta.index),
-            log_bytes: consensus.log_bytes(),
-            log_cached_bytes: consensus.cached_bytes() as u64,
-            servers: configuration.servers.iter().map(|server| server.id).collect(),
-            clients: self.clients.len() as u64,
-            inbound: self.inbound.len() as u64,
-            prepared: self.clients.values().map(|client| client.prepared.len() as u64).sum(),
-            writers_waiting: self.databases.iter().map(|(_, it)| it.queue.waiting() as u64).sum(),
-            writers_waited: counters.writers_waited.read(),
-            uncommitted: self.databases.iter().map(|(_, it)| it.database.speculative_count() as u64).sum(),
-            commits,
-            commit_latency,
-            statements: counters.statements,
-            failures: counters.failures.clone(),
-            rolled_back: counters.rolled_back,
-            reads_at_once: counters.reads_at_once,
-            reads_by_quorum: counters.reads_by_quorum,
-            refreshed: counters.refreshed,
-            reservations: counters.reservations,
-            reservations_unused: counters.reservations_unused,
-            readers_stopped: self.readers_stopped(),
-            elections_won: counters.elections_won,
-            leaders: counters.leaders,
-            entries: counters.entries,
-            entry_bytes: counters.entry_bytes,
-            snapshots: counters.snapshots,
-            expiry: self.expiry,
-            received: counters.received.clone(),
-            databases: pinned.collect(),
-        }
-    }
-
-    /// The node's last events, to find the cause of a failure.
-    #[must_use]
-    pub fn recorder(&self) -> &FlightRecorder {
-        &self.recorder
-    }
-
-    /// Counts what another server has sent, if that is a member.
-    pub(super) fn note_received(&mut self, from: NodeId, messages: u64, bytes: usize) {
-        if self.is_member(from) {
-            self.counters.handle_received(from, messages, bytes);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{CODES_MAX, Counters};
-    use crate::base::{NodeId, Term};
+    use super::{CODES_MAX, ClientCounters};
     use crate::codec::client::Failure;
 
     #[test]
     fn what_others_can_make_up_does_not_fill_the_memory() {
-        let mut counters = Counters::default();
+        let mut counters = ClientCounters::default();
         for number in 1..=5000 {
             counters.handle_failure(&Failure::new(number, "x"));
         }
         assert_eq!(counters.failures.len(), CODES_MAX + 1);
         assert_eq!(counters.failures.values().sum::<u64>(), 5000);
-    }
-
-    #[test]
-    fn a_leader_counts_once_per_term() {
-        let mut counters = Counters::default();
-        for (term, leader) in [(1, None), (1, Some(2)), (1, None), (1, Some(2)), (2, Some(2)), (3, Some(1))] {
-            counters.handle_leader(Term(term), leader.map(NodeId));
-        }
-        assert_eq!(counters.leaders, 3);
     }
 }

@@ -2,20 +2,19 @@
 //!
 //! Such a transaction is lost if another program writes first on the next leader, and cannot be run again by its
 //! library. So new writers wait from the request for a transfer until its end, and then begin on whichever node leads.
-//! New readers go on while a transaction from before the request is open, since that one may need them.
-//! Clients that send SQL are not held up. A leader's own removal or demotion counts as a planned transfer. One that hands
+//! New readers go on while a transaction from before the request is open, since that transaction may need them.
+//! Clients that send SQL are not held up. A leader's own removal or demotion counts as a planned transfer. A leader that hands
 //! over because of its disk does not wait: there the transactions may never finish.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Client, Queued, SqlState};
+use super::client::Client;
+use super::context::Context;
 use crate::base::{NodeId, Role, Time};
-use crate::codec::client::failure;
 use crate::codec::client::pages::{Access, PagesRequest};
-use crate::consensus::Change;
 use crate::consensus::membership::transfer_target;
 use crate::engine::ConnectionId;
-use crate::node::core::Core;
 use crate::pages::WriterId;
 use crate::session::{SessionEvent, Sql};
 
@@ -34,8 +33,40 @@ pub(in crate::node) enum PlannedTransfer {
     Handover,
 }
 
+impl PlannedTransfer {
+    /// The transfer that a client's request means for the leader `own`: a change that takes its vote ends its leadership.
+    pub fn of(conn: ConnectionId, request: &SessionEvent, own: NodeId) -> Option<Self> {
+        match *request {
+            SessionEvent::Transfer { id } => Some(Self::Client(conn, id)),
+            SessionEvent::Assign { id, role } if id == own && role != Role::Voter => {
+                Some(Self::Resignation(conn, Some(role)))
+            }
+            SessionEvent::Remove { id } if id == own => Some(Self::Resignation(conn, None)),
+            _ => None,
+        }
+    }
+
+    /// The client and its request; `None` for a handover.
+    pub fn request(self, own: NodeId) -> Option<(ConnectionId, SessionEvent)> {
+        match self {
+            Self::Client(conn, id) => Some((conn, SessionEvent::Transfer { id })),
+            Self::Resignation(conn, Some(role)) => Some((conn, SessionEvent::Assign { id: own, role })),
+            Self::Resignation(conn, None) => Some((conn, SessionEvent::Remove { id: own })),
+            Self::Handover => None,
+        }
+    }
+}
+
+/// What follows when a stage of the drain has ended.
+pub(in crate::node) enum DrainStep {
+    /// The transactions have ended: these transfers begin.
+    Transfer(Vec<PlannedTransfer>),
+    /// The transfer has ended: programs go on.
+    Resume,
+}
+
 #[derive(Debug, Default)]
-pub(in crate::node) enum Drain {
+pub(super) enum Drain {
     #[default]
     None,
     /// The requests wait for transactions. These are checked again at `check`, at the latest.
@@ -51,19 +82,19 @@ pub(in crate::node) enum Drain {
 }
 
 impl Drain {
-    pub(in crate::node) fn poll_timeout(&self) -> Option<Time> {
+    pub fn poll_timeout(&self) -> Option<Time> {
         match self {
             Self::None => None,
             Self::Waiting { check: at, .. } | Self::Transferring { until: at } => Some(*at),
         }
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         matches!(self, Self::Waiting { .. })
     }
 
     /// Whether the request has to wait: it begins a program's transaction.
-    pub(super) fn holds(&self, sql: &Sql) -> bool {
+    pub fn holds(&self, sql: &Sql) -> bool {
         let Sql::Pages(PagesRequest::Begin { access, .. }) = sql else { return false };
         match (self, access) {
             (Self::None, _)
@@ -72,122 +103,90 @@ impl Drain {
             (Self::Waiting { .. } | Self::Transferring { .. }, _) => true,
         }
     }
-}
 
-impl Core {
-    /// Whether a transfer has to wait for transactions. Then its request is handled again after them.
-    pub(in crate::node) fn defers_transfer(&mut self, request: PlannedTransfer, now: Time) -> bool {
+    /// Whether a transfer has to wait for transactions. Then [`Self::advance`] returns it after them.
+    pub fn defers(
+        &mut self,
+        request: PlannedTransfer,
+        clients: &BTreeMap<ConnectionId, Client>,
+        node: &Context<'_>,
+    ) -> bool {
         let wanted = if let PlannedTransfer::Client(_, id) = request { id } else { NodeId(0) };
-        if transfer_target(self.consensus.configuration(), self.config.consensus.id, wanted, |_| ()).is_err()
-        {
+        if transfer_target(node.consensus.configuration(), node.config.id(), wanted, |_| ()).is_err() {
             // The request is refused at once.
             return false;
         }
-        match &mut self.drain {
-            Drain::Waiting { requests, .. } => requests.push(request),
-            Drain::Transferring { .. } => return false,
-            Drain::None => {
-                if !self.is_ready() {
-                    return false;
-                }
-                let until = now.after(DRAIN_MAX);
-                let Some(check) = self.programs_busy_until(until, true, now) else {
-                    self.hold_for_transfer(now);
-                    return false;
+        match self {
+            Self::Waiting { requests, .. } => requests.push(request),
+            Self::None if node.replica.is_ready() => {
+                let until = node.now.after(DRAIN_MAX);
+                *self = match programs_busy_until(until, true, clients, node) {
+                    Some(check) => {
+                        Self::Waiting { requests: vec![request], admits_readers: true, check, until }
+                    }
+                    None => Self::transferring(node),
                 };
-                self.drain = Drain::Waiting { requests: vec![request], admits_readers: true, check, until };
             }
+            Self::None | Self::Transferring { .. } => {}
         }
-        true
+        self.is_waiting()
     }
 
-    /// As [`Self::defers_transfer`], for a change of members: one that takes this leader's vote ends its leadership.
-    pub(in crate::node) fn defers_change(&mut self, conn: ConnectionId, change: &Change, now: Time) -> bool {
-        let (id, role) = match *change {
-            Change::Add { .. } | Change::Assign { role: Role::Voter, .. } => return false,
-            Change::Assign { id, role } => (id, Some(role)),
-            Change::Remove { id } => (id, None),
-        };
-        id == self.config.consensus.id && self.defers_transfer(PlannedTransfer::Resignation(conn, role), now)
-    }
-
-    /// Begins the transfer when the transactions have ended, and lets programs go on when it has. Returns whether it did.
-    pub(in crate::node) fn advance_drain(&mut self, now: Time) -> bool {
-        match std::mem::take(&mut self.drain) {
-            Drain::None => return false,
-            Drain::Waiting { requests, until, .. } => {
-                let early = self.programs_busy_until(until, false, now);
-                let check = early.or_else(|| self.programs_busy_until(until, true, now));
-                if let Some(check) = check.filter(|_| self.is_ready()) {
-                    self.drain = Drain::Waiting { requests, admits_readers: early.is_some(), check, until };
-                    return false;
+    /// Checks whether the transactions or the transfer have ended.
+    pub fn advance(
+        &mut self,
+        clients: &BTreeMap<ConnectionId, Client>,
+        node: &Context<'_>,
+    ) -> Option<DrainStep> {
+        match self {
+            Self::None => None,
+            Self::Waiting { requests, admits_readers, check, until } => {
+                let early = programs_busy_until(*until, false, clients, node);
+                let busy = early.or_else(|| programs_busy_until(*until, true, clients, node));
+                if let Some(busy) = busy.filter(|_| node.replica.is_ready()) {
+                    (*admits_readers, *check) = (early.is_some(), busy);
+                    return None;
                 }
-                self.hold_for_transfer(now);
-                requests.into_iter().for_each(|request| self.begin_transfer(request, now));
+                let requests = std::mem::take(requests);
+                *self = Self::transferring(node);
+                Some(DrainStep::Transfer(requests))
             }
-            Drain::Transferring { until }
-                if now < until && self.is_ready() && !self.consensus.takes_proposals() =>
+            Self::Transferring { until }
+                if node.now < *until && node.replica.is_ready() && !node.consensus.takes_proposals() =>
             {
-                self.drain = Drain::Transferring { until };
-                return false;
+                None
             }
-            Drain::Transferring { .. } => self.resume_programs(now),
-        }
-        true
-    }
-
-    fn hold_for_transfer(&mut self, now: Time) {
-        self.drain = Drain::Transferring { until: now.after(self.config.consensus.election_timeout) };
-    }
-
-    fn begin_transfer(&mut self, request: PlannedTransfer, now: Time) {
-        self.consensus.note_time(now);
-        let id = self.config.consensus.id;
-        let (conn, event) = match request {
-            PlannedTransfer::Client(conn, id) => (conn, SessionEvent::Transfer { id }),
-            PlannedTransfer::Resignation(conn, Some(role)) => (conn, SessionEvent::Assign { id, role }),
-            PlannedTransfer::Resignation(conn, None) => (conn, SessionEvent::Remove { id }),
-            PlannedTransfer::Handover => return self.handle_handover(now),
-        };
-        if self.clients.get(&conn).is_none_or(|it| it.gone) {
-            return;
-        }
-        if self.is_leading() {
-            self.handle_node_request(conn, event, now);
-        } else {
-            self.fail(conn, &failure::NOT_LEADER, now);
-        }
-    }
-
-    /// After a lost leadership the requests have failed already.
-    fn resume_programs(&mut self, now: Time) {
-        for conn in self.all_clients() {
-            let is_ready = self.is_ready();
-            let is_held = |queued: &mut Queued| is_ready && matches!(queued, Queued::Sql(_));
-            if let Some(Queued::Sql(sql)) =
-                self.clients.get_mut(&conn).and_then(|it| it.queued.take_if(is_held))
-            {
-                self.run_sql(conn, sql, now);
+            Self::Transferring { .. } => {
+                *self = Self::None;
+                Some(DrainStep::Resume)
             }
         }
     }
 
-    /// Until when open transactions are waited for, if nothing more is heard of them. `None` if that is over.
-    fn programs_busy_until(&self, limit: Time, with_late_readers: bool, now: Time) -> Option<Time> {
-        let busy_until = |(conn, client): (&ConnectionId, &Client)| {
-            let last = client
-                .program
-                .last_request()
-                .filter(|last| (with_late_readers || !last.is_late_reader) && client.queued.is_none())?;
-            let db = client.database?;
-            if !matches!(client.sql, SqlState::Idle) {
-                return Some(limit);
-            }
-            // Only of a program that releases its versions is it known that it still reads.
-            let pin = self.databases.get(db)?.database.kept_pin(WriterId(conn.0));
-            let reads = last.releases && pin.is_some_and(|pin| pin.kept().is_some());
-            (reads || self.holds_lock(*conn, db)).then(|| last.at.after(SILENCE_MAX).min(limit))
-        };
-        self.clients.iter().filter_map(busy_until).max().filter(|until| now < *until)
+    fn transferring(node: &Context<'_>) -> Self {
+        Self::Transferring { until: node.now.after(node.config.consensus.election_timeout) }
     }
+}
+
+/// Until when open transactions are waited for, if nothing more is heard of them. `None` if that time is over.
+fn programs_busy_until(
+    limit: Time,
+    with_late_readers: bool,
+    clients: &BTreeMap<ConnectionId, Client>,
+    node: &Context<'_>,
+) -> Option<Time> {
+    let busy_until = |(conn, client): (&ConnectionId, &Client)| {
+        let last = client
+            .last_pages_request()
+            .filter(|last| (with_late_readers || !last.is_late_reader) && !client.has_queued())?;
+        let db = client.database()?;
+        if !client.is_idle() {
+            return Some(limit);
+        }
+        // Only of a program that releases its versions is it known that it still reads.
+        let pin = node.databases.get(db)?.database.kept_pin(WriterId(conn.0));
+        let reads = last.releases && pin.is_some_and(|pin| pin.kept().is_some());
+        (reads || node.holds_lock(*conn, db)).then(|| last.at.after(SILENCE_MAX).min(limit))
+    };
+    clients.iter().filter_map(busy_until).max().filter(|until| node.now < *until)
 }

@@ -9,15 +9,16 @@
 //!
 //! Free pages are sent without the deleted data that they may hold. So the freelist is read first.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::context::Context;
 use crate::base::{PageNo, Time, Writer};
 use crate::codec::client::{Failure, Response, extension, failure};
 use crate::engine::databases::DatabaseState;
 use crate::engine::{ConnectionId, DatabaseId};
-use crate::node::core::Core;
-use crate::node::effect::{Discarded, Effect};
+use crate::node::effect::{Discarded, Effect, Outbox};
 use crate::pages::{Database, Freelist, Garbage, Page, PageError, Pinned, Version, View, WriterId};
 use crate::session::Reply;
 
@@ -27,20 +28,32 @@ const PAGES_AT_ONCE: usize = 64;
 /// Evicted pages that are read at a time.
 const PAGES_PER_READ: u32 = 256;
 
+/// The dumps in progress, by client.
+#[derive(Debug, Default)]
+pub(super) struct Dumps(BTreeMap<ConnectionId, Dump>);
+
+/// The next step of a dump.
+pub(super) struct DumpStep {
+    /// Some parts, or the last ones. `None` while evicted pages are being read.
+    pub reply: Option<Reply>,
+    /// The databases that the dump no longer reads.
+    pub finished: Vec<DatabaseId>,
+}
+
 /// A dump in progress.
 #[derive(Debug)]
-pub(in crate::node) struct Dump {
+struct Dump {
     /// The databases that the session does not have whole yet, in order.
     images: VecDeque<Image>,
     /// The bytes after the last database.
     tail: Arc<[u8]>,
     /// When the client last took a part.
-    pub(super) moved_at: Time,
+    moved_at: Time,
 }
 
 /// One database of a dump.
 #[derive(Debug)]
-pub(in crate::node) struct Image {
+struct Image {
     db: DatabaseId,
     /// Name and length, until they are sent.
     head: Option<Arc<[u8]>>,
@@ -180,26 +193,12 @@ impl Dump {
         ))
     }
 
-    /// Whether the client can be told that the dump ends early: not within a message.
-    pub(in crate::node) fn can_fail(&self) -> bool {
-        self.images.iter().all(|image| image.replaced.is_some())
-    }
-
-    pub(in crate::node) fn is_of(&self, db: DatabaseId) -> bool {
-        self.images.iter().any(|image| image.db == db)
-    }
-
-    /// Whether it has pinned this version.
-    pub(in crate::node) fn reads(&self, db: DatabaseId, seq: u64) -> bool {
-        self.images.iter().any(|image| image.db == db && image.version.seq() == seq)
-    }
-
     /// Appends the next pages to `parts`, and after the last page the bytes that follow. Returns the databases that
     /// are whole now.
     fn take(&mut self, parts: &mut Vec<Arc<[u8]>>) -> Vec<DatabaseId> {
-        let (mut whole, mut room) = (Vec::new(), PAGES_AT_ONCE);
-        while let Some(image) = self.images.front_mut().filter(|_| room > 0) {
-            room -= image.take(room, parts);
+        let (mut whole, mut left) = (Vec::new(), PAGES_AT_ONCE);
+        while let Some(image) = self.images.front_mut().filter(|_| left > 0) {
+            left -= image.take(left, parts);
             if image.done < image.version.n_pages() {
                 break;
             }
@@ -212,128 +211,127 @@ impl Dump {
     }
 }
 
-impl Core {
-    /// Sends the database as it is committed now.
-    pub(in crate::node) fn dump(&mut self, conn: ConnectionId, name: &[u8], now: Time) {
-        let found = self.databases.find(name).and_then(|db| Some((db, self.databases.get(db)?)));
-        let Some((db, state)) = found else {
-            return self.fail(conn, &failure::DATABASE_MISSING, now);
-        };
-        match Dump::of_one(Image::in_order(conn, db, &state.database), now) {
-            Some((head, dump)) => self.dump_on(conn, dump, vec![head], now),
-            None => self.fail(conn, &failure::TOO_BIG, now),
-        }
+impl Dumps {
+    pub fn contains(&self, conn: ConnectionId) -> bool {
+        self.0.contains_key(&conn)
     }
 
-    /// Sends the database, or all if the name is empty, as they are committed now.
-    pub(in crate::node) fn dump_parts(&mut self, conn: ConnectionId, name: &[u8], now: Time) {
+    pub fn any_of(&self, db: DatabaseId) -> bool {
+        self.0.values().flat_map(|dump| &dump.images).any(|image| image.db == db)
+    }
+
+    /// Whether the client's dump has pinned this version.
+    pub fn reads(&self, conn: ConnectionId, db: DatabaseId, seq: u64) -> bool {
+        self.0
+            .get(&conn)
+            .is_some_and(|dump| dump.images.iter().any(|it| it.db == db && it.version.seq() == seq))
+    }
+
+    /// Whether the client can be told that its dump ends early: not within a message.
+    pub fn can_fail(&self, conn: ConnectionId) -> bool {
+        self.0.get(&conn).is_some_and(|dump| dump.images.iter().all(|image| image.replaced.is_some()))
+    }
+
+    /// The clients that have not taken a part for so long.
+    pub fn idle_for(&self, time: Duration, now: Time) -> Vec<ConnectionId> {
+        self.0.iter().filter(|(_, dump)| now.since(dump.moved_at) >= time).map(|(conn, _)| *conn).collect()
+    }
+
+    /// Begins a dump of the database as it is committed now. A dump `in_parts` with an empty name has all databases.
+    pub fn start(
+        &mut self,
+        conn: ConnectionId,
+        name: &[u8],
+        in_parts: bool,
+        node: &mut Context<'_>,
+    ) -> Result<DumpStep, Failure> {
+        if !in_parts {
+            let found = node.databases.find(name).and_then(|db| Some((db, node.databases.get(db)?)));
+            let (db, state) = found.ok_or(failure::DATABASE_MISSING)?;
+            let (head, dump) =
+                Dump::of_one(Image::in_order(conn, db, &state.database), node.now).ok_or(failure::TOO_BIG)?;
+            return Ok(self.advance(conn, dump, vec![head], node));
+        }
         let is_wanted = |state: &DatabaseState| match name {
             b"" => !state.is_new() && !state.is_deleted(),
             name => state.database.name() == name,
         };
-        let wanted = self.databases.iter().filter(|(_, state)| is_wanted(state));
+        let wanted = node.databases.iter().filter(|(_, state)| is_wanted(state));
         let mut images: VecDeque<Image> =
             wanted.map(|(db, state)| Image::in_any_order(conn, db, &state.database)).collect();
-        // Each keeps its replaced pages until its turn, and a larger one may keep more.
+        // Each image keeps its replaced pages until its turn, and a larger one may keep more.
         images.make_contiguous().sort_by_key(Image::len);
         if images.is_empty() && !name.is_empty() {
-            return self.fail(conn, &failure::DATABASE_MISSING, now);
+            return Err(failure::DATABASE_MISSING);
         }
-        self.dump_on(
-            conn,
-            Dump { images, tail: Response::Empty.encode().into(), moved_at: now },
-            Vec::new(),
-            now,
-        );
+        let dump = Dump { images, tail: Response::Empty.encode().into(), moved_at: node.now };
+        Ok(self.advance(conn, dump, Vec::new(), node))
     }
 
-    /// The last part of the client's dump was sent; `false` if there is no dump.
-    pub(in crate::node) fn resume_dump(&mut self, conn: ConnectionId, now: Time) -> bool {
-        let Some(dump) = self.clients.get_mut(&conn).and_then(|client| client.dump.take()) else {
-            return false;
+    /// The last part of the client's dump was sent; `None` if there is no dump.
+    pub fn resume(&mut self, conn: ConnectionId, node: &mut Context<'_>) -> Option<DumpStep> {
+        let dump = self.0.remove(&conn)?;
+        Some(self.advance(conn, dump, Vec::new(), node))
+    }
+
+    fn advance(
+        &mut self,
+        conn: ConnectionId,
+        mut dump: Dump,
+        mut parts: Vec<Arc<[u8]>>,
+        node: &mut Context<'_>,
+    ) -> DumpStep {
+        dump.moved_at = node.now;
+        let finished = dump.take(&mut parts);
+        let Some(image) = dump.images.front() else {
+            return DumpStep { reply: Some(Reply::Parts(parts)), finished };
         };
-        self.dump_on(conn, *dump, Vec::new(), now);
-        true
-    }
-
-    fn dump_on(&mut self, conn: ConnectionId, mut dump: Dump, mut parts: Vec<Arc<[u8]>>, now: Time) {
-        self.readers.handle_statement(now);
-        dump.moved_at = now;
-        let whole = dump.take(&mut parts);
-        if dump.images.is_empty() {
-            self.reply(conn, Reply::Parts(parts), now);
-        } else if parts.is_empty() {
-            self.read_evicted(conn, dump);
-        } else if let Some(client) = self.clients.get_mut(&conn) {
-            client.dump = Some(Box::new(dump));
-            client.session.handle_reply(Reply::SomeParts(parts));
-            self.effects.push_back(Effect::Flush { conn });
-        }
-        whole.into_iter().for_each(|db| self.forget_if_empty(db));
-    }
-
-    /// Requests the next pages of the dump, which were evicted.
-    fn read_evicted(&mut self, conn: ConnectionId, dump: Dump) {
-        let Some(client) = self.clients.get_mut(&conn) else { return };
-        if let Some(image) = dump.images.front() {
+        if parts.is_empty() {
+            // The next pages were evicted.
             let pages = match image.free.wanted() {
                 Some(trunk) if trunk > PageNo(1) => vec![trunk],
                 _ => image.version.evicted(PageNo(image.done + 1), PAGES_PER_READ),
             };
-            let version = Arc::clone(&image.version);
-            self.effects.push_back(Effect::ReadPages { conn, db: image.db, version, pages });
+            node.outbox.push(Effect::ReadPages {
+                conn,
+                db: image.db,
+                version: Arc::clone(&image.version),
+                pages,
+            });
         }
-        client.dump = Some(Box::new(dump));
+        self.0.insert(conn, dump);
+        DumpStep { reply: (!parts.is_empty()).then_some(Reply::SomeParts(parts)), finished }
     }
 
-    /// Pages that a dump had requested of version `seq`, or the reason why one cannot be read.
+    /// Evicted pages of a database's version were read. The result is ignored if no dump waits for it.
     pub fn handle_pages_read(
         &mut self,
         conn: ConnectionId,
-        (db, seq): (DatabaseId, u64),
+        version: (DatabaseId, u64),
         result: Result<Vec<(PageNo, Page)>, PageError>,
-        now: Time,
-    ) {
-        let dump = self.clients.get_mut(&conn).and_then(|client| client.dump.as_deref_mut());
-        let Some(image) = dump.and_then(|dump| dump.images.front_mut()) else { return };
-        if (image.db, image.version.seq()) != (db, seq) {
-            return;
-        }
-        match result {
-            Ok(pages) => {
-                let version = Arc::make_mut(&mut image.version);
-                let wanted = pages.into_iter().filter(|(no, _)| no.0 > image.done);
-                wanted.for_each(|(no, page)| version.keep(no, page));
-                self.resume_dump(conn, now);
-            }
-            Err(_) => self.fail_dump(conn, &failure::UNREADABLE, now),
-        }
-        self.run_until_idle(now);
+        node: &mut Context<'_>,
+    ) -> Result<Option<DumpStep>, PageError> {
+        let image = self.0.get_mut(&conn).and_then(|dump| dump.images.front_mut());
+        let Some(image) = image.filter(|image| (image.db, image.version.seq()) == version) else {
+            return Ok(None);
+        };
+        let wanted = result?.into_iter().filter(|(no, _)| no.0 > image.done);
+        let version = Arc::make_mut(&mut image.version);
+        wanted.for_each(|(no, page)| version.keep(no, page));
+        Ok(self.resume(conn, node))
     }
 
-    /// Ends a dump early. Within a message no failure can be sent: the connection is closed.
-    pub(in crate::node) fn fail_dump(&mut self, conn: ConnectionId, failure: &Failure, now: Time) {
-        let dump = self.clients.get_mut(&conn).and_then(|client| client.dump.take_if(|dump| dump.can_fail()));
-        if let Some(dump) = dump {
-            self.end_dump(*dump);
-            self.fail(conn, failure, now);
-        } else {
-            self.effects.push_back(Effect::Close { conn });
-            self.remove_client(conn, now);
-        }
-    }
-
-    /// The dump is cancelled.
-    pub(in crate::node) fn end_dump(&mut self, dump: Dump) {
-        for image in dump.images {
-            let db = image.db;
-            // It may be the last to hold the pages that were not sent.
+    /// Cancels the client's dump, if there is one. Returns the databases that the dump still read.
+    pub fn cancel(&mut self, conn: ConnectionId, outbox: &mut Outbox) -> Vec<DatabaseId> {
+        let images = self.0.remove(&conn).into_iter().flat_map(|dump| dump.images);
+        let release = |image: Image| {
+            // The dump may be the last to hold the pages that were not sent.
             let garbage = Garbage::of_reader(image.version);
             if garbage.is_large() {
-                let discarded = Discarded { garbage: vec![garbage], payloads: Vec::new() };
-                self.effects.push_back(Effect::Drop(discarded));
+                outbox.push(Effect::Drop(Discarded { garbage: vec![garbage], payloads: Vec::new() }));
             }
-            self.forget_if_empty(db);
-        }
+            image.db
+        };
+        images.map(release).collect()
     }
 }

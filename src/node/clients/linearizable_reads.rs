@@ -3,7 +3,7 @@
 //!
 //! The commit of a transaction that changed pages confirms it: its entry was proposed after all its reads.
 //! All other reads need the lease or a read index from consensus. The lease is checked when the statement has run.
-//! Without one, the core requests a read index when the statement starts, if it looks like a read, or else when it
+//! Without one, a read index is requested when the statement starts, if it looks like a read, or else when it
 //! turns out to have changed nothing. The statement runs meanwhile; only its reply waits.
 //!
 //! These are all responses that depend on data, whether they report success or failure:
@@ -16,20 +16,67 @@
 //! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
 //! | OPEN by a client that may not create the database | before it is refused |
 
-use super::{Queued, SqlState};
-use crate::base::Time;
-use crate::codec::client::failure;
+use std::collections::VecDeque;
+
+use super::context::Context;
 use crate::codec::client::pages::{Access, PagesRequest};
 use crate::consensus::{ReadIndexId, SeededBug};
 use crate::engine::jobs::{Outcome, Stage};
 use crate::engine::{ConnectionId, DatabaseId};
-use crate::node::core::Core;
-use crate::pages::WriterId;
-use crate::session::{SessionEvent, Sql};
+use crate::session::Sql;
+
+/// The reads of all clients that wait for a read index.
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
+    /// Requested read indexes of this leadership and their clients, in order.
+    requested: VecDeque<(ReadIndexId, ConnectionId)>,
+    at_once: u64,
+    by_quorum: u64,
+}
+
+impl ReadQueue {
+    /// The numbers of reads that were confirmed at once, and that waited for a read index.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.at_once, self.by_quorum)
+    }
+
+    #[cfg(test)]
+    pub fn is_empty(&self) -> bool {
+        self.requested.is_empty()
+    }
+
+    /// The next read that is confirmed, if all up to this one are.
+    pub fn poll_confirmed(&mut self, up_to: ReadIndexId) -> Option<(ReadIndexId, ConnectionId)> {
+        self.requested.front().filter(|(ticket, _)| *ticket <= up_to)?;
+        self.requested.pop_front()
+    }
+
+    /// The leadership has ended: no read index will be confirmed.
+    pub fn clear(&mut self) {
+        self.requested.clear();
+    }
+
+    fn confirm(&mut self, conn: ConnectionId, node: &mut Context<'_>) -> Wait {
+        match node.consensus.request_read(node.now) {
+            Ok(Some(ticket)) => {
+                self.by_quorum += 1;
+                self.requested.push_back((ticket, conn));
+                Wait::Requested(ticket)
+            }
+            Ok(None) => {
+                self.at_once += 1;
+                Wait::Confirmed
+            }
+            // A follower read, or leadership is lost: then the client gets a failure when its database is closed.
+            Err(_) => Wait::Nothing,
+        }
+    }
+}
 
 /// The confirmation of a client's reads.
-#[derive(Debug, Default)]
-pub(in crate::node) struct Confirmation {
+#[derive(Debug)]
+pub(super) struct Confirmation {
+    conn: ConnectionId,
     reply: Wait,
     /// The version that the client's transaction has pinned was confirmed for an earlier reply.
     pinned: bool,
@@ -45,7 +92,7 @@ enum Wait {
     /// Unknown until the statement has run: it may write, end a transaction that wrote, or stay on a confirmed
     /// version.
     Undecided,
-    /// The lease, once the statement has run; or a read index if that has ended by then.
+    /// The lease, once the statement has run; or a read index if the lease has ended by then.
     Lease,
     Requested(ReadIndexId),
     /// This read index; the reply waits for nothing else.
@@ -55,51 +102,47 @@ enum Wait {
     Confirmed,
 }
 
-impl Confirmation {
-    /// The client's SQLite connection is closed.
-    pub(super) fn handle_closed(&mut self) {
-        *self = Self { has_named_itself: self.has_named_itself, ..Self::default() };
-    }
-
-    /// The request has got its reply, or a failure in place of it.
-    pub(super) fn handle_replied(&mut self) {
-        self.pinned &= matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed);
-    }
+/// What has waited for a read index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unblocked {
+    Reply,
+    Request,
 }
 
-impl Core {
-    /// Until a call with `false`, reads are collected for one read index. They go on with the next `handle_*`
-    /// after that.
-    pub fn gather_reads(&mut self, gathers: bool) {
-        self.consensus.gather_reads(gathers);
+impl Confirmation {
+    pub fn new(conn: ConnectionId) -> Self {
+        Self { conn, reply: Wait::Nothing, pinned: false, has_named_itself: false }
     }
 
-    pub(in crate::node) fn holds_lock(&self, conn: ConnectionId, db: DatabaseId) -> bool {
-        let holder = self.databases.get(db).and_then(|state| state.database.lock_holder());
-        holder == Some(WriterId(conn.0))
+    pub fn has_named_itself(&self) -> bool {
+        self.has_named_itself
     }
 
-    fn confirmation(&mut self, conn: ConnectionId) -> Option<&mut Confirmation> {
-        self.clients.get_mut(&conn).map(|client| &mut client.confirmation)
+    /// The client is told whether this node `leads`.
+    pub fn handle_leader_named(&mut self, leads: bool) {
+        self.has_named_itself = leads;
     }
 
-    fn set_wait(&mut self, conn: ConnectionId, wait: Wait) {
-        if let Some(confirmation) = self.confirmation(conn) {
-            confirmation.reply = wait;
-        }
+    /// The client's SQLite connection is closed.
+    pub fn handle_closed(&mut self) {
+        (self.reply, self.pinned) = (Wait::Nothing, false);
+    }
+
+    /// The request has got its reply, or a failure instead.
+    pub fn handle_replied(&mut self) {
+        self.pinned &= matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed);
     }
 
     /// A request starts on the client's connection. Its statement `writes`, or `bounds` a transaction.
-    pub(super) fn begin_confirmation(
+    pub fn handle_started(
         &mut self,
-        conn: ConnectionId,
         db: DatabaseId,
         sql: &Sql,
         (writes, bounds): (bool, bool),
-        now: Time,
+        reads: &mut ReadQueue,
+        node: &mut Context<'_>,
     ) {
-        let is_covered = self.confirmation(conn).is_some_and(|it| it.pinned) || self.holds_lock(conn, db);
-        let wait = match sql {
+        self.reply = match sql {
             Sql::Finalize { .. }
             | Sql::Pages(
                 PagesRequest::Read { .. }
@@ -111,130 +154,72 @@ impl Core {
                 | PagesRequest::End
                 | PagesRequest::Outcome { .. }
                 | PagesRequest::Load(_),
-            ) => self.begin_read(conn, now),
+            ) => self.begin_read(reads, node),
             Sql::Exec { .. } | Sql::ExecSql { .. } if bounds => Wait::Undecided,
             Sql::Prepare { .. } => Wait::Undecided,
-            _ if writes || is_covered => Wait::Undecided,
-            _ => self.begin_read(conn, now),
+            _ if writes || self.pinned || node.holds_lock(self.conn, db) => Wait::Undecided,
+            _ => self.begin_read(reads, node),
         };
-        self.set_wait(conn, wait);
     }
 
-    fn begin_read(&mut self, conn: ConnectionId, now: Time) -> Wait {
+    fn begin_read(&self, reads: &mut ReadQueue, node: &mut Context<'_>) -> Wait {
         let checks_later =
-            self.consensus.has_lease(now) && !self.consensus.has_bug(SeededBug::EarlyLeaseCheck);
-        if checks_later { Wait::Lease } else { self.confirm(conn, now) }
+            node.consensus.has_lease(node.now) && !node.consensus.has_bug(SeededBug::EarlyLeaseCheck);
+        if checks_later { Wait::Lease } else { reads.confirm(self.conn, node) }
     }
 
-    /// The client is told whether this node leads.
-    pub(in crate::node) fn note_leader_named(&mut self, conn: ConnectionId) {
-        let leads = self.is_leading();
-        self.confirmation(conn).into_iter().for_each(|it| it.has_named_itself = leads);
-    }
-
-    /// Whether a request that is answered without SQLite may be answered now. If not it is queued, or has failed.
-    pub(in crate::node) fn is_confirmed(&mut self, conn: ConnectionId, request: Queued, now: Time) -> bool {
-        let Some(&mut Confirmation { reply, has_named_itself, .. }) = self.confirmation(conn) else {
+    /// Whether a request that is answered without SQLite may be answered now. If not, it waits for a read index.
+    pub fn confirm_request(&mut self, reads: &mut ReadQueue, node: &mut Context<'_>) -> bool {
+        if self.reply != Wait::Confirmed
+            && let Wait::Requested(ticket) = reads.confirm(self.conn, node)
+        {
+            self.reply = Wait::BlocksRequest(ticket);
             return false;
-        };
-        if !self.is_leading() {
-            // A backup asks for the leader first, and leadership may have ended since.
-            let wants_leader =
-                has_named_itself && matches!(request, Queued::Node(SessionEvent::DumpParts { .. }));
-            if wants_leader {
-                self.fail(conn, &failure::NOT_LEADER, now);
-            }
-            return !wants_leader;
         }
-        // A new leader may still be applying what was acknowledged.
-        if self.is_ready() {
-            match if reply == Wait::Confirmed { reply } else { self.confirm(conn, now) } {
-                Wait::Requested(ticket) => self.set_wait(conn, Wait::BlocksRequest(ticket)),
-                _ => return true,
-            }
-        }
-        self.queue_request(conn, request);
-        false
-    }
-
-    fn confirm(&mut self, conn: ConnectionId, now: Time) -> Wait {
-        match self.consensus.request_read(now) {
-            Ok(Some(ticket)) => {
-                self.counters.reads_by_quorum += 1;
-                self.reads.push_back((ticket, conn));
-                Wait::Requested(ticket)
-            }
-            Ok(None) => {
-                self.counters.reads_at_once += 1;
-                Wait::Confirmed
-            }
-            // A follower read, or leadership is lost: then the client gets its reply from `lose_leadership`.
-            Err(_) => Wait::Nothing,
-        }
+        true
     }
 
     /// Some rows of a query are to be sent.
-    pub(in crate::node) fn decide_rows_wait(&mut self, conn: ConnectionId, holds_lock: bool, now: Time) {
-        let pinned = self.confirmation(conn).is_some_and(|it| it.pinned);
-        self.decide_wait(conn, !holds_lock && !pinned, now);
+    pub fn handle_rows(&mut self, holds_lock: bool, reads: &mut ReadQueue, node: &mut Context<'_>) {
+        self.decide(!holds_lock && !self.pinned, reads, node);
     }
 
     /// A request has ended.
-    pub(in crate::node) fn decide_read_wait(&mut self, conn: ConnectionId, outcome: &Outcome, now: Time) {
-        self.decide_wait(conn, outcome.only_read && outcome.prepared_writes.is_none(), now);
-        let lasts = self.consensus.has_bug(SeededBug::LastingConfirmation);
-        let Some(confirmation) = self.confirmation(conn) else { return };
-        let kept = confirmation.pinned && !outcome.only_read;
-        confirmation.pinned =
-            (outcome.stage == Stage::Reading || lasts) && (kept || confirmation.reply != Wait::Nothing);
+    pub fn handle_ended(&mut self, outcome: &Outcome, reads: &mut ReadQueue, node: &mut Context<'_>) {
+        self.decide(outcome.only_read && outcome.prepared_writes.is_none(), reads, node);
+        let lasts = outcome.stage == Stage::Reading || node.consensus.has_bug(SeededBug::LastingConfirmation);
+        let kept = self.pinned && !outcome.only_read;
+        self.pinned = lasts && (kept || self.reply != Wait::Nothing);
     }
 
     /// `unconfirmed`: neither a commit nor an earlier reply confirms what the statement has read.
-    fn decide_wait(&mut self, conn: ConnectionId, unconfirmed: bool, now: Time) {
-        let lasts = self.consensus.has_bug(SeededBug::LastingConfirmation);
-        let wait = match self.confirmation(conn).map(|it| (it.reply, it.pinned)) {
-            Some((Wait::Undecided, pinned)) if !unconfirmed || (lasts && pinned) => Wait::Nothing,
-            Some((Wait::Undecided | Wait::Lease, _)) => self.confirm(conn, now),
-            _ => return,
+    fn decide(&mut self, unconfirmed: bool, reads: &mut ReadQueue, node: &mut Context<'_>) {
+        let lasts = self.pinned && node.consensus.has_bug(SeededBug::LastingConfirmation);
+        self.reply = match self.reply {
+            Wait::Undecided if !unconfirmed || lasts => Wait::Nothing,
+            Wait::Undecided | Wait::Lease => reads.confirm(self.conn, node),
+            decided => decided,
         };
-        self.set_wait(conn, wait);
     }
 
     /// Whether the reply must still wait for a read index, although its version is committed.
-    pub(in crate::node) fn awaits_read_index(&mut self, conn: ConnectionId) -> bool {
-        let Some(client) = self.clients.get_mut(&conn) else { return false };
-        match client.confirmation.reply {
-            Wait::Requested(ticket) if matches!(client.sql, SqlState::HoldsReply(_)) => {
-                client.confirmation.reply = Wait::BlocksReply(ticket);
-                true
-            }
-            Wait::BlocksReply(_) => true,
-            Wait::Nothing
-            | Wait::Undecided
-            | Wait::Lease
-            | Wait::Requested(_)
-            | Wait::BlocksRequest(_)
-            | Wait::Confirmed => false,
+    pub fn blocks_reply(&mut self, holds_reply: bool) -> bool {
+        if let (Wait::Requested(ticket), true) = (self.reply, holds_reply) {
+            self.reply = Wait::BlocksReply(ticket);
         }
+        matches!(self.reply, Wait::BlocksReply(_))
     }
 
-    /// All reads up to this one are confirmed.
-    pub(in crate::node) fn release_reads(&mut self, up_to: ReadIndexId, now: Time) {
-        while let Some(&(ticket, conn)) = self.reads.front().filter(|(ticket, _)| *ticket <= up_to) {
-            self.reads.pop_front();
-            match self.confirmation(conn).map(|it| it.reply) {
-                Some(Wait::Requested(wanted)) if wanted == ticket => self.set_wait(conn, Wait::Confirmed),
-                Some(Wait::BlocksReply(wanted)) if wanted == ticket => {
-                    self.set_wait(conn, Wait::Confirmed);
-                    self.send_held(conn, now);
-                }
-                Some(Wait::BlocksRequest(wanted)) if wanted == ticket => {
-                    self.set_wait(conn, Wait::Confirmed);
-                    self.run_queued_request(conn, now);
-                }
-                // The request has ended without it.
-                _ => {}
-            }
-        }
+    /// This read index is confirmed.
+    pub fn handle_read_index(&mut self, ticket: ReadIndexId) -> Option<Unblocked> {
+        let unblocked = match self.reply {
+            Wait::Requested(wanted) if wanted == ticket => None,
+            Wait::BlocksReply(wanted) if wanted == ticket => Some(Unblocked::Reply),
+            Wait::BlocksRequest(wanted) if wanted == ticket => Some(Unblocked::Request),
+            // The request has ended without the read index.
+            _ => return None,
+        };
+        self.reply = Wait::Confirmed;
+        unblocked
     }
 }

@@ -3,16 +3,14 @@
 
 use std::time::Duration;
 
-use super::SqlState;
-use crate::base::{Index, Prng, Time};
+use super::context::Context;
+use crate::base::{Index, Time};
 use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PagesRequest};
 use crate::codec::client::{Failure, failure};
-use crate::engine::ConnectionId;
+use crate::engine::DatabaseId;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::SqlRequest;
-use crate::engine::proposer::Proposal;
 use crate::engine::scheduler::WriteQueue;
-use crate::node::core::Core;
 use crate::session::{Reply, Sql};
 
 /// Copying more bytes of pages takes long.
@@ -37,6 +35,24 @@ impl PagesAccess {
             "read" => Some(Self::Read),
             "write" => Some(Self::Write),
             _ => None,
+        }
+    }
+
+    /// Checks whether a node with this access takes the request.
+    pub(super) fn check(self, request: &PagesRequest, leads: bool) -> Result<(), Failure> {
+        let refused = |text: &str| Err(Failure::new(failure::REQUEST_TYPE.code, text));
+        match self {
+            // Only a leader knows what can still be committed.
+            _ if matches!(request, PagesRequest::Outcome { .. }) && !leads => Err(failure::NOT_LEADER),
+            // Neither shows a page, and the file of a load is checked.
+            _ if matches!(request, PagesRequest::Load(_) | PagesRequest::Outcome { .. }) => Ok(()),
+            Self::Off => refused(
+                "this node serves no pages to programs: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
+            ),
+            Self::Read if writes(request) => refused(
+                "this node lets programs only read pages: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
+            ),
+            Self::Read | Self::Write => Ok(()),
         }
     }
 }
@@ -67,12 +83,13 @@ impl Program {
         self.last
     }
 
-    fn handle_request(
-        &mut self,
-        request: &PagesRequest,
-        (asks_of_other_log, is_draining): (bool, bool),
-        now: Time,
-    ) {
+    pub(super) fn autocommits(&self) -> bool {
+        self.autocommits
+    }
+
+    /// A request for pages starts. `is_draining`: a transfer of leadership waits for other programs.
+    pub(super) fn handle_request(&mut self, request: &PagesRequest, is_draining: bool, node: &Context<'_>) {
+        let asks_of_other_log = matches!(request, PagesRequest::Outcome { entry, leader, .. } if is_of_other_log(*entry, *leader, node));
         let releases = match request {
             PagesRequest::Begin { releases, .. } => *releases,
             PagesRequest::Load(_) => false,
@@ -93,11 +110,44 @@ impl Program {
             _ => self.last.is_some_and(|last| last.is_late_reader),
         };
         *self = Self {
-            last: Some(LastRequest { at: now, releases, is_late_reader }),
+            last: Some(LastRequest { at: node.now, releases, is_late_reader }),
             asks_of_other_log,
             autocommits,
         };
     }
+
+    /// Notes in a reply with pages at which log entries the database had this content. Another leader may have the
+    /// same version under another number.
+    ///
+    /// A commit on another log is not called lost: it may have come here within a backup, without its id.
+    pub(super) fn complete(&self, reply: &mut Reply, database: Option<DatabaseId>, node: &Context<'_>) {
+        if let Reply::Pages { set, .. } = reply
+            && let Some(state) = database.and_then(|db| node.databases.get(db))
+        {
+            (set.entry, set.applied) = (state.database.entry_of(set.version), node.replica.applied_index().0);
+            set.leader = leadership(node);
+        } else if self.asks_of_other_log && *reply == Reply::Failure(COMMIT_LOST) {
+            let text =
+                "the outcome of this commit is not known here: the cluster was recovered or restored since";
+            *reply = Reply::Failure(Failure::new(failure::BAD_ID.code, text));
+        }
+    }
+}
+
+fn leadership(node: &Context<'_>) -> Leadership {
+    Leadership { term: node.replica.applied().1.0, run: node.config.run() }
+}
+
+/// Whether a leader that had applied `entry` had another log than this node, which leads and has applied all that
+/// its predecessors committed.
+fn is_of_other_log(entry: u64, leader: Option<Leadership>, node: &Context<'_>) -> bool {
+    let own = leadership(node);
+    let differs = |leader: Leadership| {
+        leader.term > own.term
+            || (leader.term == own.term && leader.run != own.run)
+            || node.consensus.term_at(Index(entry)).is_some_and(|term| term.0 != leader.term)
+    };
+    entry > node.replica.applied_index().0 || leader.is_some_and(differs)
 }
 
 /// Whether the request takes the write lock, or needs it.
@@ -111,7 +161,7 @@ fn writes(request: &PagesRequest) -> bool {
 }
 
 /// The class of the request. A commit has the write lock, or fails.
-pub(in crate::node) fn class(request: &PagesRequest) -> StatementClass {
+pub(super) fn class(request: &PagesRequest) -> StatementClass {
     let writes = matches!(request, PagesRequest::Begin { .. } | PagesRequest::Load(_)) && writes(request);
     let copied = match request {
         PagesRequest::Commit { images, .. } => images.len(),
@@ -131,7 +181,7 @@ pub(in crate::node) fn class(request: &PagesRequest) -> StatementClass {
 
 /// How long the client waits for the write lock, if it says so. SQLite does not repeat a refused upgrade, so one that
 /// only a pause of the queue holds up waits for its end.
-pub(in crate::node) fn wait(request: &SqlRequest, queue: &WriteQueue) -> Option<Duration> {
+pub(super) fn wait(request: &SqlRequest, queue: &WriteQueue) -> Option<Duration> {
     let is_only_paused = queue.is_paused() && queue.holder().is_none() && queue.waiting() == 0;
     match request {
         SqlRequest::Client(Sql::Pages(PagesRequest::Begin { access: Access::Upgrade, .. }))
@@ -141,88 +191,5 @@ pub(in crate::node) fn wait(request: &SqlRequest, queue: &WriteQueue) -> Option<
         }
         SqlRequest::Client(Sql::Pages(PagesRequest::Begin { wait, .. })) => Some(*wait),
         _ => None,
-    }
-}
-
-impl Core {
-    /// Lets clients read or write pages.
-    pub fn set_pages_access(&mut self, access: PagesAccess) {
-        self.pages_access = access;
-        self.databases.set_takes_pages(access == PagesAccess::Write);
-    }
-
-    /// The next entry to propose. Commits may wait for that of a program whose statement needs none of them committed.
-    pub(in crate::node) fn next_proposal(&mut self, now: Time) -> Option<Proposal> {
-        let commits_soon = |conn| {
-            let client = self.clients.get(&conn);
-            client.is_some_and(|it| {
-                it.program.autocommits && matches!(it.sql, SqlState::Idle | SqlState::Running)
-            })
-        };
-        self.proposer.next(&mut self.databases, commits_soon, now)
-    }
-
-    /// Whether this node takes the request.
-    pub(in crate::node) fn check_pages(&self, request: &PagesRequest) -> Result<(), Failure> {
-        let refused = |text: &str| Err(Failure::new(failure::REQUEST_TYPE.code, text));
-        match self.pages_access {
-            // Only a leader knows what can still be committed.
-            _ if matches!(request, PagesRequest::Outcome { .. }) && !self.is_leading() => {
-                Err(failure::NOT_LEADER)
-            }
-            // Neither shows a page, and the file of a load is checked.
-            _ if matches!(request, PagesRequest::Load(_) | PagesRequest::Outcome { .. }) => Ok(()),
-            PagesAccess::Off => refused(
-                "this node serves no pages to programs: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
-            ),
-            PagesAccess::Read if writes(request) => refused(
-                "this node lets programs only read pages: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
-            ),
-            PagesAccess::Read | PagesAccess::Write => Ok(()),
-        }
-    }
-
-    /// Notes in a reply with pages at which log entries the database had this content. Another leader may have the
-    /// same version under another number.
-    ///
-    /// A commit on another log is not called lost: it may have come here within a backup, without its id.
-    pub(in crate::node) fn complete_pages(&self, conn: ConnectionId, reply: &mut Reply) {
-        let Some(client) = self.clients.get(&conn) else { return };
-        if let Reply::Pages { set, .. } = reply
-            && let Some(state) = client.database.and_then(|db| self.databases.get(db))
-        {
-            (set.entry, set.applied) = (state.database.entry_of(set.version), self.applied_index().0);
-            set.leader = self.leadership();
-        } else if client.program.asks_of_other_log && *reply == Reply::Failure(COMMIT_LOST) {
-            let text =
-                "the outcome of this commit is not known here: the cluster was recovered or restored since";
-            *reply = Reply::Failure(Failure::new(failure::BAD_ID.code, text));
-        }
-    }
-
-    fn leadership(&self) -> Leadership {
-        Leadership { term: self.applied.1.0, run: Prng::new(!self.config.consensus.seed).next_u64() }
-    }
-
-    /// Whether a leader that had applied `entry` had another log than this node, which leads and has applied all that
-    /// its predecessors committed.
-    fn is_of_other_log(&self, entry: u64, leader: Option<Leadership>) -> bool {
-        let own = self.leadership();
-        let differs = |leader: Leadership| {
-            leader.term > own.term
-                || (leader.term == own.term && leader.run != own.run)
-                || self.consensus.term_at(Index(entry)).is_some_and(|term| term.0 != leader.term)
-        };
-        entry > self.applied_index().0 || leader.is_some_and(differs)
-    }
-
-    /// A request for pages starts.
-    pub(in crate::node) fn begin_pages(&mut self, conn: ConnectionId, request: &PagesRequest, now: Time) {
-        let is_draining = self.drain.is_waiting();
-        let asks_of_other_log = matches!(request, PagesRequest::Outcome { entry, leader, .. } if self.is_of_other_log(*entry, *leader));
-        if let Some(client) = self.clients.get_mut(&conn) {
-            client.program.handle_request(request, (asks_of_other_log, is_draining), now);
-            client.lost_transaction &= request.continues_transaction();
-        }
     }
 }

@@ -1,11 +1,13 @@
 //! The node's state, for clients that look after the cluster.
 
-use crate::base::{Role, Time};
+use crate::base::Role;
 use crate::codec::client::extension;
 use crate::codec::client::front_end::Expiry;
-use crate::engine::ConnectionId;
-use crate::node::core::Core;
-use crate::node::effect::Effect;
+use crate::codec::identity::{ClusterIdentity, REPORT_ITEM};
+use crate::consensus::Consensus;
+use crate::engine::Databases;
+use crate::node::stats::NodeStats;
+use crate::roles::Targets;
 use crate::session::{Access, Reply, Session};
 
 /// What only the file system knows; `None` where it does not tell.
@@ -17,24 +19,29 @@ pub struct DirectorySpace {
     pub used: Option<u64>,
 }
 
-impl Core {
-    /// Begins the answer to a client: another thread looks at the disk, which may hang.
-    pub(in crate::node) fn report(&mut self, conn: ConnectionId) {
-        self.effects.push_back(Effect::MeasureSpace { conn });
-    }
+/// What a report is made of.
+pub(in crate::node) struct NodeReport<'a> {
+    pub stats: NodeStats,
+    pub sqlite_version: u32,
+    pub consensus: &'a Consensus,
+    pub databases: &'a Databases,
+    /// The size of the next snapshot before compression.
+    pub snapshot_bytes: u64,
+    pub targets: Option<Targets>,
+    pub identity: Option<&'a ClusterIdentity>,
+    pub space: DirectorySpace,
+}
 
-    /// The space is known: the client gets its answer.
-    pub fn handle_space(&mut self, conn: ConnectionId, space: DirectorySpace, now: Time) {
-        if let Some(client) = self.clients.get(&conn).filter(|client| !client.gone) {
-            let mut items = self.report_items(space);
-            items.push(("databases", self.database_names(&client.session)));
-            if client.session.access() != Access::Full {
-                // Sizes tell of the databases of others.
-                items.retain(|(name, _)| !name.contains("bytes"));
-            }
-            self.reply(conn, Reply::Message(extension::encode_report(&items)), now);
-            self.run_until_idle(now);
+impl NodeReport<'_> {
+    /// The items that this client may see.
+    pub fn reply_for(&self, session: &Session) -> Reply {
+        let mut items = self.items();
+        items.push(("databases", self.database_names(session)));
+        if session.access() != Access::Full {
+            // Sizes tell of the databases of others.
+            items.retain(|(name, _)| !name.contains("bytes"));
         }
+        Reply::Message(extension::encode_report(&items))
     }
 
     /// The names of the databases that this client may use, separated by commas.
@@ -45,9 +52,9 @@ impl Core {
         names.map(escaped).collect::<Vec<_>>().join(",")
     }
 
-    fn report_items(&self, space: DirectorySpace) -> Vec<(&'static str, String)> {
-        let stats = self.stats();
-        let sqlite = self.config.sqlite_version;
+    fn items(&self) -> Vec<(&'static str, String)> {
+        let Self { stats, space, .. } = self;
+        let sqlite = self.sqlite_version;
         let role = stats.role.map_or("none", Role::name);
         let bytes = self.databases.size().bytes;
         let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
@@ -65,17 +72,27 @@ impl Core {
             ("applied_index", stats.applied.to_string()),
             ("snapshot_index", stats.snapshot.to_string()),
             ("database_bytes", bytes.to_string()),
-            ("snapshot_bytes_max", self.schedule.snapshot_bytes(self.databases.size()).to_string()),
+            ("snapshot_bytes_max", self.snapshot_bytes.to_string()),
             ("catching_up", catching_up.join(",")),
         ];
         let in_contact: Vec<String> = self.consensus.in_contact().map(|id| id.to_string()).collect();
         items.push(("in_contact", in_contact.join(",")));
         items.extend(self.consensus.lacks().map(|(_, index)| ("lost_index", index.to_string())));
-        items.extend(self.report_targets());
-        items.extend(self.identity_items());
+        // A new node takes its own targets from these.
+        if let Some(Targets { voters, standbys }) = self.targets {
+            items.extend([("target_voters", voters.to_string()), ("target_standbys", standbys.to_string())]);
+        }
+        if let Some(own) = self.identity {
+            let origin = own.origin.name().to_owned();
+            items.extend([
+                ("cluster", own.id.to_string()),
+                ("cluster_origin", origin),
+                (REPORT_ITEM, own.encode()),
+            ]);
+        }
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
         items.extend(space.free.map(|free| ("free_bytes", free.to_string())));
-        let Expiry { certificate, ca, renew_by } = self.expiry;
+        let Expiry { certificate, ca, renew_by } = stats.expiry;
         let dates = [("certificate_expires", certificate), ("ca_expires", ca), ("renew_by", renew_by)];
         items.extend(dates.into_iter().filter(|(_, at)| *at > 0).map(|(name, at)| (name, at.to_string())));
         items

@@ -17,14 +17,13 @@ use std::time::Duration;
 
 use dqlite_cluster::PeerAdmission;
 
-use super::identity::identity_warning;
-use crate::base::{Index, NodeId, Prng, Role, Time};
-use crate::codec::identity::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation};
-use crate::codec::membership::Server;
+use super::impostors::identity_warning;
+use crate::base::{Index, NodeId, Role, Time};
+use crate::codec::identity::{ClusterId, ClusterIdentity, Origin, Relation};
 use crate::codec::moves::Moves;
-use crate::engine::ConnectionId;
-use crate::node::core::Core;
-use crate::node::effect::Effect;
+use crate::consensus::Consensus;
+use crate::node::effect::{Effect, IdentityEffect, Outbox};
+use crate::node::status::NodeStatus;
 
 /// Time between two rounds of questions about one unknown peer.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,15 +39,6 @@ pub struct ClusterFiles {
     pub moves: Moves,
 }
 
-/// What admission requests from the event loop.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum IdentityEffect {
-    /// Store this identity, and connect to all peers anew with it.
-    Changed(ClusterIdentity),
-    /// Ask these servers whether both nodes are members. Result, if so: [`IdentityEvent::Confirmed`].
-    Confirm { peer: NodeId, own: NodeId, servers: Vec<Server> },
-}
-
 /// What other threads find out for admission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityEvent {
@@ -58,9 +48,9 @@ pub enum IdentityEvent {
     Reported(ClusterIdentity),
 }
 
-/// The identity of this node's cluster.
+/// The identity of this node's cluster. Methods that find a better one return it, for [`Self::adopt`].
 #[derive(Debug, Default)]
-pub(in crate::node) struct ClusterAdmission {
+pub(super) struct ClusterAdmission {
     identity: Option<ClusterIdentity>,
     /// The origin of the identity that this node makes if it leads without one.
     makes: Option<Origin>,
@@ -69,20 +59,14 @@ pub(in crate::node) struct ClusterAdmission {
     asked: Vec<(NodeId, Time)>,
 }
 
-impl Core {
-    /// Takes what the directory has; call it before any connection. Without it the node never makes an identity.
-    ///
-    /// `founds`: an only member takes one at once. Otherwise it waits for the second entry, since programs empty the
-    /// directory of their first node and expect it to follow the others again, as it does with the C library.
-    pub fn set_cluster_files(
-        &mut self,
-        ClusterFiles { identity, moves }: ClusterFiles,
-        founds: bool,
-        now: Time,
-    ) {
-        let (id, address) = (self.config.consensus.id, &self.config.consensus.address);
-        let members = self.consensus.configuration();
-        if let Some(text) = identity_warning(id, address, moves.apply(members).as_ref().unwrap_or(members)) {
+impl ClusterAdmission {
+    /// Begins with what the directory has. `founds`: an only member makes an identity at once.
+    pub fn new(files: &ClusterFiles, founds: bool, node: NodeStatus<'_>) -> Self {
+        let (id, members) = (node.config.id(), node.consensus.configuration());
+        let moved = files.moves.apply(members);
+        if let Some(text) =
+            identity_warning(id, &node.config.consensus.address, moved.as_ref().unwrap_or(members))
+        {
             log::warn!("{text}");
         }
         let makes = match members.servers.as_slice() {
@@ -90,173 +74,142 @@ impl Core {
             [only] if only.id == id => Origin::Bootstrapped,
             _ => Origin::Assigned,
         };
-        self.admission = ClusterAdmission { identity, makes: Some(makes), ..ClusterAdmission::default() };
-        self.consensus.set_moves(moves);
-        self.run_until_idle(now);
+        Self { identity: files.identity.clone(), makes: Some(makes), ..Self::default() }
     }
 
-    /// The identity of this node's cluster, if it knows one.
-    #[must_use]
-    pub fn cluster_identity(&self) -> Option<&ClusterIdentity> {
-        self.admission.identity.as_ref()
+    pub fn identity(&self) -> Option<&ClusterIdentity> {
+        self.identity.as_ref()
     }
 
-    /// Another thread has found something out.
-    pub fn handle_identity_event(&mut self, event: IdentityEvent, now: Time) {
+    pub fn relation(&self, theirs: Option<&ClusterIdentity>, id: NodeId, node: NodeStatus<'_>) -> Relation {
+        ClusterIdentity::relation((self.identity(), node.config.id()), (theirs, id))
+    }
+
+    /// Whether messages of peers can no longer change the identity.
+    pub fn is_bound(&self) -> bool {
+        self.identity().is_some_and(ClusterIdentity::is_binding)
+    }
+
+    pub fn handle_event(&mut self, event: IdentityEvent, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
         match event {
-            IdentityEvent::Confirmed(peer) if self.admission.confirmed.contains(&peer) => {}
             IdentityEvent::Confirmed(peer) => {
-                self.admission.confirmed.push_front(peer);
-                self.admission.confirmed.truncate(ASKED_MAX);
+                if !self.confirmed.contains(&peer) {
+                    self.confirmed.push_front(peer);
+                    self.confirmed.truncate(ASKED_MAX);
+                }
+                None
             }
             // The report of this node itself may be out of date.
-            IdentityEvent::Reported(_) if self.is_leading() => {}
+            IdentityEvent::Reported(_) if node.replica.is_leading() => None,
             IdentityEvent::Reported(theirs) => {
-                let is_free = !self.is_bound() || self.consensus.last_index() == Index(0);
-                if is_free || self.relation(Some(&theirs), NodeId(0)) == Relation::Successor {
-                    self.adopt(theirs, now);
-                }
+                let is_free = !self.is_bound() || node.consensus.last_index() == Index(0);
+                (is_free || self.relation(Some(&theirs), NodeId(0), node) == Relation::Successor)
+                    .then_some(theirs)
             }
         }
-        self.run_until_idle(now);
     }
 
-    /// The items of a report.
-    pub(in crate::node) fn identity_items(&self) -> Vec<(&'static str, String)> {
-        let Some(own) = self.cluster_identity() else { return Vec::new() };
-        let origin = own.origin.name().to_owned();
-        vec![("cluster", own.id.to_string()), ("cluster_origin", origin), (REPORT_ITEM, own.encode())]
+    /// A new identity, if this node leads a cluster without one. A follower that had one would have sent it by now.
+    pub fn make(&self, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
+        let origin = self.makes.filter(|_| self.identity.is_none())?;
+        let is_due =
+            origin == Origin::Founded || (node.replica.is_ready() && node.consensus.last_index() > Index(1));
+        is_due.then(|| ClusterIdentity::new(ClusterId(node.config.run()), origin))
     }
 
-    /// Makes an identity if this node leads a cluster without one. A follower that had one would have told it by now.
-    pub(in crate::node) fn make_identity(&mut self, now: Time) {
-        let Some(origin) = self.admission.makes.filter(|_| self.admission.identity.is_none()) else { return };
-        if origin == Origin::Founded || (self.is_ready() && self.consensus.last_index() > Index(1)) {
-            let id = ClusterId(Prng::new(!self.config.consensus.seed).next_u64());
-            self.adopt(ClusterIdentity::new(id, origin), now);
-        }
-    }
-
-    /// Lets a node that was added after a recovery exchange its earlier identity for this leader's.
-    pub(in crate::node) fn include_members(&mut self, now: Time) {
-        let Some(own) = self.cluster_identity().filter(|_| self.is_leading()) else { return };
-        let members = self.consensus.configuration().servers.iter().map(|server| server.id);
-        if let Some(wider) = own.including(members.filter(|id| *id != self.config.consensus.id)) {
-            self.adopt(wider, now);
-        }
+    /// A leader's identity with the nodes that were added after a recovery, so that they may exchange their earlier one.
+    pub fn include_members(&self, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
+        let own = self.identity().filter(|_| node.replica.is_leading())?;
+        let members = node.consensus.configuration().servers.iter().map(|server| server.id);
+        own.including(members.filter(|id| *id != node.config.id()))
     }
 
     /// Checks the identity with which a peer connects.
     ///
     /// # Errors
     /// The peer is refused; the text is for the log.
-    pub(in crate::node) fn admit(
+    pub fn admit(
         &mut self,
         (id, address): (NodeId, &str),
         theirs: Option<&ClusterIdentity>,
-        now: Time,
-    ) -> Result<(), String> {
-        let Some(own) = self.cluster_identity() else { return Ok(()) };
-        let (relation, cluster) = (self.relation(theirs, id), own.id);
-        let me = self.config.consensus.id;
-        let needs_membership = match PeerAdmission::of(
-            (own, me),
-            (theirs, id),
-            self.consensus.is_only_voter(),
-        ) {
-            PeerAdmission::Always => false,
-            PeerAdmission::IfMember => true,
+        node: NodeStatus<'_>,
+        outbox: &mut Outbox,
+    ) -> Result<Option<ClusterIdentity>, String> {
+        let Some(own) = self.identity() else { return Ok(None) };
+        let (cluster, members) = (own.id, node.consensus.configuration());
+        let is_stranger =
+            !members.servers.is_empty() && members.get(id).is_none() && !self.confirmed.contains(&id);
+        match PeerAdmission::of((own, node.config.id()), (theirs, id), node.consensus.is_only_voter()) {
             PeerAdmission::Never => {
                 let other = theirs.map_or(cluster, |theirs| theirs.id);
-                return Err(format!(
+                Err(format!(
                     "node {id} at {address} belongs to another cluster: to {other}, and this node to {cluster}"
-                ));
+                ))
             }
-        };
-        let knows_members = !self.consensus.configuration().servers.is_empty();
-        if needs_membership && knows_members && !self.is_member(id) && !self.admission.confirmed.contains(&id)
-        {
-            self.ask_members_about(id, now);
-            return Err(format!(
-                "node {id} at {address} is no member of cluster {cluster} and does not have its identity: it belongs to \
-                 another cluster, or was removed"
-            ));
+            PeerAdmission::IfMember if is_stranger => {
+                self.ask_members_about(id, node, outbox);
+                Err(format!(
+                    "node {id} at {address} is no member of cluster {cluster} and does not have its identity: it belongs to \
+                     another cluster, or was removed"
+                ))
+            }
+            PeerAdmission::Always | PeerAdmission::IfMember => {
+                Ok(theirs.filter(|_| self.relation(theirs, id, node) == Relation::Successor).cloned())
+            }
         }
-        if let Some(theirs) = theirs.filter(|_| relation == Relation::Successor) {
-            self.adopt(theirs.clone(), now);
-        }
-        Ok(())
     }
 
-    /// Learns from a message that consensus has just handled. `acknowledges`: it confirms entries.
-    pub(in crate::node) fn learn_identity(
+    /// Learns from a message that consensus has just handled, while the identity is not bound. `acknowledges`: the
+    /// message confirms entries.
+    pub fn learn(
         &mut self,
-        conn: ConnectionId,
-        from: NodeId,
+        (from, theirs): (NodeId, Option<&ClusterIdentity>),
         acknowledges: bool,
-        now: Time,
-    ) {
-        if self.is_bound() {
-            return;
-        }
-        let follows = self.consensus.leader() == Some(from);
+        consensus: &Consensus,
+    ) -> Option<ClusterIdentity> {
+        let follows = consensus.leader() == Some(from);
         if follows {
-            self.admission.makes = self.admission.makes.map(|_| Origin::Assigned);
+            self.makes = self.makes.map(|_| Origin::Assigned);
         }
-        let Some(theirs) = self.inbound.get(&conn).and_then(|inbound| inbound.identity()) else { return };
-        let is_better = self.cluster_identity().is_none() || theirs.is_binding();
+        let theirs = theirs?;
+        let is_better = self.identity.is_none() || theirs.is_binding();
         // The leader of another cluster may send heartbeats to the address of an empty node, but no entry fits.
-        let from_leader = follows && self.consensus.last_index() > Index(0);
-        let from_follower = acknowledges && is_better && self.consensus.is_leader() && self.is_member(from);
-        if (from_leader || from_follower) && self.cluster_identity() != Some(theirs) {
-            self.adopt(theirs.clone(), now);
+        let from_leader = follows && consensus.last_index() > Index(0);
+        let from_follower = acknowledges
+            && is_better
+            && consensus.is_leader()
+            && consensus.configuration().get(from).is_some();
+        ((from_leader || from_follower) && self.identity() != Some(theirs)).then(|| theirs.clone())
+    }
+
+    /// Takes this identity. Returns whether the node had another one, or none.
+    pub fn adopt(&mut self, identity: ClusterIdentity, outbox: &mut Outbox) -> bool {
+        if self.identity() == Some(&identity) {
+            return false;
         }
-    }
-
-    fn is_bound(&self) -> bool {
-        self.cluster_identity().is_some_and(ClusterIdentity::is_binding)
-    }
-
-    fn relation(&self, theirs: Option<&ClusterIdentity>, id: NodeId) -> Relation {
-        ClusterIdentity::relation((self.cluster_identity(), self.config.consensus.id), (theirs, id))
-    }
-
-    /// Takes this identity, and closes the connections of nodes that it makes foreign.
-    fn adopt(&mut self, identity: ClusterIdentity, now: Time) {
-        if self.cluster_identity() == Some(&identity) {
-            return;
-        }
-        if self.cluster_identity().is_none_or(|before| before.id != identity.id) {
+        if self.identity().is_none_or(|before| before.id != identity.id) {
             log::info!("this node belongs to cluster {} ({})", identity.id, identity.origin.name());
         }
-        self.effects.push_back(Effect::Identity(IdentityEffect::Changed(identity.clone())));
-        self.admission.identity = Some(identity);
-        let foreign =
-            self.inbound.iter().filter(|(_, it)| self.relation(it.identity(), it.id()) == Relation::Foreign);
-        for conn in foreign.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            self.close_inbound(conn, "it belongs to another cluster", now);
-        }
+        outbox.push(Effect::Identity(IdentityEffect::Changed(identity.clone())));
+        self.identity = Some(identity);
+        true
     }
 
-    fn ask_members_about(&mut self, peer: NodeId, now: Time) {
+    fn ask_members_about(&mut self, peer: NodeId, node: NodeStatus<'_>, outbox: &mut Outbox) {
         // A leader knows the members best.
-        if self.is_leading() {
+        if node.replica.is_leading() {
             return;
         }
-        let asked = &mut self.admission.asked;
-        asked.retain(|(_, at)| now.since(*at) < ASK_INTERVAL);
-        if asked.len() >= ASKED_MAX || asked.iter().any(|(id, _)| *id == peer) {
+        self.asked.retain(|(_, at)| node.now.since(*at) < ASK_INTERVAL);
+        if self.asked.len() >= ASKED_MAX || self.asked.iter().any(|(id, _)| *id == peer) {
             return;
         }
-        asked.push((peer, now));
-        let own = self.config.consensus.id;
-        let mut servers = self.consensus.configuration().servers.clone();
+        self.asked.push((peer, node.now));
+        let own = node.config.id();
+        let mut servers = node.consensus.configuration().servers.clone();
         servers.retain(|server| server.id != own);
         servers.sort_by_key(|server| server.role != Role::Voter);
         servers.truncate(ASKED_MAX);
-        self.effects.push_back(Effect::Identity(IdentityEffect::Confirm { peer, own, servers }));
+        outbox.push(Effect::Identity(IdentityEffect::Confirm { peer, own, servers }));
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -7,8 +7,11 @@
 
 use std::time::Duration;
 
+use super::peers::Peers;
 use crate::base::{Role, Time};
-use crate::node::core::Core;
+use crate::engine::{ConnectionId, DatabaseId, Databases};
+use crate::node::config::CoreConfig;
+use crate::node::status::NodeStatus;
 
 /// Silence after which a member with an open connection counts as frozen, unless the election timeout is longer.
 const SILENCE_MIN: Duration = Duration::from_secs(4);
@@ -20,37 +23,31 @@ const SKEW_MIN: Duration = Duration::from_secs(1);
 /// are alive, but each frozen one delays all others by this time.
 const GRACE: Duration = Duration::from_millis(500);
 
-impl Core {
-    /// Rolls back idle transactions that keep others waiting, if their clients fell silent with a member.
-    pub(in crate::node) fn release_frozen_locks(&mut self, now: Time) {
-        let idle = self.databases.idle_holders().filter(|(.., since)| now.since(*since) >= GRACE);
-        let idle: Vec<_> = idle.filter(|_| self.config.timeouts.idle.is_some()).collect();
-        for (db, conn, _) in idle {
-            let last_request = self.clients.get(&conn).map(|client| client.last_received);
-            if last_request.zip(self.frozen_since(now)).is_some_and(|(last, frozen)| last <= frozen)
-                && let Some(state) = self.databases.get_mut(db)
-            {
-                state.queue.handle_activity(conn);
-                self.roll_back_idle(conn, db, now);
-            }
-        }
-    }
+/// The clients that have idled with a write lock for the grace time while others wait, unless idle transactions are
+/// never rolled back.
+pub(in crate::node) fn suspects(
+    databases: &Databases,
+    config: &CoreConfig,
+    now: Time,
+) -> Vec<(DatabaseId, ConnectionId)> {
+    let idle = databases.idle_holders().filter(|(.., since)| now.since(*since) >= GRACE);
+    idle.filter(|_| config.timeouts.idle.is_some()).map(|(db, conn, _)| (db, conn)).collect()
+}
 
-    /// The latest time at which a frozen member's machine can have stopped. `None` if there is no such member, or if
-    /// no majority is heard: then the fault may be this node's.
-    fn frozen_since(&self, now: Time) -> Option<Time> {
-        let config = &self.config.consensus;
-        let is_recent = |at: &Time| now.since(*at) < config.election_timeout.max(SILENCE_MIN);
-        let heard = |id| self.inbound.values().filter(|it| it.id() == id).map(|it| it.last_received()).max();
-        let members = self.consensus.configuration();
-        let answering =
-            members.voters().filter(|it| it.id == config.id || heard(it.id).is_some_and(|at| is_recent(&at)));
-        if answering.count() <= members.voters().count() / 2 {
-            return None;
-        }
-        // Spares get no heartbeats to answer.
-        let replicas = members.servers.iter().filter(|server| server.role != Role::Spare);
-        let last = replicas.filter_map(|server| heard(server.id)).filter(|at| !is_recent(at)).max()?;
-        Some(last.after(SKEW_MIN.max(2 * config.heartbeat)))
+/// The latest time at which a frozen member's machine can have stopped. `None` if there is no such member, or if
+/// no majority is heard: then the fault may be this node's.
+pub(in crate::node) fn frozen_since(peers: &Peers, node: NodeStatus<'_>) -> Option<Time> {
+    let config = &node.config.consensus;
+    let is_recent = |at: &Time| node.now.since(*at) < config.election_timeout.max(SILENCE_MIN);
+    let heard = |id| peers.last_received(id);
+    let members = node.consensus.configuration();
+    let answering =
+        members.voters().filter(|it| it.id == config.id || heard(it.id).is_some_and(|at| is_recent(&at)));
+    if answering.count() <= members.voters().count() / 2 {
+        return None;
     }
+    // Spares get no heartbeats to answer.
+    let replicas = members.servers.iter().filter(|server| server.role != Role::Spare);
+    let last = replicas.filter_map(|server| heard(server.id)).filter(|at| !is_recent(at)).max()?;
+    Some(last.after(SKEW_MIN.max(2 * config.heartbeat)))
 }

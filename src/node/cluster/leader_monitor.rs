@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::member_log::MemberLog;
 use crate::base::{Index, NodeId, Role, Term, Time};
 use crate::codec::membership::Configuration;
-use crate::node::core::Core;
-use crate::node::effect::Effect;
+use crate::node::effect::{Effect, Outbox};
+use crate::node::status::NodeStatus;
 
 /// Time between two warnings about a missing leader.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -27,12 +27,12 @@ struct Contact {
 /// The cluster at one moment, as this node sees it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node) struct View<'a> {
-    pub(in crate::node) id: NodeId,
-    pub(in crate::node) term: Term,
-    pub(in crate::node) leader: Option<NodeId>,
-    pub(in crate::node) configuration: &'a Configuration,
+    pub id: NodeId,
+    pub term: Term,
+    pub leader: Option<NodeId>,
+    pub configuration: &'a Configuration,
     /// The last entry that this node has lost and not fetched again.
-    pub(in crate::node) lacks: Option<Index>,
+    pub lacks: Option<Index>,
 }
 
 /// What was logged last, and when to log next.
@@ -47,56 +47,78 @@ pub(in crate::node) struct LeaderMonitor {
     members: MemberLog,
     /// Whether the operator was told that lost entries block an election.
     has_alerted: bool,
+    last_counted: Option<(Term, NodeId)>,
+    leaders: u64,
+    elections_won: u64,
 }
 
-impl Core {
+impl LeaderMonitor {
     /// Logs changes of the members, and the current leader or why there is none.
-    pub(in crate::node) fn log_leader(&mut self, now: Time) {
-        if self.unavailable().is_some() {
+    pub fn log_changes(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        if node.replica.unavailable().is_some() {
             // The failure has been logged, and the leader no longer concerns this node.
-            return self.leader_monitor.handle_failed();
+            (self.missing_since, self.next) = (None, None);
+            return;
         }
-        let (term, leader) = (self.consensus.term(), self.consensus.leader());
-        self.counters.handle_leader(term, leader);
         let view = View {
-            id: self.config.consensus.id,
-            term,
-            leader,
-            configuration: self.consensus.configuration(),
-            lacks: self.consensus.lacks().map(|(_, index)| index),
+            id: node.config.id(),
+            term: node.consensus.term(),
+            leader: node.consensus.leader(),
+            configuration: node.consensus.configuration(),
+            lacks: node.consensus.lacks().map(|(_, index)| index),
         };
-        if log::log_enabled!(log::Level::Info) && !self.consensus.has_pending_change() {
-            for line in self.leader_monitor.members.poll_lines(view.configuration) {
+        self.count_leader(view.term, view.leader);
+        if log::log_enabled!(log::Level::Info) && !node.consensus.has_pending_change() {
+            for line in self.members.poll_lines(view.configuration) {
                 log::info!("{line}");
             }
         }
         // Longer than a usual election takes.
-        match self.leader_monitor.poll_line(view, 2 * self.config.consensus.election_timeout, now) {
+        match self.poll_line(view, 2 * node.config.consensus.election_timeout, node.now) {
             Some(Ok(line)) => log::info!("{line}"),
             Some(Err(line)) => {
                 log::warn!("{line}");
-                if view.lacks.is_some() && !std::mem::replace(&mut self.leader_monitor.has_alerted, true) {
-                    self.effects.push_back(Effect::Alert(line));
+                if view.lacks.is_some() && !std::mem::replace(&mut self.has_alerted, true) {
+                    outbox.push(Effect::Alert(line));
                 }
             }
             None => {}
         }
     }
-}
 
-impl LeaderMonitor {
+    fn count_leader(&mut self, term: Term, leader: Option<NodeId>) {
+        if let Some(leader) = leader
+            && self.last_counted.replace((term, leader)) != Some((term, leader))
+        {
+            self.leaders += 1;
+        }
+    }
+
+    pub fn handle_elected(&mut self) {
+        self.elections_won += 1;
+    }
+
+    pub fn elections_won(&self) -> u64 {
+        self.elections_won
+    }
+
+    /// Leader changes, including those to this node.
+    pub fn leaders(&self) -> u64 {
+        self.leaders
+    }
+
     /// A message of this server has arrived.
-    pub(in crate::node) fn handle_received(&mut self, id: NodeId, now: Time) {
+    pub fn handle_received(&mut self, id: NodeId, now: Time) {
         *self.contact(id) = Contact { last_received: Some(now), error: None };
     }
 
     /// This server could not be reached, or its connection broke.
-    pub(in crate::node) fn handle_unreachable(&mut self, id: NodeId, text: &str, now: Time) {
+    pub fn handle_unreachable(&mut self, id: NodeId, text: &str, now: Time) {
         self.contact(id).error = Some((now, text.to_owned()));
     }
 
     /// The configuration has changed. A server that is added under the id of a removed one is another one.
-    pub(in crate::node) fn forget_removed(&mut self, members: &Configuration) {
+    pub fn forget_removed(&mut self, members: &Configuration) {
         self.contacts.retain(|id, _| members.get(*id).is_some());
     }
 
@@ -108,19 +130,14 @@ impl LeaderMonitor {
         self.contacts.entry(id).or_default()
     }
 
-    /// This node has failed: it logs nothing about leaders any more.
-    pub(in crate::node) fn handle_failed(&mut self) {
-        (self.missing_since, self.next) = (None, None);
-    }
-
     /// When [`Self::poll_line`] has something to log without any event.
-    pub(in crate::node) fn poll_timeout(&self) -> Option<Time> {
+    pub fn poll_timeout(&self) -> Option<Time> {
         self.next
     }
 
     /// The next line for the log, if any: information or a warning. A leader may be missing for `timeout`,
     /// the time of a usual election, before this is logged.
-    pub(in crate::node) fn poll_line(
+    pub fn poll_line(
         &mut self,
         view: View<'_>,
         timeout: Duration,
@@ -299,5 +316,14 @@ mod tests {
         assert!(leader_monitor.contacts.len() <= PEERS_MAX);
         leader_monitor.handle_received(NodeId(3), at(2));
         assert!(leader_monitor.contacts.contains_key(&NodeId(3)), "a member is remembered all the same");
+    }
+
+    #[test]
+    fn a_leader_counts_once_per_term() {
+        let mut leader_monitor = LeaderMonitor::default();
+        for (term, leader) in [(1, None), (1, Some(2)), (1, None), (1, Some(2)), (2, Some(2)), (3, Some(1))] {
+            leader_monitor.count_leader(Term(term), leader.map(NodeId));
+        }
+        assert_eq!(leader_monitor.leaders, 3);
     }
 }

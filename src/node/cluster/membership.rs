@@ -1,14 +1,37 @@
-//! Requests about the node and its cluster: members, roles, leadership transfer.
+//! Changes of members and leadership transfers: passes them to consensus, and remembers who waits for each.
+//!
+//! After a `handle_*` that ends changes, call [`Membership::poll_ended`] until it returns `None`.
 
-use crate::base::{Index, NodeId, Role, Term, Time};
+mod roles;
+
+use std::collections::VecDeque;
+
+use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::client::{Failure, failure};
-use crate::consensus::membership::ChangeError;
-use crate::consensus::{self, Change, Started};
+use crate::codec::membership::Configuration;
+use crate::consensus::membership::{ChangeError, is_voter};
+use crate::consensus::{Change, Consensus, Started};
 use crate::engine::ConnectionId;
-use crate::node::clients::Queued;
-use crate::node::clients::drain::PlannedTransfer;
-use crate::node::core::Core;
-use crate::session::{MemberInfo, Reply, SessionEvent};
+use crate::node::config::CoreConfig;
+use crate::node::effect::{Effect, HandoverStep, Outbox};
+use crate::node::replica::Replica;
+use crate::roles::{Manager, NodeMetadata, Targets};
+
+/// See the module's description.
+pub(in crate::node) struct Membership {
+    id: NodeId,
+    /// Changes that have begun, in order.
+    pending: Vec<(ChangeRequester, Pending)>,
+    /// Changes whose requesters have not been told the outcome yet.
+    ended: VecDeque<(ChangeRequester, Result<(), Failure>)>,
+    /// Clients that wait to begin a change, each with its deadline.
+    queued: VecDeque<(ConnectionId, Time)>,
+    manager: Manager,
+    /// The configuration whose servers got role management's current requests.
+    asked: Configuration,
+    /// What this node tells a leader's role management.
+    metadata: NodeMetadata,
+}
 
 /// The requester of a cluster change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +44,7 @@ pub(in crate::node) enum ChangeRequester {
 
 /// What the requester waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) enum Pending {
+enum Pending {
     /// This entry to be applied.
     Entry(Index, Term),
     /// This server to catch up; an entry follows.
@@ -36,220 +59,151 @@ impl From<ChangeError> for Failure {
     }
 }
 
-impl Core {
-    /// Replies, or prepares the reply, to a request that needs no SQL connection.
-    pub(in crate::node) fn handle_node_request(
+impl Membership {
+    pub fn new(config: &CoreConfig) -> Self {
+        Self {
+            id: config.id(),
+            pending: Vec::new(),
+            ended: VecDeque::new(),
+            queued: VecDeque::new(),
+            manager: Manager::new(false, config.id(), Targets { voters: 0, standbys: 0 }),
+            asked: Configuration::default(),
+            metadata: NodeMetadata { failure_domain: config.failure_domain, weight: 0 },
+        }
+    }
+
+    pub fn poll_timeout(&self) -> Option<Time> {
+        Time::earliest([self.manager.poll_timeout(), self.queued.front().map(|&(_, until)| until)])
+    }
+
+    /// Begins a change of members, unless consensus refuses it.
+    pub fn change(
         &mut self,
-        conn: ConnectionId,
-        event: SessionEvent,
+        requester: ChangeRequester,
+        change: &Change,
+        consensus: &mut Consensus,
+    ) -> Result<(), ChangeError> {
+        let (Change::Add { id, .. } | Change::Assign { id, .. } | Change::Remove { id }) = *change;
+        let pending = match consensus.request_change(change)? {
+            Started::Entry(index, term) => Pending::Entry(index, term),
+            Started::Promotion => Pending::Promotion(id),
+        };
+        self.pending.push((requester, pending));
+        Ok(())
+    }
+
+    /// Begins a leadership transfer, unless consensus refuses it. Id 0 stands for any voter.
+    pub fn transfer(
+        &mut self,
+        requester: ChangeRequester,
+        id: NodeId,
+        consensus: &mut Consensus,
+    ) -> Result<(), ChangeError> {
+        self.pending.push((requester, Pending::Transfer(consensus.transfer(id)?)));
+        Ok(())
+    }
+
+    /// Begins the handover that the program has requested, if another voter can take over.
+    pub fn hand_over(&mut self, replica: &Replica, consensus: &mut Consensus, outbox: &mut Outbox) {
+        let members = consensus.configuration().clone();
+        let is_alone = members.voters().all(|server| server.id == self.id);
+        let step = if is_alone || !is_voter(&members, self.id) || replica.unavailable().is_some() {
+            HandoverStep::Impossible
+        } else if !replica.is_leading() {
+            outbox.push(Effect::Handover(HandoverStep::Begun(members)));
+            self.handover_end(consensus)
+        } else if let Err(refusal) = self.transfer(ChangeRequester::Handover, NodeId(0), consensus) {
+            log::warn!("leadership was not transferred: {}", refusal.text());
+            HandoverStep::Impossible
+        } else {
+            HandoverStep::Begun(members)
+        };
+        outbox.push(Effect::Handover(step));
+    }
+
+    fn handover_end(&self, consensus: &Consensus) -> HandoverStep {
+        let leader = consensus.leader_place().filter(|(id, _)| *id != self.id);
+        HandoverStep::Ended { leader: leader.map(|(_, address)| address.to_owned()) }
+    }
+
+    /// The client waits for the end of another change, at most `until` this time.
+    pub fn queue(&mut self, conn: ConnectionId, until: Time) {
+        self.queued.push_back((conn, until));
+    }
+
+    /// The client that has waited longest, if its change may begin now.
+    pub fn poll_next(&mut self, consensus: &Consensus) -> Option<ConnectionId> {
+        self.queued.front().filter(|_| !consensus.is_changing())?;
+        self.queued.pop_front().map(|(conn, _)| conn)
+    }
+
+    /// The next client that has waited too long.
+    pub fn poll_late(&mut self, now: Time) -> Option<ConnectionId> {
+        self.queued.front().filter(|(_, until)| *until <= now)?;
+        self.queued.pop_front().map(|(conn, _)| conn)
+    }
+
+    /// The next client whose change has ended, with the outcome. Other requesters are told here.
+    pub fn poll_ended(
+        &mut self,
+        consensus: &Consensus,
+        outbox: &mut Outbox,
         now: Time,
-    ) {
-        match event {
-            SessionEvent::Leader { legacy } => {
-                let reply = self.leader_reply(legacy);
-                self.note_leader_named(conn);
-                self.reply(conn, reply, now);
-            }
-            SessionEvent::Cluster => {
-                let servers = self.consensus.configuration().servers.iter().map(|server| MemberInfo {
-                    id: server.id,
-                    address: self.consensus.address_of(server).into(),
-                    role: server.role,
-                });
-                let reply = Reply::Servers(servers.collect());
-                self.reply(conn, reply, now);
-            }
-            SessionEvent::Describe => {
-                let (failure_domain, weight) = (self.config.failure_domain, self.weight);
-                self.reply(conn, Reply::Metadata { failure_domain, weight }, now);
-            }
-            SessionEvent::Weight { weight } => {
-                self.weight = weight;
-                self.reply(conn, Reply::Empty, now);
-            }
-            SessionEvent::Dump { .. } | SessionEvent::DumpParts { .. }
-                if !self.is_confirmed(conn, Queued::Node(event.clone()), now) => {}
-            SessionEvent::Dump { name } => self.dump(conn, &name, now),
-            SessionEvent::DumpParts { name } => self.dump_parts(conn, &name, now),
-            SessionEvent::Report => self.report(conn),
-            SessionEvent::Add { .. }
-            | SessionEvent::Assign { .. }
-            | SessionEvent::Remove { .. }
-            | SessionEvent::Transfer { .. }
-                if !self.is_ready() =>
-            {
-                self.queue_request(conn, Queued::Node(event));
-            }
-            SessionEvent::Add { .. } | SessionEvent::Assign { .. } | SessionEvent::Remove { .. }
-                if self.consensus.is_changing() =>
-            {
-                self.queue_change(conn, event, now);
-            }
-            SessionEvent::Add { id, address } => match String::from_utf8(address) {
-                Ok(_) if id == NodeId(0) => self.fail(conn, &failure::BAD_ID, now),
-                Ok(address) => self.change(conn, &Change::Add { id, address }, now),
-                Err(_) => {
-                    let failure = Failure::new(1, "server address is not valid: UTF-8 text expected");
-                    self.fail(conn, &failure, now);
-                }
-            },
-            SessionEvent::Assign { id, role } => self.change(conn, &Change::Assign { id, role }, now),
-            SessionEvent::Remove { id } => self.change(conn, &Change::Remove { id }, now),
-            SessionEvent::Transfer { id } => self.transfer(conn, id, now),
-            SessionEvent::Open { .. }
-            | SessionEvent::Sql(_)
-            | SessionEvent::Expiry(_)
-            | SessionEvent::Interrupt
-            | SessionEvent::MoreRows
-            | SessionEvent::RowsAbandoned
-            | SessionEvent::PagesReleased
-            | SessionEvent::PeerUpgrade { .. }
-            | SessionEvent::Close(_) => {}
-        }
-    }
-
-    /// The leader, if this node is a voter; other nodes reply that there is none, except to old clients.
-    fn leader_reply(&self, legacy: bool) -> Reply {
-        let configuration = self.consensus.configuration();
-        let is_voter =
-            configuration.get(self.config.consensus.id).is_some_and(|server| server.role == Role::Voter);
-        match self.consensus.leader_place().filter(|_| is_voter || legacy) {
-            Some((id, address)) => Reply::Server { id, address: address.into() },
-            None => Reply::Server { id: NodeId(0), address: Vec::new() },
-        }
-    }
-
-    fn change(&mut self, conn: ConnectionId, change: &Change, now: Time) {
-        if self.defers_change(conn, change, now) {
-            return;
-        }
-        self.consensus.note_time(now);
-        match self.consensus.request_change(change) {
-            Ok(Started::Entry(index, term)) => {
-                self.wait_for_change(ChangeRequester::Client(conn), Pending::Entry(index, term))
-            }
-            Ok(Started::Promotion) => {
-                let Change::Assign { id, .. } = change else { return };
-                self.wait_for_change(ChangeRequester::Client(conn), Pending::Promotion(*id));
-            }
-            Err(refusal) => self.fail(conn, &refusal.into(), now),
-        }
-    }
-
-    /// Another change of members is in progress. This one waits for its end, as writers wait for each other.
-    fn queue_change(&mut self, conn: ConnectionId, event: SessionEvent, now: Time) {
-        let Some(client) = self.clients.get_mut(&conn) else { return };
-        client.queued = Some(Queued::Node(event));
-        self.queued_changes.push_back((conn, now.after(self.config.timeouts.wait)));
-        self.refuse_late_changes(now);
-    }
-
-    /// Fails changes that have waited too long: a server that is being promoted may never catch up.
-    pub(in crate::node) fn refuse_late_changes(&mut self, now: Time) {
-        while let Some(&(conn, until)) = self.queued_changes.front()
-            && until <= now
-        {
-            self.queued_changes.pop_front();
-            if self.clients.get(&conn).is_some_and(|client| matches!(client.queued, Some(Queued::Node(_)))) {
-                self.fail(conn, &ChangeError::InProgress.into(), now);
+    ) -> Option<(ConnectionId, Result<(), Failure>)> {
+        loop {
+            match self.ended.pop_front()? {
+                (ChangeRequester::Client(conn), outcome) => return Some((conn, outcome)),
+                (ChangeRequester::Roles, _) => self.manager.handle_ended(now),
+                (ChangeRequester::Handover, _) => outbox.push(Effect::Handover(self.handover_end(consensus))),
             }
         }
     }
 
-    /// Begins the change that has waited longest, if possible.
-    pub(in crate::node) fn begin_next_change(&mut self, now: Time) -> bool {
-        if self.queued_changes.is_empty() || self.consensus.is_changing() {
-            return false;
-        }
-        let Some((conn, _)) = self.queued_changes.pop_front() else { return false };
-        let Some(client) = self.clients.get_mut(&conn) else { return true };
-        match client.queued.take() {
-            Some(Queued::Node(event)) => self.handle_node_request(conn, event, now),
-            other => client.queued = other,
-        }
-        true
-    }
-
-    fn transfer(&mut self, conn: ConnectionId, id: NodeId, now: Time) {
-        if self.defers_transfer(PlannedTransfer::Client(conn, id), now) {
-            return;
-        }
-        match self.consensus.transfer(id) {
-            Ok(target) => self.wait_for_change(ChangeRequester::Client(conn), Pending::Transfer(target)),
-            Err(refusal) => self.fail(conn, &refusal.into(), now),
-        }
-    }
-
-    fn wait_for_change(&mut self, requester: ChangeRequester, pending: Pending) {
-        self.changes.push_back((requester, pending));
-    }
-
-    /// Sends the result of a change to its requester.
-    fn end_change(&mut self, requester: ChangeRequester, outcome: Result<(), Failure>, now: Time) {
-        match (requester, outcome) {
-            (ChangeRequester::Client(conn), Ok(())) => self.reply(conn, Reply::Empty, now),
-            (ChangeRequester::Client(conn), Err(failure)) => self.fail(conn, &failure, now),
-            (ChangeRequester::Roles, _) => self.roles.manager.handle_ended(now),
-            (ChangeRequester::Handover, _) => self.report_leader(),
-        }
-    }
-
-    /// Handles effects of consensus about promotions and transfers.
-    pub(in crate::node) fn follow_membership(&mut self, effect: consensus::Effect, now: Time) {
-        match effect {
-            consensus::Effect::PromotionEnded { id, outcome } => {
-                for requester in self.take_changes(|pending| pending == Pending::Promotion(id)) {
-                    match outcome {
-                        Ok((index, term)) => self.wait_for_change(requester, Pending::Entry(index, term)),
-                        Err(refusal) => self.end_change(requester, Err(refusal.into()), now),
-                    }
-                }
+    /// The server has caught up and its promotion has this entry, or the promotion has failed.
+    pub fn handle_promotion_ended(&mut self, id: NodeId, outcome: Result<(Index, Term), ChangeError>) {
+        match outcome {
+            Ok((index, term)) => {
+                let promoted = self.pending.iter_mut().filter(|(_, it)| *it == Pending::Promotion(id));
+                promoted.for_each(|(_, pending)| *pending = Pending::Entry(index, term));
             }
-            consensus::Effect::TransferEnded { target, given_up } => {
-                for requester in self.take_changes(|pending| pending == Pending::Transfer(target)) {
-                    let outcome = if given_up { Ok(()) } else { Err(failure::TRANSFER_FAILED) };
-                    self.end_change(requester, outcome, now);
-                }
-            }
-            _ => {}
+            Err(refusal) => self.end(|pending| pending == Pending::Promotion(id), &Err(refusal.into())),
         }
     }
 
-    /// The configuration of this entry is committed: its requester gets the reply.
-    pub(in crate::node) fn finish_changes(&mut self, index: Index, term: Term, now: Time) {
-        for requester in self.take_changes(|pending| pending == Pending::Entry(index, term)) {
-            self.end_change(requester, Ok(()), now);
-        }
+    pub fn handle_transfer_ended(&mut self, target: NodeId, given_up: bool) {
+        let outcome = if given_up { Ok(()) } else { Err(failure::TRANSFER_FAILED) };
+        self.end(|pending| pending == Pending::Transfer(target), &outcome);
     }
 
-    /// Leadership is lost: this node will not learn the results of its changes. A transfer ends by itself.
-    pub(in crate::node) fn fail_changes(&mut self, now: Time) {
+    /// The configuration of this entry is committed.
+    pub fn handle_applied(&mut self, index: Index, term: Term) {
+        self.end(|pending| pending == Pending::Entry(index, term), &Ok(()));
+    }
+
+    /// This node will not learn the outcomes of its changes. A transfer ends by itself.
+    pub fn handle_leadership_lost(&mut self) {
         // Changes that have not begun get the same failure as other requests.
-        self.queued_changes.clear();
-        for requester in self.take_changes(|pending| !matches!(pending, Pending::Transfer(_))) {
-            self.end_change(requester, Err(failure::MEMBERSHIP_LEADERSHIP_LOST), now);
-        }
+        self.queued.clear();
+        self.end(
+            |pending| !matches!(pending, Pending::Transfer(_)),
+            &Err(failure::MEMBERSHIP_LEADERSHIP_LOST),
+        );
     }
 
     /// Entries from `lost_from` on are lost because the disk is full, and so are the changes in them.
-    pub(in crate::node) fn fail_lost_changes(&mut self, lost_from: Index, now: Time) {
-        let lost = |pending| matches!(pending, Pending::Entry(index, _) if index >= lost_from);
-        for requester in self.take_changes(lost) {
-            self.end_change(requester, Err(ChangeError::Io.into()), now);
-        }
+    pub fn handle_entries_lost(&mut self, lost_from: Index) {
+        let is_lost = |pending| matches!(pending, Pending::Entry(index, _) if index >= lost_from);
+        self.end(is_lost, &Err(ChangeError::Io.into()));
     }
 
-    /// The client's connection is closed.
-    pub(in crate::node) fn forget_changes(&mut self, conn: ConnectionId) {
-        self.changes.retain(|&(waiting, _)| waiting != ChangeRequester::Client(conn));
-        self.queued_changes.retain(|&(waiting, _)| waiting != conn);
+    pub fn handle_client_left(&mut self, conn: ConnectionId) {
+        self.pending.retain(|&(waiting, _)| waiting != ChangeRequester::Client(conn));
+        self.queued.retain(|&(waiting, _)| waiting != conn);
     }
 
-    fn take_changes(&mut self, matches: impl Fn(Pending) -> bool) -> Vec<ChangeRequester> {
-        let taken =
-            self.changes.iter().filter(|(_, pending)| matches(*pending)).map(|(requester, _)| *requester);
-        let taken: Vec<ChangeRequester> = taken.collect();
-        self.changes.retain(|(_, pending)| !matches(*pending));
-        taken
+    fn end(&mut self, has_ended: impl Fn(Pending) -> bool, outcome: &Result<(), Failure>) {
+        let ended = self.pending.iter().filter(|(_, pending)| has_ended(*pending));
+        self.ended.extend(ended.map(|(requester, _)| (*requester, outcome.clone())));
+        self.pending.retain(|(_, pending)| !has_ended(*pending));
     }
 }

@@ -1,26 +1,60 @@
-//! Connections that other servers opened: decodes their bytes into messages for consensus.
+//! Connections that other servers opened: admits them, and decodes their bytes into messages for consensus.
 //!
 //! This node writes on such a connection only to accept an offer of extensions. Its messages leave on its own
 //! connections, to the address that the other server sent when it connected. Several connections of one server are
 //! served side by side.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::admission::{ClusterAdmission, ClusterFiles, IdentityEvent};
+use super::impostors::Impostors;
 use crate::base::limits::{ADDRESS_BYTES_MAX, PEER_INBOUND_PER_ID_MAX, STRANGER_INBOUND_MAX};
-use crate::base::{Event, NodeId, Time};
-use crate::codec::identity::ClusterIdentity;
+use crate::base::{NodeId, Term, Time};
+use crate::codec::identity::{ClusterIdentity, Relation};
+use crate::codec::membership::Configuration;
 use crate::codec::peer::{Incoming, Message, PeerReader};
-use crate::consensus::Probed;
 use crate::engine::ConnectionId;
-use crate::node::core::Core;
-use crate::node::effect::Effect;
+use crate::node::effect::{Effect, Outbox};
+use crate::node::logged::Logged;
+use crate::node::stats::MessageCounts;
+use crate::node::status::NodeStatus;
+
+/// See the module's description.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Peers {
+    /// Each of these connections began as a client's.
+    inbound: BTreeMap<ConnectionId, Inbound>,
+    impostors: Impostors,
+    admission: ClusterAdmission,
+    /// Only of members: any client may claim any id.
+    received: BTreeMap<NodeId, MessageCounts>,
+    logged: Logged,
+}
+
+/// What a server says of itself when it connects.
+pub(in crate::node) struct Opening {
+    pub id: NodeId,
+    pub address: Vec<u8>,
+    pub identity: Option<Box<ClusterIdentity>>,
+    /// The server offers this library's extensions.
+    pub has_offer: bool,
+}
+
+/// What has arrived on a connection.
+pub(in crate::node) enum Received {
+    Whole(Incoming),
+    /// A long append of this term is still arriving, and the leader's heartbeats wait behind it. Reported once per
+    /// heartbeat interval.
+    PartOfAppend(Term),
+}
 
 /// A connection that another server opened.
 #[derive(Debug)]
-pub(in crate::node) struct Inbound {
+struct Inbound {
     id: NodeId,
     address: Arc<str>,
-    /// The identity of its cluster, if it has sent one.
+    /// The identity of the server's cluster, if it has sent one.
     identity: Option<Box<ClusterIdentity>>,
     reader: PeerReader,
     /// The same server has opened a newer connection.
@@ -31,39 +65,85 @@ pub(in crate::node) struct Inbound {
     last_reported: Time,
 }
 
-impl Inbound {
-    pub(in crate::node) fn id(&self) -> NodeId {
-        self.id
+impl Peers {
+    pub fn contains(&self, conn: ConnectionId) -> bool {
+        self.inbound.contains_key(&conn)
     }
 
-    pub(in crate::node) fn identity(&self) -> Option<&ClusterIdentity> {
-        self.identity.as_deref()
+    /// The server of each connection.
+    pub fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.inbound.values().map(|inbound| inbound.id)
     }
 
-    /// Whether the connection claims this id and address.
-    pub(in crate::node) fn is_of(&self, id: NodeId, address: &str) -> bool {
-        self.id == id && *self.address == *address
+    /// When the last bytes arrived on an open connection of this server.
+    pub fn last_received(&self, id: NodeId) -> Option<Time> {
+        self.inbound.values().filter(|it| it.id == id).map(|it| it.last_received).max()
     }
 
-    /// When the last bytes arrived.
-    pub(in crate::node) fn last_received(&self) -> Time {
-        self.last_received
+    pub fn received(&self) -> &BTreeMap<NodeId, MessageCounts> {
+        &self.received
     }
-}
 
-impl Core {
-    /// The client on this connection has identified itself as a server; `rest` are the bytes after that.
-    pub(in crate::node) fn become_peer(
+    pub fn cluster_identity(&self) -> Option<&ClusterIdentity> {
+        self.admission.identity()
+    }
+
+    pub fn set_cluster_files(&mut self, files: &ClusterFiles, founds: bool, node: NodeStatus<'_>) {
+        self.admission = ClusterAdmission::new(files, founds, node);
+    }
+
+    /// The client on this connection has identified itself as a server. Returns whether the server is accepted; others
+    /// may be closed for it, but not the `spared` connection.
+    pub fn handle_opened(
         &mut self,
         conn: ConnectionId,
-        (id, address): (NodeId, Vec<u8>),
-        identity: Option<Box<ClusterIdentity>>,
-        has_offer: bool,
-        rest: &[u8],
-        now: Time,
-    ) -> Result<(), String> {
-        if id.0 == 0 || id == self.config.consensus.id {
-            let own = self.config.consensus.id;
+        opening: Opening,
+        spared: Option<ConnectionId>,
+        node: NodeStatus<'_>,
+        outbox: &mut Outbox,
+    ) -> bool {
+        let Opening { id, address, identity, has_offer } = opening;
+        let address = match self.admit(id, address, identity.as_deref(), node, outbox) {
+            Ok(address) => address,
+            Err(text) => {
+                self.logged.warn(&format!("connection of a server closed: {text}"), node.now);
+                outbox.push(Effect::Close { conn });
+                return false;
+            }
+        };
+        log::debug!("node {id} at {address} connected");
+        self.inbound.values_mut().filter(|other| other.id == id).for_each(|other| other.superseded = true);
+        let inbound = Inbound {
+            id,
+            address: address.into(),
+            identity,
+            reader: if has_offer { PeerReader::with_deltas() } else { PeerReader::new() },
+            superseded: false,
+            last_received: node.now,
+            last_reported: node.now,
+        };
+        self.inbound.insert(conn, inbound);
+        if has_offer {
+            outbox.push(Effect::AcceptOffer { conn });
+        }
+        self.limit_inbound(id, spared, node, outbox);
+        true
+    }
+
+    /// Checks what a server says of itself, and returns its address.
+    ///
+    /// # Errors
+    /// The server is refused; the text is for the log.
+    pub fn admit(
+        &mut self,
+        id: NodeId,
+        address: Vec<u8>,
+        identity: Option<&ClusterIdentity>,
+        node: NodeStatus<'_>,
+        outbox: &mut Outbox,
+    ) -> Result<String, String> {
+        let own = node.config.id();
+        if id.0 == 0 || id == own {
             return Err(format!(
                 "an id that is neither 0 nor this server's own {own} expected, found {id}: does it belong \
                  to another cluster, or does it have the wrong id?"
@@ -75,184 +155,186 @@ impl Core {
         }
         let address = String::from_utf8(address)
             .map_err(|error| format!("a UTF-8 address expected, found {:?}", error.as_bytes()))?;
-        self.check_claim(id, &address, now)?;
-        self.admit((id, &address), identity.as_deref(), now)?;
-        log::debug!("node {id} at {address} connected");
-        self.inbound.values_mut().filter(|other| other.id == id).for_each(|other| other.superseded = true);
-        let reader = if has_offer { PeerReader::with_deltas() } else { PeerReader::new() };
-        let inbound = Inbound {
-            id,
-            address: address.into(),
-            identity,
-            reader,
-            superseded: false,
-            last_received: now,
-            last_reported: now,
-        };
-        self.inbound.insert(conn, inbound);
-        self.effects.extend(has_offer.then_some(Effect::AcceptOffer { conn }));
-        self.limit_inbound(id, now);
-        self.recorder.note(now, Event::PeerConnected, [id.0, 0]);
-        self.consensus.handle_peer_connected(id);
-        self.effects.push_back(Effect::PeerConnected { id });
-        self.handle_peer_bytes(conn, rest, now);
-        Ok(())
+        self.check_claim(id, &address, node)?;
+        if let Some(successor) = self.admission.admit((id, &address), identity, node, outbox)? {
+            self.adopt(successor, node, outbox);
+        }
+        Ok(address)
     }
 
-    /// Whether this server is a member of the cluster, as far as this node knows.
-    #[must_use]
-    pub fn is_member(&self, id: NodeId) -> bool {
-        self.consensus.configuration().get(id).is_some()
+    fn check_claim(&mut self, id: NodeId, address: &str, node: NodeStatus<'_>) -> Result<(), String> {
+        let is_active_at = |listed: &str| {
+            let recent = 2 * node.config.consensus.election_timeout;
+            let mut own = self.inbound.values().filter(|it| it.id == id && *it.address == *listed);
+            own.any(|it| node.now.since(it.last_received) < recent)
+        };
+        self.impostors.check_claim((id, address), node.consensus.configuration(), is_active_at, node.now)
     }
 
     /// Closes connections of servers above the limits, after `id` has opened one. Silent ones go first:
-    /// members send something all the time, and clients that only take up room do not.
-    fn limit_inbound(&mut self, id: NodeId, now: Time) {
+    /// members send something all the time, and clients that only occupy a connection do not. The `spared`
+    /// connection carries a snapshot, and may be silent because it waits for the disk.
+    fn limit_inbound(
+        &mut self,
+        id: NodeId,
+        spared: Option<ConnectionId>,
+        node: NodeStatus<'_>,
+        outbox: &mut Outbox,
+    ) {
         loop {
             let crowd_of = |wanted: &dyn Fn(NodeId) -> bool| -> Vec<(Time, ConnectionId)> {
                 let found = self.inbound.iter().filter(|(_, other)| wanted(other.id));
                 found.map(|(conn, other)| (other.last_received, *conn)).collect()
             };
             let same = crowd_of(&|other| other == id);
-            let strangers = crowd_of(&|other| !self.is_member(other));
+            let strangers = crowd_of(&|other| node.consensus.configuration().get(other).is_none());
             let crowd = match () {
                 () if same.len() > PEER_INBOUND_PER_ID_MAX => same,
                 () if strangers.len() > STRANGER_INBOUND_MAX => strangers,
                 () => return,
             };
-            // The connection of a snapshot may wait for the disk.
-            let spared = self.intake_conn();
             let silent = crowd.into_iter().filter(|(_, conn)| Some(*conn) != spared).min();
             let Some((_, conn)) = silent else { return };
             if let Some(Inbound { id, address, .. }) = self.inbound.remove(&conn) {
                 let text =
                     format!("a silent connection of node {id} at {address} closed: there are too many");
-                self.logged.warn(&text, now);
+                self.logged.warn(&text, node.now);
             }
-            self.effects.push_back(Effect::Close { conn });
+            outbox.push(Effect::Close { conn });
         }
     }
 
-    /// Another server sent bytes on this connection.
-    pub(in crate::node) fn handle_peer_bytes(&mut self, conn: ConnectionId, bytes: &[u8], now: Time) {
-        if let Some(inbound) = self.inbound.get_mut(&conn) {
-            inbound.reader.push(bytes);
-            inbound.last_received = now;
-            let id = inbound.id;
-            self.note_received(id, 0, bytes.len());
-        }
-        while let Some(inbound) = self.inbound.get_mut(&conn) {
-            match inbound.reader.next_incoming() {
-                Ok(Some(incoming)) => {
-                    inbound.last_reported = now;
-                    let (id, address) = (inbound.id, Arc::clone(&inbound.address));
-                    // The real member may have connected after the server that uses its id.
-                    if let (Incoming::Message(_), Err(text)) =
-                        (&incoming, self.check_claim(id, &address, now))
-                    {
-                        return self.close_inbound(conn, &text, now);
-                    }
-                    let superseded = self.inbound.get(&conn).is_some_and(|inbound| inbound.superseded);
-                    if superseded && self.is_refused_like_success(&incoming) {
-                        continue;
-                    }
-                    self.handle_incoming(conn, (id, &address), incoming, now);
-                }
-                Ok(None) => return self.report_arriving(conn, now),
-                Err(error) => return self.close_inbound(conn, &error.to_string(), now),
-            }
+    /// The server sent bytes; [`Self::poll_received`] returns what they mean.
+    pub fn handle_bytes(&mut self, conn: ConnectionId, bytes: &[u8], node: NodeStatus<'_>) {
+        let Some(inbound) = self.inbound.get_mut(&conn) else { return };
+        inbound.reader.push(bytes);
+        inbound.last_received = node.now;
+        let id = inbound.id;
+        if let Some(counts) = self.counts_of(id, node) {
+            counts.bytes = counts.bytes.saturating_add(bytes.len() as u64);
         }
     }
 
-    /// Tells consensus once per heartbeat interval that a long append is arriving: the leader's heartbeats wait behind
-    /// it.
-    fn report_arriving(&mut self, conn: ConnectionId, now: Time) {
-        let heartbeat = self.config.consensus.heartbeat;
-        if let Some(inbound) = self.inbound.get_mut(&conn)
-            && let Some(term) = inbound.reader.arriving_term()
-            && now.since(inbound.last_reported) >= heartbeat
-        {
-            inbound.last_reported = now;
-            let (id, address) = (inbound.id, Arc::clone(&inbound.address));
-            if self.check_claim(id, &address, now).is_ok() {
-                self.consensus.handle_append_arriving(id, &address, term, now);
-            }
-        }
+    fn counts_of(&mut self, id: NodeId, node: NodeStatus<'_>) -> Option<&mut MessageCounts> {
+        node.consensus.configuration().get(id).map(|_| self.received.entry(id).or_default())
     }
 
-    /// Whether the reply would be a rejection of index 0, which a leader of this term takes for a success. An
-    /// unread message of an earlier term, on a replaced connection, may be from that leader.
-    fn is_refused_like_success(&self, incoming: &Incoming) -> bool {
-        let Incoming::Message(Message::AppendEntries(append)) = incoming else { return false };
-        append.prev_index.0 == 0 && append.term < self.consensus.term()
-    }
-
-    /// A peer could not be reached; the reason is kept for the log.
-    pub fn handle_unreachable(&mut self, id: NodeId, text: &str, now: Time) {
-        self.leader_monitor.handle_unreachable(id, text, now);
-    }
-
-    /// A connection has ended. If it was the leader's, the leader may be dead.
-    pub(in crate::node) fn forget_inbound(&mut self, conn: ConnectionId, now: Time) {
-        if let Some(inbound) = self.inbound.remove(&conn) {
-            self.consensus.handle_peer_closed(inbound.id, now);
-        }
-    }
-
-    pub(in crate::node) fn probe_leader(&mut self, probe: u64, id: NodeId, address: String) {
-        let patience = self.config.consensus.election_timeout;
-        self.effects.push_back(Effect::ProbeLeader { probe, id, address, patience });
-    }
-
-    /// The probe of the leader with this number has ended.
-    pub fn handle_probed(&mut self, probe: u64, found: Probed, now: Time) {
-        self.consensus.handle_probed(probe, found, now);
-        self.run_until_idle(now);
-    }
-
-    /// The node is about to stop. A leader frees its followers from their promises, and a follower asks to be freed.
-    pub fn handle_stop(&mut self, now: Time) {
-        self.consensus.handle_stop(now);
-        self.run_until_idle(now);
-    }
-
-    /// The time before which a stop must not end: this node has promised its leader not to vote until then.
-    #[must_use]
-    pub fn promised_until(&self) -> Time {
-        self.consensus.promised_until()
-    }
-
-    fn handle_incoming(
+    /// The next thing that has arrived on the connection, with the id and address of its sender.
+    pub fn poll_received(
         &mut self,
         conn: ConnectionId,
-        (from, address): (NodeId, &str),
-        incoming: Incoming,
-        now: Time,
-    ) {
-        self.leader_monitor.handle_received(from, now);
-        self.note_received(from, u64::from(matches!(incoming, Incoming::Message(_))), 0);
-        match incoming {
-            Incoming::Message(Message::InstallSnapshot(head)) => {
-                self.handle_snapshot_head(conn, (from, address), head, now);
+        node: NodeStatus<'_>,
+        outbox: &mut Outbox,
+    ) -> Option<(NodeId, Arc<str>, Received)> {
+        loop {
+            let inbound = self.inbound.get_mut(&conn)?;
+            let received = match inbound.reader.next_incoming() {
+                Ok(Some(incoming)) => Received::Whole(incoming),
+                Ok(None) if node.now.since(inbound.last_reported) < node.config.consensus.heartbeat => {
+                    return None;
+                }
+                Ok(None) => Received::PartOfAppend(inbound.reader.arriving_term()?),
+                Err(error) => {
+                    self.close(conn, &error.to_string(), outbox, node.now);
+                    return None;
+                }
+            };
+            inbound.last_reported = node.now;
+            let (id, address, superseded) = (inbound.id, Arc::clone(&inbound.address), inbound.superseded);
+            // The real member may have connected after the server that uses its id.
+            match (&received, self.check_claim(id, &address, node)) {
+                (Received::PartOfAppend(_), Err(_)) => return None,
+                (Received::Whole(Incoming::Message(_)), Err(text)) => {
+                    self.close(conn, &text, outbox, node.now);
+                    return None;
+                }
+                (Received::Whole(Incoming::Message(message)), Ok(())) => {
+                    if superseded && is_refused_like_success(message, node.consensus.term()) {
+                        continue;
+                    }
+                    self.counts_of(id, node).into_iter().for_each(|counts| counts.messages += 1);
+                }
+                _ => {}
             }
-            Incoming::Message(message) if self.has_no_room_for(&message) => {}
-            Incoming::Message(message) => {
-                let acknowledges = matches!(message, Message::AppendResult(result) if result.rejected == 0);
-                self.consensus.handle_peer(from, address, message, now);
-                self.learn_identity(conn, from, acknowledges, now);
-            }
-            Incoming::SnapshotBytes(bytes) => self.handle_snapshot_bytes(conn, bytes, now),
-            Incoming::SnapshotEnd => self.handle_snapshot_end(conn),
+            return Some((id, address, received));
         }
     }
 
     /// Closes a connection with invalid bytes or a wrong id. Nothing else is affected: the other server opens
     /// a new one.
-    pub(in crate::node) fn close_inbound(&mut self, conn: ConnectionId, error: &str, now: Time) {
+    pub fn close(&mut self, conn: ConnectionId, error: &str, outbox: &mut Outbox, now: Time) {
         if let Some(Inbound { id, address, .. }) = self.inbound.remove(&conn) {
             let text = format!("connection of node {id} at {address} closed: {error}");
             self.logged.warn(&text, now);
-            self.effects.push_back(Effect::Close { conn });
+            outbox.push(Effect::Close { conn });
         }
     }
+
+    /// A connection has ended. Returns its server, if it was a peer's.
+    pub fn handle_gone(&mut self, conn: ConnectionId) -> Option<NodeId> {
+        self.inbound.remove(&conn).map(|inbound| inbound.id)
+    }
+
+    /// The configuration has changed: what is known of removed members ends with them.
+    pub fn forget_removed(&mut self, members: &Configuration) {
+        self.impostors.forget_removed(members);
+        self.received.retain(|id, _| members.get(*id).is_some());
+    }
+
+    /// A leader's snapshot is installed. It may skip entries that removed members and added them again.
+    pub fn handle_restored(&mut self) {
+        self.impostors = Impostors::default();
+    }
+
+    pub fn handle_identity_event(&mut self, event: IdentityEvent, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        if let Some(reported) = self.admission.handle_event(event, node) {
+            self.adopt(reported, node, outbox);
+        }
+    }
+
+    /// Makes the cluster's identity when that is due, and keeps its list of members current.
+    pub fn update_identity(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        if let Some(made) = self.admission.make(node) {
+            self.adopt(made, node, outbox);
+        }
+        if let Some(wider) = self.admission.include_members(node) {
+            self.adopt(wider, node, outbox);
+        }
+    }
+
+    /// Consensus has just handled a message of this connection. `acknowledges`: the message confirms entries.
+    pub fn learn_identity(
+        &mut self,
+        conn: ConnectionId,
+        acknowledges: bool,
+        node: NodeStatus<'_>,
+        outbox: &mut Outbox,
+    ) {
+        if !self.admission.is_bound()
+            && let Some(Inbound { id, identity, .. }) = self.inbound.get(&conn)
+            && let Some(theirs) =
+                self.admission.learn((*id, identity.as_deref()), acknowledges, node.consensus)
+        {
+            self.adopt(theirs, node, outbox);
+        }
+    }
+
+    /// Takes this identity, and closes the connections of nodes that it makes foreign.
+    fn adopt(&mut self, identity: ClusterIdentity, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        if !self.admission.adopt(identity, outbox) {
+            return;
+        }
+        let is_foreign =
+            |it: &Inbound| self.admission.relation(it.identity.as_deref(), it.id, node) == Relation::Foreign;
+        let foreign = self.inbound.iter().filter(|(_, inbound)| is_foreign(inbound));
+        for conn in foreign.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.close(conn, "it belongs to another cluster", outbox, node.now);
+        }
+    }
+}
+
+/// Whether the reply would be a rejection of index 0, which a leader of this `term` takes for a success. An
+/// unread message of an earlier term, on a replaced connection, may be from that leader.
+fn is_refused_like_success(message: &Message, term: Term) -> bool {
+    matches!(message, Message::AppendEntries(append) if append.prev_index.0 == 0 && append.term < term)
 }

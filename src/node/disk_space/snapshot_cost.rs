@@ -1,15 +1,20 @@
 //! Estimates: the disk space that a snapshot would take and free, in each form.
 
 use super::SPARE_SEGMENTS;
-use crate::base::FileUsage;
+use crate::base::{FileUsage, SLOT_BYTES};
 use crate::engine::DataSize;
+use crate::format::page_table::ADDRESS_BYTES;
 use crate::node::effect::SnapshotForm;
-use crate::node::snapshots::policy::table_bytes;
 use crate::pages::{MemoryBudget, PageUsage};
 
 /// A snapshot is worth its writes if it frees this fraction of them. It never is for less than this fraction of a
 /// segment.
 const GAIN_DIVISOR: u64 = 8;
+
+/// The size of a page table: an address for each page, and the first page of each database.
+pub(in crate::node) fn table_bytes(data: DataSize) -> u64 {
+    (data.bytes / (SLOT_BYTES / ADDRESS_BYTES) as u64).saturating_add(data.databases * SLOT_BYTES as u64)
+}
 
 /// What is known of all users of the disk at one moment.
 #[derive(Clone, Copy, Debug)]

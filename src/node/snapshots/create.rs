@@ -1,30 +1,161 @@
-//! Snapshots of this node's databases: starts them, and handles their results. Another thread writes the
-//! files.
+//! Snapshots of this node's databases: starts them when the policy, a peer or the disk space needs one, and handles
+//! their results. Another thread writes the files.
 
-use std::sync::Arc;
-
-use crate::base::{Event, Index, NodeId, Time};
+use super::policy::{SnapshotPolicy, SnapshotSchedule};
+use crate::base::{Entry, Event, FileUsage, Index, Term, Time};
 use crate::codec::membership::SnapshotMeta;
+use crate::consensus::Consensus;
 use crate::consensus::membership::Placed;
-use crate::engine::DatabaseId;
-use crate::node::core::Core;
-use crate::node::effect::{Effect, SnapshotForm, SnapshotJob};
-use crate::pages::{PageStore, View};
+use crate::engine::{DataSize, Databases};
+use crate::node::disk_space::{DiskSpace, Situation, SpaceStep};
+use crate::node::effect::{Effect, Outbox, SnapshotForm, SnapshotJob};
+use crate::node::replica::Replica;
+use crate::node::stats::Snapshots;
+use crate::pages::{MemoryBudget, View};
 
-impl Core {
-    /// The requested snapshot is installed, or failed.
-    pub fn handle_snapshot(&mut self, result: Result<(), String>, now: Time) {
-        let Some((meta, trailing)) = self.snapshot_in_flight.take() else { return };
+/// See the module's description.
+pub(in crate::node) struct Snapshotter {
+    schedule: SnapshotSchedule,
+    space: DiskSpace,
+    /// The snapshot that is being written, and the number of entries that stay before it.
+    in_flight: Option<(SnapshotMeta, u64)>,
+    /// The node stops, and begins no snapshot any more.
+    stops: bool,
+    counts: Snapshots,
+}
+
+impl Snapshotter {
+    /// The state after a snapshot at this entry, 0 for none.
+    pub fn new(policy: SnapshotPolicy, (index, term): (Index, Term)) -> Self {
+        let schedule = SnapshotSchedule::new(policy, index, term);
+        Self {
+            schedule,
+            space: DiskSpace::new(),
+            in_flight: None,
+            stops: false,
+            counts: Snapshots::default(),
+        }
+    }
+
+    pub fn set_budget(&mut self, budget: MemoryBudget) {
+        self.schedule.set_budget(budget);
+        self.space.set_budget(budget);
+    }
+
+    pub fn space(&self) -> &DiskSpace {
+        &self.space
+    }
+
+    /// For events that concern the disk space alone.
+    pub fn space_mut(&mut self) -> &mut DiskSpace {
+        &mut self.space
+    }
+
+    pub fn counts(&self) -> Snapshots {
+        self.counts
+    }
+
+    /// The size of a snapshot's file before compression.
+    pub fn snapshot_bytes(&self, data: DataSize) -> u64 {
+        self.schedule.snapshot_bytes(data)
+    }
+
+    pub fn is_due(&self, replica: &Replica, data: DataSize) -> bool {
+        let (index, term) = replica.applied();
+        self.may_begin(replica) && self.schedule.is_due(index, term, data)
+    }
+
+    /// Whether a snapshot that is not due may begin and would be of use. `again`: even at the index of the
+    /// newest one.
+    pub fn is_wanted(&self, replica: &Replica, again: bool, now: Time) -> bool {
+        let (index, term) = replica.applied();
+        self.may_begin(replica) && self.schedule.is_wanted(index, term, again, now)
+    }
+
+    /// False within a transaction: a node that starts from such a snapshot would apply the transaction's end without
+    /// its beginning.
+    fn may_begin(&self, replica: &Replica) -> bool {
+        !self.stops && !replica.is_within_transaction()
+    }
+
+    pub fn handle_applied(&mut self, entry: &Entry) {
+        self.schedule.handle_applied(entry.index, entry.payload.len());
+        self.space.handle_applied(entry.payload.len() as u64);
+    }
+
+    /// The log writer has freed what it was asked to, and measured.
+    pub fn handle_file_usage(&mut self, files: FileUsage, replica: &Replica, data: DataSize, now: Time) {
+        let (index, term) = replica.applied();
+        let may_snapshot = self.may_begin(replica) && self.schedule.is_useful(index, term, true);
+        let (has_news, is_resting) = (index > self.schedule.covered(), self.schedule.is_resting(now));
+        self.space.handle_files(files, Situation { data, may_snapshot, has_news, is_resting });
+    }
+
+    /// Takes the next steps that free disk space. Returns the form of a snapshot that has to start for that.
+    pub fn free_space(&mut self, databases: &Databases, outbox: &mut Outbox) -> Option<SnapshotForm> {
+        loop {
+            match self.space.poll_step()? {
+                SpaceStep::Files(request) => outbox.push(Effect::FreeSpace(request)),
+                SpaceStep::Pages => databases.page_store().iter().for_each(|store| store.request_release()),
+                SpaceStep::Snapshot(form) => return Some(form),
+            }
+        }
+    }
+
+    /// Starts a snapshot at the last applied entry.
+    pub fn start(
+        &mut self,
+        form: SnapshotForm,
+        replica: &Replica,
+        databases: &Databases,
+        consensus: &Consensus,
+        outbox: &mut Outbox,
+    ) {
+        let ((index, term), data) = (replica.applied(), databases.size());
+        let needs_table = databases.page_store().is_some_and(|store| store.budget().wants_table(data.bytes));
+        if form == SnapshotForm::Table && !needs_table {
+            log::warn!(
+                "disk space is short: the snapshot at {index} is a page table, which the C library cannot read"
+            );
+        }
+        let versions =
+            databases.iter().map(|(_, it)| (it.database.name().to_vec(), it.database.pin(View::Committed)));
+        let Placed { configuration, index: configuration_index } =
+            consensus.committed_configuration().clone();
+        let meta = SnapshotMeta { index, term, configuration, configuration_index };
+        self.in_flight = Some((meta.clone(), self.schedule.trailing(data.bytes)));
+        self.space.handle_snapshot_started(form, data);
+        self.schedule.handle_started();
+        outbox.push(Effect::Snapshot(SnapshotJob { meta, form, databases: versions.collect() }));
+    }
+
+    /// Number of log entries that must stay before the snapshot that is being written.
+    pub fn choose_trailing(&mut self, consensus: &Consensus) -> u64 {
+        let Some((meta, trailing)) = &mut self.in_flight else { return u64::MAX };
+        if let Some(awaited) = consensus.first_awaited() {
+            *trailing = (*trailing).max(meta.index.0.saturating_add(1).saturating_sub(awaited.0));
+        }
+        *trailing
+    }
+
+    /// The snapshot is installed, so that the log can be compacted, or has failed.
+    pub fn handle_ended(
+        &mut self,
+        result: Result<(), String>,
+        consensus: &mut Consensus,
+        outbox: &Outbox,
+        now: Time,
+    ) {
+        let Some((meta, trailing)) = self.in_flight.take() else { return };
         let (index, term) = (meta.index, meta.term);
-        self.recorder.note(now, Event::SnapshotEnded, [index.0, u64::from(result.is_ok())]);
+        outbox.note(now, Event::SnapshotEnded, [index.0, u64::from(result.is_ok())]);
         self.space.handle_snapshot_ended(result.is_ok());
         match result {
             Ok(()) => {
-                let keep_from = Index(index.0.saturating_sub(trailing).saturating_add(1));
-                self.consensus.compact(meta, keep_from);
+                consensus.compact(meta, Index(index.0.saturating_sub(trailing).saturating_add(1)));
                 self.schedule.handle_ended(Some((index, term)), now);
-                self.counters.snapshots.taken += 1;
-                self.consensus.handle_space_available();
+                self.counts.taken += 1;
+                consensus.handle_space_available();
             }
             Err(_) if index < self.schedule.covered() => {
                 log::info!("the snapshot at {index} is not needed: one of the leader covers more");
@@ -33,102 +164,24 @@ impl Core {
             Err(text) => {
                 log::warn!("no snapshot at {index}, the log is not compacted: {text}");
                 self.schedule.handle_ended(None, now);
-                self.counters.snapshots.failed += 1;
+                self.counts.failed += 1;
             }
         }
-        self.run_until_idle(now);
     }
 
-    /// Number of log entries before the new snapshot that must stay; called right before the snapshot is
-    /// installed. Entries after an older snapshot stay while a peer still receives that one.
-    pub fn choose_trailing(&mut self) -> u64 {
-        let Some((meta, trailing)) = &mut self.snapshot_in_flight else { return u64::MAX };
-        if let Some(awaited) = self.consensus.first_awaited() {
-            *trailing = (*trailing).max(meta.index.0.saturating_add(1).saturating_sub(awaited.0));
-        }
-        *trailing
+    /// A snapshot is about to be sent to a peer.
+    pub fn handle_sending(&mut self) {
+        self.counts.sent += 1;
     }
 
-    pub(in crate::node) fn start_snapshot_if_due(&mut self) {
-        let (index, term) = self.applied;
-        if self.may_begin_snapshot() && self.schedule.is_due(index, term, self.databases.size()) {
-            self.start_usual_snapshot();
-        }
+    /// A leader's snapshot at this entry has replaced log and databases.
+    pub fn handle_restored(&mut self, index: Index, term: Term) {
+        self.schedule.handle_restored(index, term);
+        self.space.handle_restored();
+        self.counts.received += 1;
     }
 
-    /// A peer needs this entry, which is only available in a snapshot.
-    pub(in crate::node) fn make_snapshot_covering(&mut self, covering: Index, now: Time) {
-        let (index, _) = self.applied;
-        if covering <= index && self.wants_snapshot(false, now) {
-            log::info!("a peer needs a snapshot from {covering} on: writing one at {index}");
-            self.start_usual_snapshot();
-        }
-    }
-
-    /// A snapshot was not sent, as far as is known. `unreadable`: this node cannot read it; then it writes
-    /// another one.
-    pub fn handle_snapshot_unsent(&mut self, to: NodeId, unreadable: bool, text: &str, now: Time) {
-        if !unreadable {
-            self.consensus.handle_snapshot_sent(to, Err(text.to_owned()));
-            if self.take_table_damage() && self.wants_snapshot(false, now) {
-                self.start_usual_snapshot();
-            }
-        } else {
-            self.consensus.handle_snapshot_unreadable(to, text);
-            if self.wants_snapshot(true, now) {
-                let index = self.applied_index();
-                log::warn!("the newest snapshot cannot be read, writing another one at {index}: {text}");
-                self.start_usual_snapshot();
-            }
-        }
-        self.run_until_idle(now);
-    }
-
-    /// False within a transaction: a node that starts from such a snapshot would apply its end without its
-    /// beginning.
-    pub(super) fn may_begin_snapshot(&self) -> bool {
-        !self.stops && !self.applier.is_within_transaction()
-    }
-
-    /// Whether a snapshot that is not due may begin and would be of use. `again`: even at the index of the
-    /// newest one.
-    fn wants_snapshot(&self, again: bool, now: Time) -> bool {
-        let (index, term) = self.applied;
-        self.may_begin_snapshot() && self.schedule.is_wanted(index, term, again, now)
-    }
-
-    /// Forgets empty databases that no client of this node would close: other leaders have deleted them, or
-    /// they were empty in a snapshot, or a leader's snapshot does not contain them.
-    pub(in crate::node) fn forget_all_empty(&mut self) {
-        let dbs: Vec<DatabaseId> = self.databases.iter().map(|(db, _)| db).collect();
-        dbs.into_iter().for_each(|db| self.forget_if_empty(db));
-    }
-
-    fn start_usual_snapshot(&mut self) {
-        self.start_snapshot(self.space.form(self.databases.size()));
-    }
-
-    pub(super) fn start_snapshot(&mut self, form: SnapshotForm) {
-        self.forget_all_empty();
-        let (index, term) = self.applied;
-        let is_required = |store: &Arc<PageStore>| store.budget().wants_table(self.databases.size().bytes);
-        if form == SnapshotForm::Table && !self.databases.page_store().is_some_and(is_required) {
-            log::warn!(
-                "disk space is short: the snapshot at {index} is a page table, which the C library cannot read"
-            );
-        }
-        let databases = self
-            .databases
-            .iter()
-            .map(|(_, state)| (state.database.name().to_vec(), state.database.pin(View::Committed)));
-        let Placed { configuration, index: configuration_index } =
-            self.consensus.committed_configuration().clone();
-        let meta = SnapshotMeta { index, term, configuration, configuration_index };
-        let job = SnapshotJob { meta: meta.clone(), form, databases: databases.collect() };
-        let trailing = self.schedule.trailing(self.databases.size().bytes);
-        self.space.handle_snapshot_started(form, self.databases.size());
-        self.schedule.handle_started();
-        self.snapshot_in_flight = Some((meta, trailing));
-        self.effects.push_back(Effect::Snapshot(job));
+    pub fn handle_stop(&mut self) {
+        (self.stops, self.in_flight) = (true, None);
     }
 }

@@ -3,4 +3,3 @@
 pub(in crate::node) mod create;
 pub(in crate::node) mod install;
 pub mod policy;
-mod space;

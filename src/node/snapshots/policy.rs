@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Index, SLOT_BYTES, Term, Time};
+use crate::base::{Index, Term, Time};
 use crate::consensus::snapshot_pause;
 use crate::engine::DataSize;
-use crate::format::page_table::ADDRESS_BYTES;
+use crate::node::disk_space::table_bytes;
 use crate::pages::MemoryBudget;
 
 /// Minimum of entries between two default snapshots: C's number.
@@ -66,11 +66,6 @@ impl SnapshotPolicy {
             Self::Default | Self::Given { .. } | Self::AtLeast { .. } => self,
         }
     }
-}
-
-/// The size of a page table: an address for each page, and the first page of each database.
-pub(in crate::node) fn table_bytes(data: DataSize) -> u64 {
-    (data.bytes / (SLOT_BYTES / ADDRESS_BYTES) as u64).saturating_add(data.databases * SLOT_BYTES as u64)
 }
 
 /// Follows the growth of the log and decides when a snapshot is due.

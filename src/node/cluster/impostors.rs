@@ -6,17 +6,17 @@
 //! library. One is an error: an id that two servers use at the same time. A node of another cluster, or one
 //! with a wrong id, would acknowledge entries that the real member does not have.
 
-use super::peers::Inbound;
+use std::collections::BTreeMap;
+
 use crate::base::{NodeId, Time};
 use crate::codec::membership::Configuration;
-use crate::node::core::Core;
 
 /// Limit for remembered servers that use a member's id.
 const IMPOSTORS_MAX: usize = 16;
 
 /// A server that uses a member's id.
 #[derive(Debug)]
-pub(in crate::node) struct Impostor {
+struct Impostor {
     /// The member has sent messages since this server connected.
     beside: bool,
     /// When this server was refused last.
@@ -24,11 +24,7 @@ pub(in crate::node) struct Impostor {
 }
 
 /// A warning for the log when this node starts as `id` at `address`, and its directory has other data for it.
-pub(in crate::node) fn identity_warning(
-    id: NodeId,
-    address: &str,
-    members: &Configuration,
-) -> Option<String> {
+pub(super) fn identity_warning(id: NodeId, address: &str, members: &Configuration) -> Option<String> {
     let own = members.get(id);
     // The only member corrects its address itself.
     if own.is_some_and(|own| own.address == address || members.servers.len() == 1) {
@@ -51,9 +47,14 @@ pub(in crate::node) fn identity_warning(
     }
 }
 
-impl Core {
+/// Servers that use the id of a member, by id and address.
+#[derive(Debug, Default)]
+pub(super) struct Impostors(BTreeMap<(NodeId, String), Impostor>);
+
+impl Impostors {
     /// Checks that a server that connects as `id` from `address` is not a second server with this id. The
-    /// real member, at the address in the configuration, keeps sending on its own connection.
+    /// real member, at the address in the configuration, keeps sending on its own connection:
+    /// `is_active_at` tells whether a server with this id and the given address does.
     ///
     /// A server that has moved is accepted: its old connection is closed, or silent before long. If the old
     /// address sends messages after a new one connected, there are two servers. Then the new one is refused,
@@ -61,32 +62,26 @@ impl Core {
     ///
     /// # Errors
     /// There are two servers; the text is for the log.
-    pub(in crate::node) fn check_claim(
+    pub fn check_claim(
         &mut self,
-        id: NodeId,
-        address: &str,
+        (id, address): (NodeId, &str),
+        members: &Configuration,
+        is_active_at: impl FnOnce(&str) -> bool,
         now: Time,
     ) -> Result<(), String> {
-        let configuration = self.consensus.configuration();
-        let Some(member) = configuration.get(id) else { return Ok(()) };
+        let Some(member) = members.get(id) else { return Ok(()) };
         if member.address == address {
-            let others = self.impostors.iter_mut().filter(|((claimed, _), _)| *claimed == id);
+            let others = self.0.iter_mut().filter(|((claimed, _), _)| *claimed == id);
             others.for_each(|(_, other)| other.beside = true);
             return Ok(());
         }
         let claim = (id, address.to_owned());
-        if self.impostors.get(&claim).is_none_or(|known| !known.beside) {
-            let recent = 2 * self.config.consensus.election_timeout;
-            let is_active = |other: &Inbound| {
-                other.is_of(id, &member.address) && now.since(other.last_received()) < recent
-            };
-            if !self.inbound.values().any(is_active) {
-                self.impostors.remove(&claim);
-                return Ok(());
-            }
+        if self.0.get(&claim).is_none_or(|known| !known.beside) && !is_active_at(&member.address) {
+            self.0.remove(&claim);
+            return Ok(());
         }
-        let listed = member.address.clone();
-        self.remember_impostor(claim, now);
+        let listed = &member.address;
+        self.remember(claim, now);
         Err(format!(
             "two servers claim node ID {id}: the one at {listed}, the member's listed address, is accepted; \
              the one at {address} is not. It may have the wrong ID for its directory, or belong to another \
@@ -95,31 +90,19 @@ impl Core {
     }
 
     /// Remembers a refused server, if necessary in place of the one that has been away for the longest time.
-    fn remember_impostor(&mut self, claim: (NodeId, String), now: Time) {
-        if self.impostors.len() >= IMPOSTORS_MAX && !self.impostors.contains_key(&claim) {
-            let oldest = self.impostors.iter().min_by_key(|(_, known)| known.refused);
+    fn remember(&mut self, claim: (NodeId, String), now: Time) {
+        if self.0.len() >= IMPOSTORS_MAX && !self.0.contains_key(&claim) {
+            let oldest = self.0.iter().min_by_key(|(_, known)| known.refused);
             if let Some(oldest) = oldest.map(|(claim, _)| claim.clone()) {
-                self.impostors.remove(&oldest);
+                self.0.remove(&oldest);
             }
         }
-        self.impostors.entry(claim).or_insert(Impostor { beside: false, refused: now }).refused = now;
+        self.0.entry(claim).or_insert(Impostor { beside: false, refused: now }).refused = now;
     }
 
-    /// The configuration has changed: what is known of removed members ends with them. Servers that use a
-    /// member's id are checked again, if they have the member's address now.
-    pub(in crate::node) fn forget_removed(&mut self) {
-        let members = self.consensus.configuration();
-        let is_other = |(id, address): &(NodeId, String)| {
-            members.get(*id).is_some_and(|member| member.address != *address)
-        };
-        self.impostors.retain(|claim, _| is_other(claim));
-        self.leader_monitor.forget_removed(members);
-        self.counters.forget_removed(members);
-    }
-
-    /// Logs the refusal of a server: at once, then every 30 seconds as long as it connects again.
-    pub(in crate::node) fn log_refused_server(&mut self, text: &str, now: Time) {
-        self.logged.warn(&format!("connection of a server closed: {text}"), now);
+    /// Forgets the servers that use the id of a removed member, or have the member's address now.
+    pub fn forget_removed(&mut self, members: &Configuration) {
+        self.0.retain(|(id, address), _| members.get(*id).is_some_and(|member| member.address != *address));
     }
 }
 

@@ -98,7 +98,7 @@ fn new_readers_run_beside_an_earlier_transaction_and_are_waited_for_too() {
 fn a_transfer_to_no_voter_is_refused_without_a_drain() {
     let mut world = World::asked_during_transaction(&Request::Transfer { id: NodeId(7) });
     assert!(world.answers(C)[0].starts_with("failure"));
-    assert!(matches!(world.core.drain, crate::node::clients::drain::Drain::None));
+    assert!(!world.core.clients.is_draining());
 }
 
 #[test]

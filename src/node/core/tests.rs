@@ -1,5 +1,6 @@
 //! Tests of the core with real page stores and consensus; they simulate the log writer and the SQL threads.
 
+mod admission;
 mod bursts;
 mod drain;
 mod follower_reads;
@@ -19,10 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::clients::report::DirectorySpace;
-use super::core::{Core, CoreConfig, RestoredNode};
-use super::effect::{Discarded, Effect, HandoverStep};
-use super::snapshots::policy::SnapshotPolicy;
+use super::{Core, CoreConfig, RestoredNode};
 use crate::base::{Entry, EntryKind, Index, NodeId, PageNo, Payload, Reader, Role, Term, Time};
 use crate::codec::client::{
     Context, Format, FrameReader, OwnedParams, PROTOCOL_VERSION, Param, Request, Response, Schema, extension,
@@ -32,6 +30,9 @@ use crate::codec::peer::Message;
 use crate::consensus;
 use crate::engine::jobs::{LostTransaction, Outcome, Progress, SqlRequest};
 use crate::engine::{ConnectionId, Timeouts};
+use crate::node::clients::report::DirectorySpace;
+use crate::node::effect::{Discarded, Effect, HandoverStep};
+use crate::node::snapshots::policy::SnapshotPolicy;
 use crate::pages::{Changes, CommitDenied, Database, Page, View, WriteLockError, WriterId};
 use crate::session::{Reply, Sql};
 
@@ -432,7 +433,7 @@ fn a_sole_voter_leads_once_its_first_write_is_durable_and_whoever_came_before_wa
 #[test]
 fn a_new_leader_gives_no_backup_before_it_has_applied_its_log() {
     let mut world = World::asleep(SnapshotPolicy::Default, Duration::from_secs(10));
-    assert!(world.core.is_leading() && !world.core.is_ready());
+    assert!(world.core.is_leading() && !world.core.replica.is_ready());
     world.dump_parts(A);
     assert_eq!(world.take(A, usize::MAX), []);
     world.sync();
@@ -669,6 +670,26 @@ fn a_full_disk_fails_the_writers_keeps_the_readers_and_heals() {
     world.run_write(false);
     world.sync();
     assert_eq!(world.answers(A), ["result 1"]);
+}
+
+#[test]
+fn a_lack_of_descriptors_is_named_to_refused_writers_and_leaves_other_failures_alone() {
+    let mut world = World::new();
+    world.open(A);
+    world.exec(A, "UPDATE t SET a = 1");
+    world.run_write(false);
+    let (ticket, lacks) = (world.disk.pop_front().unwrap(), crate::base::Resource::FileDescriptors);
+    world.core.handle_persist_failed(ticket, Some(lacks), "too many open files", world.now);
+    world.collect();
+    assert_eq!(world.answers(A), ["failure 13 the node's process has no free file descriptors"]);
+    world.end_job(Outcome::default());
+    assert_eq!(world.databases[&A].check_writable(), Err(CommitDenied::NoDescriptors));
+
+    // SQLite has this failure for a full temporary file, too.
+    world.exec(A, "SELECT a FROM t ORDER BY a");
+    let reply = Some(Reply::Failure(crate::codec::client::failure::FULL));
+    world.end_job(Outcome { reply, ..Outcome::default() });
+    assert_eq!(world.answers(A), ["failure 13 database or disk is full"]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn nor_is_one_taken_there_for_want_of_room() {
     restored.consensus.entries.extend(half_done_after(300));
     let config = config(SnapshotPolicy::Default, Duration::from_secs(10));
     let mut world = World::of(Core::new(config, restored, Time(0)).unwrap());
-    while !world.core.applier.is_within_transaction() {
+    while !world.core.replica.is_within_transaction() {
         let ticket = world.disk.pop_front().expect("what ends the start");
         world.core.handle_persisted(ticket, world.now);
         world.collect();
@@ -89,7 +89,7 @@ fn nor_is_one_taken_there_for_want_of_room() {
     world.measure(little);
     assert_eq!(world.snapshots, []);
     world.sync();
-    world.core.space.handle_refused();
+    world.core.snapshots.space_mut().handle_refused();
     world.pass(Duration::ZERO);
     world.measure(little);
     assert_eq!(world.snapshots.len(), 1, "it has ended");

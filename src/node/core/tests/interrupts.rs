@@ -55,7 +55,7 @@ fn an_interrupt_that_arrived_with_its_statement_stops_it_after_a_while_if_it_sti
     }
     world.end_job(Outcome { reply: Some(Reply::Failure(failure::INTERRUPTED)), ..Outcome::default() });
     assert_eq!(world.answers(A), ["failure 9 interrupted", "empty"]);
-    assert_eq!(world.core.early_interrupts.len(), 0);
+    assert_eq!(world.core.clients.early_interrupt_count(), 0);
 }
 
 #[test]

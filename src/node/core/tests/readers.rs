@@ -109,7 +109,7 @@ fn a_statement_that_reads_an_old_version_for_long_is_interrupted_and_its_pages_a
     world.select(A);
     world.end_job(Outcome { reply: Some(result(0)), ..Outcome::default() });
     assert_eq!(world.answers(A), ["result 0"]);
-    assert_eq!(world.core.readers_stopped(), 1);
+    assert_eq!(world.core.stats().readers_stopped, 1);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_client_that_does_not_take_its_dump_is_let_go_when_that_keeps_too_much_in_me
     world.replace_pages(3);
     world.pass(Duration::from_secs(5));
     assert_eq!(world.closed, [B]);
-    assert_eq!(world.core.readers_stopped(), 1);
+    assert_eq!(world.core.stats().readers_stopped, 1);
     let db = world.core.databases.find(b"test").unwrap();
     assert_eq!(world.core.databases.get(db).unwrap().database.pins(), []);
 }
@@ -198,7 +198,7 @@ fn a_client_that_takes_its_dump_slowly_gets_all_of_it_while_the_rest_costs_littl
     assert_eq!(world.closed, []);
     let rest = world.take(B, usize::MAX).len();
     assert_eq!((first + rest) / PAGE as usize, PAGES as usize);
-    assert_eq!(world.core.readers_stopped(), 0);
+    assert_eq!(world.core.stats().readers_stopped, 0);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn with_a_memory_budget_a_dump_that_nobody_reads_is_broken_off() {
     world.pass(Duration::from_secs(20));
     world.take(B, 70 * PAGE as usize);
     world.pass(Duration::from_secs(20));
-    assert_eq!(world.core.readers_stopped(), 0);
+    assert_eq!(world.core.stats().readers_stopped, 0);
     world.pass(Duration::from_secs(20));
     assert!(
         String::from_utf8_lossy(&world.take(B, usize::MAX)).contains("nothing of this dump was read for 30s")
@@ -283,7 +283,7 @@ fn a_client_is_told_why_its_dump_in_parts_breaks_off() {
     world.dump_parts(B);
     world.replace_pages(3);
     world.wait_until_old();
-    assert_eq!((world.closed.as_slice(), world.core.readers_stopped()), ([].as_slice(), 1));
+    assert_eq!((world.closed.as_slice(), world.core.stats().readers_stopped), ([].as_slice(), 1));
     let answer = world.take(B, usize::MAX);
     let text = b"interrupted: this dump kept too many replaced pages for too long";
     assert!(answer.windows(text.len()).any(|part| part == text));
@@ -379,7 +379,7 @@ fn a_reader_of_an_old_version_is_left_alone_while_that_costs_little() {
     world.replace_pages(100);
     world.wait_until_old();
     assert_eq!(world.interrupted, []);
-    assert_eq!(world.core.readers_stopped(), 0);
+    assert_eq!(world.core.stats().readers_stopped, 0);
     let _version = reading.end();
 }
 

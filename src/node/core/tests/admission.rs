@@ -1,17 +1,36 @@
-use super::*;
-use crate::base::{Entry, EntryKind, Payload, Term};
+//! Admission of peers by cluster identity.
+
+use std::time::Duration;
+
+use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::client::PROTOCOL_VERSION;
-use crate::codec::membership::Configuration;
+use crate::codec::identity::{ClusterId, ClusterIdentity, Origin};
+use crate::codec::membership::{Configuration, Server};
+use crate::codec::moves::Moves;
 use crate::codec::peer::{AppendEntries, Message, encode};
 use crate::consensus;
-use crate::engine::Timeouts;
-use crate::node::core::{CoreConfig, RestoredNode};
+use crate::engine::{ConnectionId, Timeouts};
+use crate::node::cluster::admission::{ClusterFiles, IdentityEvent};
+use crate::node::core::RestoredNode;
+use crate::node::effect::IdentityEffect;
 use crate::node::snapshots::policy::SnapshotPolicy;
+use crate::node::{Core, CoreConfig, Effect};
 
 const NOW: Time = Time(0);
 
 fn identity(id: u64, origin: Origin) -> ClusterIdentity {
     ClusterIdentity::new(ClusterId(id), origin)
+}
+
+impl Core {
+    fn admit(
+        &mut self,
+        (id, address): (NodeId, &str),
+        theirs: Option<&ClusterIdentity>,
+        now: Time,
+    ) -> Result<String, String> {
+        self.with_peers(now, |peers, node, outbox| peers.admit(id, address.into(), theirs, node, outbox))
+    }
 }
 
 /// Node 1 with these voters in its only entry; without any it has no log.

@@ -97,7 +97,7 @@ impl World {
     }
 
     fn open_with(&mut self, conn: ConnectionId, name: &[u8], flags: u64) -> Vec<String> {
-        if !self.core.clients.contains_key(&conn) {
+        if !self.core.clients.connections().contains(&conn) {
             self.connect(conn);
         }
         self.send(conn, &Request::Open { filename: name, flags, vfs: b"" });
@@ -422,7 +422,7 @@ fn a_snapshot_whose_leader_died_on_the_way_ends_with_the_term_or_when_nothing_co
     world.core.handle_time(world.now);
     assert!(!world.drops_snapshot());
     world.core.pause_intake(false, world.now);
-    assert_eq!(world.core.intake_timeout(), Some(world.now.after(limits::SNAPSHOT_TIMEOUT)));
+    assert_eq!(world.core.intake.poll_timeout(), Some(world.now.after(limits::SNAPSHOT_TIMEOUT)));
     world.now = world.now.after(limits::SNAPSHOT_TIMEOUT);
     world.core.handle_time(world.now);
     assert!(world.drops_snapshot());
@@ -437,7 +437,7 @@ fn nothing_is_read_while_a_snapshot_is_installed_and_everything_is_opened_anew_t
     world.jobs.clear();
     world.begin_intake();
     assert_eq!(world.read(A), "result 0", "what is here is young enough");
-    world.core.handle_snapshot_end(C);
+    world.core.intake.handle_end(C);
     assert!(world.core.handle_intake_stored(world.now));
     let refused = "failure 10250 not leader, and a snapshot is being installed here";
     assert_eq!(world.read(A), refused);
@@ -463,7 +463,7 @@ fn nothing_is_read_while_a_snapshot_is_installed_and_everything_is_opened_anew_t
 fn a_database_that_a_leaders_snapshot_does_not_have_is_forgotten() {
     let mut world = World::following(Role::Voter);
     world.begin_intake();
-    world.core.handle_snapshot_end(C);
+    world.core.intake.handle_end(C);
     assert!(world.core.handle_intake_stored(world.now));
     let other = Database::new(b"other", PAGE, 3_040_001);
     other.apply(&[(PageNo(2), &[1; PAGE as usize])]).unwrap();

@@ -185,8 +185,8 @@ fn connections_of_servers_are_limited_and_the_silent_ones_go_first() {
         world.core.handle_connected(conn);
         // Half of them claim the id of a connected server, the others one id each.
         world.bytes(conn, &opening(if number % 2 == 0 { 2 } else { 1000 + number }));
-        assert!(world.core.inbound.len() <= STRANGER_INBOUND_MAX);
-        let same = world.core.inbound.values().filter(|inbound| inbound.id() == NodeId(2)).count();
+        assert!(world.core.peers.ids().count() <= STRANGER_INBOUND_MAX);
+        let same = world.core.peers.ids().filter(|id| *id == NodeId(2)).count();
         assert!(same <= PEER_INBOUND_PER_ID_MAX);
         real.iter().for_each(|conn| world.bytes(*conn, &vote()));
     }
@@ -273,7 +273,7 @@ fn who_was_turned_away_is_judged_anew_after_a_leaders_snapshot() {
     world.core.handle_gone(member, world.now);
     // The server may have been removed and added again, in entries that the snapshot replaces.
     world.begin_intake();
-    world.core.handle_snapshot_end(C);
+    world.core.intake.handle_end(C);
     assert!(world.core.handle_intake_stored(world.now));
     world.core.handle_restored(Vec::new(), world.now);
     world.collect();

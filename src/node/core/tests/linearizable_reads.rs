@@ -241,7 +241,7 @@ fn a_leader_that_others_have_left_behind_never_answers_a_read() {
     // The node receives a message of the new leader.
     world.peer_says(9, 0, Index(0));
     assert_eq!(world.answers(A), ["failure 10250 not leader"]);
-    assert!(world.core.reads.is_empty(), "they end with the leadership");
+    assert!(world.core.clients.awaits_no_read_index(), "they end with the leadership");
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_snapshot_that_a_leaders_one_has_overtaken_is_no_failure() {
     };
     assert!(wanted(&mut world));
     world.begin_intake();
-    world.core.handle_snapshot_end(C);
+    world.core.intake.handle_end(C);
     assert!(world.core.handle_intake_stored(world.now));
     world.core.handle_restored(Vec::new(), world.now);
     assert!(!wanted(&mut world), "the thread still writes the old one");

@@ -1,0 +1,130 @@
+//! Explicit transactions: which version one reads first, and which of its replies may leave before that version is
+//! committed.
+//!
+//! | Transaction | Reads | Its replies wait for the version |
+//! |---|---|---|
+//! | has the write lock | the newest version | only the one that ends it; the others are *provisional* |
+//! | has a reservation, after a conflict | the newest version | yes |
+//! | other | the committed one | no need |
+//!
+//! So writers follow each other without a round of replication between them. With [`Reads::Quorum`] no reply is
+//! provisional. `engine::forecast` decides on reservations; `runtime::sql` moves other transactions to the newest version
+//! when they write.
+
+use super::{ActiveClient, SqlState};
+use crate::codec::client::failure;
+use crate::consensus::{Reads, SeededBug};
+use crate::engine::DatabaseId;
+use crate::engine::class::Fingerprint;
+use crate::engine::forecast::Ending;
+use crate::engine::jobs::{Outcome, SqlRequest, Stage};
+use crate::node::effect::Effect;
+use crate::session::{Reply, Sql};
+
+impl ActiveClient<'_, '_> {
+    /// Runs a statement that does not look like a write. The first read of a transaction may wait for a reservation
+    /// before.
+    pub(super) fn run_read(&mut self, db: DatabaseId, sql: Sql) {
+        let (conn, now) = (self.conn, self.node.now);
+        let first = self.first_read(&sql).filter(|_| self.node.replica.is_leading());
+        let Some(state) = self.node.databases.get_mut(db) else { return };
+        if let Some(first) = first.filter(|_| state.queue.may_reserve(conn))
+            && state.forecasts.handle_first_read(conn, first, state.database.committed_seq(), now)
+        {
+            self.client.sql = SqlState::AwaitsLock { request: Some(SqlRequest::Client(sql)), since: now };
+            return state.queue.handle_reservation_request(conn, now);
+        }
+        // The statement for which the reservation was made may have read nothing.
+        let is_reserved = state.queue.is_reserved_by(conn);
+        let request = if is_reserved { SqlRequest::Reserved(sql) } else { SqlRequest::Client(sql) };
+        state.queue.handle_activity(conn);
+        self.client.sql = SqlState::Running;
+        self.node.outbox.push(Effect::RunSql { conn, request });
+    }
+
+    /// The statement's fingerprint, if it may be the first read of an open transaction that may write.
+    fn first_read(&self, sql: &Sql) -> Option<Fingerprint> {
+        if self.client.transaction.stage != Stage::Begun || self.client.is_read_only() {
+            return None;
+        }
+        let class = self.client.statements.running.filter(|class| !class.bounds)?;
+        match sql {
+            Sql::Exec { params, .. }
+            | Sql::Query { params, .. }
+            | Sql::ExecSql { params, .. }
+            | Sql::QuerySql { params, .. } => Some(class.fingerprint.with_params(params)),
+            Sql::Prepare { .. } | Sql::Finalize { .. } | Sql::Pages(_) => None,
+        }
+    }
+
+    /// The write lock is reserved for the client. Returns whether the client takes the reservation: the evidence for it
+    /// may have gone meanwhile.
+    pub fn take_reservation(&mut self, db: DatabaseId) -> bool {
+        let SqlState::AwaitsLock { request, .. } = &mut self.client.sql else { return false };
+        let Some(state) = self.node.databases.get_mut(db) else { return false };
+        if !state.forecasts.handle_turn(self.conn, self.node.now) {
+            return false;
+        }
+        *request = request.take().map(|request| match request {
+            SqlRequest::Client(sql) => SqlRequest::Reserved(sql),
+            other => other,
+        });
+        self.counters.reservations += 1;
+        true
+    }
+
+    /// The client's reply begins or ceases to wait for the cluster.
+    pub(super) fn note_reply_waits(&mut self, waits: bool) {
+        let state = self.client.database.and_then(|db| self.node.databases.get(db));
+        if state.is_some_and(|state| state.queue.is_reserved_by(self.conn)) {
+            self.on_database(|state, conn, now| match waits {
+                true => state.queue.stop_reservation(conn, now),
+                false => state.queue.run_reservation(conn, now),
+            });
+        }
+    }
+
+    /// A request has ended: forecasts learn what became of the transaction.
+    pub(super) fn follow_transaction(&mut self, db: DatabaseId, outcome: &Outcome) {
+        let (conn, now) = (self.conn, self.node.now);
+        let before = std::mem::replace(&mut self.client.transaction.stage, outcome.stage);
+        self.counters.refreshed += u64::from(outcome.refreshed);
+        let Some(state) = self.node.databases.get_mut(db).filter(|_| before != Stage::None) else { return };
+        if let Some(read) = outcome.observed {
+            state.forecasts.handle_read(conn, read);
+        }
+        let has_ended = outcome.released_lock
+            || outcome.stage == Stage::None
+            || (before, outcome.stage) == (Stage::Reading, Stage::Begun);
+        let ending = match &outcome.reply {
+            Some(Reply::Failure(it)) if it.code == failure::STALE_SNAPSHOT.code => Ending::Refused,
+            _ if has_ended => outcome.changed_from.map_or(Ending::Unchanged, Ending::Changed),
+            _ => return,
+        };
+        state.forecasts.handle_end(conn, ending, now);
+        self.counters.reservations_unused +=
+            u64::from(state.queue.is_reserved_by(conn) && !outcome.released_lock);
+        state.queue.end_reservation(conn);
+    }
+
+    /// The version that a reply must wait for, of those that it has `read` and made. `writes_on`: the connection had
+    /// or took the write lock, and has kept the lock. A version that is lost goes first: the reply fails then.
+    pub(super) fn version_to_await(
+        &mut self,
+        db: DatabaseId,
+        (read, published): (Option<u64>, Option<u64>),
+        writes_on: bool,
+    ) -> Option<u64> {
+        let provisional = &mut self.client.transaction.provisional;
+        let earlier = provisional.take().filter(|_| !self.node.consensus.has_bug(SeededBug::ProvisionalEnd));
+        let is_lost = |seq: &u64| self.node.was_discarded(db, *seq);
+        if let Some(lost) = published.filter(is_lost).or(earlier.filter(is_lost)) {
+            return Some(lost);
+        }
+        if writes_on && self.node.config.consensus.reads == Reads::Lease {
+            *provisional = earlier.max(read);
+            return published;
+        }
+        published.max(read).max(earlier)
+    }
+}

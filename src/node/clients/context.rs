@@ -1,0 +1,61 @@
+//! The part of the node that clients use. They change databases and request read indexes; all else they only read.
+
+use std::ops::Deref;
+
+use crate::base::Time;
+use crate::codec::client::{Failure, failure};
+use crate::consensus::{Consensus, ConsensusError, ReadIndexId};
+use crate::engine::{ConnectionId, DatabaseId, Databases};
+use crate::node::config::CoreConfig;
+use crate::node::effect::Outbox;
+use crate::node::replica::Replica;
+use crate::pages::WriterId;
+
+/// See the module's description.
+pub(in crate::node) struct Context<'a> {
+    pub databases: &'a mut Databases,
+    pub outbox: &'a mut Outbox,
+    pub consensus: ReadAccess<'a>,
+    pub config: &'a CoreConfig,
+    pub replica: &'a Replica,
+    /// A leader's snapshot is replacing log and databases.
+    pub is_installing: bool,
+    pub now: Time,
+}
+
+impl Context<'_> {
+    pub fn holds_lock(&self, conn: ConnectionId, db: DatabaseId) -> bool {
+        self.databases.get(db).and_then(|state| state.database.lock_holder()) == Some(WriterId(conn.0))
+    }
+
+    /// Whether this uncommitted version was discarded.
+    pub fn was_discarded(&self, db: DatabaseId, seq: u64) -> bool {
+        self.databases.get(db).is_some_and(|state| state.database.was_discarded(seq))
+    }
+
+    /// The failure for a request that the log has no space for. It may succeed later.
+    pub fn full(&self) -> Failure {
+        Failure::new(failure::FULL.code, self.replica.shortage().to_string())
+    }
+}
+
+/// Consensus, of whose changing methods only [`Self::request_read`] is available.
+pub(in crate::node) struct ReadAccess<'a>(&'a mut Consensus);
+
+impl<'a> ReadAccess<'a> {
+    pub fn new(consensus: &'a mut Consensus) -> Self {
+        Self(consensus)
+    }
+
+    pub fn request_read(&mut self, now: Time) -> Result<Option<ReadIndexId>, ConsensusError> {
+        self.0.request_read(now)
+    }
+}
+
+impl Deref for ReadAccess<'_> {
+    type Target = Consensus;
+
+    fn deref(&self) -> &Consensus {
+        self.0
+    }
+}

@@ -1,0 +1,222 @@
+//! Requests of clients: where each goes, and whether it runs now or waits.
+
+use super::client::{Client, Queued};
+use super::context::Context;
+use super::drain::{DrainStep, PlannedTransfer};
+use super::dump::DumpStep;
+use super::{ClientEvent, Clients, follower_reads};
+use crate::base::{NodeId, PageNo, Role, limits};
+use crate::codec::client::{Failure, failure};
+use crate::engine::jobs::SqlRequest;
+use crate::engine::{ConnectionId, DatabaseId};
+use crate::node::effect::Effect;
+use crate::pages::{Page, PageError};
+use crate::session::{MemberInfo, Reply, SessionEvent, Sql};
+
+impl Clients {
+    /// Processes the events of the client's session, up to a request for another owner. Returns whether there was any.
+    pub fn serve(&mut self, conn: ConnectionId, node: &mut Context<'_>) -> bool {
+        let mut served = false;
+        while let Some(event) = self.with(conn, node, |client| client.poll_event()).flatten() {
+            served = true;
+            if let Some(request) = self.handle_session_event(conn, event, node) {
+                self.events.push_back(ClientEvent::Request(conn, request));
+                break;
+            }
+        }
+        served
+    }
+
+    /// Returns the event if it is for another owner.
+    fn handle_session_event(
+        &mut self,
+        conn: ConnectionId,
+        event: SessionEvent,
+        node: &mut Context<'_>,
+    ) -> Option<SessionEvent> {
+        match event {
+            SessionEvent::Sql(sql) => self.handle_sql(conn, sql, node),
+            SessionEvent::Open { name, follower_reads, detail } => {
+                self.with(conn, node, |client| client.handle_open(name, follower_reads, detail));
+            }
+            SessionEvent::Leader { legacy } => {
+                let reply = leader_reply(legacy, node);
+                self.with(conn, node, |client| client.name_leader(reply));
+            }
+            SessionEvent::Cluster => self.reply(conn, cluster_reply(node), node),
+            SessionEvent::Dump { name } => self.start_dump(conn, name, false, node),
+            SessionEvent::DumpParts { name } => self.start_dump(conn, name, true, node),
+            // Another thread looks at the disk, which may hang.
+            SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
+            SessionEvent::Expiry(expiry) => {
+                self.expiry = expiry;
+                self.reply(conn, Reply::Empty, node);
+            }
+            SessionEvent::Interrupt => _ = self.with(conn, node, |client| client.interrupt()),
+            SessionEvent::MoreRows => match self.dumps.resume(conn, node) {
+                Some(step) => self.send_dump(conn, step, node),
+                None => _ = self.with(conn, node, |client| client.resume()),
+            },
+            SessionEvent::RowsAbandoned => {
+                _ = self.with(conn, node, |client| client.clean_up(SqlRequest::Abandon))
+            }
+            SessionEvent::PagesReleased => self.release_version(conn, node),
+            SessionEvent::Close(reason) => {
+                log::debug!("client {}: connection closed: {reason}", conn.0);
+                node.outbox.push(Effect::Close { conn });
+                self.remove(conn, node);
+            }
+            SessionEvent::PeerUpgrade { .. } => {
+                // The connection stays open, but belongs to a peer now.
+                self.remove(conn, node);
+                return Some(event);
+            }
+            SessionEvent::Describe
+            | SessionEvent::Weight { .. }
+            | SessionEvent::Add { .. }
+            | SessionEvent::Assign { .. }
+            | SessionEvent::Remove { .. }
+            | SessionEvent::Transfer { .. } => return Some(event),
+        }
+        None
+    }
+
+    fn handle_sql(&mut self, conn: ConnectionId, sql: Sql, node: &mut Context<'_>) {
+        if (node.replica.is_ready() && !self.drain.holds(&sql)) || matches!(sql, Sql::Finalize { .. }) {
+            self.run_sql(conn, sql, node);
+        } else if node.replica.is_leading() {
+            self.queue(conn, Queued::Sql(sql));
+        } else {
+            match follower_reads::check_follower_reads(self.is(conn, Client::wants_follower_reads), node) {
+                Ok(()) => self.run_sql(conn, sql, node),
+                Err(failure) => self.fail(conn, failure, node),
+            }
+        }
+    }
+
+    fn run_sql(&mut self, conn: ConnectionId, sql: Sql, node: &mut Context<'_>) {
+        let (access, is_draining) = (self.pages_access, self.drain.is_waiting());
+        match self.with(conn, node, |client| client.run_sql(sql, access, is_draining)) {
+            Some(Ok(early_interrupt)) => {
+                if let Some(number) = early_interrupt {
+                    self.early_interrupts.push_back((
+                        node.now.after(limits::EARLY_INTERRUPT_GRACE),
+                        conn,
+                        number,
+                    ));
+                }
+                self.readers.handle_statement(node.now);
+            }
+            Some(Err(failure)) => self.fail(conn, failure, node),
+            None => {}
+        }
+    }
+
+    pub(super) fn fail(&mut self, conn: ConnectionId, failure: Failure, node: &mut Context<'_>) {
+        self.reply(conn, Reply::Failure(failure), node);
+    }
+
+    fn queue(&mut self, conn: ConnectionId, request: Queued) {
+        self.connected.entry(conn).and_modify(|client| client.queue(request));
+    }
+
+    fn take_queued(&mut self, conn: ConnectionId, wanted: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
+        self.connected.get_mut(&conn)?.take_queued(wanted)
+    }
+
+    /// The client's change of the cluster waits. Like other waiting requests, it fails when leadership is lost.
+    pub fn queue_change(&mut self, conn: ConnectionId, request: SessionEvent) {
+        self.queue(conn, Queued::Change(request));
+    }
+
+    /// The client's change of the cluster, if it still waits.
+    pub fn take_change(&mut self, conn: ConnectionId) -> Option<SessionEvent> {
+        let queued = self.take_queued(conn, |queued| matches!(queued, Queued::Change(_)));
+        if let Some(Queued::Change(request)) = queued { Some(request) } else { None }
+    }
+
+    /// The client's waiting request goes on, if there is one.
+    pub fn run_queued(&mut self, conn: ConnectionId, node: &mut Context<'_>) {
+        match self.take_queued(conn, |_| true) {
+            Some(Queued::Open(name)) => _ = self.with(conn, node, |client| client.open(name)),
+            Some(Queued::Sql(sql)) => self.run_sql(conn, sql, node),
+            Some(Queued::Dump { name, in_parts }) => self.start_dump(conn, name, in_parts, node),
+            Some(Queued::Change(request)) => self.events.push_back(ClientEvent::Request(conn, request)),
+            None => {}
+        }
+    }
+
+    /// Whether a transfer has to wait for programs' transactions. Then [`Self::advance_drain`] returns it after them.
+    pub fn defers_transfer(&mut self, transfer: PlannedTransfer, node: &Context<'_>) -> bool {
+        self.drain.defers(transfer, &self.connected, node)
+    }
+
+    pub fn advance_drain(&mut self, node: &Context<'_>) -> Option<DrainStep> {
+        self.drain.advance(&self.connected, node)
+    }
+
+    /// A transfer has ended: programs begin their transactions. After a lost leadership these have failed already.
+    pub fn resume_programs(&mut self, node: &mut Context<'_>) {
+        let is_ready = node.replica.is_ready();
+        for conn in self.connections() {
+            if let Some(Queued::Sql(sql)) =
+                self.take_queued(conn, |it| is_ready && matches!(it, Queued::Sql(_)))
+            {
+                self.run_sql(conn, sql, node);
+            }
+        }
+    }
+
+    fn start_dump(&mut self, conn: ConnectionId, name: Vec<u8>, in_parts: bool, node: &mut Context<'_>) {
+        let request = Queued::Dump { name: name.clone(), in_parts };
+        if self.with(conn, node, |client| client.is_confirmed(request)) == Some(true) {
+            match self.dumps.start(conn, &name, in_parts, node) {
+                Ok(step) => self.send_dump(conn, step, node),
+                Err(failure) => self.fail(conn, failure, node),
+            }
+        }
+    }
+
+    fn send_dump(&mut self, conn: ConnectionId, step: DumpStep, node: &mut Context<'_>) {
+        self.readers.handle_statement(node.now);
+        match step.reply {
+            Some(part @ Reply::SomeParts(_)) => _ = self.with(conn, node, |client| client.send(part)),
+            Some(last) => self.reply(conn, last, node),
+            None => {}
+        }
+        self.forget_if_empty(step.finished, node.databases);
+    }
+
+    /// Pages that a dump had requested of a database's version, or the reason why one cannot be read.
+    pub fn handle_pages_read(
+        &mut self,
+        conn: ConnectionId,
+        version: (DatabaseId, u64),
+        result: Result<Vec<(PageNo, Page)>, PageError>,
+        node: &mut Context<'_>,
+    ) {
+        match self.dumps.handle_pages_read(conn, version, result, node) {
+            Ok(Some(step)) => self.send_dump(conn, step, node),
+            Ok(None) => {}
+            Err(_) => self.fail_dump(conn, failure::UNREADABLE, node),
+        }
+    }
+}
+
+/// The leader, if this node is a voter; other nodes reply that there is none, except to old clients.
+fn leader_reply(legacy: bool, node: &Context<'_>) -> Reply {
+    let own = node.consensus.configuration().get(node.config.id());
+    match node.consensus.leader_place().filter(|_| legacy || own.is_some_and(|own| own.role == Role::Voter)) {
+        Some((id, address)) => Reply::Server { id, address: address.into() },
+        None => Reply::Server { id: NodeId(0), address: Vec::new() },
+    }
+}
+
+fn cluster_reply(node: &Context<'_>) -> Reply {
+    let servers = node.consensus.configuration().servers.iter().map(|server| MemberInfo {
+        id: server.id,
+        address: node.consensus.address_of(server).into(),
+        role: server.role,
+    });
+    Reply::Servers(servers.collect())
+}

@@ -1,0 +1,107 @@
+//! Role management: passes the state of the cluster to `roles`, and its decisions to consensus as changes of members,
+//! like those of clients.
+
+use std::collections::BTreeMap;
+
+use super::{ChangeRequester, Membership};
+use crate::base::{NodeId, Role, Time};
+use crate::codec::membership::Configuration;
+use crate::consensus::membership::is_voter;
+use crate::consensus::{Change, Consensus};
+use crate::node::effect::{Effect, Outbox};
+use crate::roles::{self, Manager, NodeMetadata, Resignation, Targets};
+
+impl Membership {
+    pub fn metadata(&self) -> NodeMetadata {
+        self.metadata
+    }
+
+    pub fn metadata_mut(&mut self) -> &mut NodeMetadata {
+        &mut self.metadata
+    }
+
+    pub fn targets(&self) -> Option<Targets> {
+        self.manager.targets()
+    }
+
+    /// For settings and events that concern role management alone.
+    pub fn roles_mut(&mut self) -> &mut Manager {
+        &mut self.manager
+    }
+
+    /// Metadata of the servers that answered in this round.
+    pub fn handle_described(
+        &mut self,
+        round: u64,
+        answers: &BTreeMap<NodeId, NodeMetadata>,
+        members: &Configuration,
+        now: Time,
+    ) {
+        let servers = self.asked.servers.iter().map(|server| roles::NodeView {
+            id: server.id,
+            role: server.role,
+            online: if server.id == self.id { Some(self.metadata) } else { answers.get(&server.id).copied() },
+        });
+        let servers: Vec<roles::NodeView> = servers.collect();
+        // A server without a request must not count as offline.
+        self.manager.handle_answers(round, (self.asked == *members).then_some(&servers), now);
+    }
+
+    /// Carries out the effects of role management. Returns whether there were any.
+    pub fn manage_roles(&mut self, consensus: &mut Consensus, outbox: &mut Outbox, now: Time) -> bool {
+        let mut progressed = false;
+        while let Some(effect) = self.manager.poll_effect() {
+            progressed = true;
+            match effect {
+                roles::Effect::Ask { round } => {
+                    self.asked = consensus.configuration().clone();
+                    let others = self.asked.servers.iter().filter(|server| server.id != self.id);
+                    outbox.push(Effect::Describe { round, servers: others.cloned().collect() });
+                }
+                roles::Effect::Assign(roles::RoleChange { id, .. })
+                    if self.is_needed_voter(id, consensus) =>
+                {
+                    log::info!("role management: node {id} keeps its vote: it has no replacement");
+                    self.manager.handle_ended(now);
+                }
+                roles::Effect::Assign(roles::RoleChange { id, role }) => {
+                    self.assign(id, role, consensus, now)
+                }
+                roles::Effect::Resign(Resignation::Demote(id)) => {
+                    self.assign(id, Role::StandBy, consensus, now)
+                }
+                roles::Effect::Resign(Resignation::Transfer) => {
+                    log::info!("role management: this node must not vote, so it transfers the leadership");
+                    if self.transfer(ChangeRequester::Roles, NodeId(0), consensus).is_err() {
+                        self.manager.handle_ended(now);
+                    }
+                }
+                roles::Effect::Absent(id) => {
+                    log::warn!("node {id} at {} does not answer", self.address_of(id))
+                }
+                roles::Effect::Returned(id) => {
+                    log::info!("node {id} at {} answers again", self.address_of(id))
+                }
+            }
+        }
+        progressed
+    }
+
+    fn address_of(&self, id: NodeId) -> &str {
+        self.asked.get(id).map_or("an unknown address", |server| &server.address)
+    }
+
+    /// The promotion before a demotion may have failed, or a client may have removed a voter meanwhile.
+    fn is_needed_voter(&self, id: NodeId, consensus: &Consensus) -> bool {
+        let members = consensus.configuration();
+        is_voter(members, id) && members.voters().count() <= self.targets().map_or(0, |it| it.of(Role::Voter))
+    }
+
+    fn assign(&mut self, id: NodeId, role: Role, consensus: &mut Consensus, now: Time) {
+        log::info!("role management: node {id} is to become a {}", role.name());
+        if let Err(refusal) = self.change(ChangeRequester::Roles, &Change::Assign { id, role }, consensus) {
+            log::info!("role management: node {id} keeps its role: {}", refusal.text());
+            self.manager.handle_ended(now);
+        }
+    }
+}

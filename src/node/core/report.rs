@@ -1,0 +1,161 @@
+//! What the core tells of itself: its state, health, statistics, and the report for clients that look after the cluster.
+
+use std::sync::Arc;
+
+use super::Core;
+use crate::base::{FlightRecorder, Index, NodeId, Time};
+use crate::codec::identity::ClusterIdentity;
+use crate::engine::ConnectionId;
+use crate::node::clients::report::{DirectorySpace, NodeReport};
+use crate::node::stats::NodeStats;
+use crate::pages::View;
+use crate::roles::{Readiness, Replication};
+
+impl Core {
+    #[must_use]
+    pub fn is_leading(&self) -> bool {
+        self.replica.is_leading()
+    }
+
+    /// Whether this node has the only vote and will serve clients in a moment. It also waits until it has
+    /// corrected its own address: until then it would refuse changes of members.
+    #[must_use]
+    pub fn is_about_to_lead(&self) -> bool {
+        let settled = self.replica.is_ready() && !self.consensus.has_pending_change();
+        !settled
+            && self.unavailable().is_none()
+            && !self.backpressure.is_replay_stalled()
+            && self.consensus.is_only_voter()
+    }
+
+    /// The reason why this node is unavailable, if it is.
+    #[must_use]
+    pub fn unavailable(&self) -> Option<&str> {
+        self.replica.unavailable()
+    }
+
+    /// The time before which a stop must not end: this node has promised its leader not to vote until then.
+    #[must_use]
+    pub fn promised_until(&self) -> Time {
+        self.consensus.promised_until()
+    }
+
+    /// Whether this server is a member of the cluster, as far as this node knows.
+    #[must_use]
+    pub fn is_member(&self, id: NodeId) -> bool {
+        self.consensus.configuration().get(id).is_some()
+    }
+
+    /// Whether another node has identified itself on this connection. Such connections have limits of their own.
+    #[must_use]
+    pub fn is_peer(&self, conn: ConnectionId) -> bool {
+        self.peers.contains(conn)
+    }
+
+    /// The identity of this node's cluster, if it knows one.
+    #[must_use]
+    pub fn cluster_identity(&self) -> Option<&ClusterIdentity> {
+        self.peers.cluster_identity()
+    }
+
+    /// The node's last events, to find the cause of a failure.
+    #[must_use]
+    pub fn recorder(&self) -> &FlightRecorder {
+        self.outbox.recorder()
+    }
+
+    /// This node's place in the cluster, for health checks.
+    #[must_use]
+    pub fn readiness(&self, now: Time) -> Readiness {
+        let is_fresh =
+            self.consensus.up_to_date_at().is_some_and(|at| now.since(at) <= self.config.read_age_max());
+        let caught_up = if self.is_leading() {
+            self.replica.is_ready()
+        } else {
+            is_fresh && !self.intake.is_installing()
+        };
+        let replication = match self.consensus.leader() {
+            None => Replication::NoLeader,
+            Some(_) if caught_up => Replication::CaughtUp,
+            Some(_) => Replication::Behind,
+        };
+        Readiness {
+            id: self.config.id(),
+            replication,
+            members: self.consensus.configuration().servers.iter().map(|it| (it.id, it.role)).collect(),
+            targets: self.membership.targets(),
+            may_vote: self.membership.metadata().may_vote(),
+        }
+    }
+
+    /// The current statistics.
+    #[must_use]
+    pub fn stats(&self) -> NodeStats {
+        let (consensus, counters) = (&self.consensus, self.clients.counters());
+        let configuration = consensus.configuration();
+        let (commits, commit_latency) = self.replica.committed();
+        let (entries, entry_bytes) = self.replica.applied_totals();
+        let (reads_at_once, reads_by_quorum) = self.clients.confirmed_reads();
+        let databases = self.databases.iter();
+        let pinned = databases.map(|(_, it)| (Arc::clone(&it.database), it.database.pin(View::Committed)));
+        NodeStats {
+            id: self.config.id(),
+            role: configuration.get(self.config.id()).map(|own| own.role),
+            leads: self.is_leading(),
+            unavailable: self.unavailable().map(str::to_owned),
+            term: consensus.term(),
+            leader: consensus.leader(),
+            commit: consensus.commit_index(),
+            applied: self.replica.applied_index(),
+            first: consensus.first_index(),
+            last: consensus.last_index(),
+            snapshot: consensus.snapshot().map_or(Index(0), |meta| meta.index),
+            log_bytes: consensus.log_bytes(),
+            log_cached_bytes: consensus.cached_bytes() as u64,
+            servers: configuration.servers.iter().map(|server| server.id).collect(),
+            clients: self.clients.count() as u64,
+            inbound: self.peers.ids().count() as u64,
+            prepared: self.clients.prepared_count() as u64,
+            writers_waiting: self.databases.iter().map(|(_, it)| it.queue.waiting() as u64).sum(),
+            writers_waited: counters.writers_waited.read(),
+            uncommitted: self.databases.iter().map(|(_, it)| it.database.speculative_count() as u64).sum(),
+            commits,
+            commit_latency,
+            statements: counters.statements,
+            failures: counters.failures.clone(),
+            rolled_back: counters.rolled_back,
+            reads_at_once,
+            reads_by_quorum,
+            refreshed: counters.refreshed,
+            reservations: counters.reservations,
+            reservations_unused: counters.reservations_unused,
+            readers_stopped: counters.readers_stopped,
+            elections_won: self.leader_monitor.elections_won(),
+            leaders: self.leader_monitor.leaders(),
+            entries,
+            entry_bytes,
+            snapshots: self.snapshots.counts(),
+            expiry: self.clients.expiry(),
+            received: self.peers.received().clone(),
+            databases: pinned.collect(),
+        }
+    }
+
+    /// The disk space is known: the client that requested a report gets it.
+    pub fn handle_space(&mut self, conn: ConnectionId, space: DirectorySpace, now: Time) {
+        let Some(session) = self.clients.session(conn) else { return };
+        let report = NodeReport {
+            stats: self.stats(),
+            sqlite_version: self.config.sqlite_version,
+            consensus: &self.consensus,
+            databases: &self.databases,
+            snapshot_bytes: self.snapshots.snapshot_bytes(self.databases.size()),
+            targets: self.membership.targets(),
+            identity: self.cluster_identity(),
+            space,
+        };
+        let reply = report.reply_for(session);
+        self.reply(conn, reply, now);
+        self.run_until_idle(now);
+    }
+}

@@ -1,0 +1,257 @@
+//! This node's copy of the databases, and the log behind it: proposes finished transactions, applies committed entries,
+//! and decides whether the databases take writes. The replica knows nothing of clients or peers.
+
+use super::effect::Outbox;
+use super::shortage::Shortage;
+use crate::base::histogram::Latencies;
+use crate::base::{Entry, EntryKind, Event, Index, Resource, Term, Time};
+use crate::codec::command::encode_undo;
+use crate::consensus::{Consensus, ConsensusError};
+use crate::engine::apply::{Applier, ApplyFailure};
+use crate::engine::proposer::Proposer;
+use crate::engine::{ConnectionId, Databases};
+use crate::pages::CommitDenied;
+
+/// What the node can do for clients. `is_full`: the log takes no entries, so the leader serves only reads.
+#[derive(Debug, Default)]
+enum NodeState {
+    /// Another node leads, or none does.
+    #[default]
+    Following,
+    /// The node leads, but has not applied an entry of its own term yet: requests wait.
+    Elected {
+        is_full: bool,
+    },
+    Serving {
+        is_full: bool,
+    },
+    /// The node serves nobody any more, for this reason.
+    Failed(String),
+}
+
+/// See the module's description.
+#[derive(Default)]
+pub(super) struct Replica {
+    state: NodeState,
+    shortage: Shortage,
+    proposer: Proposer,
+    applier: Applier,
+    applied: (Index, Term),
+    /// Entries that were applied since the start.
+    entries: u64,
+    entry_bytes: u64,
+}
+
+impl Replica {
+    /// A follower whose databases are those of a snapshot at this entry.
+    pub fn new(applied: (Index, Term)) -> Self {
+        Self { applied, ..Self::default() }
+    }
+
+    pub fn is_leading(&self) -> bool {
+        matches!(self.state, NodeState::Elected { .. } | NodeState::Serving { .. })
+    }
+
+    /// Whether this node leads and serves clients: an entry of its own term is applied.
+    pub fn is_ready(&self) -> bool {
+        matches!(self.state, NodeState::Serving { .. })
+    }
+
+    /// The reason why this node is unavailable, if it is.
+    pub fn unavailable(&self) -> Option<&str> {
+        if let NodeState::Failed(text) = &self.state { Some(text) } else { None }
+    }
+
+    /// Why the log takes no entries, or took none last.
+    pub fn shortage(&self) -> CommitDenied {
+        self.shortage.cause()
+    }
+
+    /// The last entry that was applied.
+    pub fn applied(&self) -> (Index, Term) {
+        self.applied
+    }
+
+    pub fn applied_index(&self) -> Index {
+        self.applied.0
+    }
+
+    /// Whether the applied entries end in the middle of a transaction.
+    pub fn is_within_transaction(&self) -> bool {
+        self.applier.is_within_transaction()
+    }
+
+    /// The number of entries that were applied since the start, and their bytes.
+    pub fn applied_totals(&self) -> (u64, u64) {
+        (self.entries, self.entry_bytes)
+    }
+
+    /// The number of transactions that were committed while this node led, and their latencies.
+    pub fn committed(&self) -> (u64, Latencies) {
+        self.proposer.committed()
+    }
+
+    pub fn poll_timeout(&self) -> Option<Time> {
+        self.proposer.poll_timeout()
+    }
+
+    pub fn handle_timeout(&mut self, databases: &mut Databases, now: Time) {
+        self.proposer.handle_timeout(databases, now);
+    }
+
+    pub fn begin_burst(&mut self) {
+        self.proposer.begin_burst();
+    }
+
+    /// Returns whether transactions had waited for the end of the burst.
+    pub fn end_burst(&mut self, databases: &mut Databases) -> bool {
+        self.proposer.end_burst(databases)
+    }
+
+    /// Proposes finished transactions. They may wait for that of a client that `commits_soon`.
+    ///
+    /// # Errors
+    /// Leadership is lost, and with it a transaction that can never be committed.
+    pub fn propose(
+        &mut self,
+        consensus: &mut Consensus,
+        databases: &mut Databases,
+        commits_soon: impl Fn(ConnectionId) -> bool,
+        outbox: &Outbox,
+        now: Time,
+    ) -> Result<(), ConsensusError> {
+        if !self.proposer.may_have_next(databases) && !self.is_within_transaction() {
+            return Ok(());
+        }
+        // Transactions wait during a leadership transfer. If the transfer fails they go on. Otherwise they never
+        // left this node, and their clients get an error that says so.
+        if !self.is_leading() || !consensus.takes_proposals() {
+            return Ok(());
+        }
+        if self.is_within_transaction() && !self.proposer.has_undone() {
+            // Else the pages of the unfinished transaction would become part of this leader's first one, on all
+            // other servers.
+            if consensus.propose(EntryKind::Command, encode_undo()).is_err() {
+                return Ok(());
+            }
+            self.proposer.note_undone();
+        }
+        while let Some(proposal) = self.proposer.next(databases, &commits_soon, now) {
+            match consensus.propose(EntryKind::Command, proposal.payload.clone()) {
+                Ok((index, term)) => {
+                    outbox.note(now, Event::Proposed, [index.0, term.0]);
+                    self.proposer.handle_proposed(&proposal, index, term, now);
+                }
+                Err(ConsensusError::Backlog) => {
+                    self.proposer.put_back(proposal);
+                    break;
+                }
+                Err(refused) => return Err(refused),
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a committed entry.
+    ///
+    /// # Errors
+    /// The entry is invalid. It does not count as applied, so no snapshot will cover it.
+    pub fn apply(&mut self, entry: &Entry, databases: &mut Databases, now: Time) -> Result<(), ApplyFailure> {
+        if entry.kind == EntryKind::Command
+            && !self.proposer.handle_committed(databases, entry.index, entry.term, now)
+        {
+            self.applier.apply(databases, entry.index, &entry.payload)?;
+        }
+        self.applied = (entry.index, entry.term);
+        self.entries += 1;
+        self.entry_bytes = self.entry_bytes.saturating_add(entry.payload.len() as u64);
+        Ok(())
+    }
+
+    /// The databases were replaced by those of a snapshot at this entry: earlier entries do not count.
+    pub fn handle_restored(&mut self, applied: (Index, Term)) {
+        (self.applier, self.applied) = (Applier::default(), applied);
+    }
+
+    /// This node has won an election, or leads on in a new term now that its log takes entries again.
+    pub fn handle_elected(&mut self, consensus: &mut Consensus, databases: &mut Databases) {
+        match self.state {
+            NodeState::Following | NodeState::Elected { .. } => {
+                self.state = NodeState::Elected { is_full: false }
+            }
+            NodeState::Serving { is_full: true } => {
+                log::info!("disk space is available again: writes are accepted");
+                self.state = NodeState::Serving { is_full: false };
+                databases.set_writable(Ok(()));
+                consensus.correct_own_address();
+            }
+            NodeState::Serving { is_full: false } | NodeState::Failed(_) => {}
+        }
+    }
+
+    /// Begins to serve clients once this leader has applied an entry of its term. Returns whether that is now.
+    pub fn begin_serving(&mut self, consensus: &mut Consensus, databases: &mut Databases) -> bool {
+        let NodeState::Elected { is_full } = self.state else { return false };
+        if !consensus.has_applied_own_term() {
+            return false;
+        }
+        self.state = NodeState::Serving { is_full };
+        consensus.correct_own_address();
+        self.refuse_writes(is_full, databases);
+        true
+    }
+
+    /// A write of the log was refused with this text, and may succeed later.
+    pub fn handle_refused(&mut self, lacks: Resource, text: &str, databases: &mut Databases, now: Time) {
+        self.shortage.handle_refused(lacks, text, now);
+        if matches!(self.state, NodeState::Serving { is_full: true }) {
+            // The cause may be another one now.
+            self.refuse_writes(true, databases);
+        }
+    }
+
+    /// The disk is full: proposals that are not durable are lost, and writes are refused until there is space again.
+    /// Returns the clients whose replies waited for a lost version.
+    pub fn handle_full(&mut self, lost_from: Index, databases: &mut Databases) -> Vec<ConnectionId> {
+        log::error!("{}: log entries from {lost_from} on are lost, writes are refused", self.shortage);
+        if let NodeState::Elected { is_full } | NodeState::Serving { is_full } = &mut self.state {
+            *is_full = true;
+        }
+        self.proposer.clear();
+        self.refuse_writes(true, databases);
+        databases.discard_speculative()
+    }
+
+    /// Refuses writes while too many followers store no entries, and accepts them again afterwards.
+    pub fn handle_followers(&mut self, are_full: bool, databases: &mut Databases) {
+        let were_full = self.shortage.replace_of_followers(are_full);
+        if are_full && !were_full {
+            log::error!("too many voters do not store new entries: writes are refused");
+        }
+        if let NodeState::Serving { is_full } = self.state
+            && (are_full || were_full)
+        {
+            self.refuse_writes(are_full || is_full, databases);
+        }
+    }
+
+    fn refuse_writes(&self, refuses: bool, databases: &mut Databases) {
+        databases.set_writable(if refuses { Err(self.shortage()) } else { Ok(()) });
+    }
+
+    /// This node follows, or with a `failure` is unavailable for good. Uncommitted versions are discarded. Returns the
+    /// clients whose replies waited for one.
+    pub fn step_down(&mut self, failure: Option<String>, databases: &mut Databases) -> Vec<ConnectionId> {
+        let reason = if self.is_leading() { CommitDenied::LeadershipLost } else { CommitDenied::NotLeader };
+        match failure {
+            Some(text) => self.state = NodeState::Failed(text),
+            None if self.is_leading() => self.state = NodeState::Following,
+            None => {}
+        }
+        self.proposer.clear();
+        databases.set_writable(Err(reason));
+        let held = databases.discard_speculative();
+        databases.set_writable(Err(CommitDenied::NotLeader));
+        held
+    }
+}
