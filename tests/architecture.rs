@@ -1,15 +1,19 @@
 //! Architecture test on the text of the source: which module may import which, where `unsafe` may stand, how
-//! long a file may be, and which leftovers are forbidden. Each check is first shown to fail on a sample that
-//! breaks it.
+//! large a file or a type may be, and which leftovers are forbidden. Each check is first shown to fail on a sample
+//! that breaks it.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 #![allow(clippy::disallowed_methods, reason = "reads the source files of the package")]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Names, each with the others that it may import.
+type Layout = &'static [(&'static str, &'static [&'static str])];
+
 /// The import rules: the modules that each module may import.
-const MODULES: &[(&str, &[&str])] = &[
+const MODULES: Layout = &[
     ("base", &[]),
     ("codec", &["base"]),
     ("format", &["base", "codec"]),
@@ -75,7 +79,7 @@ const CRATES: &[(&str, &[&str])] = &[
 ];
 
 /// What each folder and file of `src/runtime` may import of the others.
-const RUNTIME: &[(&str, &[&str])] = &[
+const RUNTIME: Layout = &[
     ("os", &[]),
     ("logging", &[]),
     ("net", &["os"]),
@@ -123,6 +127,44 @@ const RUNTIME: &[(&str, &[&str])] = &[
         ],
     ),
 ];
+
+/// The same for `src/node`. Nothing imports `core`, so the owners of state meet only there.
+const NODE: Layout = &[
+    ("effect", &[]),
+    ("logged", &[]),
+    ("stats", &[]),
+    ("shortage", &["logged"]),
+    ("replica", &["effect", "shortage"]),
+    ("disk_space", &["effect"]),
+    ("memory_budget", &["disk_space", "effect", "logged"]),
+    ("snapshots", &["disk_space", "effect", "replica", "stats"]),
+    ("config", &["snapshots"]),
+    ("status", &["config", "replica"]),
+    ("cluster", &["config", "effect", "logged", "replica", "stats", "status"]),
+    ("clients", &["config", "effect", "replica", "stats"]),
+    (
+        "core",
+        &[
+            "clients",
+            "cluster",
+            "config",
+            "effect",
+            "memory_budget",
+            "replica",
+            "snapshots",
+            "stats",
+            "status",
+        ],
+    ),
+];
+
+/// The modules whose folders and files have an order of their own.
+const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
+
+/// The state machines, in which each type owns a piece of state that a reader can keep in mind.
+const STATE_MACHINES: &[&str] = &["node"];
+const FIELDS_MAX: usize = 12;
+const IMPL_FILES_MAX: usize = 5;
 
 /// Words of our own for things that have a name in the field.
 const OWN_WORDS: &[&str] = &[
@@ -333,24 +375,79 @@ fn wrong_imports(source: &Source) -> Vec<String> {
     own.chain(external).collect()
 }
 
-/// Imports within `src/runtime` that point upwards or sideways.
-fn wrong_runtime_imports(source: &Source) -> Vec<String> {
-    let Ok(inside) = source.path.strip_prefix("src/runtime") else { return Vec::new() };
+/// Imports within a module of [`LAYOUTS`] that point upwards or sideways.
+fn wrong_inner_imports(source: &Source) -> Vec<String> {
+    let Some((module, layout)) = LAYOUTS.iter().find(|(name, _)| *name == source.module) else {
+        return Vec::new();
+    };
+    let inside = source.path.strip_prefix(Path::new("src").join(module)).unwrap();
     let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
     let depth = parts.len() - usize::from(parts.last().is_some_and(|last| last == "mod"));
     let Some(own) = parts.first().filter(|_| depth > 0) else { return Vec::new() };
-    let Some((_, allowed)) = RUNTIME.iter().find(|(name, _)| name == own) else {
-        return vec![format!("{}: '{own}' is not in the layout of the runtime", source.path.display())];
+    let Some((_, allowed)) = layout.iter().find(|(name, _)| name == own) else {
+        return vec![format!("{}: '{own}' is not in the layout of {module}", source.path.display())];
     };
-    let parent = "super::".repeat(depth);
-    let imports = ["crate::runtime::", parent.as_str()].map(|prefix| imports_after(&source.code, prefix));
+    let prefixes = [format!("crate::{module}::"), "super::".repeat(depth)];
+    let imports = prefixes.map(|prefix| imports_after(&source.code, &prefix));
     imports
         .into_iter()
         .flatten()
         .filter(|name| {
-            RUNTIME.iter().any(|(known, _)| known == name) && name != own && !allowed.contains(name)
+            // A type that the module exports again would hide where it comes from.
+            let is_part = layout.iter().any(|(known, _)| known == name)
+                || (*module == "node" && name.starts_with(char::is_uppercase));
+            is_part && name != own && !allowed.contains(name)
         })
         .map(|name| format!("{}: '{own}' must not import '{name}'", source.path.display()))
+        .collect()
+}
+
+/// The entries of a layout that may import one that does not stand before them. Without any there is no circle.
+fn forward_imports(layout: Layout) -> Vec<String> {
+    let mut found = Vec::new();
+    for (at, (name, allowed)) in layout.iter().enumerate() {
+        let later =
+            allowed.iter().filter(|import| !layout[..at].iter().any(|(earlier, _)| earlier == *import));
+        found.extend(
+            later.map(|import| format!("'{name}' may import '{import}', which does not stand before it")),
+        );
+    }
+    found
+}
+
+/// Structs with too many fields. Those whose fields are all public own no state: they only carry values.
+fn too_many_fields(source: &Source) -> Vec<String> {
+    let mut found = Vec::new();
+    for rest in source.code.split("struct ").skip(1) {
+        let Some((_, body)) = rest.split_once('{').filter(|(head, _)| !head.contains(';')) else { continue };
+        // Formatted code has one field on a line, after one level of indentation.
+        let lines = body.split("\n}").next().unwrap().lines().filter_map(|line| line.strip_prefix("    "));
+        let fields: Vec<_> = lines.filter(|line| line.starts_with(char::is_alphabetic)).collect();
+        if fields.len() > FIELDS_MAX && !fields.iter().all(|field| field.starts_with("pub ")) {
+            let (place, name, count) = (source.path.display(), word_at(rest), fields.len());
+            found.push(format!("{place}: at most {FIELDS_MAX} fields in {name}, found {count}"));
+        }
+    }
+    found
+}
+
+/// Types whose methods are spread over too many files. Implementations of traits do not count.
+fn too_many_impl_files(sources: &[Source]) -> Vec<String> {
+    let mut files = BTreeMap::<(&str, &str), BTreeSet<&Path>>::new();
+    for source in sources {
+        let heads = source.code.lines().filter(|line| word_at(line) == "impl" && !has_word(line, "for"));
+        for head in heads {
+            let path =
+                head.strip_prefix("impl ").or_else(|| Some(head.split_once("> ")?.1)).unwrap_or_default();
+            let name = path.split(['<', ' ']).next().unwrap().rsplit("::").next().unwrap();
+            files.entry((&source.module, name)).or_default().insert(&source.path);
+        }
+    }
+    let spread = files.iter().filter(|(_, paths)| paths.len() > IMPL_FILES_MAX);
+    spread
+        .map(|((_, name), paths)| {
+            format!("at most {IMPL_FILES_MAX} files with `impl {name}`, found {paths:?}")
+        })
         .collect()
 }
 
@@ -406,7 +503,7 @@ fn filler(source: &Source) -> Vec<String> {
 
 /// Public types that stand for two things.
 fn shared_names(sources: &[Source]) -> Vec<String> {
-    let mut places = std::collections::BTreeMap::<&str, Vec<String>>::new();
+    let mut places = BTreeMap::<&str, Vec<String>>::new();
     for source in sources {
         for line in source.code.lines() {
             for kind in ["pub struct ", "pub enum ", "pub trait ", "pub type "] {
@@ -546,16 +643,22 @@ fn modules_import_only_what_the_layout_allows() {
 }
 
 #[test]
-fn the_runtime_imports_downwards() {
-    let sample = |path: &str, text: &str| wrong_runtime_imports(&Source::new(Path::new(path), text)).len();
+fn runtime_and_node_import_downwards() {
+    let sample = |path: &str, text: &str| wrong_inner_imports(&Source::new(Path::new(path), text)).len();
     assert_eq!(sample("src/runtime/sql/pool.rs", "use super::cost::A;\nuse crate::runtime::os::clock;"), 0);
     assert_eq!(sample("src/runtime/sql/pool.rs", "use crate::runtime::event_loop::Message;"), 1);
     assert_eq!(sample("src/runtime/sql/pool.rs", "use crate::runtime::{event_loop::Message, os};"), 1);
     assert_eq!(sample("src/runtime/sql/mod.rs", "use super::event_loop::Message;"), 1);
     assert_eq!(sample("src/runtime/sql/pool.rs", "use super::super::event_loop::Message;"), 1);
     assert_eq!(sample("src/runtime/elsewhere.rs", ""), 1);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::effect::Effect;"), 0);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::core::Core;"), 1);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::Core;"), 1);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::cluster::peers::Peers;"), 1);
+    assert_eq!(forward_imports(&[("a", &["b"]), ("b", &["a"])]).len(), 1);
 
-    assert_none(&sources().iter().flat_map(wrong_runtime_imports).collect::<Vec<_>>());
+    assert_none(&forward_imports(NODE));
+    assert_none(&sources().iter().flat_map(wrong_inner_imports).collect::<Vec<_>>());
 }
 
 #[test]
@@ -636,6 +739,32 @@ fn a_file_is_one_concept() {
     let others = crates.filter(|folder| folder.is_dir()).flat_map(|folder| sources_in(&folder));
     let all: Vec<_> = sources().into_iter().chain(others).collect();
     assert_none(&all.iter().filter_map(too_long).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_type_of_a_state_machine_has_few_fields_and_few_files() {
+    let source = |file: usize, text: &str| Source::new(Path::new(&format!("src/node/{file}.rs")), text);
+    let fields = |count, field: &str| {
+        let text =
+            format!("struct Unit;\nstruct A<'a> {{\n{}}}\nfn f() {{\n    g();\n}}\n", field.repeat(count));
+        too_many_fields(&source(0, &text)).len()
+    };
+    assert_eq!(fields(FIELDS_MAX, "    /// A: b, c.\n    a: Map<\n        B,\n    >,\n"), 0);
+    assert_eq!(fields(FIELDS_MAX + 1, "    a: B,\n"), 1);
+    assert_eq!(fields(FIELDS_MAX + 1, "    pub(super) a: B,\n"), 1);
+    assert_eq!(fields(FIELDS_MAX + 1, "    pub a: B,\n"), 0);
+    let files = |count, text| {
+        too_many_impl_files(&(0..count).map(|file| source(file, text)).collect::<Vec<_>>()).len()
+    };
+    assert_eq!(files(IMPL_FILES_MAX, "impl A {}\nimpl A {}"), 0);
+    assert_eq!(files(IMPL_FILES_MAX + 1, "impl<'a> super::A<'a> {}"), 1);
+    assert_eq!(files(IMPL_FILES_MAX + 1, "impl Drop for A {}"), 0);
+
+    let mut sources = sources();
+    sources.retain(|source| STATE_MACHINES.contains(&source.module.as_str()));
+    assert_none(
+        &sources.iter().flat_map(too_many_fields).chain(too_many_impl_files(&sources)).collect::<Vec<_>>(),
+    );
 }
 
 #[test]
