@@ -20,17 +20,19 @@ use support::node::TestNode;
 
 /// Wake-ups and nanoseconds of a processor of all threads that belong to nodes.
 fn used() -> (u64, u64) {
-    let mut sum = (0, 0);
+    let (mut sum, mut threads) = ((0, 0), 0);
     for task in fs::read_dir("/proc/self/task").unwrap().flatten() {
         let read = |name: &str| fs::read_to_string(task.path().join(name)).unwrap_or_default();
         if !read("comm").starts_with("dqlite-") {
             continue;
         }
+        threads += 1;
         let status = read("status");
         let waits = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
         sum.0 += waits.map_or(0, |count| count.trim().parse().unwrap());
         sum.1 += read("schedstat").split(' ').next().and_then(|ns| ns.parse::<u64>().ok()).unwrap_or(0);
     }
+    assert!(threads > 0, "no thread is named dqlite-*");
     sum
 }
 

@@ -15,7 +15,7 @@ use std::sync::Mutex;
 
 use tempfile::TempDir;
 
-use super::support::{Node, address, program, run, wait_for};
+use super::support::{Node, address, program, run, skip, wait_for};
 use super::{first, on, refused, sql, stderr, stdout};
 
 fn names(directory: &Path) -> Vec<String> {
@@ -260,8 +260,7 @@ fn the_directory_of_another_user_is_left_as_it_is() {
     let before = names(&data);
     for path in [&empty, &data, &data.join("info.yaml")] {
         if chown(path, Some(1), None).is_err() {
-            // Only root can give files away.
-            return;
+            return skip("directories of another user", "only root can give files away");
         }
     }
     assert!(refused(&restore(&empty)).contains("sudo -u '#1'"));

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::files::{content, create, open, served, text};
 use super::names;
-use crate::support::{Node, address, run};
+use crate::support::{Node, address, run, skip};
 use crate::{first, on, refused, sql, stderr, stdout};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_dqlite-node");
@@ -124,7 +124,7 @@ fn a_backup_goes_to_a_mount_point_and_a_restore_reads_a_read_only_one() {
     let (namespace, mount) = (["unshare", "-rm"], "mount -t tmpfs none volume");
     fs::create_dir(place.path().join("volume")).unwrap();
     if !shell(&namespace, mount, place.path()).status.success() {
-        return eprintln!("skipped: no mount namespace can be made");
+        return skip("backup to a mount point", "no mount namespace can be made");
     }
     let node = first(&place);
     sql(&node, "CREATE TABLE t(a)");

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::process::Command;
 
+use crate::support::skip;
 use crate::{Scene, quiet, text};
 
 const SCHEMAS: [&str; 6] = [
@@ -88,7 +89,9 @@ fn check_round_trip(scene: &Scene, name: &str, script: &str, is_same_release: bo
 
 #[test]
 fn what_sqlite_dumps_loads_and_is_dumped_the_same() {
-    let Ok(version) = shell().arg("--version").output() else { return eprintln!("skipped: no sqlite3") };
+    let Ok(version) = shell().arg("--version").output() else {
+        return skip("dumps of the sqlite3 shell", "sqlite3 not found");
+    };
     let (scene, is_same_release) = (Scene::new(), version.stdout.starts_with(b"3.40."));
     for (number, schema) in SCHEMAS.iter().enumerate() {
         check_round_trip(&scene, &format!("schema{number}"), schema, is_same_release);

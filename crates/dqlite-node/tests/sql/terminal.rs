@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::{run, wait_for};
+use crate::support::{run, skip, wait_for};
 use crate::{Scene, quiet, refused, text};
 
 const ENDLESS: &str = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)";
@@ -25,7 +25,8 @@ impl Shell {
         command.envs([("PROGRAM", env!("CARGO_BIN_EXE_dqlite-node")), ("SERVER", &scene.node.address)]);
         command.envs([("TERM", "xterm"), ("SHELL", "/bin/sh")]).env("XDG_STATE_HOME", scene.place.path());
         let process = command.stdin(Stdio::piped()).stdout(File::create(&screen).unwrap()).spawn();
-        let process = process.inspect_err(|error| eprintln!("skipped: script: {error}")).ok()?;
+        let process =
+            process.inspect_err(|error| skip("SQL shell in a terminal", &format!("script: {error}"))).ok()?;
         let mut shell = Self { process, screen, seen: 0 };
         shell.press("", "dqlite> ");
         Some(shell)

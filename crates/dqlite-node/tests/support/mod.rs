@@ -24,6 +24,13 @@ pub fn program() -> Command {
     command
 }
 
+/// Reports a test that this machine cannot run, through `tools/skip`. Fails if CI does not accept the skip.
+pub fn skip(what: &str, reason: &str) {
+    let program = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/skip");
+    let status = Command::new(program).args([what, reason]).status().unwrap();
+    assert!(status.success(), "skipped {what}: {reason}");
+}
+
 /// A free address that no other test is given while this process runs, even if nothing listens there.
 ///
 /// The port is below the kernel's ephemeral range, so no outgoing connection takes it. An abstract socket
