@@ -33,6 +33,7 @@ use source::{Encoding, Source};
 
 #[derive(Args)]
 #[group(skip)]
+#[command(after_long_help = include_str!("sql/details.txt"))]
 pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
