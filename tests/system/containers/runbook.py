@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -95,7 +96,9 @@ class Operator:
         self.sql("CREATE TABLE t(a); INSERT INTO t VALUES('saved')")
         self.follow("Backup")
         self.sql("INSERT INTO t VALUES('mistake')")
-        # The volume gets a newer backup than the archive that is restored.
+        # The volume gets a newer backup than the archive that is restored. A backup is named after its second, so that must have passed.
+        second = int(time.time())
+        until("the next second", lambda: int(time.time()) > second)
         self.shell("on 1 dqlite-node backup --all /var/lib/dqlite/backups --keep 7")
         self.follow("Restore")
         self.wait_for_voters(3)
