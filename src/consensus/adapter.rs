@@ -1,96 +1,51 @@
-//! [`Consensus`]: start, calls into raft-rs, proposals and messages, application and compaction.
+//! [`Consensus`]: its parts, its start and its getters.
+//!
+//! `Consensus` routes each event to its parts, fixes the order of their steps, and queues the effects that they
+//! return. The submodules are the four sources of events.
 
-use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
+mod disk;
+mod peers;
+mod requests;
+mod time;
 
-use raft::eraftpb::HardState;
-use raft::{RawNode, StateRole};
-use slog::Logger;
+use std::collections::VecDeque;
 
+use raft::RawNode;
+
+use super::addresses::Addresses;
 use super::application::Application;
-use super::disk_full::DiskFull;
-use super::failover::Failover;
-use super::known_peers::KnownPeers;
-use super::log_view::{LogView, handle};
-use super::membership::{Ownership, Promotion, RaftMembers, is_only_voter, is_voter};
-use super::membership_change::Transfer;
-use super::peer_progress::LeaderState;
+use super::disk_stall::StallDetector;
+use super::inbound::Follower;
+use super::leader::Leader;
+use super::log_view::LogView;
+use super::membership::{Placed, is_only_voter};
+use super::membership_change::PendingChanges;
 use super::promise::Promise;
-use super::read_index::ReadIndexId;
 use super::ready::Persistence;
+use super::replica::Replica;
+use super::role::{ElectionState, VisibleRole};
 use super::seeded_bugs::SeededBug;
-use super::snapshots::PendingInstall;
-use super::start::{conf_state, configurations, hard_state, is_bootstrap, raft_config};
-use super::timer::PinnedTimeout;
-use super::{Config, ConsensusError, Effect, Restored, logger};
-use crate::base::{EntryKind, Index, NodeId, Payload, Prng, Term, Time, limits};
-use crate::codec::membership::SnapshotMeta;
-use crate::codec::moves::Moves;
+use super::start::Start;
+use super::timer::Clock;
+use super::votes::Elections;
+use super::{Config, Effect, Restored};
+use crate::base::{Entry, Index, NodeId, Payload, Term, Time};
+use crate::codec::membership::{Configuration, SnapshotMeta};
 
-/// The role that was announced last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ElectionState {
-    Leader(Term),
-    Follower(Term, Option<NodeId>),
-}
-
-/// One node's part in Raft. See the module's description.
+/// One node's part in Raft. See the description of [`super`].
 pub struct Consensus {
-    pub(super) config: Config,
-    pub(super) raft_config: raft::Config,
-    logger: Logger,
-    /// Absent once the node is unavailable.
-    pub(super) raw: Option<RawNode<LogView>>,
-    pub(super) unavailable: Option<String>,
-    /// raft-rs was called since the last time when there was nothing to do.
-    pub(super) touched: bool,
-    pub(super) pin: PinnedTimeout,
-    pub(super) tick: Duration,
-    pub(super) next_tick: Time,
-    pub(super) now: Time,
-    pub(super) effects: VecDeque<Effect>,
-    pub(super) persistence: Persistence,
-    pub(super) watch: super::disk_stall::StallDetector,
-    pub(super) membership: Ownership,
-    pub(super) promotion: Option<Promotion>,
-    pub(super) transfer: Option<Transfer>,
-    /// The last index that was handed out for application, and the last that is applied.
-    pub(super) handed_out: Index,
-    pub(super) applied: Index,
-    pub(super) application: Application,
-    pub(super) announced: ElectionState,
-    pub(super) disk_full: Option<DiskFull>,
-    /// Present while raft-rs leads.
-    pub(super) leadership: Option<LeaderState>,
-    pub(super) prng: Prng,
-    /// The id of the last read that was accepted.
-    pub(super) read_tickets: ReadIndexId,
-    /// More reads are about to come, so no round of labels begins.
-    pub(super) gathers: bool,
-    pub(super) peers: KnownPeers,
-    pub(super) promise: Promise,
-    pub(super) failover: Failover,
-    /// A leader's snapshot that is being received or installed.
-    pub(super) intake: Option<PendingInstall>,
-    /// The addresses that connected nodes gave for their answers.
-    pub(super) callers: BTreeMap<NodeId, String>,
-    /// New addresses of members that the configuration may not have yet.
-    pub(super) moves: Moves,
-    /// The leader with a conflicting history that was logged last, and its term.
-    pub(super) logged_conflict: Option<(NodeId, Term)>,
-    /// The term in which another node took over leadership without raising it.
-    pub(super) taken_over: Option<Term>,
-    /// How old the applied entries can be while another node leads.
-    pub(super) staleness: super::staleness::Staleness,
-    /// On a bootstrap start: the entry that the log has already, in place of raft-rs's first.
-    pub(super) bootstrap_entry: Option<(Index, Term)>,
-    /// Term and index of the last entry that this node had and lost. It had acknowledged entries up to here.
-    pub(super) lacks: Option<(Term, Index)>,
-    /// The bug that a test has seeded.
-    #[cfg(feature = "seeded-bugs")]
-    pub(super) seeded_bugs: Option<super::seeded_bugs::SeededBug>,
+    replica: Replica,
+    clock: Clock,
+    role: VisibleRole,
+    leader: Leader,
+    follower: Follower,
+    elections: Elections,
+    changes: PendingChanges,
+    persistence: Persistence,
+    application: Application,
+    stalls: StallDetector,
+    addresses: Addresses,
+    effects: VecDeque<Effect>,
 }
 
 impl Consensus {
@@ -98,300 +53,331 @@ impl Consensus {
     ///
     /// # Errors
     /// A text, when log, snapshot and configuration do not fit together.
-    pub fn new(config: Config, mut restored: Restored, now: Time) -> Result<Self, String> {
-        let tick = (config.heartbeat / 5).max(Duration::from_millis(1));
-        let raft_config = raft_config(&config, tick);
-        let (in_force, committed) = configurations(&restored);
-        let stored = (restored.term, restored.voted_for);
-        let bootstrap = is_bootstrap(&restored, &config);
-        let snapshot = restored.snapshot.clone();
-        let first_entry = if bootstrap { restored.entries.pop() } else { None };
-        let mut log = if bootstrap {
-            LogView::new(limits::LOG_CACHE_BYTES_MAX)
-        } else {
-            LogView::restore(&mut restored, limits::LOG_CACHE_BYTES_MAX)?
-        };
-        let (hard_state, raised) =
-            if bootstrap { (HardState::default(), false) } else { hard_state(&log, &restored) };
-        let bootstrap_entry = first_entry.map(|entry| {
-            log.stage(entry.index, entry.term, entry.kind, entry.payload);
-            (entry.index, entry.term)
-        });
-        if let Some(snapshot) = snapshot {
-            let conf_state = conf_state(&RaftMembers::of(&snapshot.configuration, None, None));
-            log.set_snapshot(snapshot, conf_state);
-        }
-        let (applied, term) = (Index(hard_state.commit), Term(hard_state.term));
+    pub fn new(config: Config, restored: Restored, now: Time) -> Result<Self, String> {
+        let clock = Clock::new(config.heartbeat, now);
+        let leader = Leader::new(!config.seed);
+        let (replica, start) = Replica::new(config, restored, clock.tick())?;
         let mut consensus = Self {
-            pin: PinnedTimeout::new(config.seed, raft_config.election_tick),
-            watch: super::disk_stall::StallDetector::new(raft_config.election_tick),
-            // For the numbers of labels.
-            prng: Prng::new(!config.seed),
-            config,
-            raft_config,
-            logger: logger::forwarding(),
-            raw: None,
-            unavailable: None,
-            touched: true,
-            tick,
-            next_tick: now.after(tick),
-            now,
+            stalls: StallDetector::new(replica.raft_config().election_tick, clock.tick()),
+            replica,
+            clock,
+            role: VisibleRole::new(start.term),
+            leader,
+            follower: Follower::default(),
+            elections: Elections::default(),
+            changes: PendingChanges::default(),
+            persistence: Persistence::new(&start),
+            application: Application::new(start.applied),
+            addresses: Addresses::default(),
             effects: VecDeque::new(),
-            persistence: Persistence::new(stored),
-            membership: Ownership::new(in_force, committed),
-            promotion: None,
-            transfer: None,
-            handed_out: applied,
-            applied,
-            application: Application::default(),
-            announced: ElectionState::Follower(term, None),
-            disk_full: None,
-            leadership: None,
-            read_tickets: ReadIndexId::default(),
-            gathers: false,
-            peers: KnownPeers::default(),
-            promise: Promise::default(),
-            failover: Failover::default(),
-            intake: None,
-            callers: BTreeMap::new(),
-            moves: Moves::default(),
-            logged_conflict: None,
-            taken_over: None,
-            staleness: super::staleness::Staleness::default(),
-            bootstrap_entry,
-            lacks: restored.lacks,
-            #[cfg(feature = "seeded-bugs")]
-            seeded_bugs: super::seeded_bugs::PLANTED.get(),
         };
-        consensus.launch(log, hard_state)?;
-        consensus.begin(raised.then_some(term));
-        match consensus.unavailable {
-            Some(text) => Err(text),
+        consensus.begin(&start);
+        match consensus.unavailable() {
+            Some(text) => Err(text.to_owned()),
             None => Ok(consensus),
         }
     }
 
-    /// The first steps after a start. `raised`: the term, if it is higher than the stored one.
-    fn begin(&mut self, raised: Option<Term>) {
-        // Only the configuration in force counts: offline recovery may just have made this node the only
-        // voter.
-        if is_only_voter(self.configuration(), self.config.id) {
-            self.call("campaign", RawNode::campaign);
-            return;
+    fn begin(&mut self, start: &Start) {
+        self.application.pin_payloads(&mut self.replica);
+        // Only the configuration in force counts: offline recovery may just have made this node the only voter.
+        if is_only_voter(self.configuration(), self.replica.id()) {
+            return self.campaign();
         }
         if !self.has_bug(SeededBug::NoWaitAfterStart) {
-            self.promise = Promise::after_start(self.now);
+            *self.elections.promise_mut() = Promise::after_start(self.clock.now());
         }
-        if let Some(term) = raised {
-            self.persist_metadata(term, NodeId(0));
+        if start.raised {
+            self.effects.push_back(self.persistence.persist_metadata(start.term, NodeId(0)));
         }
-    }
-
-    /// Starts raft-rs on a log, as a follower.
-    pub(super) fn launch(&mut self, mut log: LogView, hard_state: HardState) -> Result<(), String> {
-        let members = self.raft_members();
-        log.set_initial_state(hard_state, conf_state(&members));
-        self.raft_config.applied = self.handed_out.0;
-        let (config, logger) = (&self.raft_config, &self.logger);
-        // After a panic the half-made node is dropped, so no inconsistent state can be seen.
-        let made = catch_unwind(AssertUnwindSafe(|| RawNode::new(config, log, logger)));
-        let mut raw = match made {
-            Ok(Ok(raw)) => raw,
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(panic) => return Err(panic_text(panic.as_ref()).to_owned()),
-        };
-        self.pin.set(&mut raw);
-        self.raw = Some(raw);
-        self.pin_payloads();
-        Ok(())
-    }
-
-    /// One call into raft-rs. Its assertions make this node unavailable instead of ending the process. `None`
-    /// when the node is, or became, unavailable.
-    pub(super) fn call<R>(&mut self, what: &str, call: impl FnOnce(&mut RawNode<LogView>) -> R) -> Option<R> {
-        let later = self.defers_commit();
-        let raw = self.raw.as_mut()?;
-        raw.skip_bcast_commit(later);
-        self.touched = true;
-        // After a panic the node is dropped, whatever state it is in.
-        match catch_unwind(AssertUnwindSafe(|| call(raw))) {
-            Ok(value) => {
-                self.pin.set(raw);
-                if LeaderState::follow(&mut self.leadership, raw, self.config.heartbeat, &mut self.prng) {
-                    self.peers.handle_new_term();
-                    self.begin_supply();
-                }
-                Some(value)
-            }
-            Err(panic) => {
-                self.fail(&format!("broken invariant ({what}): {}", panic_text(panic.as_ref())));
-                None
-            }
-        }
-    }
-
-    /// Leadership has begun or ended: the log's state for peers belonged to the last one.
-    fn begin_supply(&mut self) {
-        let Some(raw) = &mut self.raw else { return };
-        #[cfg(test)]
-        if self.seeded_bugs == Some(SeededBug::LastingPause) {
-            return raw.mut_store().begin_supply_wrongly();
-        }
-        raw.mut_store().begin_supply();
     }
 
     /// Makes this node unavailable, for good.
     pub fn fail(&mut self, text: &str) {
-        if self.unavailable.is_none() {
-            log::error!("node {} at {} is unavailable: {text}", self.config.id, self.config.address);
-            self.unavailable = Some(text.to_owned());
-            self.raw = None;
-            // Callers that wait for the end of a transfer get no other event.
-            self.effects.retain(|effect| matches!(effect, Effect::TransferEnded { .. }));
-            self.effects.push_back(Effect::Unavailable { text: text.to_owned() });
-            self.check_transfer();
-        }
+        self.replica.fail(text);
+        self.report_failure();
     }
 
-    /// Appends an entry to this node's log. The entry is committed when an [`Effect::Apply`] holds one with
-    /// this index *and* term.
-    ///
-    /// # Errors
-    /// [`ConsensusError`]; nothing was appended.
-    ///
-    /// # Panics
-    /// When the payload is empty or not a multiple of 8 bytes long (peers cut entries at such boundaries), or
-    /// when `kind` is a configuration, which only [`Consensus::propose_change`] may append.
-    pub fn propose(&mut self, kind: EntryKind, payload: Payload) -> Result<(Index, Term), ConsensusError> {
-        assert!(kind != EntryKind::Change, "proposal: a command or barrier expected, found a configuration");
-        self.may_propose()?;
-        if !self.is_only_voter() && !self.fits_backlog(payload.len()) {
-            if payload.len() as u64 > limits::BACKLOG_BYTES_MAX {
-                // Appended while this node was the only voter, and too large to send: the entry ends with the
-                // leadership.
-                self.step_down();
-                return Err(ConsensusError::NotLeader);
+    /// Takes over a new role or a failure of the replica. Follows every step that can change raft-rs's role.
+    fn observe_replica(&mut self) {
+        self.leader.follow_role(&mut self.replica);
+        self.report_failure();
+    }
+
+    /// Replaces the queued effects by [`Effect::Unavailable`], if the replica has just failed.
+    fn report_failure(&mut self) {
+        let Some(text) = self.replica.take_failure() else { return };
+        // Callers that wait for the end of a transfer get no other event.
+        self.effects.retain(|effect| matches!(effect, Effect::TransferEnded { .. }));
+        self.effects.push_back(Effect::Unavailable { text });
+        self.check_transfer();
+    }
+
+    /// Ends a step of one part: observes the replica, and queues the effects that the part has returned.
+    fn emit(&mut self, effects: impl IntoIterator<Item = Effect>) {
+        self.observe_replica();
+        effects.into_iter().for_each(|effect| self.effects.push_back(effect));
+    }
+
+    fn campaign(&mut self) {
+        self.replica.call("campaign", RawNode::campaign);
+        self.observe_replica();
+    }
+
+    /// Gives up leadership. This node may be elected again.
+    fn step_down(&mut self) {
+        self.replica.step_down();
+        self.observe_replica();
+    }
+
+    /// Brings raft-rs's members in line with the configuration in force, the role and the promotion.
+    fn sync_members(&mut self) {
+        let leads = self.role.current(&self.replica).leads();
+        for id in self.replica.sync_members(leads, self.changes.promoted()) {
+            if let Some(leadership) = self.leader.current_mut() {
+                leadership.handle_added(id);
             }
-            return Err(ConsensusError::Backlog);
+            self.replica.end_snapshot_pauses(|peer, _| peer == id);
         }
-        self.append(kind, payload)
+        self.observe_replica();
     }
 
-    /// Bytes of pages that one transaction may change. The only voter also commits what fits no message.
-    #[must_use]
-    pub fn transaction_max(&self) -> u64 {
-        match self.is_only_voter() {
-            true => limits::TRANSACTION_BYTES_MAX,
-            false => limits::REPLICATED_TRANSACTION_BYTES_MAX,
-        }
-    }
-
-    /// Whether the uncommitted entries and `more` bytes fit one message.
-    pub(super) fn fits_backlog(&self, more: usize) -> bool {
-        let Some(raw) = &self.raw else { return false };
-        let (committed, last) = (raw.raft.raft_log.committed, raw.raft.raft_log.last_index());
-        last - committed < limits::BACKLOG_ENTRIES_MAX
-            && raw.store().has_room_after(committed, more as u64, limits::BACKLOG_BYTES_MAX)
-    }
-
-    pub(super) fn may_propose(&self) -> Result<(), ConsensusError> {
-        let Some(raw) = &self.raw else { return Err(ConsensusError::Unavailable) };
-        if self.disk_full.as_ref().is_some_and(DiskFull::leads) {
-            return Err(ConsensusError::OutOfSpace);
-        }
-        // After proposing its own removal a leader appends no more: the term may be used by another leader.
-        let leaves = !is_voter(&self.membership.in_force().configuration, self.config.id);
-        if raw.raft.state != StateRole::Leader || leaves || self.transfer.is_some() {
-            return Err(ConsensusError::NotLeader);
-        }
-        Ok(())
-    }
-
-    pub(super) fn append(
-        &mut self,
-        kind: EntryKind,
-        payload: Payload,
-    ) -> Result<(Index, Term), ConsensusError> {
-        let len = payload.len();
-        assert!(
-            len > 0 && len.is_multiple_of(8),
-            "proposal: a length that is a multiple of 8 expected, found {len}"
-        );
-        let appended = self.call("propose", |raw| {
-            let index = Index(raw.raft.raft_log.last_index() + 1);
-            let term = Term(raw.raft.term);
-            raw.mut_store().stage(index, term, kind, payload);
-            let (context, data) = handle(kind, len as u64);
-            match raw.propose(context, data) {
-                Ok(()) => Some((index, term)),
-                Err(error) => {
-                    log::debug!("proposal refused: {error}");
-                    raw.mut_store().unstage(index, term);
-                    None
-                }
-            }
-        });
-        appended.ok_or(ConsensusError::Unavailable)?.ok_or(ConsensusError::NotLeader)
-    }
-
-    /// Everything up to `index` is applied.
-    pub fn handle_applied(&mut self, index: Index) {
-        let index = index.min(self.handed_out);
-        if index <= self.applied {
-            return;
-        }
-        self.applied = index;
-        self.call("applied", |raw| {
-            if index.0 > raw.raft.raft_log.applied() {
-                raw.advance_apply_to(index.0);
-            }
-        });
-        if self.membership.handle_applied(index) {
-            if self.has_bug(SeededBug::LateConfiguration) {
-                self.membership.handle_stored(self.membership.committed().clone());
-            }
-            self.step_down_if_removed();
-            self.sync_members();
-        }
-        self.pin_payloads();
-        self.go_on_applying();
-        self.check_round();
-        self.check_staleness();
-    }
-
-    /// A snapshot is durable, and the log before `keep_from` may be dropped.
-    pub fn compact(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
-        let in_flight = self.first_awaited().unwrap_or(keep_from);
-        let keep_from = keep_from.min(in_flight).min(snapshot.index.next()).min(self.applied.next());
-        self.call("compact", |raw| {
-            let conf_state = conf_state(&RaftMembers::of(&snapshot.configuration, None, None));
-            raw.mut_store().set_snapshot(snapshot, conf_state);
-            raw.mut_store().compact(keep_from);
-        });
-        self.end_pauses(|_, rest| rest.unreadable);
-    }
-
-    /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
-    /// also drops what it cannot apply yet: its leader may commit nothing until it has got them all.
-    pub(super) fn pin_payloads(&mut self) {
-        let (applied, replays) = (self.applied.0, self.application.reads());
-        self.call("pin", |raw| {
-            let log = &raw.raft.raft_log;
-            let lags = raw.raft.leader_id != 0 && log.last_term() < raw.raft.term;
-            let done = if lags && (log.committed <= applied || replays) {
-                log.persisted
-            } else {
-                applied.min(log.persisted)
-            };
-            raw.mut_store().pin_after(Index(done));
-        });
+    /// Whether an election may begin. Log and vote must be durable, which raft-rs takes for granted, and the
+    /// disk must not be full. This node must have no lost entries, and must be able to serve clients.
+    fn is_settled(&self) -> bool {
+        self.replica.raw().is_some_and(|raw| raw.raft.raft_log.unstable_entries().is_empty())
+            && self.persistence.is_idle()
+            && !self.role.is_disk_full()
+            && !self.is_installing()
+            && self.stalls.blockage().is_none()
+            && self.lacks().is_none()
     }
 }
 
-pub(super) fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    match (panic.downcast_ref::<String>(), panic.downcast_ref::<&'static str>()) {
-        (Some(text), _) => text,
-        (None, Some(text)) => text,
-        (None, None) => "no text",
+/// Getters, available at any time.
+impl Consensus {
+    /// Whether this bug is switched on. In the library none is.
+    pub(crate) fn has_bug(&self, bug: SeededBug) -> bool {
+        self.replica.has_bug(bug)
+    }
+
+    /// Whether this node leads: it may serve reads once [`Consensus::has_applied_own_term`].
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        self.replica.is_running() && self.role.current(&self.replica).leads()
+    }
+
+    /// Whether this node leads and accepts proposals now. During a transfer, or after it has proposed that it
+    /// votes no more, proposals have to wait for the end of that.
+    #[must_use]
+    pub fn takes_proposals(&self) -> bool {
+        self.may_propose().is_ok()
+    }
+
+    /// Payloads that are not needed any more, to drop on a background thread.
+    pub fn take_garbage(&mut self) -> Vec<Payload> {
+        self.replica.log_mut().map_or_else(Vec::new, LogView::take_garbage)
+    }
+
+    #[must_use]
+    pub fn has_garbage(&self) -> bool {
+        self.replica.log().is_some_and(LogView::has_garbage)
+    }
+
+    /// The leader, as far as known.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        self.replica.raw()?;
+        match self.role.current(&self.replica) {
+            ElectionState::Leader(_) => Some(self.replica.id()),
+            ElectionState::Follower(_, leader) => leader,
+        }
+    }
+
+    /// The leader and its address: the one that the leader sends on its connections. The members may have an
+    /// old address of the leader.
+    #[must_use]
+    pub fn leader_place(&self) -> Option<(NodeId, &str)> {
+        let id = self.leader()?;
+        let own = (id == self.replica.id()).then_some(&self.replica.config().address);
+        let listed = || self.configuration().get(id).map(|server| &server.address);
+        own.or_else(|| self.addresses.of_caller(id)).or_else(listed).map(|address| (id, address.as_str()))
+    }
+
+    /// The current term.
+    #[must_use]
+    pub fn term(&self) -> Term {
+        match (self.replica.raw(), self.role.announced()) {
+            (Some(raw), _) => Term(raw.raft.term),
+            (None, ElectionState::Leader(term) | ElectionState::Follower(term, _)) => term,
+        }
+    }
+
+    /// The index of the last entry, durable or not.
+    #[must_use]
+    pub fn last_index(&self) -> Index {
+        self.replica.raw().map_or(self.application.handed_out(), |raw| Index(raw.raft.raft_log.last_index()))
+    }
+
+    /// The index up to which entries are known to be committed.
+    #[must_use]
+    pub fn commit_index(&self) -> Index {
+        self.replica.raw().map_or(self.application.handed_out(), |raw| Index(raw.raft.raft_log.committed))
+    }
+
+    /// The index up to which entries are applied.
+    #[must_use]
+    pub fn applied_index(&self) -> Index {
+        self.application.applied()
+    }
+
+    /// Whether an entry of this leader's own term is applied: until then what is committed may lag behind
+    /// what an earlier leader has acknowledged.
+    #[must_use]
+    pub fn has_applied_own_term(&self) -> bool {
+        self.role.may_read(&self.replica, self.application.applied())
+    }
+
+    /// The term of an entry of the log, or of the one before its first.
+    #[must_use]
+    pub fn term_at(&self, index: Index) -> Option<Term> {
+        self.replica.term_at(index)
+    }
+
+    /// The first index that the log in memory knows.
+    #[must_use]
+    pub fn first_index(&self) -> Index {
+        Index(self.replica.log().map_or(0, LogView::first))
+    }
+
+    /// An entry of the log, if its payload is in memory.
+    #[must_use]
+    pub fn cached_entry(&self, index: Index) -> Option<Entry> {
+        self.replica.log()?.entry(index)
+    }
+
+    /// The end of the chunk to read from disk, at most `last`, if entry `first` is in the log but not in memory.
+    #[must_use]
+    pub fn piece_on_disk(&self, first: Index, last: Index) -> Option<Index> {
+        self.replica.log()?.piece_on_disk(first, last)
+    }
+
+    /// The newest snapshot that this log knows of.
+    #[must_use]
+    pub fn snapshot(&self) -> Option<&SnapshotMeta> {
+        self.replica.log()?.snapshot_meta()
+    }
+
+    /// Bytes of payload in memory.
+    #[must_use]
+    pub fn cached_bytes(&self) -> usize {
+        self.replica.log().map_or(0, LogView::cached_bytes)
+    }
+
+    /// Bytes of the payloads of all entries that the log still has.
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        self.replica.log().map_or(0, LogView::kept_bytes)
+    }
+
+    /// The configuration in force: the newest in the log.
+    #[must_use]
+    pub fn configuration(&self) -> &Configuration {
+        self.replica.configuration()
+    }
+
+    /// The configuration that a snapshot taken now, at the applied index, has to carry.
+    #[must_use]
+    pub fn committed_configuration(&self) -> &Placed {
+        if self.has_bug(SeededBug::UncommittedSnapshot) {
+            return self.replica.configurations().in_force();
+        }
+        self.replica.configurations().committed()
+    }
+
+    /// Whether the configuration in force is not committed yet.
+    #[must_use]
+    pub fn has_pending_change(&self) -> bool {
+        self.replica.configurations().is_pending()
+    }
+
+    /// Whether this node is the only voter, in both configurations.
+    #[must_use]
+    pub fn is_only_voter(&self) -> bool {
+        self.replica.is_only_voter()
+    }
+
+    /// The reason why this node is unavailable, if it is.
+    #[must_use]
+    pub fn unavailable(&self) -> Option<&str> {
+        self.replica.unavailable()
+    }
+
+    /// Whether work for the disk is not done.
+    #[must_use]
+    pub fn is_persisting(&self) -> bool {
+        !self.persistence.is_idle()
+    }
+
+    /// Whether a snapshot is being installed.
+    #[must_use]
+    pub fn is_installing(&self) -> bool {
+        self.follower.is_installing()
+    }
+
+    /// The last entry that this node had and lost, while its log is shorter than that.
+    #[must_use]
+    pub fn lacks(&self) -> Option<(Term, Index)> {
+        self.replica.lacks()
+    }
+
+    /// The last time for which it is known that all entries committed by then are applied here, give or take
+    /// an election timeout. For nodes that do not lead.
+    #[must_use]
+    pub fn up_to_date_at(&self) -> Option<Time> {
+        self.follower.up_to_date_at()
+    }
+
+    /// The end of the promises that this process has made. A node that stops waits until then: the next process on its
+    /// directory may be a library that votes at once.
+    #[must_use]
+    pub fn promised_until(&self) -> Time {
+        self.elections.promise().own_end()
+    }
+}
+
+/// The parts, for tests that look inside or set up rare states.
+#[cfg(test)]
+impl Consensus {
+    pub(super) fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    pub(super) fn replica_mut(&mut self) -> &mut Replica {
+        &mut self.replica
+    }
+
+    pub(super) fn leadership(&self) -> Option<&super::leader::Leadership> {
+        self.leader.current()
+    }
+
+    pub(super) fn leading(&mut self) -> (&mut super::leader::Leadership, &Replica) {
+        (self.leader.current_mut().unwrap(), &self.replica)
+    }
+
+    pub(super) fn follower(&self) -> &Follower {
+        &self.follower
+    }
+
+    pub(super) fn persistence(&self) -> &Persistence {
+        &self.persistence
+    }
+
+    pub(super) fn application(&self) -> &Application {
+        &self.application
+    }
+
+    pub(super) fn forget_promise(&mut self) {
+        *self.elections.promise_mut() = Promise::default();
     }
 }

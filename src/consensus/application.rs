@@ -4,25 +4,133 @@
 //! applied in chunks, one after the other. So a start takes no more memory than the entries after it.
 
 use super::Effect;
-use super::adapter::Consensus;
+use super::replica::Replica;
 use crate::base::{Entry, Index, Time, Unread, limits};
 
 /// How often a chunk that was not found is read again. The log writer renames and cuts segments meanwhile.
 const TRIES: u32 = 5;
 
-/// Committed entries that are not handed out yet.
-#[derive(Debug, Default)]
+/// How far the committed entries are handed out and applied.
+#[derive(Debug)]
 pub(super) struct Application {
     /// The last committed entry.
     committed: Index,
+    /// The last entry of an [`Effect::Apply`].
+    handed_out: Index,
+    applied: Index,
     /// The first entry of the chunk that is being read.
     reading: Option<Index>,
     failures: u32,
-    /// When the next piece is to be read for which there was no descriptor, thread or memory.
+    /// When to read the chunk again for which there was no descriptor, thread or memory.
     again_at: Option<Time>,
 }
 
 impl Application {
+    pub(super) fn new(applied: Index) -> Self {
+        Self { committed: Index(0), handed_out: applied, applied, reading: None, failures: 0, again_at: None }
+    }
+
+    /// All up to `last` is committed and durable.
+    pub(super) fn handle_committed(&mut self, replica: &mut Replica, last: Index) -> Option<Effect> {
+        self.committed = last;
+        self.hand_out(replica)
+    }
+
+    /// The caller has applied everything up to `index`. Returns the new applied index, if it has grown.
+    pub(super) fn handle_applied(&mut self, replica: &mut Replica, index: Index) -> Option<Index> {
+        let index = Some(index.min(self.handed_out)).filter(|index| *index > self.applied)?;
+        self.applied = index;
+        replica.call("applied", |raw| {
+            if index.0 > raw.raft.raft_log.applied() {
+                raw.advance_apply_to(index.0);
+            }
+        });
+        Some(index)
+    }
+
+    /// Hands out the next chunk, if the last one is applied.
+    pub(super) fn resume(&mut self, replica: &mut Replica) -> Option<Effect> {
+        if self.applied == self.handed_out { self.hand_out(replica) } else { None }
+    }
+
+    /// A snapshot that ends at `index` has replaced the databases.
+    pub(super) fn handle_installed(&mut self, index: Index) {
+        (self.handed_out, self.applied) = (index, index);
+    }
+
+    /// The chunk that [`Self::awaits`] has been read, or not. `installing`: a snapshot is being installed.
+    pub(super) fn handle_read(
+        &mut self,
+        replica: &mut Replica,
+        result: Result<Vec<Entry>, Unread>,
+        installing: bool,
+        now: Time,
+    ) -> Option<Effect> {
+        let first = self.reading.take()?;
+        if first != self.handed_out.next() {
+            // A snapshot has replaced the entries.
+            return self.hand_out(replica);
+        }
+        let found = result.and_then(|mut entries| {
+            entries.retain(|entry| entry.index <= self.committed);
+            let good = !entries.is_empty() && replica.log().is_some_and(|log| log.holds(first, &entries));
+            if good { Ok(entries) } else { Err("not those of this log".to_owned().into()) }
+        });
+        match found {
+            Ok(entries) => {
+                self.failures = 0;
+                return self.give(replica, entries);
+            }
+            Err(Unread { text, passes: true }) => {
+                log::warn!("committed entries from {first} on cannot be read yet: {text}");
+                self.again_at = Some(now.after(limits::LOG_READ_RETRY));
+            }
+            // The segments are deleted before the snapshot is reported as installed.
+            Err(_) if installing => self.again_at = Some(now.after(limits::LOG_READ_RETRY)),
+            Err(_) if self.failures < TRIES => {
+                self.failures += 1;
+                return self.hand_out(replica);
+            }
+            Err(text) => replica.fail(&format!("committed entries from {first} on cannot be read: {text}")),
+        }
+        None
+    }
+
+    /// Repeats a failed read when its pause is over.
+    pub(super) fn handle_time(&mut self, replica: &mut Replica, now: Time) -> Option<Effect> {
+        self.again_at.take_if(|at| *at <= now)?;
+        self.hand_out(replica)
+    }
+
+    /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
+    /// also drops what it cannot apply yet: its leader may commit nothing until the follower has got them all.
+    pub(super) fn pin_payloads(&self, replica: &mut Replica) {
+        let (applied, replays) = (self.applied.0, self.reads());
+        replica.call("pin", |raw| {
+            let log = &raw.raft.raft_log;
+            let lags = raw.raft.leader_id != 0 && log.last_term() < raw.raft.term;
+            let done = if lags && (log.committed <= applied || replays) {
+                log.persisted
+            } else {
+                applied.min(log.persisted)
+            };
+            raw.mut_store().pin_after(Index(done));
+        });
+    }
+
+    pub(super) fn applied(&self) -> Index {
+        self.applied
+    }
+
+    pub(super) fn handed_out(&self) -> Index {
+        self.handed_out
+    }
+
+    /// Whether the entries from `first` on are being read to be applied.
+    pub(super) fn awaits(&self, first: Index) -> bool {
+        self.reading == Some(first)
+    }
+
     /// Whether the next entries to apply come from the disk.
     pub(super) fn reads(&self) -> bool {
         self.reading.is_some() || self.waits()
@@ -32,105 +140,34 @@ impl Application {
     pub(super) fn waits(&self) -> bool {
         self.again_at.is_some()
     }
-}
-
-impl Consensus {
-    /// All up to `last` is committed and durable.
-    pub(super) fn handle_committed(&mut self, last: Index) {
-        self.application.committed = last;
-        self.hand_out();
-    }
 
     /// Hands out the entries that are in memory, or requests the next chunk from disk.
-    fn hand_out(&mut self) {
-        let (first, last) = (self.handed_out.next(), self.application.committed);
-        if self.application.reads() || first > last {
-            return;
+    fn hand_out(&mut self, replica: &mut Replica) -> Option<Effect> {
+        let (first, last) = (self.handed_out.next(), self.committed);
+        if self.reads() || first > last {
+            return None;
         }
-        let on_disk = self.raw.as_ref().and_then(|raw| raw.store().piece_on_disk(first, last));
-        if let Some(last) = on_disk {
-            self.application.reading = Some(first);
-            self.effects.push_back(Effect::ReadEntries { first, last });
-            return;
+        if let Some(last) = replica.log()?.piece_on_disk(first, last) {
+            self.reading = Some(first);
+            return Some(Effect::ReadEntries { first, last });
         }
-        let found = self.call("apply", |raw| {
+        let entries = replica.call("apply", |raw| {
             let cached = |index| match raw.store().entry(Index(index)) {
                 Some(found) => found,
                 None => panic!("committed entry {index}: its payload is not in memory"),
             };
             (first.0..=last.0).map(cached).collect::<Vec<Entry>>()
-        });
-        if let Some(entries) = found {
-            self.give(entries);
-        }
+        })?;
+        self.give(replica, entries)
     }
 
-    fn give(&mut self, entries: Vec<Entry>) {
-        let Some(last) = entries.last() else { return };
-        self.handed_out = last.index;
+    fn give(&mut self, replica: &mut Replica, entries: Vec<Entry>) -> Option<Effect> {
+        self.handed_out = entries.last()?.index;
         for entry in &entries {
-            if let Some((_, placed)) = self.decode_change(entry) {
-                self.membership.handle_applying(placed);
+            if let Some((_, placed)) = replica.decode_change(entry) {
+                replica.configurations_mut().handle_applying(placed);
             }
         }
-        self.effects.push_back(Effect::Apply { entries });
-    }
-
-    /// Takes the entries from `first` on if they are the next to apply; else returns them.
-    pub(super) fn take_read(
-        &mut self,
-        first: Index,
-        result: Result<Vec<Entry>, Unread>,
-    ) -> Option<Result<Vec<Entry>, Unread>> {
-        if self.application.reading != Some(first) {
-            return Some(result);
-        }
-        self.application.reading = None;
-        if first != self.handed_out.next() {
-            // A snapshot has replaced them.
-            self.hand_out();
-            return None;
-        }
-        let log = self.raw.as_ref().map(|raw| raw.store());
-        let found = result.and_then(|mut entries| {
-            entries.retain(|entry| entry.index <= self.application.committed);
-            let good = !entries.is_empty() && log.is_some_and(|log| log.holds(first, &entries));
-            if good { Ok(entries) } else { Err("not those of this log".to_owned().into()) }
-        });
-        match found {
-            Ok(entries) => {
-                self.application.failures = 0;
-                self.give(entries);
-            }
-            Err(Unread { text, passes: true }) => {
-                log::warn!("committed entries from {first} on cannot be read yet: {text}");
-                self.application.again_at = Some(self.now.after(limits::LOG_READ_RETRY));
-            }
-            // Their segments are deleted before the snapshot is reported as installed.
-            Err(_) if self.is_installing() => {
-                self.application.again_at = Some(self.now.after(limits::LOG_READ_RETRY))
-            }
-            Err(_) if self.application.failures < TRIES => {
-                self.application.failures += 1;
-                self.hand_out();
-            }
-            Err(text) => self.fail(&format!("committed entries from {first} on cannot be read: {text}")),
-        }
-        None
-    }
-
-    /// Reads again when it is time.
-    pub(super) fn check_application(&mut self) {
-        let now = self.now;
-        if self.application.again_at.take_if(|at| *at <= now).is_some() {
-            self.hand_out();
-        }
-    }
-
-    /// The last chunk is applied: more may follow.
-    pub(super) fn go_on_applying(&mut self) {
-        if self.applied == self.handed_out {
-            self.hand_out();
-        }
+        Some(Effect::Apply { entries })
     }
 }

@@ -14,10 +14,7 @@
 
 use std::time::Duration;
 
-use raft::StateRole;
-
-use super::adapter::Consensus;
-use crate::base::NodeId;
+use super::replica::Replica;
 
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
@@ -35,7 +32,7 @@ const MUCH_SLOWER: u64 = 4;
 
 /// Limit of the growing wait before repeated handovers, in multiples of the first. Where the load that makes
 /// a disk slow follows the leader, leadership would go round for ever.
-const PATIENCE_MAX: usize = 64;
+const BACKOFF_MAX: usize = 64;
 
 /// How far the disk of this leader is behind the others'.
 #[derive(Debug, Default)]
@@ -94,6 +91,15 @@ impl Stall {
     }
 }
 
+/// What a stalled leader has to do.
+#[derive(Debug)]
+pub(super) enum Remedy {
+    /// Give up leadership without a successor, for this reason.
+    GiveUp(String),
+    /// Transfer leadership for this reason, or else give up.
+    HandOver(&'static str),
+}
+
 /// Stalls that make this node useless as a leader. Outlives leaderships.
 #[derive(Debug)]
 pub(super) struct StallDetector {
@@ -105,95 +111,85 @@ pub(super) struct StallDetector {
     /// The oldest operation on the disk, by any thread.
     operation: Stall,
     operation_mark: Option<u64>,
+    /// Ticks for which one disk operation may run.
+    operation_ticks_max: usize,
+    election_ticks: usize,
     /// Ticks for which others wait for this disk before leadership is handed over.
-    patience: usize,
-    patience_min: usize,
+    late_ticks_max: usize,
 }
 
 impl StallDetector {
-    pub(super) fn new(election_ticks: usize) -> Self {
-        let patience = LATE_TIMEOUTS * election_ticks;
-        let (disk, sql, operation) = Default::default();
-        Self { disk, sql, sql_mark: None, operation, operation_mark: None, patience, patience_min: patience }
-    }
-}
-
-impl Consensus {
-    /// Progress of SQLite while statements wait for it: the mark changes whenever one enters.
-    pub fn handle_sql_waits(&mut self, mark: Option<u64>) {
-        self.watch.sql_mark = mark;
-    }
-
-    /// The number of the disk operation that has run longest, if any runs.
-    pub fn handle_disk_waits(&mut self, mark: Option<u64>) {
-        self.watch.operation_mark = mark;
+    pub(super) fn new(election_ticks: usize, tick: Duration) -> Self {
+        let least = OPERATION_TIME_MIN.as_nanos().checked_div(tick.as_nanos()).unwrap_or(0);
+        Self {
+            disk: Stall::default(),
+            sql: Stall::default(),
+            sql_mark: None,
+            operation: Stall::default(),
+            operation_mark: None,
+            operation_ticks_max: usize::try_from(least).unwrap_or(usize::MAX).max(TIMEOUTS * election_ticks),
+            election_ticks,
+            late_ticks_max: LATE_TIMEOUTS * election_ticks,
+        }
     }
 
-    /// What has kept clients waiting for so long that this node could not lead, and the ticks since it is so.
+    pub(super) fn handle_sql_waits(&mut self, mark: Option<u64>) {
+        self.sql_mark = mark;
+    }
+
+    pub(super) fn handle_disk_waits(&mut self, mark: Option<u64>) {
+        self.operation_mark = mark;
+    }
+
+    /// What has kept clients waiting for so long that this node could not lead, and the ticks beyond that limit.
     pub(super) fn blockage(&self) -> Option<(&'static str, usize)> {
-        let (watch, election) = (&self.watch, self.raft_config.election_tick);
-        let least = OPERATION_TIME_MIN.as_nanos().checked_div(self.tick.as_nanos()).unwrap_or(0);
-        let for_disk = usize::try_from(least).unwrap_or(usize::MAX).max(TIMEOUTS * election);
-        let beyond = |stall: &Stall, mark: Option<u64>, patience: usize| {
-            stall.ticks.checked_sub(patience).filter(|ticks| *ticks > 0 && mark.is_some())
+        let beyond = |stall: &Stall, mark: Option<u64>, ticks_max: usize| {
+            stall.ticks.checked_sub(ticks_max).filter(|ticks| *ticks > 0 && mark.is_some())
         };
-        let sql = beyond(&watch.sql, watch.sql_mark, election);
-        let disk = beyond(&watch.operation, watch.operation_mark, for_disk);
+        let sql = beyond(&self.sql, self.sql_mark, self.election_ticks);
+        let disk = beyond(&self.operation, self.operation_mark, self.operation_ticks_max);
         disk.map(|ticks| ("a disk operation hangs", ticks))
             .or(sql.map(|ticks| ("one statement blocks all others", ticks)))
     }
 
-    /// Checks for stalls once per tick.
-    pub(super) fn check_stalls(&mut self) {
-        self.watch.disk.tick(self.persistence.oldest_ticket());
-        self.watch.sql.tick(self.watch.sql_mark);
-        self.watch.operation.tick(self.watch.operation_mark);
-        let Some(raw) = &self.raw else { return };
+    /// Checks for stalls once per tick. `oldest_ticket` is the first work for the disk that is not done.
+    pub(super) fn check_stalls(
+        &mut self,
+        replica: &Replica,
+        oldest_ticket: Option<u64>,
+        transferring: bool,
+    ) -> Option<Remedy> {
+        self.disk.tick(oldest_ticket);
+        self.sql.tick(self.sql_mark);
+        self.operation.tick(self.operation_mark);
         // The only voter goes on waiting: it has no successor.
-        let has_heirs = raw.raft.prs().conf().voters().ids().iter().any(|id| id != self.config.id.0);
-        if !has_heirs || raw.raft.state != StateRole::Leader {
-            return;
+        let has_successors =
+            replica.raw()?.raft.prs().conf().voters().ids().iter().any(|id| id != replica.id().0);
+        if !has_successors || !replica.leads() {
+            return None;
         }
-        let election = self.raft_config.election_tick;
-        if self.watch.disk.ticks > TIMEOUTS * election {
-            self.give_up(&format!("the disk has not finished a write for {TIMEOUTS} election timeouts"));
-        } else if let Some((text, ticks)) = self.blockage().filter(|_| self.transfer.is_none()) {
-            // The successor does not answer.
-            if ticks > election {
-                self.give_up(text);
-                return;
-            }
-            match self.transfer(NodeId(0)) {
-                Ok(target) => log::error!("{text}: this node hands leadership over to {target}"),
-                Err(_) => self.give_up(text),
-            }
+        if self.disk.ticks > TIMEOUTS * self.election_ticks {
+            let why = format!("the disk has not finished a write for {TIMEOUTS} election timeouts");
+            return Some(Remedy::GiveUp(why));
         }
+        let (why, ticks) = self.blockage().filter(|_| !transferring)?;
+        // After an election timeout the successor has not answered.
+        Some(if ticks > self.election_ticks { Remedy::GiveUp(why.to_owned()) } else { Remedy::HandOver(why) })
     }
 
-    fn give_up(&mut self, why: &str) {
-        log::error!("{why}: this node gives up leadership");
-        self.step_down();
-    }
-
-    /// Hands leadership over where a majority has waited long enough for this disk. Runs after some ticks.
-    pub(super) fn check_lag(&mut self) {
-        let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else { return };
-        let log = &raw.raft.raft_log;
-        let pace = leadership.lag.tick(log.last_index(), log.committed, log.persisted);
-        let StallDetector { patience, patience_min, .. } = &mut self.watch;
-        if pace == Pace::InTime {
-            *patience = (*patience - 1).max(*patience_min);
+    /// Returns whether to hand leadership over, since a majority has waited long enough for this disk. Runs after some
+    /// ticks.
+    pub(super) fn check_lag(&mut self, replica: &Replica, lag: &mut Lag, transferring: bool) -> bool {
+        let Some(log) = replica.raw().map(|raw| &raw.raft.raft_log) else { return false };
+        let least = LATE_TIMEOUTS * self.election_ticks;
+        if lag.tick(log.last_index(), log.committed, log.persisted) == Pace::InTime {
+            self.late_ticks_max = (self.late_ticks_max - 1).max(least);
         }
-        if leadership.lag.ticks < *patience || self.transfer.is_some() {
-            return;
+        if lag.ticks < self.late_ticks_max || transferring {
+            return false;
         }
-        leadership.lag = Lag::default();
-        *patience = (*patience * 2).min(*patience_min * PATIENCE_MAX);
-        match self.transfer(NodeId(0)) {
-            Ok(target) => log::warn!(
-                "the disk is much slower than those of a majority: this node hands leadership over to {target}"
-            ),
-            Err(refusal) => log::info!("the disk is slow, and leadership stays: {}", refusal.text()),
-        }
+        *lag = Lag::default();
+        self.late_ticks_max = (self.late_ticks_max * 2).min(least * BACKOFF_MAX);
+        true
     }
 }

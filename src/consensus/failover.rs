@@ -17,8 +17,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Effect;
-use super::adapter::Consensus;
+use super::addresses::Addresses;
 use super::membership::is_voter;
+use super::replica::Replica;
+use super::timer::tick_length;
 use crate::base::{NodeId, Term, Time};
 use crate::codec::peer::RequestVote;
 
@@ -31,6 +33,14 @@ pub enum Probed {
     Gone,
     /// There was no answer in time.
     Unknown,
+}
+
+/// When a request for a vote is answered.
+#[derive(Debug)]
+pub(super) enum Reply {
+    Now,
+    /// After a probe of the leader, which this effect begins unless one is under way.
+    AfterProbe(Option<Effect>),
 }
 
 /// This follower's doubts about its leader.
@@ -85,6 +95,117 @@ impl Failover {
         }
     }
 
+    /// A connection from the leader, which is at `address`, has ended. `promise_end` is that of this node's promise.
+    pub(super) fn handle_leader_closed(
+        &mut self,
+        replica: &Replica,
+        (leader, address): (NodeId, String),
+        promise_end: Time,
+        now: Time,
+    ) {
+        if self.doubt.is_some() || !votes_under(replica, Some(leader), leader) {
+            return;
+        }
+        let heartbeat = replica.config().heartbeat;
+        let step = Step::Connect(now.after(heartbeat).max(promise_end).before(tick_length(heartbeat)));
+        self.doubt = Some(Doubt { leader, term: replica.term(), address, step, held: BTreeMap::new() });
+    }
+
+    /// Decides whether the answer to this request waits for another probe of the leader.
+    pub(super) fn handle_vote_request(
+        &mut self,
+        replica: &Replica,
+        from: NodeId,
+        request: RequestVote,
+        now: Time,
+    ) -> Reply {
+        let counts = request.pre_vote && is_voter(replica.configuration(), from);
+        let elects = |doubt: &&mut Doubt| {
+            counts && doubt.term == replica.term() && matches!(doubt.step, Step::Elect { .. })
+        };
+        let Some(doubt) = self.doubt.as_mut().filter(elects) else { return Reply::Now };
+        let is_probing = !doubt.held.is_empty();
+        doubt.held.insert(from, request);
+        self.handle_vote_granted(now);
+        Reply::AfterProbe(if is_probing { None } else { self.begin_probe() })
+    }
+
+    /// The probe with this number has ended. `followed` is the leader that this node knows now. Returns the pre-votes
+    /// that have waited for the probe.
+    pub(super) fn handle_probed(
+        &mut self,
+        replica: &mut Replica,
+        (probe, found): (u64, Probed),
+        followed: Option<NodeId>,
+        now: Time,
+    ) -> BTreeMap<NodeId, RequestVote> {
+        let Some(doubt) = self.doubt.as_mut().filter(|_| probe == self.probes) else {
+            return BTreeMap::new();
+        };
+        let (leader, term, step, held) =
+            (doubt.leader, doubt.term, doubt.step, std::mem::take(&mut doubt.held));
+        let again = Step::Probe(now.after(replica.config().heartbeat));
+        match (step, found) {
+            (Step::AwaitProbe, Probed::Leads) => self.set_step(again),
+            (Step::AwaitProbe, Probed::Gone) if votes_under(replica, followed, leader) => {
+                self.give_up_leader(replica, leader, now);
+            }
+            (Step::AwaitProbe, Probed::Gone | Probed::Unknown) => self.doubt = None,
+            (Step::Elect { .. }, Probed::Leads) if replica.term() == term => {
+                replica.follow(leader, term);
+                self.set_step(again);
+            }
+            (Step::Connect(_) | Step::Probe(_) | Step::Elect { .. }, _) => {}
+        }
+        held
+    }
+
+    /// Takes the step that [`Self::poll_timeout`] has named. `followed` is the leader that this node knows now.
+    pub(super) fn handle_timeout(
+        &mut self,
+        replica: &mut Replica,
+        addresses: &Addresses,
+        followed: Option<NodeId>,
+        may_campaign: bool,
+        now: Time,
+    ) -> Vec<Effect> {
+        let Some(Doubt { leader, step, .. }) = self.doubt else { return Vec::new() };
+        let config = replica.config();
+        match step {
+            Step::Connect(at) if votes_under(replica, followed, leader) => {
+                self.set_step(Step::Probe(at.after(tick_length(config.heartbeat))));
+                let voters = replica.configuration().voters();
+                let others = voters.filter(|voter| voter.id != leader && voter.id != config.id);
+                return others
+                    .map(|it| Effect::Connect { to: it.id, address: addresses.of_member(it).clone() })
+                    .collect();
+            }
+            Step::Probe(_) if votes_under(replica, followed, leader) => {
+                self.set_step(Step::AwaitProbe);
+                return Vec::from_iter(self.begin_probe());
+            }
+            Step::Elect { pause, .. } if followed.is_none() && pause < config.election_timeout => {
+                self.set_step(Step::Elect { at: now.after(pause), pause: pause * 2 });
+                if may_campaign && replica.votes() {
+                    replica.call("early election", raft::RawNode::campaign);
+                }
+            }
+            Step::Connect(_) | Step::Probe(_) | Step::AwaitProbe | Step::Elect { .. } => self.doubt = None,
+        }
+        Vec::new()
+    }
+
+    fn give_up_leader(&mut self, replica: &mut Replica, leader: NodeId, now: Time) {
+        log::info!("the leader, node {leader}, is gone: this node does not wait for the election timeout");
+        replica.call("leader gone", |raw| raw.raft.leader_id = 0);
+        // The first voter waits a moment too, until the others' probes have ended.
+        let before =
+            replica.configuration().voters().filter(|it| it.id != leader && it.id < replica.config().id);
+        let turn = u32::try_from(before.count()).unwrap_or(0).saturating_mul(4).saturating_add(1);
+        let at = now.after(replica.config().heartbeat / 40 * turn);
+        self.set_step(Step::Elect { at, pause: replica.config().heartbeat / 2 });
+    }
+
     fn set_step(&mut self, step: Step) {
         self.doubt.iter_mut().for_each(|doubt| doubt.step = step);
     }
@@ -96,100 +217,7 @@ impl Failover {
     }
 }
 
-impl Consensus {
-    /// A connection that this peer had opened has ended.
-    pub fn handle_peer_closed(&mut self, id: NodeId, now: Time) {
-        self.note_time(now);
-        if self.failover.doubt.is_some() || !self.votes_under(id) {
-            return;
-        }
-        let Some(address) = self.leader_place().map(|(_, address)| address.to_owned()) else { return };
-        let probe_at = self.now.after(self.config.heartbeat).max(self.promise.end());
-        let step = Step::Connect(probe_at.before(self.tick));
-        self.failover.doubt =
-            Some(Doubt { leader: id, term: self.term(), address, step, held: BTreeMap::new() });
-    }
-
-    /// Whether this node is a voter that follows `id`.
-    fn votes_under(&self, id: NodeId) -> bool {
-        id != self.config.id && self.leader() == Some(id) && is_voter(self.configuration(), self.config.id)
-    }
-
-    /// Whether the answer to this request waits for another probe of the leader.
-    pub(super) fn holds_pre_vote(&mut self, from: NodeId, request: RequestVote) -> bool {
-        let (term, counts) = (self.term(), request.pre_vote && is_voter(self.configuration(), from));
-        let elects =
-            |doubt: &&mut Doubt| counts && doubt.term == term && matches!(doubt.step, Step::Elect { .. });
-        let Some(doubt) = self.failover.doubt.as_mut().filter(elects) else { return false };
-        let probes = !doubt.held.is_empty();
-        doubt.held.insert(from, request);
-        self.failover.handle_vote_granted(self.now);
-        if !probes {
-            self.effects.extend(self.failover.begin_probe());
-        }
-        true
-    }
-
-    /// The probe with this number has ended.
-    pub fn handle_probed(&mut self, probe: u64, found: Probed, now: Time) {
-        self.note_time(now);
-        let Failover { doubt: Some(doubt), probes } = &mut self.failover else { return };
-        if probe != *probes {
-            return;
-        }
-        let (leader, term, step, held) =
-            (doubt.leader, doubt.term, doubt.step, std::mem::take(&mut doubt.held));
-        let again = Step::Probe(self.now.after(self.config.heartbeat));
-        match (step, found) {
-            (Step::AwaitProbe, Probed::Leads) => self.failover.set_step(again),
-            (Step::AwaitProbe, Probed::Gone) if self.votes_under(leader) => self.give_up_leader(leader),
-            (Step::AwaitProbe, Probed::Gone | Probed::Unknown) => self.failover.doubt = None,
-            (Step::Elect { .. }, Probed::Leads) if self.term() == term => {
-                self.follow(leader, term);
-                self.failover.set_step(again);
-            }
-            (Step::Connect(_) | Step::Probe(_) | Step::Elect { .. }, _) => {}
-        }
-        held.into_iter().for_each(|(from, request)| self.answer_vote_request(from, request));
-    }
-
-    fn give_up_leader(&mut self, leader: NodeId) {
-        log::info!("the leader, node {leader}, is gone: this node does not wait for the election timeout");
-        self.call("leader gone", |raw| raw.raft.leader_id = 0);
-        // The first waits a moment too, until the others' probes have ended.
-        let before = self.configuration().voters().filter(|it| it.id != leader && it.id < self.config.id);
-        let turn = u32::try_from(before.count()).unwrap_or(0).saturating_mul(4).saturating_add(1);
-        let at = self.now.after(self.config.heartbeat / 40 * turn);
-        self.failover.set_step(Step::Elect { at, pause: self.config.heartbeat / 2 });
-    }
-
-    /// Takes the next step when it is time.
-    pub(super) fn check_failover(&mut self) {
-        let due = self.failover.poll_timeout().is_some_and(|at| at <= self.now);
-        let Some(&Doubt { leader, step, .. }) = self.failover.doubt.as_ref().filter(|_| due) else { return };
-        match step {
-            Step::Connect(at) if self.votes_under(leader) => {
-                self.failover.set_step(Step::Probe(at.after(self.tick)));
-                let voters = self.membership.in_force().configuration.voters();
-                let others = voters.filter(|voter| voter.id != leader && voter.id != self.config.id);
-                self.effects.extend(
-                    others.map(|it| Effect::Connect { to: it.id, address: self.moves.address(it).clone() }),
-                );
-            }
-            Step::Probe(_) if self.votes_under(leader) => {
-                self.failover.set_step(Step::AwaitProbe);
-                self.effects.extend(self.failover.begin_probe());
-            }
-            Step::Elect { pause, .. } if self.leader().is_none() && pause < self.config.election_timeout => {
-                self.failover.set_step(Step::Elect { at: self.now.after(pause), pause: pause * 2 });
-                if self.is_settled() && !self.is_promised() && is_voter(self.configuration(), self.config.id)
-                {
-                    self.call("early election", raft::RawNode::campaign);
-                }
-            }
-            Step::Connect(_) | Step::Probe(_) | Step::AwaitProbe | Step::Elect { .. } => {
-                self.failover.doubt = None
-            }
-        }
-    }
+/// Whether this node is a voter, and the leader that it has `followed` is the other node `id`.
+fn votes_under(replica: &Replica, followed: Option<NodeId>, id: NodeId) -> bool {
+    id != replica.id() && followed == Some(id) && replica.votes()
 }

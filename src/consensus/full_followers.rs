@@ -7,24 +7,21 @@
 
 use std::time::Duration;
 
-use super::adapter::Consensus;
-use super::membership::is_voter;
-use super::peer_progress::PeerProgress;
 use super::snapshot_pause;
 use crate::base::limits::SNAPSHOT_RETRY_MAX;
-use crate::base::{Index, NodeId, Time};
+use crate::base::{Index, Time};
 
 /// How long a follower may drop entries while it frees disk space. Writes that fail have an unknown outcome.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DROP_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The same before the first commit of a term: reads wait too, and the requests that fail have not run.
-const FIRST_PATIENCE: Duration = Duration::from_secs(5);
+const FIRST_DROP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A broken connection explains fewer copies of one append.
 const COPIES_MIN: u32 = 5;
 
-// The pause doubles with each failed snapshot, so it tells for how long they have failed.
-const _: () = assert!(PATIENCE.as_secs() <= SNAPSHOT_RETRY_MAX.as_secs());
+// The pause doubles with each failed snapshot, so it tells for how long snapshots have failed.
+const _: () = assert!(DROP_TIME_MAX.as_secs() <= SNAPSHOT_RETRY_MAX.as_secs());
 
 /// The copies of one append that were sent to a peer.
 #[derive(Debug, Default)]
@@ -48,30 +45,15 @@ impl Copies {
     }
 }
 
-impl PeerProgress {
-    fn stores_nothing(&self, matched: u64, patience: Duration) -> bool {
-        let Copies { count, first, last, .. } = self.copies;
-        (self.copies.matched == matched && count >= COPIES_MIN && last.since(first) >= patience)
-            || snapshot_pause(self.snapshot_failures) >= patience
-    }
-}
-
-impl Consensus {
-    /// Whether this node leads, and cannot commit because voters that answer do not store its entries.
-    #[must_use]
-    pub fn lacks_storing_majority(&self) -> bool {
-        let (Some(raw), Some(leadership)) = (&self.raw, &self.leadership) else { return false };
-        let log = &raw.raft.raft_log;
-        let patience = if log.committed < leadership.first.0 { FIRST_PATIENCE } else { PATIENCE };
-        let votes = |id: &NodeId| is_voter(self.configuration(), *id);
-        let is_full = |id: &NodeId| {
-            let known = leadership.known_peer(*id).zip(raw.raft.prs().get(id.0));
-            known.is_some_and(|(peer, progress)| peer.stores_nothing(progress.matched, patience))
-        };
-        if log.committed == log.last_index() || !leadership.peers.keys().any(|id| is_full(id) && votes(id)) {
-            return false;
-        }
-        let voters = self.configuration().servers.iter().map(|server| server.id).filter(votes).count();
-        self.in_contact().filter(|id| votes(id) && !is_full(id)).count() <= voters / 2
-    }
+/// Whether a peer that has the entries up to `matched` has stored nothing for too long. `has_committed`: an entry of
+/// the leader's term is committed.
+pub(super) fn stores_nothing(
+    copies: &Copies,
+    matched: u64,
+    snapshot_failures: u32,
+    has_committed: bool,
+) -> bool {
+    let time_max = if has_committed { DROP_TIME_MAX } else { FIRST_DROP_TIME_MAX };
+    (copies.matched == matched && copies.count >= COPIES_MIN && copies.last.since(copies.first) >= time_max)
+        || snapshot_pause(snapshot_failures) >= time_max
 }

@@ -1,260 +1,185 @@
-//! Messages of peers, filtered and translated for raft-rs.
+//! [`Follower`]: a leader's appends and snapshots, filtered and translated for raft-rs.
 //!
 //! The sender is known from its connection. Where raft-rs would answer differently from the C library, or not
 //! at all, this module answers. Such answers go through raft-rs's own queue. So they leave in order, and
-//! never before their term is durable. Elections are in `votes`, answers to a leader in
-//! `append_results`.
+//! never before their term is durable. Only the answer to a read-index probe may leave at once.
 
-use raft::StateRole;
-use raft::eraftpb::{Message as RaftMessage, MessageType};
+mod install;
 
-use super::adapter::Consensus;
+use raft::eraftpb::MessageType;
+
+pub use self::install::Offer;
+use self::install::PendingInstall;
 use super::log_view::handle;
 use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
 use super::partial_appends::withholds_commit;
+use super::replica::{Replica, raft_message};
 use super::seeded_bugs::SeededBug;
-use crate::base::{Entry, EntryKind, Index, NodeId, Term, Time, limits};
+use super::staleness::Staleness;
+use crate::base::{Entry, EntryKind, Index, NodeId, Term, Time};
 use crate::codec::membership::Configuration;
-use crate::codec::peer::{AppendEntries, AppendResult, Message, TimeoutNow};
+use crate::codec::peer::{AppendEntries, AppendResult, Message};
 
-/// Refused indexes from here on are labels: no log is that long.
-pub(super) const LABELS_FROM: u64 = 1 << 62;
+/// Refused indexes from here on are read-index probes: no log is that long.
+pub(super) const READ_PROBES_FROM: u64 = 1 << 62;
 
 /// No cluster reaches such terms. A peer that claims one would keep all others from ever being elected again.
 pub(super) const TERMS_FROM: u64 = 1 << 62;
 
-/// A message for raft-rs.
-pub(super) fn raft_message(kind: MessageType, from: NodeId, to: NodeId, term: Term) -> RaftMessage {
-    let mut message = RaftMessage { from: from.0, to: to.0, term: term.0, ..RaftMessage::default() };
-    message.set_msg_type(kind);
-    message
+/// What this node has received from leaders, beyond its log.
+///
+/// In all methods, `durable` is the term that is known to be stored.
+#[derive(Debug, Default)]
+pub(super) struct Follower {
+    /// A leader's snapshot that is being received or installed.
+    intake: Option<PendingInstall>,
+    /// The leader with a conflicting history that was logged last, and its term.
+    logged_conflict: Option<(NodeId, Term)>,
+    /// The term in which another node took over leadership without raising the term.
+    taken_over: Option<Term>,
+    staleness: Staleness,
 }
 
-impl Consensus {
-    /// A message arrived from the peer that connected as `from`, at `from_address`.
-    pub fn handle_peer(&mut self, from: NodeId, from_address: &str, message: Message, now: Time) {
-        self.now = self.now.max(now);
-        if self.raw.is_none() || from == NodeId(0) || from == self.config.id {
-            return;
-        }
-        if message.term().0 >= TERMS_FROM {
-            log::error!(
-                "message of node {from} refused: a term below {TERMS_FROM} expected, found {}",
-                message.term()
-            );
-            return;
-        }
-        self.note_caller(from, from_address);
-        match message {
-            Message::AppendEntries(append) => self.handle_append(from, append),
-            Message::AppendResult(result) => {
-                self.watch_installation(from, &result);
-                self.handle_append_result(from, result);
-                self.advance_transfer();
-            }
-            Message::RequestVote(request) => self.handle_vote_request(from, request),
-            Message::VoteResult(result) => self.handle_vote_result(from, result),
-            Message::TimeoutNow(request) => self.handle_timeout_now(from, request),
-            Message::InstallSnapshot(_) => log::warn!("a snapshot of node {from} arrived without its data"),
-        }
-        self.handle_other_leader();
-        self.check_promotion();
-    }
-
-    /// Stores the address to which this peer wants its answers.
-    pub(super) fn note_caller(&mut self, from: NodeId, address: &str) {
-        if self.callers.get(&from).is_some_and(|known| known == address) {
-            return;
-        }
-        if self.callers.len() >= limits::CALLERS_MAX {
-            self.callers.clear();
-        }
-        self.callers.insert(from, address.to_owned());
-    }
-
-    /// Passes a message to raft-rs.
-    pub(super) fn step(&mut self, message: RaftMessage) {
-        self.call("step", |raw| {
-            // For example answers of nodes that are no members any more.
-            if let Err(error) = raw.step(message) {
-                log::debug!("message ignored: {error}");
-            }
-        });
-    }
-
-    /// Sends an answer that raft-rs does not know of.
-    pub(super) fn answer(&mut self, message: RaftMessage) {
-        self.call("answer", |raw| raw.raft.msgs.push(message));
-    }
-
-    pub(super) fn refuse_append(&mut self, to: NodeId, rejected: u64) {
-        let term = self.term();
-        let mut message = raft_message(MessageType::MsgAppendResponse, self.config.id, to, term);
-        message.index = rejected;
-        message.reject = true;
-        // For the present leader a refusal of index 0 looks like a success, one without content.
-        message.reject_hint = if rejected == 0 { 0 } else { self.last_index().0 };
-        self.answer(message);
-    }
-
-    /// Answers a label: at once if this node's term is durable, else as soon as it is.
-    pub(super) fn answer_label(&mut self, to: NodeId, label: u64, features: u64) {
-        let Some(raw) = &self.raw else { return };
-        let term = Term(raw.raft.term);
-        let last_index = if self.is_installing() { Index(0) } else { Index(raw.raft.raft_log.persisted) };
-        if self.persistence.durable_term() == Some(term) {
-            let result = AppendResult { term, rejected: label, last_index, features: Some(features) };
-            self.send(vec![OutboundMessage { to, message: Message::AppendResult(result) }]);
-        } else {
-            let mut message = raft_message(MessageType::MsgAppendResponse, self.config.id, to, term);
-            (message.index, message.reject, message.reject_hint) = (label, true, last_index.0);
-            self.answer(message);
-        }
-    }
-
-    fn handle_append(&mut self, from: NodeId, append: AppendEntries) {
-        if append.term < self.term() || append.term == Term(0) {
+impl Follower {
+    /// Returns whether an append is valid and comes from the leader. Any other is refused or ignored here.
+    pub(super) fn admit_append(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        append: &AppendEntries,
+        applied: Index,
+        now: Time,
+    ) -> bool {
+        if append.term < replica.term() || append.term == Term(0) {
             let echo =
-                append.tag.filter(|_| self.has_bug(SeededBug::EchoOfOldTerm)).map(|tag| tag.echo(true));
+                append.tag.filter(|_| replica.has_bug(SeededBug::EchoOfOldTerm)).map(|tag| tag.echo(true));
             let features = echo.unwrap_or(AppendResult::EXACT);
-            self.answering_with(features, |this| this.refuse_append(from, append.prev_index.0));
-            return;
+            replica.answering_with(features, |replica| replica.refuse_append(from, append.prev_index.0));
+            return false;
         }
-        if let Err(text) = check_append(&append) {
+        if let Err(text) = check_append(append) {
             log::error!("append of node {from} refused: {text}");
-            return;
+            return false;
         }
-        if !self.accepts_leader(from, append.term) {
+        if !self.accepts_leader(replica, from, append.term) {
             log::warn!("append of node {from} ignored: another node leads term {}", append.term);
-            return;
+            return false;
         }
-        if let Some((index, theirs, ours)) = self.find_conflict(&append) {
-            self.log_conflict(from, append.term, (index, theirs, ours));
-            return;
+        if let Some(conflict) =
+            find_conflict(replica, append).or_else(|| self.find_install_conflict(replica, append))
+        {
+            self.log_conflict(replica, from, append.term, conflict);
+            return false;
         }
-        if let Err(text) = self.check_overlap(&append) {
-            self.fail(&text);
-            return;
+        if let Err(text) = self.check_overlap(replica, append) {
+            replica.fail(&text);
+            return false;
         }
-        if !withholds_commit(&append) {
-            self.note_commit_of(from, append.term, append.commit);
+        if !withholds_commit(append) {
+            self.staleness.handle_commit(replica, (from, append.term), append.commit, applied, now);
         }
-        self.failover.handle_leader_heard();
-        let features = self.handle_tag(from, &append);
-        self.answering_with(features, |this| this.take_append(from, append, features));
+        true
     }
 
-    /// Gives these features to the answer that `handle` puts into raft-rs's queue, and to no other.
-    pub(super) fn answering_with(&mut self, features: u64, handle: impl FnOnce(&mut Self)) {
-        let all = self.has_bug(SeededBug::EchoInOtherAnswers);
-        let queued = self.raw.as_ref().filter(|_| !all).map_or(0, |raw| raw.raft.msgs.len());
-        handle(self);
-        let Some(raw) = self.raw.as_mut().filter(|_| features != AppendResult::EXACT) else { return };
-        for answer in raw.raft.msgs.iter_mut().skip(queued) {
-            if answer.get_msg_type() == MessageType::MsgAppendResponse {
-                answer.context = features.to_le_bytes().to_vec();
-            }
-        }
-    }
-
-    /// Handles a valid append of the accepted leader.
-    fn take_append(&mut self, from: NodeId, mut append: AppendEntries, features: u64) {
-        if append.prev_index.0 >= LABELS_FROM {
-            self.follow(from, append.term);
-            self.answer_label(from, append.prev_index.0, features);
-            return;
+    /// Handles an admitted append. Returns the answer if it is to leave at once.
+    pub(super) fn take_append(
+        &self,
+        replica: &mut Replica,
+        from: NodeId,
+        append: AppendEntries,
+        features: u64,
+        durable: Option<Term>,
+    ) -> Option<OutboundMessage> {
+        if append.prev_index.0 >= READ_PROBES_FROM {
+            replica.follow(from, append.term);
+            return self.answer_read_probe(replica, from, append.prev_index.0, features, durable);
         }
         if append.entries.is_empty() && self.is_ambiguous((from, append.term), append.prev_index) {
-            self.follow(from, append.term);
-            self.answer_label(from, LABELS_FROM, features);
-            return;
+            replica.follow(from, append.term);
+            return self.answer_read_probe(replica, from, READ_PROBES_FROM, features, durable);
         }
         if self.is_installing() && !append.entries.is_empty() {
-            self.follow(from, append.term);
-            return;
+            replica.follow(from, append.term);
+        } else if !may_search(replica, &append) {
+            replica.follow(from, append.term);
+            replica.refuse_append(from, append.prev_index.0);
+        } else {
+            step_append(replica, from, append);
         }
-        if !self.may_search(&append) {
-            self.follow(from, append.term);
-            self.refuse_append(from, append.prev_index.0);
-            return;
-        }
-        self.skip_committed(&mut append);
-        let mut message = raft_message(MessageType::MsgAppend, from, self.config.id, append.term);
-        message.index = append.prev_index.0;
-        message.log_term = append.prev_term.0;
-        message.commit = append.commit.0;
-        for entry in &append.entries {
-            let (context, data) = handle(entry.kind, entry.payload.len() as u64);
-            let (index, term) = (entry.index.0, entry.term.0);
-            message.entries.push(raft::eraftpb::Entry { index, term, context, data, ..Default::default() });
-        }
-        self.call("append", |raw| {
-            for entry in append.entries {
-                raw.mut_store().stage(entry.index, entry.term, entry.kind, entry.payload);
-            }
-            if let Err(error) = raw.step(message) {
-                log::debug!("append ignored: {error}");
-            }
-            if raw.raft.raft_log.unstable_entries().is_empty() {
-                raw.mut_store().clear_staged();
-            }
-        });
+        None
     }
 
-    /// Makes an append that spans the commit index begin there. raft-rs would ignore all its entries.
-    fn skip_committed(&self, append: &mut AppendEntries) {
-        let Some(raw) = &self.raw else { return };
-        let committed = Index(raw.raft.raft_log.committed);
-        let Some(position) = append.entries.iter().position(|entry| entry.index == committed) else { return };
-        if position + 1 < append.entries.len()
-            && let Some(last) = append.entries.drain(..=position).next_back()
-        {
-            (append.prev_index, append.prev_term) = (last.index, last.term);
+    /// Answers a read-index probe. Returns the answer if this node's term is durable; else the answer waits in
+    /// raft-rs's queue.
+    pub(super) fn answer_read_probe(
+        &self,
+        replica: &mut Replica,
+        to: NodeId,
+        probe: u64,
+        features: u64,
+        durable: Option<Term>,
+    ) -> Option<OutboundMessage> {
+        let raft = &replica.raw()?.raft;
+        let term = Term(raft.term);
+        let last_index = if self.is_installing() { Index(0) } else { Index(raft.raft_log.persisted) };
+        if durable == Some(term) {
+            let result = AppendResult { term, rejected: probe, last_index, features: Some(features) };
+            return Some(OutboundMessage { to, message: Message::AppendResult(result) });
         }
+        let mut message = raft_message(MessageType::MsgAppendResponse, replica.id(), to, term);
+        (message.index, message.reject, message.reject_hint) = (probe, true, last_index.0);
+        replica.answer(message);
+        None
+    }
+
+    /// Everything up to `applied` is applied.
+    pub(super) fn handle_applied(&mut self, replica: &Replica, applied: Index) {
+        self.staleness.handle_applied(applied, replica.term_at(applied));
+    }
+
+    #[cfg(test)]
+    pub(super) fn logged_conflict(&self) -> Option<(NodeId, Term)> {
+        self.logged_conflict
+    }
+
+    /// See [`Staleness::fresh_at`].
+    pub(super) fn up_to_date_at(&self) -> Option<Time> {
+        self.staleness.fresh_at()
     }
 
     /// Whether `from` may lead `term` as far as is known here. A term has two leaders only when the first
     /// took its own vote away and left a single other voter. In the C library that voter leads without
     /// raising the term.
-    pub(super) fn accepts_leader(&mut self, from: NodeId, term: Term) -> bool {
-        let Some(raw) = &self.raw else { return false };
+    pub(super) fn accepts_leader(&mut self, replica: &mut Replica, from: NodeId, term: Term) -> bool {
+        let Some(raw) = replica.raw() else { return false };
         let (known, current) = (raw.raft.leader_id, Term(raw.raft.term));
         if term > current || known == 0 || known == from.0 {
             return true;
         }
         // `from` is the only voter, so this node is none.
-        if !is_only_voter(self.configuration(), from) {
+        if !is_only_voter(replica.configuration(), from) {
             return false;
         }
         self.taken_over = Some(term);
-        self.follow(from, term);
+        replica.follow(from, term);
         true
-    }
-
-    /// The first committed entry that has another term in the sender's log, with both terms. Then the two
-    /// nodes were never of one cluster, or one of them has lost entries.
-    fn find_conflict(&self, append: &AppendEntries) -> Option<(Index, Term, Term)> {
-        let committed = self.raw.as_ref()?.raft.raft_log.committed;
-        let names = append.entries.iter().map(|entry| (entry.index, entry.term));
-        let mut names = std::iter::once((append.prev_index, append.prev_term))
-            .chain(names)
-            .take_while(|(index, _)| index.0 <= committed);
-        let other = names.find_map(|(index, theirs)| {
-            let ours = self.term_at(index).filter(|ours| *ours != theirs && index > Index(0))?;
-            Some((index, theirs, ours))
-        });
-        other.or_else(|| self.find_install_conflict(append))
     }
 
     /// While a snapshot replaces a log that does not have its last entry: whether the sender has the same
     /// entries as this log there or behind it. These must be neither acknowledged nor committed, as they are
     /// about to be cut off.
-    fn find_install_conflict(&self, append: &AppendEntries) -> Option<(Index, Term, Term)> {
-        let (index, term) = self.installing()?;
+    fn find_install_conflict(
+        &self,
+        replica: &Replica,
+        append: &AppendEntries,
+    ) -> Option<(Index, Term, Term)> {
+        let (index, term) = self.installing().map(|meta| (meta.index, meta.term))?;
         let theirs = match append.prev_index {
             prev if prev == index => append.prev_term,
-            prev if prev > index && self.term_at(prev) == Some(append.prev_term) => self.term_at(index)?,
+            prev if prev > index && replica.term_at(prev) == Some(append.prev_term) => {
+                replica.term_at(index)?
+            }
             _ => return None,
         };
         (theirs != term).then_some((index, theirs, term))
@@ -262,14 +187,16 @@ impl Consensus {
 
     /// Logs the conflict once for each leader. Nothing is answered: the leader must not believe that its
     /// entries are stored here.
-    pub(super) fn log_conflict(
+    fn log_conflict(
         &mut self,
+        replica: &Replica,
         from: NodeId,
         term: Term,
         (index, theirs, ours): (Index, Term, Term),
     ) {
         if self.logged_conflict.replace((from, term)) != Some((from, term)) {
-            let (last, last_term) = (self.last_index(), self.term_at(self.last_index()).unwrap_or_default());
+            let (last, last_term) =
+                (replica.last_index(), replica.term_at(replica.last_index()).unwrap_or_default());
             log::error!(
                 "member with conflicting history: node {from}, which leads term {term}, has an entry {index} of term \
                  {theirs}, and here one of term {ours} is committed (last entry here: {last} of term {last_term}): \
@@ -280,8 +207,8 @@ impl Consensus {
 
     /// Where a second leader writes in the term of the first, one (index, term) may stand for two entries.
     /// raft-rs would not notice, and nothing can repair it.
-    fn check_overlap(&self, append: &AppendEntries) -> Result<(), String> {
-        let Some(raw) = self.raw.as_ref().filter(|_| self.taken_over == Some(append.term)) else {
+    fn check_overlap(&self, replica: &Replica, append: &AppendEntries) -> Result<(), String> {
+        let Some(raw) = replica.raw().filter(|_| self.taken_over == Some(append.term)) else {
             return Ok(());
         };
         for entry in append.entries.iter().filter(|entry| entry.index.0 > raw.raft.raft_log.committed) {
@@ -296,44 +223,66 @@ impl Consensus {
         }
         Ok(())
     }
+}
 
-    /// Whether raft-rs may search for the point where this log and the leader's differ. The search must end
-    /// above the commit index, since entries before it may be compacted away.
-    fn may_search(&self, append: &AppendEntries) -> bool {
-        let Some(raw) = &self.raw else { return false };
-        let log = &raw.raft.raft_log;
-        let term = |index| Term(log.term(index).unwrap_or_default());
-        append.prev_index.0 <= log.committed
-            || term(append.prev_index.0) == append.prev_term
-            || append.prev_term >= term(log.committed)
+/// Passes an append to raft-rs, and its payloads to the log.
+fn step_append(replica: &mut Replica, from: NodeId, mut append: AppendEntries) {
+    skip_committed(&mut append, replica.commit_index());
+    let mut message = raft_message(MessageType::MsgAppend, from, replica.id(), append.term);
+    message.index = append.prev_index.0;
+    message.log_term = append.prev_term.0;
+    message.commit = append.commit.0;
+    for entry in &append.entries {
+        let (context, data) = handle(entry.kind, entry.payload.len() as u64);
+        let (index, term) = (entry.index.0, entry.term.0);
+        message.entries.push(raft::eraftpb::Entry { index, term, context, data, ..Default::default() });
     }
-
-    /// Takes `from` for the leader of `term`, as after an append.
-    pub(super) fn follow(&mut self, from: NodeId, term: Term) {
-        self.call("follow", |raw| {
-            let raft = &mut raw.raft;
-            let follows = raft.term == term.0 && raft.state == StateRole::Follower;
-            if !follows || raft.leader_id != from.0 {
-                raft.become_follower(term.0, from.0);
-            }
-            raft.election_elapsed = 0;
-        });
-    }
-
-    /// The leader hands over to this node. That is accepted only if this log is as long as the leader's.
-    fn handle_timeout_now(&mut self, from: NodeId, request: TimeoutNow) {
-        let Some(raw) = &self.raw else { return };
-        let raft = &raw.raft;
-        let last = (Index(raft.raft_log.last_index()), Term(raft.raft_log.last_term()));
-        let wanted = raft.state == StateRole::Follower
-            && raft.leader_id == from.0
-            && request.term >= Term(raft.term)
-            && (request.last_index, request.last_term) == last;
-        let promised = self.is_promised() && !self.has_bug(SeededBug::TakeOverWhilePromised);
-        if wanted && self.is_settled() && !promised {
-            self.step(raft_message(MessageType::MsgTimeoutNow, from, self.config.id, request.term));
+    replica.call("append", |raw| {
+        for entry in append.entries {
+            raw.mut_store().stage(entry.index, entry.term, entry.kind, entry.payload);
         }
+        if let Err(error) = raw.step(message) {
+            log::debug!("append ignored: {error}");
+        }
+        if raw.raft.raft_log.unstable_entries().is_empty() {
+            raw.mut_store().clear_staged();
+        }
+    });
+}
+
+/// Makes an append that spans the commit index begin there. raft-rs would ignore all its entries.
+fn skip_committed(append: &mut AppendEntries, committed: Index) {
+    let Some(position) = append.entries.iter().position(|entry| entry.index == committed) else { return };
+    if position + 1 < append.entries.len()
+        && let Some(last) = append.entries.drain(..=position).next_back()
+    {
+        (append.prev_index, append.prev_term) = (last.index, last.term);
     }
+}
+
+/// The first committed entry that has another term in the sender's log, with both terms. Then the two
+/// nodes were never of one cluster, or one of them has lost entries.
+fn find_conflict(replica: &Replica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
+    let committed = replica.raw()?.raft.raft_log.committed;
+    let names = append.entries.iter().map(|entry| (entry.index, entry.term));
+    let mut names = std::iter::once((append.prev_index, append.prev_term))
+        .chain(names)
+        .take_while(|(index, _)| index.0 <= committed);
+    names.find_map(|(index, theirs)| {
+        let ours = replica.term_at(index).filter(|ours| *ours != theirs && index > Index(0))?;
+        Some((index, theirs, ours))
+    })
+}
+
+/// Whether raft-rs may search for the point where this log and the leader's differ. The search must end
+/// above the commit index, since entries before it may be compacted away.
+fn may_search(replica: &Replica, append: &AppendEntries) -> bool {
+    let Some(raw) = replica.raw() else { return false };
+    let log = &raw.raft.raft_log;
+    let term = |index| Term(log.term(index).unwrap_or_default());
+    append.prev_index.0 <= log.committed
+        || term(append.prev_index.0) == append.prev_term
+        || append.prev_term >= term(log.committed)
 }
 
 fn same_content(one: &Entry, other: &Entry) -> bool {

@@ -10,8 +10,21 @@
 //! | other long form | C | name the end of its log; after a partial append they need a handshake |
 //! | short form | C before raft 0.17.1 | need a handshake |
 //!
-//! The reasons are in `lease`, `partial_appends` and `legacy_peers`. Callers pass members only, since any peer that
+//! The reasons are in `lease`, in `partial_appends` and below. Callers pass members only, since any peer that
 //! connects can claim any id.
+//!
+//! # The handshake
+//!
+//! A node before raft 0.17.1 acknowledges a write of an earlier leader to the present leader, with the new term. The
+//! acknowledgement would count for entries that the node does not have. So its acknowledgements do not count until it
+//! has accepted an append of this term. Afterwards they are right: what the node wrote for earlier leaders is cut off
+//! by then, and a write that was cut off is never acknowledged.
+//!
+//! The handshake is a read-index probe, the append and another probe, in one row. When both probes are answered and
+//! the append was not refused in between, the append was accepted. The acknowledgements that did not count come again
+//! with the next heartbeat.
+//!
+//! The same holds for a node that was sent partial appends, and then answers as a C node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,9 +73,9 @@ enum Acknowledges {
 enum Handshake {
     #[default]
     None,
-    /// These two labels were sent around an append.
+    /// These two probes were sent around an append.
     Sent { first: u64, second: u64, first_answered: bool, since: Time },
-    /// Both labels were answered, and the append was accepted.
+    /// Both probes were answered, and the append was accepted.
     Passed,
 }
 
@@ -120,28 +133,28 @@ impl KnownPeers {
         }
     }
 
-    /// An append is about to leave. Returns the numbers of two labels to send around it, if the peer needs a
-    /// handshake and none was sent within `patience`.
+    /// An append is about to leave. Returns the numbers of two probes to send around it, if the peer needs a
+    /// handshake and none was sent within `timeout`.
     pub(super) fn begin_handshake(
         &mut self,
         id: NodeId,
         now: Time,
-        patience: Duration,
-        mut next_label: impl FnMut() -> u64,
+        timeout: Duration,
+        mut next_probe: impl FnMut() -> u64,
     ) -> Option<(u64, u64)> {
         let peer = self.0.get_mut(&id).filter(|peer| peer.needs_handshake())?;
         match peer.handshake {
-            Handshake::Sent { since, .. } if now.since(since) < patience => return None,
+            Handshake::Sent { since, .. } if now.since(since) < timeout => return None,
             Handshake::Passed => return None,
             Handshake::None | Handshake::Sent { .. } => {}
         }
-        let (first, second) = (next_label(), next_label());
+        let (first, second) = (next_probe(), next_probe());
         peer.handshake = Handshake::Sent { first, second, first_answered: false, since: now };
         Some((first, second))
     }
 
-    /// The peer has answered the label of this number.
-    pub(super) fn handle_label_answer(&mut self, id: NodeId, seq: u64, last_index: Index) {
+    /// The peer has answered the probe of this number.
+    pub(super) fn handle_probe_answer(&mut self, id: NodeId, seq: u64, last_index: Index) {
         let Some(Peer { handshake, .. }) = self.0.get_mut(&id) else { return };
         let Handshake::Sent { first, second, first_answered, .. } = handshake else { return };
         // A node that installs a snapshot drops appends, and reports an empty log.

@@ -12,9 +12,10 @@
 //!   serves as that entry and is kept for its term alone.
 //!
 //! Terms may fall along the log (offline recovery writes term 1): nothing here assumes the contrary.
-//! A broken invariant panics; the adapter around raft-rs turns that into an unavailable node.
+//! A broken invariant panics; `Replica::call` turns the panic into an unavailable node.
 
 mod bounds;
+mod cache;
 mod storage;
 mod supply;
 
@@ -26,14 +27,12 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 use super::Restored;
 use crate::base::{Entry, EntryKind, Index, Payload, Term, limits};
 use crate::codec::membership::SnapshotMeta;
+use cache::PayloadCache;
 use supply::Supply;
 pub(super) use supply::{SnapshotPause, Wanted};
 
 /// `Entry.context` of a configuration entry inside raft-rs.
 pub(super) const CHANGE_CONTEXT: [u8; 1] = [EntryKind::Change as u8];
-
-/// Larger payloads are dropped on a background thread.
-const LARGE_PAYLOAD_BYTES: usize = 4 << 20;
 
 /// Kind and payload length of one entry in eight bytes.
 #[derive(Clone, Copy, Debug)]
@@ -91,17 +90,13 @@ pub(super) struct LogView {
     shapes: VecDeque<Shape>,
     /// First index and term of each stretch of entries with one term.
     runs: VecDeque<(u64, u64)>,
-    payloads: VecDeque<Payload>,
-    cached_bytes: usize,
-    cached_bytes_max: usize,
+    cache: PayloadCache,
     /// Bytes of the payloads of all entries, in memory or on disk.
     kept_bytes: u64,
     pinned_after: u64,
     staged: BTreeMap<(u64, u64), (EntryKind, Payload)>,
     /// The log's state for sending to peers while this node leads.
     supply: Supply,
-    /// Payloads that are not needed any more, and take long to free.
-    garbage: Vec<Payload>,
     #[cfg(test)]
     append_bytes: Option<u64>,
 }
@@ -109,7 +104,7 @@ pub(super) struct LogView {
 impl LogView {
     /// An empty log that caches up to `cached_bytes_max` bytes.
     pub(super) fn new(cached_bytes_max: usize) -> Self {
-        Self { cached_bytes_max, ..Self::default() }
+        Self { cache: PayloadCache::new(cached_bytes_max), ..Self::default() }
     }
 
     /// The log that a data directory holds.
@@ -140,7 +135,7 @@ impl LogView {
             view.before = (first - 1, 0);
         }
         entries.into_iter().for_each(|entry| view.push(entry.term.0, entry.kind, entry.payload));
-        view.drop_what_is_on_disk();
+        view.cache.drop_what_is_on_disk();
         if first <= covered {
             if view.term_at(Index(covered)) != Some(Term(covered_term)) {
                 return Err(format!(
@@ -173,10 +168,9 @@ impl LogView {
         self.pinned_after = self.pinned_after.min(before.0);
         self.shapes.clear();
         self.runs.clear();
-        std::mem::take(&mut self.payloads).into_iter().for_each(|payload| self.discard(payload));
+        self.cache.clear();
         self.staged.clear();
         self.supply.fetched.clear();
-        self.cached_bytes = 0;
         self.kept_bytes = 0;
     }
 
@@ -197,7 +191,7 @@ impl LogView {
 
     /// How many bytes of payload are in memory.
     pub(super) fn cached_bytes(&self) -> usize {
-        self.cached_bytes
+        self.cache.bytes()
     }
 
     /// Bytes of the payloads of all entries, in memory or on disk.
@@ -229,7 +223,7 @@ impl LogView {
         let term = self.term_at(index)?;
         let shape = self.shapes.get(usize::try_from(index.0.checked_sub(self.first())?).ok()?)?;
         let place = index.0.checked_sub(self.first_cached())?;
-        let payload = self.payloads.get(usize::try_from(place).ok()?)?.clone();
+        let payload = self.cache.get(usize::try_from(place).ok()?)?.clone();
         Some(Entry { index, term, kind: shape.kind(), payload })
     }
 
@@ -282,13 +276,13 @@ impl LogView {
         bytes
     }
 
-    /// Whether the entries behind `committed`, with those that are about to be appended, have `more` bytes of
-    /// room in `max`.
-    pub(super) fn has_room_after(&self, committed: u64, more: u64, max: u64) -> bool {
+    /// Whether the entries behind `committed`, with those that are about to be appended, and `more` bytes
+    /// fit into `max`.
+    pub(super) fn has_space_after(&self, committed: u64, more: u64, max: u64) -> bool {
         let staged: u64 = self.staged.values().map(|(_, payload)| payload.len() as u64).sum();
         let more = more.saturating_add(staged);
         // As a rule uncommitted entries are in memory. So the cache's size mostly answers this.
-        (committed + 1 >= self.first_cached() && (self.cached_bytes as u64).saturating_add(more) <= max)
+        (committed + 1 >= self.first_cached() && (self.cache.bytes() as u64).saturating_add(more) <= max)
             || self.bytes_between(committed + 1, self.last() + 1, max).saturating_add(more) <= max
     }
 
@@ -390,9 +384,7 @@ impl LogView {
         self.pinned_after = self.pinned_after.min(from.0 - 1);
         while self.last() >= from.0 {
             self.kept_bytes -= self.shapes.pop_back().map_or(0, Shape::len);
-            if let Some(payload) = self.payloads.pop_back() {
-                self.discard(payload);
-            }
+            self.cache.drop_last();
         }
         while self.runs.back().is_some_and(|&(first, _)| first >= from.0) {
             self.runs.pop_back();
@@ -424,10 +416,8 @@ impl LogView {
             && let Some(shape) = self.shapes.pop_front()
         {
             self.kept_bytes -= shape.len();
-            if self.payloads.len() > self.shapes.len()
-                && let Some(payload) = self.payloads.pop_front()
-            {
-                self.discard(payload);
+            if self.cache.len() > self.shapes.len() {
+                self.cache.drop_first();
             }
             self.before.0 += 1;
         }
@@ -450,13 +440,12 @@ impl LogView {
             self.runs.push_back((index, term));
         }
         self.kept_bytes += payload.len() as u64;
-        self.cached_bytes += payload.len();
-        self.payloads.push_back(payload);
+        self.cache.push(payload);
         self.evict();
     }
 
     fn first_cached(&self) -> u64 {
-        self.last() + 1 - self.payloads.len() as u64
+        self.last() + 1 - self.cache.len() as u64
     }
 }
 

@@ -217,6 +217,21 @@ impl Ownership {
         !self.later.is_empty()
     }
 
+    /// Whether node `me` may ask for votes although it votes no more. The configuration that says so is not
+    /// committed, and perhaps no other node has that entry. Then this log is the longest, no other node can be
+    /// elected without this node's vote, and this node has to finish the change. Its own vote does not count.
+    pub(super) fn may_finish_removal_of(&self, me: NodeId) -> bool {
+        self.is_pending()
+            && !is_voter(&self.in_force().configuration, me)
+            && is_voter(&self.committed.configuration, me)
+    }
+
+    /// The members as raft-rs is to know them on node `me`. `promoted` is the node that catches up to become a voter.
+    pub(super) fn raft_members(&self, me: NodeId, leads: bool, promoted: Option<NodeId>) -> RaftMembers {
+        let myself = (leads || self.may_finish_removal_of(me)).then_some(me);
+        RaftMembers::of(&self.in_force().configuration, myself, promoted)
+    }
+
     /// An entry with this configuration was appended (leader) or persisted (follower).
     pub(super) fn handle_stored(&mut self, placed: Placed) {
         if placed.index > self.in_force().index {

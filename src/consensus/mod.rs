@@ -5,31 +5,24 @@
 //! `handle_*` and [`Consensus::propose`]; afterwards [`Consensus::poll_effect`] is called until it returns
 //! `None`. Proposals made before that call leave in one [`Effect::Persist`].
 //!
-//! # Where is the method?
+//! # Who owns what?
 //!
-//! `impl Consensus` stands in these files:
+//! `Consensus` (`adapter`) routes events and fixes the order of steps. Its parts own the state, in private fields. A
+//! part reads or drives the `Replica`, gets what else it needs as arguments, and returns effects or decisions.
 //!
-//! - `adapter`: `new`, `propose`, `handle_applied`, `compact`, and every call into raft-rs
-//! - `ready`: `poll_effect`, `handle_persisted`
-//! - `timer`: `note_time`, `handle_time`, `poll_timeout`
-//! - `inbound`: `handle_peer`, and in it `handle_append`, `handle_timeout_now`
-//! - `append_results`: `handle_append_result`
-//! - `votes`: `handle_vote_request`, `handle_vote_result`
-//! - `outbound`: `handle_send_failed`, `handle_entries_read`
-//! - `legacy_peers`: `handle_peer_connected`
-//! - `partial_appends`: where appends to lagging peers may end
-//! - `commit_broadcast`: when followers get the commit index
-//! - `application`: `handle_committed`
-//! - `read_index`: `request_read`, `handle_label_answer`
-//! - `lease`: `has_lease`; `promise`: the follower's side, and `handle_stop`
-//! - `failover`: `handle_peer_closed`, `handle_probed`
-//! - `staleness`: the age of a follower's data
-//! - `membership_change`: `request_change`, `transfer`, `handle_leadership_lost`
-//! - `snapshots`: `handle_snapshot_*`, `handle_tail_lost`
-//! - `disk_full`: `handle_persist_failed`, `handle_space_available`, `handle_room`, `handle_other_leader`
-//! - `full_followers`: `lacks_storing_majority`
-//! - `disk_stall`: `handle_sql_waits`
-//! - `status`: getters
+//! | Part | File | Owns |
+//! |---|---|---|
+//! | `Replica` | `replica` | raft-rs or the reason why it stopped, the log, the configurations |
+//! | `Clock` | `timer` | the time and the next tick |
+//! | `VisibleRole` | `role` | the announced role, and the state of a full disk |
+//! | `Leader` | `leader` | a term's peers, snapshots to peers, `lease`, `read_index`, `known_peers` |
+//! | `Follower` | `inbound` | a leader's snapshot, conflicts between leaders, `staleness` |
+//! | `Elections` | `votes` | the `promise` not to vote, and `failover` |
+//! | `PendingChanges` | `membership_change` | the promotion and the transfer under way |
+//! | `Persistence` | `ready` | work for the disk, and the messages that wait for that work |
+//! | `Application` | `application` | how far committed entries are handed out and applied |
+//! | `StallDetector` | `disk_stall` | how long disk and SQLite have made no progress |
+//! | `Addresses` | `addresses` | the addresses of callers and of moved members |
 //!
 //! # Contract with the disk
 //!
@@ -55,7 +48,7 @@
 //!     campaigns into the next term. When the entry that begins that term is durable, proposals are accepted
 //!     again, and [`Effect::BecameLeader`] reports it;
 //!   - any other leader steps down ([`Effect::BecameFollower`]), since others may hold and commit what it
-//!     lost. It starts no election until there may be room again. As a follower it acknowledges nothing, and
+//!     lost. It starts no election until there may be disk space again. As a follower it acknowledges nothing, and
 //!     the leader sends again.
 //!
 //! # What is not here
@@ -64,33 +57,29 @@
 //! [`Effect::Send`]. The data of snapshots: they go from file to file without this module.
 
 mod adapter;
-mod append_results;
+mod addresses;
 mod application;
-mod commit_broadcast;
-mod contact;
-mod disk_full;
 mod disk_stall;
 mod failover;
 mod full_followers;
 mod inbound;
 mod known_peers;
+mod leader;
 mod lease;
-mod legacy_peers;
 mod log_view;
 mod logger;
 pub mod membership;
 mod membership_change;
 mod outbound;
 mod partial_appends;
-mod peer_progress;
 mod promise;
 mod read_index;
 mod ready;
+mod replica;
+mod role;
 mod seeded_bugs;
-mod snapshots;
 mod staleness;
 mod start;
-mod status;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -100,10 +89,11 @@ use std::time::Duration;
 
 pub use adapter::Consensus;
 pub use failover::Probed;
+pub use inbound::Offer;
+pub use leader::snapshot_pause;
 pub use membership_change::{Change, Started};
 pub use read_index::ReadIndexId;
 pub use seeded_bugs::SeededBug;
-pub use snapshots::{Offer, snapshot_pause};
 
 use crate::base::{Entry, Index, NodeId, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};

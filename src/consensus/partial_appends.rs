@@ -9,28 +9,10 @@
 //!
 //! At any moment it may be restarted on the C library, which then gets what was meant for it. Hence:
 //! - a partial append carries no commit index beyond its own end;
-//! - other acknowledgements of a peer that was sent one count only after a handshake (`legacy_peers`).
+//! - other acknowledgements of a peer that was sent one count only after a handshake (`known_peers`).
 
-use super::adapter::Consensus;
-use super::seeded_bugs::SeededBug;
-use crate::base::{Index, NodeId};
+use crate::base::Index;
 use crate::codec::peer::AppendEntries;
-
-impl Consensus {
-    /// raft-rs does not tell the log for which peer it asks. So while one needs a whole append, all get those.
-    /// `refusing`: raft-rs is about to learn that this one lags.
-    pub(super) fn update_append_floor(&mut self, refusing: Option<NodeId>) {
-        let anywhere = self.has_bug(SeededBug::ShortAppends);
-        let (Some(raw), Some(leadership)) = (&mut self.raw, &self.leadership) else { return };
-        let first = leadership.first.0;
-        let whole = raw.raft.prs().iter().any(|(&id, it)| {
-            // Nothing counts yet of an old node that is up to date.
-            let lags = it.matched > 0 || it.next_idx < first || refusing == Some(NodeId(id));
-            it.matched < first && lags && self.peers.is_c_node(NodeId(id))
-        });
-        raw.mut_store().set_append_floor(if whole && !anywhere { leadership.first } else { Index(0) });
-    }
-}
 
 /// The commit index for this append of a leader that has committed up to `committed`.
 pub(super) fn commit_for(append: &AppendEntries, committed: Index) -> Index {

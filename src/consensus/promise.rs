@@ -15,11 +15,10 @@
 
 use std::time::Duration;
 
-use super::adapter::Consensus;
-use super::inbound::LABELS_FROM;
+use super::replica::Replica;
 use super::seeded_bugs::SeededBug;
 use super::{Reads, lease};
-use crate::base::{Index, NodeId, Time, limits};
+use crate::base::{Index, NodeId, Term, Time, limits};
 use crate::codec::peer::{AppendEntries, AppendResult, LeaseRequest, LeaseTag};
 
 /// The time until which this node helps elect no leader.
@@ -41,76 +40,73 @@ impl Promise {
         self.inherited.max(self.made)
     }
 
-    fn release(&mut self) {
-        (self.inherited, self.made) = Default::default();
+    /// The end of the promises that this process has made.
+    pub(super) fn own_end(&self) -> Time {
+        self.made
     }
 
-    fn extend(&mut self, until: Time) {
-        self.made = self.made.max(until);
-    }
-}
-
-impl Consensus {
-    /// Whether this node must not vote or ask for votes now.
-    pub(super) fn is_promised(&self) -> bool {
-        self.now < self.promise.end()
+    /// Whether this node must not vote or ask for votes at this time.
+    pub(super) fn holds(&self, now: Time) -> bool {
+        now < self.end()
     }
 
-    /// The end of the promises that this process has made. A node that stops waits for it: the next process on its
-    /// directory may be a library that votes at once.
-    #[must_use]
-    pub fn promised_until(&self) -> Time {
-        self.promise.made
-    }
-
-    /// The node is about to stop. A leader frees its followers, and a follower asks to be freed.
-    pub fn handle_stop(&mut self, now: Time) {
-        self.note_time(now);
-        self.release_lease();
-        let number = u32::try_from(self.prng.next_u64() >> 32).unwrap_or(0);
-        self.promise.withdrawal = Some(number);
-        let Some(leader) = self.leader().filter(|_| self.now < self.promise.made) else { return };
-        let tag = LeaseTag::new((leader, self.term()), LeaseRequest::Withdraw, Duration::ZERO, number);
-        // As the answer to a label that the leader never sent, it says nothing about the log.
-        self.answering_with(tag.word(), |this| this.answer_label(leader, LABELS_FROM, tag.word()));
+    /// The node is about to stop. Returns the tag that asks the `leader` to free this node, if a promise still runs.
+    pub(super) fn withdraw(
+        &mut self,
+        leader: Option<(NodeId, Term)>,
+        random: u64,
+        now: Time,
+    ) -> Option<LeaseTag> {
+        let number = u32::try_from(random >> 32).unwrap_or(0);
+        self.withdrawal = Some(number);
+        let leader = leader.filter(|_| now < self.made)?;
+        Some(LeaseTag::new(leader, LeaseRequest::Withdraw, Duration::ZERO, number))
     }
 
     /// Does what the tag in an append of the accepted leader asks, before the append changes the log. Returns the
     /// features of the answer.
-    pub(super) fn handle_tag(&mut self, from: NodeId, append: &AppendEntries) -> u64 {
+    pub(super) fn handle_tag(
+        &mut self,
+        replica: &Replica,
+        from: NodeId,
+        append: &AppendEntries,
+        now: Time,
+    ) -> u64 {
         let tag =
-            append.tag.filter(|tag| tag.is_of(from, append.term) || self.has_bug(SeededBug::UncheckedTag));
-        let fits = || self.term_at(append.prev_index) == Some(append.prev_term) && self.lacks().is_none();
+            append.tag.filter(|tag| tag.is_of(from, append.term) || replica.has_bug(SeededBug::UncheckedTag));
+        let fits =
+            || replica.term_at(append.prev_index) == Some(append.prev_term) && replica.lacks().is_none();
         let Some(tag) = tag else {
-            if self.is_promised() && fits() {
-                self.promise.release();
+            if self.holds(now) && fits() {
+                self.release();
             }
             return AppendResult::EXACT;
         };
         let granted = match tag.request() {
             LeaseRequest::Keep => false,
             LeaseRequest::Withdraw => {
-                if self.promise.withdrawal == Some(tag.stamp()) {
-                    self.promise.release();
+                if self.withdrawal == Some(tag.stamp()) {
+                    self.release();
                 }
                 false
             }
             LeaseRequest::Promise => {
-                let granted = self.config.reads == Reads::Lease
-                    && self.promise.withdrawal.is_none()
+                let granted = replica.config().reads == Reads::Lease
+                    && self.withdrawal.is_none()
                     && tag.length() <= limits::PROMISE_MAX;
-                let own = self.has_bug(SeededBug::OwnPromiseLength);
-                let length = if own { lease::length(self.config.heartbeat) } else { tag.length() };
+                let own = replica.has_bug(SeededBug::OwnPromiseLength);
+                let length = if own { lease::length(replica.config().heartbeat) } else { tag.length() };
                 if granted {
-                    self.promise.extend(self.now.after(length));
+                    self.extend(now.after(length));
                 }
                 granted
             }
             LeaseRequest::Release => {
                 let end = Index(append.prev_index.0.saturating_add(append.entries.len() as u64));
-                let granted = fits() && (end >= self.last_index() || self.has_bug(SeededBug::LateRelease));
+                let granted =
+                    fits() && (end >= replica.last_index() || replica.has_bug(SeededBug::LateRelease));
                 if granted {
-                    self.promise.release();
+                    self.release();
                 }
                 granted
             }
@@ -119,7 +115,15 @@ impl Consensus {
     }
 
     /// Seeded bug: a tick that is made up for after a pause shortens the promise.
-    pub(super) fn count_tick_against_promise(&mut self) {
-        self.promise.made = self.promise.made.before(self.tick);
+    pub(super) fn shorten(&mut self, tick: Duration) {
+        self.made = self.made.before(tick);
+    }
+
+    fn release(&mut self) {
+        (self.inherited, self.made) = Default::default();
+    }
+
+    fn extend(&mut self, until: Time) {
+        self.made = self.made.max(until);
     }
 }

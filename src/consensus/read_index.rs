@@ -1,8 +1,8 @@
 //! Read index: confirms that this node still led after a read had arrived, for linearizable reads.
 //!
-//! A *label* is an append without entries after an index that exists nowhere. Every node answers it at once
-//! with a refusal of exactly that number: "after you sent this I was still in your term". Reads that wait
-//! form a batch and share one round: one label to each voter, with a number that no label had before, sent
+//! A *read-index probe* is an append without entries after an index that exists nowhere. Every node answers a probe at
+//! once with a refusal of exactly that number: "after you sent this I was still in your term". Reads that wait
+//! form a batch and share one round: one probe to each voter, with a number that no probe had before, sent
 //! after the last read of the batch had arrived. The round ends once a majority has answered that number or a
 //! later one, in the configuration in force *and* in the committed one. Then no other leader can have
 //! acknowledged anything before the batch arrived that is not in this log: any majority that elects one
@@ -13,17 +13,17 @@
 //! each message costs both nodes a wake-up. If they are silent for a moment all voters are asked.
 //!
 //! If a round is not over after a few heartbeats although this node still leads, an entry of its own confirms
-//! it: perhaps some nodes do not know labels.
+//! the round: perhaps some nodes do not know probes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::adapter::Consensus;
-use super::inbound::LABELS_FROM;
+use super::Effect;
+use super::inbound::READ_PROBES_FROM;
+use super::replica::Replica;
 use super::seeded_bugs::SeededBug;
-use super::{ConsensusError, Effect};
-use crate::base::{EntryKind, Index, NodeId, Term, Time};
-use crate::codec::membership::Configuration;
+use crate::base::{Index, NodeId, Term, Time};
+use crate::codec::membership::{Configuration, Server};
 use crate::codec::peer::{AppendEntries, Message};
 
 /// Heartbeats after which a round appends an entry instead.
@@ -32,22 +32,25 @@ const DEAF_AFTER: u32 = 3;
 /// The delay after which a round that had asked a few voters asks all.
 const FEW_DELAY: Duration = Duration::from_millis(5);
 
-/// The id of a read. Stands for all reads up to this one, in the order of [`Consensus::request_read`].
+/// The id of a read. Stands for all reads up to this one, in the order of [`super::Consensus::request_read`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadIndexId(pub u64);
 
 /// The rounds of one leadership.
 #[derive(Debug)]
 pub(super) struct ReadIndexRounds {
-    /// The label of number 0. Random, so that the labels of other leaderships are different; and low enough
-    /// that no leadership comes to the end of the labels.
+    term: Term,
+    /// The index in probe number 0. Random, so that the probes of other leaderships are different; and low enough
+    /// that no leadership comes to the end of the indexes.
     base: u64,
-    /// The number of the newest label.
-    pub(super) seq: u64,
+    /// The number of the newest probe.
+    seq: u64,
+    /// The highest number of a probe that each peer has answered.
+    answered: BTreeMap<NodeId, u64>,
     round: Option<Round>,
     /// The last read that waits for the next round.
     waiting: Option<ReadIndexId>,
-    /// The last round that labels confirmed, and when. The nodes that answered it are up, and quick.
+    /// The last round that probes confirmed, and when. The nodes that answered it are up, and quick.
     confirmed: Option<(u64, Time)>,
 }
 
@@ -62,238 +65,185 @@ struct Round {
     asked: Time,
     /// Not all voters were asked.
     few: bool,
-    /// The entry that confirms it instead of labels.
+    /// The entry that confirms the round instead of probes.
     barrier: Option<(Index, Term)>,
 }
 
 impl ReadIndexRounds {
-    pub(super) fn new(random: u64) -> Self {
+    pub(super) fn new(term: Term, random: u64) -> Self {
         // Up to a quarter of all indexes: as many are left above.
-        Self { base: LABELS_FROM + (random >> 2), seq: 0, round: None, waiting: None, confirmed: None }
+        let base = READ_PROBES_FROM + (random >> 2);
+        Self { term, base, seq: 0, answered: BTreeMap::new(), round: None, waiting: None, confirmed: None }
     }
 
-    /// Returns a number that no label had yet.
+    /// The reads up to `id` need a confirmation.
+    pub(super) fn handle_read(&mut self, replica: &Replica, id: ReadIndexId) {
+        match &mut self.round {
+            Some(round) if replica.has_bug(SeededBug::JoinedRound) => round.up_to = id,
+            _ => self.waiting = Some(id),
+        }
+    }
+
+    /// Begins a round for the reads that wait, and returns its probes. `None` if no read waits, or a round is under
+    /// way: that round began before the reads arrived.
+    pub(super) fn begin(&mut self, replica: &Replica, now: Time) -> Option<Vec<Effect>> {
+        let up_to = self.waiting.take_if(|_| self.round.is_none() && replica.is_running())?;
+        let seq = self.next_seq();
+        let few = self.ask_few(replica, now);
+        self.round = Some(Round {
+            seq,
+            up_to,
+            index: replica.commit_index(),
+            confirmed: false,
+            began: now,
+            asked: now,
+            few: few.is_some(),
+            barrier: None,
+        });
+        Some(few.unwrap_or_else(|| self.ask_voters(replica)))
+    }
+
+    /// A peer has refused `index` in this term. Returns the number of the probe, if it is one of this leadership's.
+    pub(super) fn handle_answer(&mut self, replica: &Replica, from: NodeId, index: u64) -> Option<u64> {
+        let seq = match replica.has_bug(SeededBug::OldLabels) {
+            true => self.seq,
+            false => index.checked_sub(self.base).filter(|seq| *seq <= self.seq)?,
+        };
+        let answered = self.answered.entry(from).or_default();
+        *answered = seq.max(*answered);
+        Some(seq)
+    }
+
+    /// Replication to this node begins anew: its earlier answers count no more.
+    pub(super) fn handle_added(&mut self, id: NodeId) {
+        self.answered.remove(&id);
+    }
+
+    /// Ends the round if it is confirmed, and its commit index is `applied`.
+    pub(super) fn poll_ready(&mut self, replica: &Replica, applied: Index, now: Time) -> Option<Effect> {
+        let confirmed = self.is_confirmed(replica, self.round.as_ref()?, applied);
+        let round = self.round.take_if(|round| {
+            round.confirmed |= confirmed;
+            round.confirmed && applied >= round.index
+        })?;
+        if round.barrier.is_none() {
+            self.confirmed = Some((round.seq, now));
+        }
+        Some(Effect::ReadsReady { up_to: round.up_to })
+    }
+
+    /// The time at which a round that has asked a few voters asks all of them.
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        let round = self.round.as_ref()?;
+        (round.few && !round.confirmed).then(|| round.asked.after(FEW_DELAY))
+    }
+
+    /// Asks all voters when the few that were asked are silent.
+    pub(super) fn widen(&mut self, replica: &Replica, now: Time) -> Vec<Effect> {
+        let is_due = self.poll_timeout().is_some_and(|until| until <= now);
+        let Some(round) = self.round.as_mut().filter(|_| is_due) else { return Vec::new() };
+        round.few = false;
+        self.confirmed = None;
+        self.ask_voters(replica)
+    }
+
+    /// Asks voters again that have not answered for a heartbeat. Returns the probes, and whether it is time to append
+    /// a barrier instead.
+    pub(super) fn repeat(&mut self, replica: &Replica, now: Time) -> Option<(Vec<Effect>, bool)> {
+        let heartbeat = replica.config().heartbeat;
+        let round =
+            self.round.as_mut().filter(|round| !round.confirmed && now.since(round.asked) >= heartbeat)?;
+        round.asked = now;
+        let deaf = round.barrier.is_none() && now.since(round.began) >= heartbeat * DEAF_AFTER;
+        Some((self.ask_voters(replica), deaf))
+    }
+
+    /// This entry was appended to confirm the round.
+    pub(super) fn handle_barrier(&mut self, barrier: (Index, Term)) {
+        log::debug!("a read index round is confirmed by entry {}", barrier.0);
+        if let Some(round) = &mut self.round {
+            round.barrier = Some(barrier);
+        }
+    }
+
+    /// Returns a number that no probe had yet.
     pub(super) fn next_seq(&mut self) -> u64 {
         self.seq += 1;
         self.seq
     }
 
-    fn label(&self, seq: u64) -> Index {
-        Index(self.base + seq)
+    #[cfg(test)]
+    pub(super) fn set_seq(&mut self, seq: u64) {
+        self.seq = seq;
     }
 
-    /// The number of this label, if it is one of this leadership's.
-    fn round_of(&self, label: u64, any_leadership: bool) -> Option<u64> {
-        if any_leadership {
-            return Some(self.seq);
+    /// The probe of this number.
+    pub(super) fn probe(&self, replica: &Replica, seq: u64) -> AppendEntries {
+        AppendEntries {
+            term: self.term,
+            prev_index: Index(self.base + seq),
+            prev_term: self.term,
+            commit: replica.commit_index(),
+            entries: Vec::new(),
+            tag: None,
         }
-        label.checked_sub(self.base).filter(|seq| *seq <= self.seq)
-    }
-}
-
-impl Consensus {
-    /// A read had arrived by `now`. `None`: it may be answered, since no other node votes, or by the lease.
-    /// Otherwise [`Effect::ReadsReady`] follows, unless this leadership ends.
-    ///
-    /// # Errors
-    /// When this node does not lead, or has not applied an entry of its own term yet.
-    pub fn request_read(&mut self, now: Time) -> Result<Option<ReadIndexId>, ConsensusError> {
-        self.now = self.now.max(now);
-        if !self.is_leader() || !self.has_applied_own_term() {
-            return Err(ConsensusError::NotLeader);
-        }
-        if self.is_only_voter() {
-            return Ok(None);
-        }
-        self.renew_lease();
-        if self.has_lease(now) {
-            return Ok(None);
-        }
-        let joins = self.has_bug(SeededBug::JoinedRound);
-        let Some(leadership) = &mut self.leadership else { return Err(ConsensusError::NotLeader) };
-        self.read_tickets.0 += 1;
-        match &mut leadership.rounds.round {
-            Some(round) if joins => round.up_to = self.read_tickets,
-            _ => leadership.rounds.waiting = Some(self.read_tickets),
-        }
-        Ok(Some(self.read_tickets))
     }
 
-    /// While `gathers`, no round begins: more reads are about to come, and share it.
-    pub fn gather_reads(&mut self, gathers: bool) {
-        self.gathers = gathers;
+    pub(super) fn newest_probe(&self, replica: &Replica) -> AppendEntries {
+        self.probe(replica, self.seq)
     }
 
-    /// Begins a round for the reads that wait, unless one is under way: that one began before they arrived.
-    pub(super) fn begin_round(&mut self) {
-        let rounds = self.leadership.as_ref().map(|leadership| &leadership.rounds);
-        if self.gathers || rounds.is_none_or(|rounds| rounds.round.is_some() || rounds.waiting.is_none()) {
-            return;
-        }
-        let few = self.few_voters();
-        let (Some(raw), Some(leadership)) = (&self.raw, &mut self.leadership) else { return };
-        let rounds = &mut leadership.rounds;
-        let Some(up_to) = rounds.waiting.take() else { return };
-        rounds.round = Some(Round {
-            seq: rounds.next_seq(),
-            up_to,
-            index: Index(raw.raft.raft_log.committed),
-            confirmed: false,
-            began: self.now,
-            asked: self.now,
-            few: few.is_some(),
-            barrier: None,
-        });
-        match few {
-            Some(few) => self.ask(few),
-            None => self.ask_voters(),
-        }
-        self.check_round();
+    /// Sends the newest probe to a voter.
+    pub(super) fn ask(&self, replica: &Replica, voter: &Server) -> Effect {
+        let message = Message::AppendEntries(self.newest_probe(replica));
+        Effect::Send { to: voter.id, address: voter.address.clone(), message }
     }
 
-    /// The voters to ask right after a confirmed round; `None` when all are to be asked.
-    fn few_voters(&self) -> Option<Vec<(NodeId, String)>> {
-        let (seq, confirmed) = self.leadership.as_ref()?.rounds.confirmed?;
-        let (in_force, committed) = (self.membership.in_force(), self.membership.committed());
-        if self.now.since(confirmed) >= self.config.heartbeat || in_force.index != committed.index {
+    /// The probes right after a confirmed round; `None` when all voters are to be asked.
+    fn ask_few(&self, replica: &Replica, now: Time) -> Option<Vec<Effect>> {
+        let (seq, confirmed) = self.confirmed?;
+        let (in_force, committed) =
+            (replica.configurations().in_force(), replica.configurations().committed());
+        if now.since(confirmed) >= replica.config().heartbeat || in_force.index != committed.index {
             return None;
         }
-        let voters = || in_force.configuration.voters().filter(|voter| voter.id != self.config.id);
+        let voters = || in_force.configuration.voters().filter(|voter| voter.id != replica.id());
         let all = in_force.configuration.voters().count();
         let needed = (all / 2 + 1).saturating_sub(all - voters().count());
-        let near =
-            voters().filter(|voter| self.leadership.as_ref().is_some_and(|it| it.answered(voter.id) >= seq));
-        let few: Vec<_> = near.take(needed).map(|voter| (voter.id, voter.address.clone())).collect();
+        let near = voters().filter(|voter| self.has_answered(voter.id, seq));
+        let few: Vec<_> = near.take(needed).map(|voter| self.ask(replica, voter)).collect();
         (few.len() == needed && needed < voters().count()).then_some(few)
     }
 
-    /// The time at which a round that has asked a few voters asks all of them.
-    pub(super) fn few_until(&self) -> Option<Time> {
-        let round = self.leadership.as_ref()?.rounds.round.as_ref()?;
-        (round.few && !round.confirmed).then(|| round.asked.after(FEW_DELAY))
-    }
-
-    /// Asks all voters when the few that were asked are silent.
-    pub(super) fn widen_round(&mut self) {
-        if self.few_until().is_none_or(|until| self.now < until) {
-            return;
-        }
-        if let Some(leadership) = &mut self.leadership {
-            leadership.rounds.confirmed = None;
-            if let Some(round) = &mut leadership.rounds.round {
-                round.few = false;
-            }
-        }
-        self.ask_voters();
-    }
-
-    /// Sends the newest label to each voter that has not answered it.
-    fn ask_voters(&mut self) {
-        let Some(leadership) = &self.leadership else { return };
-        let Some(seq) = leadership.rounds.round.as_ref().map(|round| round.seq) else { return };
-        let (in_force, committed) = (self.membership.in_force(), self.membership.committed());
-        let voters = in_force.configuration.voters().chain(committed.configuration.voters());
-        let silent = voters.filter(|server| leadership.answered(server.id) < seq);
-        let mut asked: Vec<(NodeId, String)> =
-            silent.filter(|it| it.id != self.config.id).map(|it| (it.id, it.address.clone())).collect();
+    /// Sends the newest probe to each voter that has not answered in this round.
+    fn ask_voters(&self, replica: &Replica) -> Vec<Effect> {
+        let Some(round) = &self.round else { return Vec::new() };
         // The configuration in force comes first: it has the address.
-        let mut seen = BTreeSet::new();
-        asked.retain(|(id, _)| seen.insert(*id));
-        self.ask(asked);
+        let in_force = replica.configuration();
+        let committed = replica.configurations().committed().configuration.voters();
+        let voters =
+            in_force.voters().chain(committed.filter(|old| in_force.voters().all(|it| it.id != old.id)));
+        let silent =
+            voters.filter(|voter| voter.id != replica.id() && !self.has_answered(voter.id, round.seq));
+        silent.map(|voter| self.ask(replica, voter)).collect()
     }
 
-    fn ask(&mut self, voters: Vec<(NodeId, String)>) {
-        let Some(seq) = self.leadership.as_ref().map(|leadership| leadership.rounds.seq) else { return };
-        for (to, address) in voters {
-            if let Some(message) = self.label_of(seq) {
-                self.effects.push_back(Effect::Send { to, address, message });
-            }
-        }
-    }
-
-    /// The newest label as a message.
-    pub(super) fn label(&self) -> Option<Message> {
-        self.label_of(self.leadership.as_ref()?.rounds.seq)
-    }
-
-    pub(super) fn label_of(&self, seq: u64) -> Option<Message> {
-        let leadership = self.leadership.as_ref()?;
-        Some(Message::AppendEntries(AppendEntries {
-            term: leadership.term,
-            prev_index: leadership.rounds.label(seq),
-            prev_term: leadership.term,
-            commit: self.commit_index(),
-            entries: Vec::new(),
-            tag: None,
-        }))
-    }
-
-    /// A peer has answered this label in the current term.
-    pub(super) fn handle_label_answer(&mut self, from: NodeId, label: u64, last_index: Index) {
-        let any = self.has_bug(SeededBug::OldLabels);
-        let Some(leadership) = &mut self.leadership else { return };
-        let Some(seq) = leadership.rounds.round_of(label, any) else {
-            log::debug!("read-index probe {label} of node {from} is not from this leadership");
-            return;
-        };
-        let peer = leadership.peer(from);
-        peer.answered = peer.answered.max(seq);
-        self.note_active(from);
-        self.peers.handle_label_answer(from, seq, last_index);
-        self.check_round();
-    }
-
-    /// Checks whether the round is over.
-    pub(super) fn check_round(&mut self) {
-        let confirmed = self.is_round_confirmed();
-        let applied = self.applied;
-        let Some(leadership) = &mut self.leadership else { return };
-        let Some(round) = &mut leadership.rounds.round else { return };
-        round.confirmed |= confirmed;
-        if round.confirmed && applied >= round.index {
-            let up_to = round.up_to;
-            if round.barrier.is_none() {
-                leadership.rounds.confirmed = Some((round.seq, self.now));
-            }
-            leadership.rounds.round = None;
-            self.effects.push_back(Effect::ReadsReady { up_to });
-        }
-    }
-
-    fn is_round_confirmed(&self) -> bool {
-        let Some(leadership) = &self.leadership else { return false };
-        let Some(round) = &leadership.rounds.round else { return false };
-        let seq = round.seq;
+    fn is_confirmed(&self, replica: &Replica, round: &Round, applied: Index) -> bool {
         let logged = round
             .barrier
-            .is_some_and(|(index, term)| self.applied >= index && self.term_at(index) == Some(term));
+            .is_some_and(|(index, term)| applied >= index && replica.term_at(index) == Some(term));
         let majority = |configuration: &Configuration| {
-            let has = |id| id == self.config.id || leadership.answered(id) >= seq;
+            let has = |id| id == replica.id() || self.has_answered(id, round.seq);
             let answered = configuration.voters().filter(|voter| has(voter.id)).count();
             answered > configuration.voters().count() / 2
         };
         logged
-            || majority(&self.membership.in_force().configuration)
-                && majority(&self.membership.committed().configuration)
+            || majority(replica.configuration())
+                && majority(&replica.configurations().committed().configuration)
     }
 
-    /// Asks voters again that have not answered for a heartbeat; after some heartbeats appends an entry
-    /// instead.
-    pub(super) fn repeat_round(&mut self) {
-        let (now, heartbeat) = (self.now, self.config.heartbeat);
-        let Some(leadership) = &mut self.leadership else { return };
-        let Some(round) = leadership.rounds.round.as_mut().filter(|round| !round.confirmed) else { return };
-        if now.since(round.asked) < heartbeat {
-            return;
-        }
-        round.asked = now;
-        let deaf = round.barrier.is_none() && now.since(round.began) >= heartbeat * DEAF_AFTER;
-        self.ask_voters();
-        if deaf && let Ok(barrier) = self.propose(EntryKind::Barrier, super::log_view::barrier()) {
-            log::debug!("a read index round is confirmed by entry {}", barrier.0);
-            if let Some(round) = self.leadership.as_mut().and_then(|it| it.rounds.round.as_mut()) {
-                round.barrier = Some(barrier);
-            }
-        }
+    /// Whether the peer has answered this probe or a later one.
+    fn has_answered(&self, id: NodeId, seq: u64) -> bool {
+        self.answered.get(&id).is_some_and(|answered| *answered >= seq)
     }
 }

@@ -1,16 +1,14 @@
 //! Seeded bugs: tests switch one on to check that they would find it. Only tests are built with the feature
 //! `seeded-bugs`. In the library the check is a constant.
 
-use super::adapter::Consensus;
-
 /// A seeded bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeededBug {
-    /// Answers to labels of an earlier leadership count.
+    /// Answers to read-index probes of an earlier leadership count.
     OldLabels,
     /// A read joins the round that is under way.
     JoinedRound,
-    /// The refusal of a label is passed to raft-rs.
+    /// The refusal of a read-index probe is passed to raft-rs.
     SteppedLabel,
     /// Acknowledgements of nodes before raft 0.17.1 count at once.
     NoHandshake,
@@ -87,17 +85,36 @@ std::thread_local! {
     );
 }
 
-impl Consensus {
-    /// Whether this bug is switched on.
+/// The bug that a test has seeded in one node. Empty in the library.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bugs {
     #[cfg(feature = "seeded-bugs")]
-    pub(crate) fn has_bug(&self, mistake: SeededBug) -> bool {
-        self.seeded_bugs == Some(mistake)
+    seeded: Option<SeededBug>,
+}
+
+#[cfg(feature = "seeded-bugs")]
+impl Bugs {
+    pub(super) fn of_this_thread() -> Self {
+        Self { seeded: PLANTED.get() }
     }
 
-    /// Whether this bug is switched on: never.
-    #[cfg(not(feature = "seeded-bugs"))]
-    #[expect(clippy::unused_self, reason = "the tests have a field for it")]
-    pub(crate) const fn has_bug(&self, _mistake: SeededBug) -> bool {
+    pub(super) fn has(self, bug: SeededBug) -> bool {
+        self.seeded == Some(bug)
+    }
+
+    #[cfg(test)]
+    pub(super) fn seeded(self) -> Option<SeededBug> {
+        self.seeded
+    }
+}
+
+#[cfg(not(feature = "seeded-bugs"))]
+impl Bugs {
+    pub(super) const fn of_this_thread() -> Self {
+        Self {}
+    }
+
+    pub(super) const fn has(self, _bug: SeededBug) -> bool {
         false
     }
 }

@@ -14,14 +14,14 @@
 
 use std::time::Duration;
 
-use super::adapter::Consensus;
 use super::membership::is_only_voter;
+use super::replica::Replica;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
 
 /// A message of a leader, and the index that has to be applied here before it counts.
 #[derive(Clone, Copy, Debug)]
-struct Probe {
+struct Sample {
     at: Time,
     term: Term,
     commit: Index,
@@ -38,62 +38,60 @@ pub(super) struct Staleness {
     counts_from: Time,
     /// The term of the last message's leader, and its commit index.
     commit: (Term, Index),
-    /// The probe under way, one at a time: while entries are being applied later messages would only delay
+    /// The sample under way, one at a time: while entries are being applied later messages would only delay
     /// it.
-    probe: Option<Probe>,
+    sample: Option<Sample>,
     fresh_at: Option<Time>,
 }
 
 impl Staleness {
-    fn handle_heard(&mut self, probe: Probe, silence: Duration, rest: Duration) {
-        if self.heard.is_none_or(|heard| probe.at.since(heard) > silence) {
-            self.counts_from = probe.at.after(rest);
+    /// The leader of this term has sent its commit index.
+    pub(super) fn handle_commit(
+        &mut self,
+        replica: &Replica,
+        (leader, term): (NodeId, Term),
+        commit: Index,
+        applied: Index,
+        now: Time,
+    ) {
+        let applied_term = replica.term_at(applied);
+        self.handle_applied(applied, applied_term);
+        let hearing = replica.has_bug(SeededBug::FreshByHearing);
+        let alone = is_only_voter(replica.configuration(), leader) || hearing;
+        let commit = if hearing { Index(0) } else { commit };
+        let config = replica.config();
+        self.handle_heard(Sample { at: now, term, commit, alone }, config.election_timeout, config.heartbeat);
+        self.handle_applied(applied, applied_term);
+    }
+
+    /// The last time for which all entries committed by then are known to be applied here.
+    pub(super) fn fresh_at(&self) -> Option<Time> {
+        self.fresh_at
+    }
+
+    fn handle_heard(&mut self, sample: Sample, silence: Duration, rest: Duration) {
+        if self.heard.is_none_or(|heard| sample.at.since(heard) > silence) {
+            self.counts_from = sample.at.after(rest);
         }
-        self.heard = Some(probe.at);
+        self.heard = Some(sample.at);
         // A message of an older connection is late.
         self.commit = match self.commit {
-            (term, commit) if term == probe.term => (term, commit.max(probe.commit)),
-            _ => (probe.term, probe.commit),
+            (term, commit) if term == sample.term => (term, commit.max(sample.commit)),
+            _ => (sample.term, sample.commit),
         };
-        let probe = Probe { commit: self.commit.1, ..probe };
-        if probe.at >= self.counts_from && self.probe.is_none_or(|known| known.term < probe.term) {
-            self.probe = Some(probe);
+        let sample = Sample { commit: self.commit.1, ..sample };
+        if sample.at >= self.counts_from && self.sample.is_none_or(|known| known.term < sample.term) {
+            self.sample = Some(sample);
         }
     }
 
-    fn handle_applied(&mut self, applied: Index, term: Option<Term>) {
-        let reached = |probe: &mut Probe| {
-            applied >= probe.commit && (probe.alone || term.is_some_and(|term| term >= probe.term))
+    pub(super) fn handle_applied(&mut self, applied: Index, term: Option<Term>) {
+        let reached = |sample: &mut Sample| {
+            applied >= sample.commit && (sample.alone || term.is_some_and(|term| term >= sample.term))
         };
-        if let Some(probe) = self.probe.take_if(reached) {
-            self.fresh_at = self.fresh_at.max(Some(probe.at));
+        if let Some(sample) = self.sample.take_if(reached) {
+            self.fresh_at = self.fresh_at.max(Some(sample.at));
         }
-    }
-}
-
-impl Consensus {
-    /// The leader of this term has sent its commit index.
-    pub(super) fn note_commit_of(&mut self, leader: NodeId, term: Term, commit: Index) {
-        self.check_staleness();
-        let hearing = self.has_bug(SeededBug::FreshByHearing);
-        let alone = is_only_voter(self.configuration(), leader) || hearing;
-        let commit = if hearing { Index(0) } else { commit };
-        let probe = Probe { at: self.now, term, commit, alone };
-        self.staleness.handle_heard(probe, self.config.election_timeout, self.config.heartbeat);
-        self.check_staleness();
-    }
-
-    /// More entries may be applied.
-    pub(super) fn check_staleness(&mut self) {
-        let term = self.term_at(self.applied);
-        self.staleness.handle_applied(self.applied, term);
-    }
-
-    /// The last time for which it is known that all entries committed by then are applied here, give or take
-    /// an election timeout. For nodes that do not lead.
-    #[must_use]
-    pub fn up_to_date_at(&self) -> Option<Time> {
-        self.staleness.fresh_at
     }
 }
 
@@ -120,8 +118,8 @@ mod tests {
         }
 
         fn hears(&mut self, ms: u64, term: u64, commit: u64) {
-            let probe = Probe { at: at(ms), term: Term(term), commit: Index(commit), alone: false };
-            self.handle_heard(probe, SILENCE, HEARTBEAT);
+            let sample = Sample { at: at(ms), term: Term(term), commit: Index(commit), alone: false };
+            self.handle_heard(sample, SILENCE, HEARTBEAT);
         }
     }
 
@@ -152,8 +150,8 @@ mod tests {
         fresh.handle_applied(Index(6), Some(Term(3)));
         assert_eq!(fresh.fresh_at, Some(at(1000)));
         // Alone it counts at once.
-        let probe = Probe { at: at(1100), term: Term(4), commit: Index(6), alone: true };
-        fresh.handle_heard(probe, SILENCE, HEARTBEAT);
+        let sample = Sample { at: at(1100), term: Term(4), commit: Index(6), alone: true };
+        fresh.handle_heard(sample, SILENCE, HEARTBEAT);
         fresh.handle_applied(Index(6), Some(Term(3)));
         assert_eq!(fresh.fresh_at, Some(at(1100)));
     }

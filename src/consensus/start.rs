@@ -8,8 +8,50 @@ use raft::{NO_LIMIT, ReadOnlyOption};
 use super::log_view::LogView;
 use super::membership::{Placed, RaftMembers, is_only_voter};
 use super::{Config, Restored};
-use crate::base::{EntryKind, Index, NodeId, Term};
+use crate::base::{EntryKind, Index, NodeId, Term, limits};
 use crate::codec::membership::Configuration;
+
+/// What the rest of the node takes over from the data directory.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Start {
+    /// The term and vote on disk.
+    pub(super) stored: (Term, NodeId),
+    pub(super) term: Term,
+    /// `term` is higher than the stored one.
+    pub(super) raised: bool,
+    /// The databases hold the entries up to here.
+    pub(super) applied: Index,
+    /// On a bootstrap start: the entry that the log has already, in place of raft-rs's first.
+    pub(super) bootstrap_entry: Option<(Index, Term)>,
+}
+
+/// Moves the entries of `restored` into a log for raft-rs.
+pub(super) fn restore_log(
+    restored: &mut Restored,
+    config: &Config,
+) -> Result<(LogView, HardState, Start), String> {
+    let stored = (restored.term, restored.voted_for);
+    let bootstrap = is_bootstrap(restored, config);
+    let snapshot = restored.snapshot.clone();
+    let first_entry = if bootstrap { restored.entries.pop() } else { None };
+    let mut log = if bootstrap {
+        LogView::new(limits::LOG_CACHE_BYTES_MAX)
+    } else {
+        LogView::restore(restored, limits::LOG_CACHE_BYTES_MAX)?
+    };
+    let (hard_state, raised) =
+        if bootstrap { (HardState::default(), false) } else { hard_state(&log, restored) };
+    let bootstrap_entry = first_entry.map(|entry| {
+        log.stage(entry.index, entry.term, entry.kind, entry.payload);
+        (entry.index, entry.term)
+    });
+    if let Some(snapshot) = snapshot {
+        let conf_state = conf_state(&RaftMembers::of(&snapshot.configuration, None, None));
+        log.set_snapshot(snapshot, conf_state);
+    }
+    let (applied, term) = (Index(hard_state.commit), Term(hard_state.term));
+    Ok((log, hard_state, Start { stored, term, raised, applied, bootstrap_entry }))
+}
 
 /// The settings of raft-rs that the peer protocol requires.
 pub(super) fn raft_config(config: &Config, tick: Duration) -> raft::Config {
@@ -57,7 +99,7 @@ pub(super) fn configurations(restored: &Restored) -> (Placed, Placed) {
 }
 
 /// Whether this start wrote the log, and the log is unchanged since.
-pub(super) fn is_bootstrap(restored: &Restored, config: &Config) -> bool {
+fn is_bootstrap(restored: &Restored, config: &Config) -> bool {
     let [entry] = restored.entries.as_slice() else { return false };
     restored.bootstrapped_now
         && restored.snapshot.is_none()
@@ -67,7 +109,7 @@ pub(super) fn is_bootstrap(restored: &Restored, config: &Config) -> bool {
 }
 
 /// Term, vote and commit index to start from, and whether the term had to be raised.
-pub(super) fn hard_state(log: &LogView, restored: &Restored) -> (HardState, bool) {
+fn hard_state(log: &LogView, restored: &Restored) -> (HardState, bool) {
     let covered = restored.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
     let commit = if covered > Index(0) { covered } else { Index(1).min(Index(log.last())) };
     let highest =

@@ -16,56 +16,165 @@
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
-use super::adapter::Consensus;
-use super::inbound::raft_message;
+use super::Effect;
+use super::addresses::Addresses;
+use super::failover::{Failover, Probed, Reply};
 use super::membership::is_voter;
 use super::outbound::TRANSFER_CONTEXT;
+use super::promise::Promise;
+use super::replica::{Replica, raft_message};
 use super::seeded_bugs::SeededBug;
-use crate::base::{Index, NodeId, Term};
-use crate::codec::peer::{RequestVote, VoteResult};
+use crate::base::{Index, NodeId, Term, Time};
+use crate::codec::peer::{AppendEntries, RequestVote, TimeoutNow, VoteResult};
 
-impl Consensus {
-    pub(super) fn handle_vote_request(&mut self, from: NodeId, request: RequestVote) {
-        if !self.holds_pre_vote(from, request) {
-            self.answer_vote_request(from, request);
+/// This node's part in elections: a promise delays them, and doubts about the leader bring them forward.
+///
+/// In all methods, `installing` says that a snapshot is being installed, and `settled` that the rest of the node
+/// allows an election.
+#[derive(Debug, Default)]
+pub(super) struct Elections {
+    promise: Promise,
+    failover: Failover,
+}
+
+impl Elections {
+    pub(super) fn promise(&self) -> &Promise {
+        &self.promise
+    }
+
+    pub(super) fn promise_mut(&mut self) -> &mut Promise {
+        &mut self.promise
+    }
+
+    /// Bytes of an append of the accepted leader have arrived.
+    pub(super) fn handle_leader_heard(&mut self) {
+        self.failover.handle_leader_heard();
+    }
+
+    /// An append of the accepted leader has arrived, and has not changed the log yet. Returns the features of the answer.
+    pub(super) fn handle_append(
+        &mut self,
+        replica: &Replica,
+        from: NodeId,
+        append: &AppendEntries,
+        now: Time,
+    ) -> u64 {
+        self.failover.handle_leader_heard();
+        self.promise.handle_tag(replica, from, append, now)
+    }
+
+    /// A connection from the leader, whose ID and address are given, has ended.
+    pub(super) fn handle_leader_closed(&mut self, replica: &Replica, leader: (NodeId, String), now: Time) {
+        self.failover.handle_leader_closed(replica, leader, self.promise.end(), now);
+    }
+
+    /// See [`Failover::handle_probed`].
+    pub(super) fn handle_probed(
+        &mut self,
+        replica: &mut Replica,
+        probe: (u64, Probed),
+        followed: Option<NodeId>,
+        installing: bool,
+        now: Time,
+    ) {
+        for (from, request) in self.failover.handle_probed(replica, probe, followed, now) {
+            self.answer_vote_request(replica, from, request, installing, now);
         }
     }
 
-    pub(super) fn answer_vote_request(&mut self, from: NodeId, request: RequestVote) {
+    /// When [`Self::handle_timeout`] is to be called.
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        self.failover.poll_timeout()
+    }
+
+    /// See [`Failover::handle_timeout`].
+    pub(super) fn handle_timeout(
+        &mut self,
+        replica: &mut Replica,
+        addresses: &Addresses,
+        followed: Option<NodeId>,
+        settled: bool,
+        now: Time,
+    ) -> Vec<Effect> {
+        self.failover.handle_timeout(replica, addresses, followed, settled && !self.promise.holds(now), now)
+    }
+
+    /// The leader hands over to this node. The order is obeyed only if this log is as long as the leader's.
+    pub(super) fn handle_timeout_now(
+        &self,
+        replica: &mut Replica,
+        from: NodeId,
+        request: TimeoutNow,
+        settled: bool,
+        now: Time,
+    ) {
+        let Some(raw) = replica.raw() else { return };
+        let raft = &raw.raft;
+        let last = (Index(raft.raft_log.last_index()), Term(raft.raft_log.last_term()));
+        let wanted = raft.state == StateRole::Follower
+            && raft.leader_id == from.0
+            && request.term >= Term(raft.term)
+            && (request.last_index, request.last_term) == last;
+        let promised = self.promise.holds(now) && !replica.has_bug(SeededBug::TakeOverWhilePromised);
+        if wanted && settled && !promised {
+            replica.step(raft_message(MessageType::MsgTimeoutNow, from, replica.id(), request.term));
+        }
+    }
+
+    /// Answers a request for a vote, or returns the probe of the leader for which the answer waits.
+    pub(super) fn handle_vote_request(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        request: RequestVote,
+        installing: bool,
+        now: Time,
+    ) -> Option<Effect> {
+        if let Reply::AfterProbe(probe) = self.failover.handle_vote_request(replica, from, request, now) {
+            return probe;
+        }
+        self.answer_vote_request(replica, from, request, installing, now);
+        None
+    }
+
+    fn answer_vote_request(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        request: RequestVote,
+        installing: bool,
+        now: Time,
+    ) {
         // The vote would be for another node than the sender.
         let foreign = request.candidate != from;
         if foreign {
             log::warn!("vote request of node {from} refused: candidate {} in it", request.candidate);
         }
-        let Some(raw) = &self.raw else { return };
+        let Some(raw) = replica.raw() else { return };
         let raft = &raw.raft;
-        let (term, me) = (Term(raft.term), self.config.id);
+        let (term, me) = (Term(raft.term), replica.id());
         let in_lease = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
         let has_leader = raft.state == StateRole::Leader || in_lease;
         let stale = request.term < term || request.term == Term(0);
-        let lacking = self.lacks().is_some_and(|lost| (request.last_term, request.last_index) < lost);
-        let disrupts = request.disrupt_leader && self.has_bug(SeededBug::DisruptWhilePromised);
-        let promised = self.is_promised() && !disrupts;
-        let refused = foreign
-            || lacking
-            || stale
-            || promised
-            || self.is_installing()
-            || (has_leader && !request.disrupt_leader);
+        let lacking = replica.lacks().is_some_and(|lost| (request.last_term, request.last_index) < lost);
+        let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);
+        let promised = self.promise.holds(now) && !disrupts;
+        let refused =
+            foreign || lacking || stale || promised || installing || (has_leader && !request.disrupt_leader);
         if request.pre_vote {
             let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
             // Without a leader nobody else tells a stale candidate the term, and it may be the only one to win.
             let told = if has_leader { request.term } else { request.term.max(term) };
             let mut answer = raft_message(MessageType::MsgRequestPreVoteResponse, me, from, told);
             answer.reject = !granted;
-            self.answer(answer);
+            replica.answer(answer);
             if granted {
-                self.failover.handle_vote_granted(self.now);
+                self.failover.handle_vote_granted(now);
             }
         } else if refused {
             let mut answer = raft_message(MessageType::MsgRequestVoteResponse, me, from, term);
             answer.reject = true;
-            self.answer(answer);
+            replica.answer(answer);
         } else {
             let mut message = raft_message(MessageType::MsgRequestVote, from, me, request.term);
             message.index = request.last_index.0;
@@ -73,30 +182,30 @@ impl Consensus {
             if request.disrupt_leader {
                 message.context = TRANSFER_CONTEXT.to_vec();
             }
-            self.failover.handle_vote_granted(self.now);
-            self.step(message);
+            self.failover.handle_vote_granted(now);
+            replica.step(message);
         }
     }
 
-    /// The last entry that this node had and lost, while its log is shorter than that.
-    #[must_use]
-    pub fn lacks(&self) -> Option<(Term, Index)> {
-        let log = &self.raw.as_ref()?.raft.raft_log;
-        self.lacks.filter(|lost| (Term(log.last_term()), Index(log.last_index())) < *lost)
-    }
-
-    pub(super) fn handle_vote_result(&mut self, from: NodeId, result: VoteResult) {
-        let Some(raw) = &self.raw else { return };
+    pub(super) fn handle_vote_result(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        result: VoteResult,
+        now: Time,
+    ) {
+        let Some(raw) = replica.raw() else { return };
         let pre_vote = match raw.raft.state {
             StateRole::PreCandidate => true,
             StateRole::Candidate => false,
             StateRole::Follower | StateRole::Leader => return,
         };
-        let counts = is_voter(self.configuration(), from) && result.pre_vote.is_none_or(|it| it == pre_vote);
+        let counts =
+            is_voter(replica.configuration(), from) && result.pre_vote.is_none_or(|it| it == pre_vote);
         if !counts || result.term == Term(0) {
             return;
         }
-        let (me, term) = (self.config.id, Term(raw.raft.term));
+        let (me, term) = (replica.id(), Term(raw.raft.term));
         let asked = Term(term.0.saturating_add(1));
         let kind = match pre_vote {
             true => MessageType::MsgRequestPreVoteResponse,
@@ -117,8 +226,8 @@ impl Consensus {
             return;
         }
         if result.granted {
-            self.failover.handle_vote_granted(self.now);
+            self.failover.handle_vote_granted(now);
         }
-        self.step(message);
+        replica.step(message);
     }
 }

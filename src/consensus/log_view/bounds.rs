@@ -1,13 +1,14 @@
 //! Bounds of the log: how much stays in memory, and how much one append carries.
 
-use super::{LARGE_PAYLOAD_BYTES, LogView};
+use super::LogView;
 use crate::base::{Index, Payload, limits};
 
 impl LogView {
     /// Sets other bounds of the cache and of appends.
     #[cfg(test)]
     pub(in crate::consensus) fn bound(&mut self, cached_bytes_max: usize, append_bytes: u64) {
-        (self.cached_bytes_max, self.append_bytes) = (cached_bytes_max, Some(append_bytes));
+        self.cache.set_bytes_max(cached_bytes_max);
+        self.append_bytes = Some(append_bytes);
         self.evict();
     }
 
@@ -28,15 +29,7 @@ impl LogView {
     /// Acts as if the bound of the cache were zero.
     #[cfg(test)]
     pub(in crate::consensus) fn forget_payloads(&mut self) {
-        self.payloads.clear();
-        self.cached_bytes = 0;
-    }
-
-    /// Drops cached payloads that are on disk. After a start only the last ones are in memory; those before
-    /// them are no part of the cache.
-    pub(super) fn drop_what_is_on_disk(&mut self) {
-        let gone = self.payloads.iter().rposition(|payload| !payload.is_here()).map_or(0, |last| last + 1);
-        self.cached_bytes -= self.payloads.drain(..gone).map(|payload| payload.len()).sum::<usize>();
+        self.cache.clear();
     }
 
     /// The end of the chunk to read from disk, if `first` is not in memory. It ends with enough bytes, at
@@ -56,27 +49,17 @@ impl LogView {
     }
 
     pub(super) fn evict(&mut self) {
-        while self.cached_bytes > self.cached_bytes_max && self.first_cached() <= self.pinned_after {
-            let Some(payload) = self.payloads.pop_front() else { return };
-            self.discard(payload);
-        }
-    }
-
-    /// Drops a small payload. A large one stays for [`LogView::take_garbage`], since its pages are checked one
-    /// by one.
-    pub(super) fn discard(&mut self, payload: Payload) {
-        self.cached_bytes = self.cached_bytes.saturating_sub(payload.len());
-        if payload.len() > LARGE_PAYLOAD_BYTES {
-            self.garbage.push(payload);
+        while self.cache.is_too_large() && self.first_cached() <= self.pinned_after {
+            self.cache.drop_first();
         }
     }
 
     pub(in crate::consensus) fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
+        self.cache.has_garbage()
     }
 
     /// Payloads to drop on a background thread.
     pub(in crate::consensus) fn take_garbage(&mut self) -> Vec<Payload> {
-        std::mem::take(&mut self.garbage)
+        self.cache.take_garbage()
     }
 }

@@ -27,7 +27,7 @@ fn started_with(mut stored: Stored) -> Node {
     let restored = stored.restored();
     let restored = Restored { entries: restored.entries.into_iter().map(on_disk).collect(), ..restored };
     let mut node = Node::start_with(config(1), stored, restored);
-    node.consensus.raw.as_mut().unwrap().mut_store().bound(16, 16);
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(16, 16);
     node.take_news();
     node.persist_all();
     node

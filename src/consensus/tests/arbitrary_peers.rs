@@ -25,8 +25,8 @@ use super::simulation::ours::Ours;
 use crate::base::{Entry, EntryKind, Index, NodeId, Prng, Role, Term, Time, Unread};
 use crate::codec::peer::Message;
 use crate::consensus::Config;
-use crate::consensus::adapter::panic_text;
-use crate::consensus::inbound::{LABELS_FROM, TERMS_FROM};
+use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
+use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::SeededBug;
 use crate::consensus::{Change, ConsensusError};
 use check::Known;
@@ -89,7 +89,7 @@ impl ArbitraryPeers {
             numbers: 0,
             own: BTreeMap::new(),
             unanswered: VecDeque::new(),
-            label: LABELS_FROM,
+            label: READ_PROBES_FROM,
             traced: std::env::var_os("DQLITE_TEST_PEERS_TRACE").is_some(),
             known: Known::default(),
             done: Done::default(),
@@ -105,7 +105,7 @@ impl ArbitraryPeers {
     /// Prints a message, to debug a failure.
     fn trace(&self, way: &str, peer: u64, message: &Message) {
         if self.traced {
-            let raft = &self.server.consensus.raw.as_ref().unwrap().raft;
+            let raft = &self.server.consensus.replica().raw().unwrap().raft;
             let (term, role, log) = (raft.term, raft.state, &raft.raft_log);
             let text = format!("term {term} {role:?} commit {} last {}", log.committed, log.last_index());
             writeln!(std::io::stdout(), "{text}: {way} {peer}: {:.400}", format!("{message:?}")).unwrap();
@@ -289,7 +289,7 @@ impl ArbitraryPeers {
                 _ if applies => self.server.entries(first, last),
                 error @ 0..=1 => Err(Unread { text: "unreadable".to_owned(), passes: error == 0 }),
                 // A snapshot may have overtaken what is read to be applied; that read is answered all the same.
-                2 if !self.server.consensus.application.reads() => continue,
+                2 if !self.server.consensus.application().reads() => continue,
                 _ => self.server.entries(first, last),
             };
             self.server.consensus.handle_entries_read(first, found);
@@ -324,7 +324,7 @@ impl ArbitraryPeers {
 
     fn restart(&mut self) {
         let disk = std::mem::take(&mut self.server.disk).crash(&mut self.prng);
-        let seeded_bugs = self.server.consensus.seeded_bugs;
+        let seeded_bugs = self.server.consensus.replica().bugs().seeded();
         self.server =
             Ours::start(Config { seed: self.prng.next_u64(), ..with_leases(1) }, disk, seeded_bugs, self.now);
         self.known.handle_start(&self.server);
@@ -338,7 +338,7 @@ impl ArbitraryPeers {
     /// Reports of the disk about work that was never requested.
     fn bogus(&mut self) {
         let consensus = &mut self.server.consensus;
-        let asked = consensus.persistence.last_ticket();
+        let asked = consensus.persistence().last_ticket();
         match self.prng.below(4) {
             0 => consensus.handle_persisted(asked + 1),
             1 => consensus.handle_persist_failed(asked + 1, false),
@@ -350,8 +350,10 @@ impl ArbitraryPeers {
     /// Records entries that it has made by itself: barriers and configurations.
     fn note_own(&mut self) {
         let consensus = &self.server.consensus;
-        let (Some(raw), Some(leadership)) = (&consensus.raw, &consensus.leadership) else { return };
-        for index in leadership.first.0..=consensus.last_index().0 {
+        let (Some(raw), Some(leadership)) = (consensus.replica().raw(), consensus.leadership()) else {
+            return;
+        };
+        for index in leadership.first().0..=consensus.last_index().0 {
             if let Some(entry) = raw.store().entry(Index(index)) {
                 self.own.entry((entry.term.0, index)).or_insert(entry);
             }
@@ -379,7 +381,7 @@ impl ArbitraryPeers {
             self.trace("to", to, &message);
             self.known.says(to, &message, &self.server)?;
             if let Message::AppendEntries(it) = &message
-                && it.prev_index.0 >= LABELS_FROM
+                && it.prev_index.0 >= READ_PROBES_FROM
             {
                 self.label = it.prev_index.0;
             }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, VoteResult};
-use crate::consensus::promise::Promise;
 use crate::consensus::{Config, Consensus, Effect, Reads, Restored};
 
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -151,7 +150,7 @@ impl Node {
         let now = Time(1_000_000_000);
         let mut consensus = Consensus::new(config, restored, now).unwrap();
         // The wait after a start has tests of its own.
-        consensus.promise = Promise::default();
+        consensus.forget_promise();
         let mut node = Self {
             consensus,
             stored,
@@ -327,7 +326,7 @@ pub(super) fn elected(stored: Stored) -> Node {
 
 impl Node {
     pub(super) fn progress(&self, id: u64) -> raft::Progress {
-        self.consensus.raw.as_ref().unwrap().raft.prs().get(id).unwrap().clone()
+        self.consensus.replica().raw().unwrap().raft.prs().get(id).unwrap().clone()
     }
 
     /// The messages that were sent to `id`.

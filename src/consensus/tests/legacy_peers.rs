@@ -3,7 +3,7 @@
 use super::harness::*;
 use crate::base::{EntryKind, Index, Term};
 use crate::codec::peer::{AppendResult, Message};
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 
 /// An answer in the short form.
 pub(super) fn short(term: u64, rejected: u64, last_index: u64) -> Message {
@@ -50,7 +50,8 @@ pub(super) fn ends_of_an_earlier_leaders_writes_are_never_counted() {
     // The leader probed from the start; that is accepted.
     node.wait(HEARTBEAT);
     let sent = row(&mut node);
-    let labels: Vec<u64> = sent.iter().map(|place| place.0).filter(|prev| *prev >= LABELS_FROM).collect();
+    let labels: Vec<u64> =
+        sent.iter().map(|place| place.0).filter(|prev| *prev >= READ_PROBES_FROM).collect();
     for label in labels {
         node.receive(2, short(2, label, 69));
     }
@@ -102,7 +103,7 @@ fn a_refusal_between_the_labels_and_an_empty_log_prove_nothing() {
     // A handshake that got lost is sent again.
     node.sent.clear();
     node.wait(4 * HEARTBEAT);
-    assert!(row(&mut node).iter().filter(|place| place.0 >= LABELS_FROM).count() >= 2);
+    assert!(row(&mut node).iter().filter(|place| place.0 >= READ_PROBES_FROM).count() >= 2);
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn peers_that_answer_in_the_long_form_need_no_handshake() {
     node.receive(2, result(2, 0, 2));
     node.propose(3);
     node.wait(HEARTBEAT);
-    assert!(row(&mut node).iter().all(|place| place.0 < LABELS_FROM));
+    assert!(row(&mut node).iter().all(|place| place.0 < READ_PROBES_FROM));
     assert_eq!(node.progress(2).matched, 2);
 }
 
@@ -131,15 +132,15 @@ fn a_heartbeat_behind_a_long_append_can_be_accepted() {
     let mut stored = Stored::fresh(&voters(&[1, 2, 3]));
     stored.entries.extend((2..10).map(|index| entry(index, 1, EntryKind::Command, bytes(index))));
     let mut node = elected(stored);
-    node.consensus.raw.as_mut().unwrap().mut_store().bound(1 << 20, 16);
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(1 << 20, 16);
     node.propose(11);
     node.sent.clear();
     node.receive(2, short(2, 9, 1));
     assert_eq!(row(&mut node)[1], (1, 10));
     node.wait(4 * HEARTBEAT);
     let sent = row(&mut node);
-    let labels: Vec<u64> = sent.iter().map(|it| it.0).filter(|it| *it >= LABELS_FROM).collect();
-    assert!(sent.iter().all(|it| *it == (10, 10) || it.0 >= LABELS_FROM), "{sent:?}");
+    let labels: Vec<u64> = sent.iter().map(|it| it.0).filter(|it| *it >= READ_PROBES_FROM).collect();
+    assert!(sent.iter().all(|it| *it == (10, 10) || it.0 >= READ_PROBES_FROM), "{sent:?}");
     labels.into_iter().for_each(|label| node.receive(2, short(2, label, 10)));
     node.receive(2, short(2, 0, 10));
     assert_eq!(node.progress(2).matched, 10);
@@ -150,8 +151,10 @@ fn a_heartbeat_behind_a_long_append_can_be_accepted() {
 fn a_label_gets_no_handshake() {
     let mut node = leader_of_old();
     node.wait(HEARTBEAT);
-    node.consensus.peers.handle_append_failed(crate::base::NodeId(2));
-    let (label, mut outgoing) = (node.consensus.label_of(1).unwrap(), Vec::new());
-    node.consensus.with_handshake(crate::base::NodeId(2), label, &mut outgoing);
+    let (now, peer) = (node.now, crate::base::NodeId(2));
+    let (leadership, replica) = node.consensus.leading();
+    leadership.handle_append_lost(peer);
+    let (label, mut outgoing) = (leadership.rounds().probe(replica, 1), Vec::new());
+    leadership.with_handshake(replica, peer, label, now, &mut outgoing);
     assert_eq!(outgoing.len(), 1);
 }

@@ -5,7 +5,7 @@ use crate::base::{EntryKind, Index, NodeId, Role, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message, TimeoutNow};
 use crate::consensus::Offer;
-use crate::consensus::inbound::{LABELS_FROM, TERMS_FROM};
+use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
 
 fn head(term: u64, last: (u64, u64)) -> InstallSnapshot {
     InstallSnapshot {
@@ -138,7 +138,7 @@ fn terms_and_indexes_that_no_cluster_reaches_change_nothing() {
         node.persist_all();
         assert_eq!(node.take_sent().pop(), Some((NodeId(3), vote(7, true, Some(false)))));
     }
-    for huge in [LABELS_FROM / 2, LABELS_FROM, u64::MAX] {
+    for huge in [READ_PROBES_FROM / 2, READ_PROBES_FROM, u64::MAX] {
         let mut node = follower();
         let offer = node.consensus.handle_snapshot_offer(NodeId(2), "node-2", head(2, (huge, 2)), node.now);
         assert_eq!(offer, Offer::Skip);
@@ -148,7 +148,7 @@ fn terms_and_indexes_that_no_cluster_reaches_change_nothing() {
 #[test]
 fn a_refusal_that_hints_at_any_index_moves_a_probe_to_what_there_is() {
     let mut node = leader();
-    for hint in [u64::MAX, u64::MAX - 1, LABELS_FROM, 7, 1, 0] {
+    for hint in [u64::MAX, u64::MAX - 1, READ_PROBES_FROM, 7, 1, 0] {
         let refused = node.progress(3).next_idx - 1;
         node.receive(3, result(2, refused, hint));
         assert_eq!(node.consensus.unavailable(), None);

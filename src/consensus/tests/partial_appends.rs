@@ -8,7 +8,7 @@ use super::legacy_peers::short;
 use crate::base::{Entry, EntryKind, Index, NodeId, Role, Term};
 use crate::codec::peer::Message;
 use crate::consensus::Effect;
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 
 /// The entry with which the leader begins term 2.
 const FIRST: u64 = 21;
@@ -22,7 +22,7 @@ fn leader() -> Node {
     let mut stored = Stored::fresh(&voters(&[1, 2, 3]));
     stored.entries.extend((2..FIRST).map(old));
     let mut node = elected(stored);
-    node.consensus.raw.as_mut().unwrap().mut_store().bound(1 << 20, 32);
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(1 << 20, 32);
     node.sent.clear();
     node
 }
@@ -80,7 +80,7 @@ fn a_heartbeat_between_pieces_is_accepted() {
     node.receive(3, exact(2, 0, 5));
     node.sent.clear();
     node.receive(2, result(2, 0, FIRST));
-    node.consensus.raw.as_mut().unwrap().mut_store().bound(1 << 20, 1 << 10);
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(1 << 20, 1 << 10);
     node.wait(HEARTBEAT);
     assert_eq!(appends(&mut node), [(5, 5, 0)]);
 }
@@ -91,7 +91,7 @@ fn a_node_that_was_restarted_on_the_c_library_is_not_believed_before_a_handshake
     assert_eq!(node.progress(3).matched, 0);
     let sent = appends(&mut node);
     let [(before, ..), (1, FIRST, FIRST), (after, ..)] = sent[..] else { panic!("{sent:?}") };
-    assert!(before >= LABELS_FROM && after >= LABELS_FROM);
+    assert!(before >= READ_PROBES_FROM && after >= READ_PROBES_FROM);
     node.receive(3, result(2, before, 1));
     node.receive(3, result(2, after, 1));
     node.receive(3, result(2, 0, FIRST));
@@ -135,7 +135,7 @@ fn a_c_node_that_is_up_to_date_does_not_end_the_pieces() {
     for answer in [result(2, 0, FIRST), short(2, 0, FIRST)] {
         let mut node = leader();
         // The answer has made raft-rs ask for entries, and they are read while the other node answers.
-        node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+        node.consensus.replica_mut().raw_for_test().unwrap().mut_store().forget_payloads();
         node.receive(3, exact(2, FIRST - 1, 1));
         assert_eq!(node.take_news().pop(), Some(Effect::ReadEntries { first: Index(2), last: Index(5) }));
         node.receive(2, answer);
@@ -162,7 +162,7 @@ fn a_handshake_whose_append_is_lost_proves_nothing() {
 #[test]
 fn pieces_that_are_not_committed_leave_the_memory_when_they_are_durable() {
     let mut node = Node::start(config(2), Stored::fresh(&voters(&[1, 2, 3])));
-    node.consensus.raw.as_mut().unwrap().mut_store().bound(16, 16);
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(16, 16);
     for index in 2..FIRST {
         node.receive(1, append(2, (index - 1, 1), 1, &[old(index)]));
         node.persist_all();
@@ -184,7 +184,7 @@ fn pieces_that_are_not_committed_leave_the_memory_when_they_are_durable() {
 #[test]
 fn a_large_piece_that_is_committed_is_applied_from_memory() {
     let mut node = Node::start(config(2), Stored::fresh(&voters(&[1, 2, 3])));
-    node.consensus.raw.as_mut().unwrap().mut_store().bound(16, 16);
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(16, 16);
     node.receive(1, append(2, (1, 1), 9, &(2..=9).map(old).collect::<Vec<_>>()));
     node.persist_all();
     assert_eq!(node.applied_numbers(), (2..=9).collect::<Vec<_>>());

@@ -7,7 +7,7 @@ use super::harness::*;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload};
 use crate::codec::peer::Message;
 use crate::consensus::Effect;
-use crate::consensus::inbound::raft_message;
+use crate::consensus::replica::raft_message;
 
 /// Node 1 leads term 2; node 3 has all up to entry 5, its connection broke, and it is probed.
 fn probing() -> Node {
@@ -35,7 +35,7 @@ fn a_late_refusal_does_not_move_a_probe_behind_what_is_known_to_be_stored() {
     let mut node = probing();
     let mut late = raft_message(MessageType::MsgAppendResponse, NodeId(3), NodeId(1), node.consensus.term());
     (late.index, late.reject, late.reject_hint) = (5, true, 2);
-    node.consensus.raw.as_mut().unwrap().step(late).unwrap();
+    node.consensus.replica_mut().raw_for_test().unwrap().step(late).unwrap();
     let progress = node.progress(3);
     assert!(progress.next_idx <= progress.matched, "raft-rs is cured, and so needs no rule: {progress:?}");
     // With the rule, for each refused index and hint.
@@ -91,7 +91,7 @@ fn who_campaigns_with_a_long_log_that_is_not_applied_needs_no_memory_for_it() {
         assert!(asked > 0, "it campaigns all the same");
         assert_eq!(node.consensus.unavailable(), None);
         // The entries that raft-rs got for it.
-        let raw = node.consensus.raw.as_ref().unwrap();
+        let raw = node.consensus.replica().raw().unwrap();
         let context = raft::GetEntriesContext::empty(false);
         let handles = raw.raft.raft_log.slice(2, LAST + 1, None, context).unwrap();
         let bytes: usize = handles.iter().map(|it| it.data.len() + it.context.len()).sum();

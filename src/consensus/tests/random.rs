@@ -38,7 +38,7 @@ impl StateChecker {
             let known = self.committed.entry(entry.index).or_insert_with(|| entry.clone());
             assert_eq!(known, entry, "seed {seed}, server {id}: a committed entry was replaced");
         }
-        let raft = &node.consensus.raw.as_ref().unwrap().raft;
+        let raft = &node.consensus.replica().raw().unwrap().raft;
         if raft.state == raft::StateRole::Leader {
             let leader = *self.leaders.entry(Term(raft.term)).or_insert(id);
             assert_eq!(leader, id, "seed {seed}: two leaders in one term");

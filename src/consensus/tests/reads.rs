@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::harness::*;
 use crate::base::{EntryKind, Index, NodeId, Role, Term};
 use crate::codec::peer::Message;
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::{ConsensusError, Effect, ReadIndexId};
 
 /// Node 1 of three leads term 2 and has applied entry 2 of it.
@@ -22,7 +22,9 @@ impl Node {
     /// The labels that were sent, and their receivers.
     fn labels(&mut self) -> Vec<(u64, u64)> {
         let label = |(to, message): (NodeId, Message)| match message {
-            Message::AppendEntries(it) if it.prev_index.0 >= LABELS_FROM => Some((to.0, it.prev_index.0)),
+            Message::AppendEntries(it) if it.prev_index.0 >= READ_PROBES_FROM => {
+                Some((to.0, it.prev_index.0))
+            }
             _ => None,
         };
         self.take_sent().into_iter().filter_map(label).collect()
@@ -86,7 +88,7 @@ fn reads_that_come_in_a_row_wait_for_the_last_of_them() {
 #[test]
 fn rounds_go_on_after_more_of_them_than_32_bits_can_count() {
     let mut node = ready_leader();
-    node.consensus.leadership.as_mut().unwrap().rounds.seq = u64::from(u32::MAX) - 2;
+    node.consensus.leading().0.rounds_mut().set_seq(u64::from(u32::MAX) - 2);
     for _ in 0..5 {
         let last = node.read().unwrap();
         node.poll();
@@ -161,7 +163,7 @@ pub(super) fn answers_of_an_earlier_leadership_and_numbers_never_sent_prove_noth
     node.read();
     node.poll();
     let label = node.labels()[0].1;
-    for other in [label ^ (1 << 32), label + 1, LABELS_FROM, u64::MAX] {
+    for other in [label ^ (1 << 32), label + 1, READ_PROBES_FROM, u64::MAX] {
         node.receive(2, result(2, other, 2));
         assert_eq!(node.news, [], "{other}");
     }
@@ -281,7 +283,7 @@ fn a_follower_answers_labels_at_once_and_stays_loyal() {
     node.persist_all();
     node.receive(2, append(2, (2, 2), 0, &[entry(3, 2, EntryKind::Command, bytes(3))]));
     node.sent.clear();
-    let label = LABELS_FROM + 7;
+    let label = READ_PROBES_FROM + 7;
     node.receive(2, append(2, (label, 2), 3, &[]));
     assert_eq!(node.take_sent(), [(NodeId(2), exact(2, label, 2))], "entry 3 is not durable yet");
     assert_eq!(node.consensus.commit_index(), Index(1));

@@ -280,10 +280,11 @@ impl Simulation {
             );
             if let Server::Ours(it) = &place.server
                 && it.consensus.is_leader()
-                && let (Some(raw), Some(leadership)) = (&it.consensus.raw, &it.consensus.leadership)
+                && let (Some(raw), Some(leadership)) =
+                    (it.consensus.replica().raw(), it.consensus.leadership())
             {
                 for (peer, progress) in raw.raft.prs().iter() {
-                    text += &format!("\n    {peer} {progress:?} {:?}", leadership.known_peer(NodeId(*peer)));
+                    text += &format!("\n    {peer} {progress:?} {}", leadership.describe(NodeId(*peer)));
                 }
             }
             if let Server::CNode(it) = &place.server {

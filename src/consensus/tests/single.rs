@@ -316,7 +316,7 @@ fn only_the_start_that_wrote_entry_1_counts_as_bootstrap() {
 fn an_assertion_of_raft_makes_the_node_unavailable_with_its_words() {
     let mut node = Node::bootstrap();
     node.persist_all();
-    node.consensus.call("test", |raw| raw.advance_apply_to(77));
+    node.consensus.replica_mut().call("test", |raw| raw.advance_apply_to(77));
     node.poll();
     let news = node.take_news();
     let [_, Effect::Unavailable { text }] = news.as_slice() else { panic!("{news:?}") };

@@ -8,7 +8,7 @@ use crate::base::limits::SNAPSHOT_RETRY_MAX;
 use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, limits};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::codec::peer::{AppendResult, InstallSnapshot, Message};
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::{Change, ConsensusError, Effect, Offer, snapshot_pause};
 
 fn meta(index: u64, term: u64, configuration: &Configuration) -> SnapshotMeta {
@@ -219,7 +219,7 @@ fn a_peer_that_cannot_install_its_snapshot_gets_the_next_ones_at_growing_distanc
     node.consensus.handle_peer_connected(NodeId(3));
     assert!(wait_for_another(&mut node) <= 2 * HEARTBEAT);
     node.receive(3, result(2, 0, 20));
-    assert_eq!(node.consensus.leadership.as_mut().unwrap().peer(NodeId(3)).snapshot_failures, 0);
+    assert_eq!(node.consensus.leading().0.snapshot_failures(NodeId(3)), 0);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn whoever_leads_again_begins_without_the_pauses_of_its_earlier_leadership() {
     for _ in 0..9 {
         node.consensus.handle_snapshot_sent(NodeId(3), Err("gone".to_owned()));
     }
-    node.receive(2, append(3, (LABELS_FROM, 3), 0, &[]));
+    node.receive(2, append(3, (READ_PROBES_FROM, 3), 0, &[]));
     node.persist_all();
     node.wait(2 * ELECTION);
     node.receive(2, vote(4, true, Some(true)));
@@ -283,7 +283,7 @@ fn a_node_that_installs_a_snapshot_names_no_log_in_any_refusal() {
     assert_eq!(node.offer(2, head(2, 30, 2, &three)), Offer::Take);
     node.persist_all();
     assert!(node.consensus.handle_snapshot_received());
-    for before in [LABELS_FROM, 31] {
+    for before in [READ_PROBES_FROM, 31] {
         node.receive(2, append(2, (before, 2), 30, &[]));
         assert_eq!(node.take_sent(), [(NodeId(2), exact(2, before, 0))]);
     }
@@ -313,8 +313,8 @@ fn whoever_is_no_member_leaves_nothing_behind() {
         let short = AppendResult { term: Term(2), rejected: 0, last_index: Index(9), features: None };
         node.receive(id, Message::AppendResult(short));
     }
-    assert!(node.consensus.leadership.as_mut().unwrap().peers.len() <= 2);
-    assert_eq!(node.consensus.peers.len(), 0);
+    assert!(node.consensus.leading().0.peer_counts().0 <= 2);
+    assert_eq!(node.consensus.leading().0.peer_counts().1, 0);
 }
 
 #[test]
@@ -388,7 +388,7 @@ fn a_heartbeat_is_never_mistaken_for_the_snapshot_that_it_would_be_refused_like(
     // The log ends where the snapshot does.
     let sent = node.sent_to(3);
     let [Message::AppendEntries(heartbeat)] = sent.as_slice() else { panic!("{sent:?}") };
-    assert!(heartbeat.prev_index.0 >= LABELS_FROM);
+    assert!(heartbeat.prev_index.0 >= READ_PROBES_FROM);
     node.receive(3, result(2, heartbeat.prev_index.0, 0));
     assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
     node.propose(21);
@@ -473,8 +473,8 @@ fn a_snapshot_takes_the_place_of_the_log_though_its_receiver_is_not_in_it() {
     );
     node.receive(2, append(4, (0, 0), 0, &[entry(1, 1, EntryKind::Command, bytes(1))]));
     assert_eq!((node.take_sent(), node.queue.len()), (vec![], 0));
-    node.receive(2, append(4, (LABELS_FROM, 4), 0, &[]));
-    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, LABELS_FROM, 0))]);
+    node.receive(2, append(4, (READ_PROBES_FROM, 4), 0, &[]));
+    assert_eq!(node.take_sent(), [(NodeId(2), exact(4, READ_PROBES_FROM, 0))]);
 
     node.consensus.handle_snapshot_installed(Ok(()));
     node.poll();
@@ -558,7 +558,7 @@ fn a_snapshot_installed_in_another_term_is_not_acknowledged_and_nobody_campaigns
     assert!(node.consensus.handle_snapshot_received());
     node.wait(Duration::from_secs(20));
     assert_eq!(node.take_sent(), []);
-    node.receive(3, append(5, (LABELS_FROM, 5), 0, &[]));
+    node.receive(3, append(5, (READ_PROBES_FROM, 5), 0, &[]));
     node.persist_all();
     node.sent.clear();
     node.consensus.handle_snapshot_installed(Ok(()));
@@ -647,7 +647,7 @@ fn a_heartbeat_of_a_c_leader_is_not_refused_like_the_snapshot_that_it_sends() {
         node.receive(2, append(2, (30, 2), 30, &[]));
         let sent = node.take_sent();
         let [(NodeId(2), Message::AppendResult(answer))] = sent.as_slice() else { panic!("{sent:?}") };
-        assert!(answer.rejected >= LABELS_FROM, "{answer:?}");
+        assert!(answer.rejected >= READ_PROBES_FROM, "{answer:?}");
     }
 }
 
@@ -737,7 +737,7 @@ fn lasts(node: &mut Node, happens: impl Fn(&mut Node)) -> bool {
 
 #[test]
 fn a_promotion_waits_for_a_snapshot_that_takes_minutes_unless_its_peer_fails_or_is_gone() {
-    let answers = |node: &mut Node| node.receive(3, result(2, LABELS_FROM, 0));
+    let answers = |node: &mut Node| node.receive(3, result(2, READ_PROBES_FROM, 0));
     let mut node = promoting();
     assert!(lasts(&mut node, answers), "while it is sent");
     node.consensus.handle_snapshot_sent(NodeId(3), Ok(10 << 30));

@@ -58,7 +58,7 @@ fn an_append_that_ends_before_the_leaders_term_never_leaves() {
     let mut node = leader();
     node.sent.clear();
     node.receive(2, result(2, 0, 2));
-    let mut message = crate::consensus::inbound::raft_message(
+    let mut message = crate::consensus::replica::raft_message(
         raft::eraftpb::MessageType::MsgAppend,
         NodeId(1),
         NodeId(2),
@@ -66,7 +66,7 @@ fn an_append_that_ends_before_the_leaders_term_never_leaves() {
     );
     (message.index, message.log_term) = (1, 1);
     assert_eq!(node.progress(2).state, raft::ProgressState::Replicate);
-    node.consensus.answer(message);
+    node.consensus.replica_mut().answer(message);
     node.sent.clear();
     node.poll();
     assert_eq!(node.sent, []);
@@ -96,8 +96,8 @@ pub(super) fn a_peer_that_says_it_stores_more_counts_only_for_what_it_was_sent()
 #[test]
 fn results_are_of_no_use_before_something_was_sent_in_the_term() {
     let mut node = leader();
-    let leadership = node.consensus.leadership.as_mut().unwrap();
-    leadership.peer(NodeId(2)).sent_to = None;
+    let leadership = node.consensus.leading().0;
+    leadership.forget_sent(NodeId(2));
     node.receive(2, result(2, 0, 2));
     assert_eq!(node.progress(2).matched, 0);
     assert_eq!(node.consensus.commit_index(), Index(1));
@@ -453,7 +453,7 @@ fn reading() -> Node {
     node.persist_all();
     node.receive(2, result(2, 0, 9));
     node.consensus.compact(snapshot_at_9(), Index(1));
-    node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().forget_payloads();
     node.receive(3, result(2, 1, 0));
     let news = node.take_news();
     let [.., crate::consensus::Effect::ReadEntries { first: Index(1), .. }] = news.as_slice() else {
@@ -487,7 +487,7 @@ fn with_node_3_behind() -> Node {
 fn entries_that_are_being_read_for_a_peer_are_not_read_again() {
     let mut node = with_node_3_behind();
     node.consensus.handle_send_failed(NodeId(3));
-    node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().forget_payloads();
     node.take_news();
     node.receive(3, result(2, 0, 3));
     let read = crate::consensus::Effect::ReadEntries { first: Index(4), last: Index(9) };
@@ -512,7 +512,7 @@ fn entries_are_read_for_a_peer_though_another_one_is_stuck_at_the_same_entry() {
     node.propose(4);
     node.persist_all();
     node.consensus.handle_send_failed(NodeId(3));
-    let raw = node.consensus.raw.as_mut().unwrap();
+    let raw = node.consensus.replica_mut().raw_for_test().unwrap();
     raw.raft.mut_prs().get_mut(2).unwrap().next_idx = 4;
     raw.mut_store().forget_payloads();
     node.take_news();
@@ -533,7 +533,7 @@ fn a_peer_that_has_lost_a_whole_window_of_entries_gets_them_again() {
     node.propose(4);
     node.persist_all();
     node.receive(3, result(2, 0, 4));
-    let raw = node.consensus.raw.as_mut().unwrap();
+    let raw = node.consensus.replica_mut().raw_for_test().unwrap();
     raw.raft.mut_prs().get_mut(2).unwrap().next_idx = 4;
     raw.mut_store().forget_payloads();
     node.sent.clear();
@@ -595,7 +595,7 @@ fn an_entry_that_was_replaced_within_a_burst_of_messages_is_no_conflict() {
     for message in [replacing, append(3, (2, 3), 2, &[])] {
         node.consensus.handle_peer(NodeId(3), "node-3", message, node.now);
     }
-    assert!(node.consensus.logged_conflict.is_none());
+    assert!(node.consensus.follower().logged_conflict().is_none());
 }
 
 /// A leader whose segments up to its snapshot at 5 are deleted, though its log has them. Node 3 has entries up to 3, and
@@ -605,7 +605,7 @@ fn without_old_segments() -> Node {
     node.consensus
         .compact(crate::codec::membership::SnapshotMeta { index: Index(5), ..snapshot_at_9() }, Index(1));
     node.consensus.handle_send_failed(NodeId(3));
-    node.consensus.raw.as_mut().unwrap().mut_store().forget_payloads();
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().forget_payloads();
     node.receive(3, result(2, 0, 3));
     node.consensus.handle_entries_read(Index(4), Err("not found".to_owned().into()));
     node.wait(HEARTBEAT);
@@ -629,7 +629,7 @@ fn entries_behind_a_snapshot_are_read_though_those_before_it_are_gone() {
 fn an_accepted_heartbeat_is_not_the_end_of_an_installation() {
     let mut node = without_old_segments();
     node.consensus.handle_snapshot_sent(NodeId(3), Ok(8));
-    node.receive(3, result(2, crate::consensus::inbound::LABELS_FROM, 0));
+    node.receive(3, result(2, crate::consensus::inbound::READ_PROBES_FROM, 0));
     node.receive(3, result(2, 0, 3));
     assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
 }
@@ -646,7 +646,7 @@ fn a_failed_installation_is_over_when_the_next_snapshot_is_sent() {
     };
     assert!((0..10).any(is_sent_again));
     node.consensus.handle_snapshot_sent(NodeId(3), Ok(8));
-    node.receive(3, result(2, crate::consensus::inbound::LABELS_FROM, 3));
+    node.receive(3, result(2, crate::consensus::inbound::READ_PROBES_FROM, 3));
     assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
 }
 
@@ -691,7 +691,7 @@ fn a_leader_with_another_history_is_not_followed_and_nothing_is_acknowledged_to_
         node.persist_all();
         assert_eq!((node.take_sent(), &node.stored), (vec![], &before));
         assert_eq!(node.consensus.leader(), Some(NodeId(2)));
-        assert_eq!(node.consensus.logged_conflict, Some((NodeId(3), Term(9))));
+        assert_eq!(node.consensus.follower().logged_conflict(), Some((NodeId(3), Term(9))));
         // An uncommitted entry may be replaced: entry 6.
         node.receive(3, append(9, (5, 2), 5, &[entry(6, 9, EntryKind::Command, bytes(66))]));
         node.persist_all();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Ours, Verdict, must};
 use crate::base::{Entry, Index, Term};
 use crate::codec::peer::{AppendEntries, InstallSnapshot, Message};
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 
 #[derive(Default)]
 pub(super) struct Known {
@@ -87,7 +87,7 @@ impl Known {
     }
 
     pub(super) fn check(&mut self, server: &mut Ours) -> Verdict {
-        let raft = &server.consensus.raw.as_ref().unwrap().raft;
+        let raft = &server.consensus.replica().raw().unwrap().raft;
         let log = &raft.raft_log;
         must!(raft.term >= self.term, "the term falls from {} to {}", self.term, raft.term);
         must!(
@@ -151,7 +151,7 @@ impl Known {
         let (durable, vote) = (stored.term.0, stored.vote.0);
         let term = match message {
             Message::AppendEntries(it) => {
-                let label = it.prev_index.0 >= LABELS_FROM;
+                let label = it.prev_index.0 >= READ_PROBES_FROM;
                 let end = it.entries.last().map_or(it.prev_term, |entry| entry.term);
                 let partial = !label && end != it.term;
                 let bounded = partial && it.commit.0 <= it.prev_index.0 + it.entries.len() as u64;
@@ -239,7 +239,7 @@ impl Known {
 
 /// Whether each message that leaves now answers the last one that arrived.
 fn is_idle(server: &Ours) -> bool {
-    server.consensus.persistence.is_idle() && server.consensus.intake.is_none()
+    server.consensus.persistence().is_idle() && !server.consensus.follower().has_intake()
 }
 
 fn names(append: &AppendEntries) -> impl Iterator<Item = (u64, u64)> {

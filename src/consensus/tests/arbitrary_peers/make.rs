@@ -7,7 +7,7 @@ use crate::codec::peer::{
     VoteResult,
 };
 use crate::consensus::Consensus;
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 
 /// The sender: a member, an unknown node, or an id that no node may have.
 pub(super) fn sender(prng: &mut Prng) -> u64 {
@@ -33,7 +33,7 @@ pub(super) struct Near {
 
 impl Near {
     pub(super) fn of(consensus: &Consensus, label: u64) -> Self {
-        let raft = &consensus.raw.as_ref().unwrap().raft;
+        let raft = &consensus.replica().raw().unwrap().raft;
         let log = &raft.raft_log;
         let (first, last) = (consensus.first_index().0, log.last_index());
         let mut indexes = vec![0, last, log.committed, log.persisted, log.applied, first];
@@ -41,8 +41,8 @@ impl Near {
         for (_, progress) in raft.prs().iter() {
             indexes.extend([progress.matched, progress.next_idx, progress.pending_snapshot]);
         }
-        if let Some(leadership) = &consensus.leadership {
-            indexes.push(leadership.first.0);
+        if let Some(leadership) = consensus.leadership() {
+            indexes.push(leadership.first().0);
         }
         indexes.push((first + last) / 2);
         let near: Vec<(u64, u64)> = indexes
@@ -56,7 +56,7 @@ impl Near {
             terms,
             indexes,
             log: near,
-            labels: vec![label, LABELS_FROM],
+            labels: vec![label, READ_PROBES_FROM],
             commit: log.committed,
         }
     }
@@ -68,7 +68,10 @@ impl Near {
     fn index(&self, prng: &mut Prng) -> u64 {
         let index = Self::pick(prng, &self.indexes);
         match prng.below(64) {
-            0 => Self::pick(prng, &[u64::MAX, u64::MAX - 1, 1 << 63, LABELS_FROM - 1, LABELS_FROM, 1 << 40]),
+            0 => Self::pick(
+                prng,
+                &[u64::MAX, u64::MAX - 1, 1 << 63, READ_PROBES_FROM - 1, READ_PROBES_FROM, 1 << 40],
+            ),
             1..=10 => index.saturating_sub(1),
             11..=20 => index.saturating_add(1),
             21..=24 => index.saturating_add(prng.below(20)),
@@ -258,7 +261,7 @@ pub(super) fn answer(prng: &mut Prng, message: &Message) -> Option<Message> {
         Some(Message::AppendResult(AppendResult { term, rejected, last_index: Index(last), features }))
     };
     match message {
-        Message::AppendEntries(it) if it.prev_index.0 >= LABELS_FROM => {
+        Message::AppendEntries(it) if it.prev_index.0 >= READ_PROBES_FROM => {
             result(it.term, it.prev_index.0, prng.below(50))
         }
         Message::AppendEntries(it) if refuses => {

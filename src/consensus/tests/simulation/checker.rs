@@ -7,7 +7,7 @@ use super::disk::{Disk, Machine, content};
 use crate::base::{Entry, EntryKind, Index, Term};
 use crate::codec::membership::Configuration;
 use crate::codec::peer::Message;
-use crate::consensus::inbound::LABELS_FROM;
+use crate::consensus::inbound::READ_PROBES_FROM;
 
 /// A violation, as a text.
 pub(in crate::consensus::tests) type Verdict = Result<(), String>;
@@ -150,7 +150,7 @@ impl Referee {
         let term = match message {
             Message::AppendEntries(it) => {
                 self.leads(id, it.term.0)?;
-                let label = it.prev_index.0 >= LABELS_FROM;
+                let label = it.prev_index.0 >= READ_PROBES_FROM;
                 let end = it.entries.last().map_or(it.prev_term, |entry| entry.term);
                 self.names(&it.entries, Some(it.prev_term.0))?;
                 if ours && !label && end != it.term {

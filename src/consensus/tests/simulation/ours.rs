@@ -59,7 +59,7 @@ impl Ours {
         SeededBug::seed(seeded_bug);
         let mut consensus = Consensus::new(config, disk.stored.restored(), now).unwrap();
         SeededBug::seed(None);
-        if let Some(raw) = consensus.raw.as_mut() {
+        if let Some(raw) = consensus.replica_mut().raw_for_test() {
             raw.mut_store().bound(64, 32);
         }
         let machine = Machine { index: consensus.applied_index(), sum: disk.image };
@@ -205,7 +205,7 @@ impl Ours {
     /// The disk has done its oldest work.
     pub(in crate::consensus::tests) fn disk_done(&mut self) {
         if self.disk.refuses() {
-            let awaited = self.disk.fail().is_some_and(|ticket| self.consensus.persistence.awaits(ticket));
+            let awaited = self.disk.fail().is_some_and(|ticket| self.consensus.persistence().awaits(ticket));
             assert!(!awaited, "work behind a hole, after the node was told of it");
             return;
         }

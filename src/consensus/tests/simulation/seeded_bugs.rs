@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::net::MS;
 use super::scenario::{SLOW_DISK, Scenario};
 use super::{Done, Kind, Simulation};
-use crate::consensus::adapter::panic_text;
+use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::{PLANTED, SeededBug};
 use crate::consensus::tests::{leases, legacy_peers, reads, wire};
 

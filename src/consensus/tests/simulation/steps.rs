@@ -135,7 +135,7 @@ impl Simulation {
         match &mut self.place(way.0).server {
             Server::Ours(it) if lost_snapshot => it.lose_snapshot(way.1, restless),
             Server::Ours(it) if noticed => {
-                if it.consensus.raw.as_ref().is_some_and(|raw| raw.raft.prs().get(way.1).is_some()) {
+                if it.consensus.replica().raw().is_some_and(|raw| raw.raft.prs().get(way.1).is_some()) {
                     it.consensus.handle_send_failed(NodeId(way.1));
                 }
             }
@@ -330,7 +330,7 @@ impl Simulation {
                     self.kill(id);
                     return Ok(());
                 }
-                let raft = &it.consensus.raw.as_ref().unwrap().raft;
+                let raft = &it.consensus.replica().raw().unwrap().raft;
                 (raft.term, raft.state == raft::StateRole::Leader, it.consensus.commit_index().0)
             }
             Server::CNode(it) => (it.term(), it.leads(), it.commit),
@@ -374,7 +374,7 @@ impl Simulation {
         let place = &self.places[usize::try_from(id - 1).unwrap()];
         let (configurations, commit_term): (Vec<Configuration>, _) = match &place.server {
             Server::Ours(it) => {
-                let committed = it.consensus.membership.committed().configuration.clone();
+                let committed = it.consensus.replica().configurations().committed().configuration.clone();
                 let all = vec![it.consensus.configuration().clone(), committed];
                 (all, it.consensus.term_at(Index(commit)).map(|it| it.0))
             }
@@ -407,7 +407,7 @@ impl Simulation {
     fn check_configuration(&mut self, id: u64) -> Verdict {
         let place = &self.places[usize::try_from(id - 1).unwrap()];
         let Server::Ours(it) = &place.server else { return Ok(()) };
-        let in_force = it.consensus.membership.in_force();
+        let in_force = it.consensus.replica().configurations().in_force();
         let newest = it.disk.stored.entries.iter().rev().find(|it| it.kind == crate::base::EntryKind::Change);
         let Some(newest) = newest.filter(|_| it.disk.jobs.is_empty()) else { return Ok(()) };
         let held = it.consensus.term_at(newest.index) == Some(newest.term);
@@ -424,7 +424,7 @@ impl Simulation {
     fn check_tail(&mut self, id: u64) -> Verdict {
         let place = &self.places[usize::try_from(id - 1).unwrap()];
         let Server::Ours(it) = &place.server else { return Ok(()) };
-        let Some(raw) = it.consensus.raw.as_ref().filter(|raw| raw.raft.state == raft::StateRole::Leader)
+        let Some(raw) = it.consensus.replica().raw().filter(|raw| raw.raft.state == raft::StateRole::Leader)
         else {
             return Ok(());
         };

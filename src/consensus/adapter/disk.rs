@@ -1,0 +1,247 @@
+//! Work for the caller, and the events with which disk and databases answer.
+
+use super::Consensus;
+use crate::base::{Entry, Index, Unread};
+use crate::codec::membership::SnapshotMeta;
+use crate::codec::peer::Message;
+use crate::consensus::membership::{ChangeError, is_voter};
+use crate::consensus::outbound::translate;
+use crate::consensus::ready::{Completion, Next, Taken, take_ready};
+use crate::consensus::replica::Restart;
+use crate::consensus::{Effect, SeededBug};
+
+impl Consensus {
+    /// Returns the next effect.
+    pub fn poll_effect(&mut self) -> Option<Effect> {
+        loop {
+            self.report_failure();
+            if let Some(mut effect) = self.effects.pop_front() {
+                if let Effect::Send { to, message: Message::AppendEntries(append), .. } = &mut effect
+                    && let Some(leadership) = self.leader.current()
+                {
+                    leadership.add_tag(&self.replica, *to, append, self.clock.now());
+                }
+                return Some(effect);
+            }
+            if !self.replica.is_touched() {
+                // A node polls after each request of a client. Most requests change nothing here but the waiting reads.
+                self.begin_round();
+                if self.effects.is_empty() {
+                    return None;
+                }
+                continue;
+            }
+            self.announce();
+            if !self.effects.is_empty() {
+                continue;
+            }
+            if let Some(taken) = take_ready(&mut self.replica) {
+                self.handle_ready(taken);
+                continue;
+            }
+            self.report_failure();
+            self.begin_round();
+            self.read_wanted();
+            if self.effects.is_empty() {
+                // The role depends on the disk-full state too, which may end without a call into raft-rs.
+                self.replica.set_touched(self.role.is_disk_full());
+                return None;
+            }
+        }
+    }
+
+    /// Announces a new role. Promotion and transfer end without a result when the leadership ends.
+    fn announce(&mut self) {
+        let led = self.role.announced().leads();
+        let effects = self.role.announce(&self.replica);
+        if effects.is_empty() {
+            return;
+        }
+        self.effects.extend(effects);
+        if led {
+            match self.changes.cancel_promotion() {
+                Some(id) => self.end_promotion(id, Err(ChangeError::LeadershipLost)),
+                None => self.sync_members(),
+            }
+        }
+        self.check_transfer();
+    }
+
+    /// Turns one Ready into effects: a leader's messages, the work for the disk, committed entries.
+    fn handle_ready(&mut self, Taken { messages, writes, committed }: Taken) {
+        let (installing, now) = (self.is_installing(), self.clock.now());
+        let messages = translate(&mut self.replica, self.leader.current_mut(), messages, installing, now);
+        if writes
+            .truncated_from()
+            .is_some_and(|from| self.replica.configurations_mut().handle_truncated(from))
+        {
+            self.sync_members();
+        }
+        let (at_once, next) = self.persistence.handle_ready(&mut self.replica, writes, messages, installing);
+        self.send(at_once);
+        match next {
+            Next::Persist(effect) => self.effects.push_back(effect),
+            Next::Complete(work) => self.complete(work),
+            Next::Wait => {}
+        }
+        if let Some(last) = committed {
+            let next = self.application.handle_committed(&mut self.replica, last);
+            self.emit(next);
+        }
+    }
+
+    /// Requests the entries from disk, or the snapshot, that lagging peers need.
+    fn read_wanted(&mut self) {
+        let Some(log) = self.replica.log_mut() else { return };
+        let (wanted, applied) = (log.take_wanted(), self.application.applied());
+        // A snapshot of the applied entries helps if the entries after the snapshot can be sent.
+        let helps = |index: &Index| *index <= applied && log.is_sendable_from(applied.next());
+        if let Some(covering) = log.take_uncovered().filter(helps) {
+            self.effects.push_back(Effect::SnapshotWanted { covering });
+        }
+        if let Some(leadership) = self.leader.current_mut().filter(|_| !wanted.is_empty()) {
+            self.effects.extend(leadership.read_wanted(&self.replica, wanted));
+        }
+    }
+
+    /// The entries that [`Effect::ReadEntries`] asked for, or why there are none.
+    pub fn handle_entries_read(&mut self, first: Index, result: Result<Vec<Entry>, Unread>) {
+        let (installing, now) = (self.is_installing(), self.clock.now());
+        if self.application.awaits(first) {
+            let next = self.application.handle_read(&mut self.replica, result, installing, now);
+            self.emit(next);
+        } else if let Some(leadership) = self.leader.current_mut() {
+            leadership.handle_entries_read(&mut self.replica, first, result, now);
+        }
+    }
+
+    /// All work up to `ticket` is durable.
+    pub fn handle_persisted(&mut self, ticket: u64) {
+        if !self.persistence.awaits(ticket) {
+            return;
+        }
+        while let Some(work) = self.persistence.pop_done(ticket) {
+            self.complete(work);
+        }
+        let leads_again = self.role.handle_persisted(&self.replica, ticket);
+        self.emit(leads_again);
+        self.application.pin_payloads(&mut self.replica);
+        self.check_promotion();
+    }
+
+    fn complete(&mut self, mut work: Completion) {
+        if work.store_configurations(&mut self.replica) {
+            self.sync_members();
+        }
+        let messages = self.persistence.complete(&mut self.replica, work);
+        // With the commit index of now: a stand-by takes that of a sole voter for all there is.
+        self.send(messages);
+    }
+
+    /// The work of `ticket`, and all after it, failed. With `no_space` the disk is full, and nothing of the
+    /// work is durable but perhaps its term and vote, or its truncation. Otherwise it is unknown what is
+    /// durable, and this node stops.
+    pub fn handle_persist_failed(&mut self, ticket: u64, no_space: bool) {
+        if !self.persistence.awaits(ticket) {
+            return;
+        }
+        if !no_space {
+            self.fail("the log could not be written");
+            return;
+        }
+        let role = self.role.current(&self.replica);
+        let first = self.persistence.abandon().unwrap_or(self.last_index().next());
+        // Read before the configuration may roll back: a voter of a lost configuration could be elected.
+        let alone = role.leads() && self.replica.nobody_else_votes(first);
+        let Some(lost_from) = self.restart_on_log_before(first, alone) else { return };
+        let out_of_space = self.role.handle_disk_full(lost_from, alone.then_some(role), self.clock.now());
+        if alone && let Some(id) = self.changes.cancel_promotion() {
+            self.end_promotion(id, Err(ChangeError::Io));
+        }
+        self.emit(out_of_space);
+    }
+
+    /// There may be disk space again. This call is optional: consensus also tries by itself from time to time.
+    pub fn handle_space_available(&mut self) {
+        if self.role.handle_space_available(self.persistence.last_ticket() + 1) {
+            self.campaign();
+        }
+    }
+
+    /// While a snapshot could not be installed, entries from `next` on were removed from the log on disk.
+    pub fn handle_tail_lost(&mut self, next: Index) {
+        if next <= self.last_index() {
+            self.persistence.abandon();
+            self.restart_on_log_before(next, false);
+        }
+    }
+
+    /// Drops all entries from `first` on and restarts raft-rs on the rest. Returns the first index that is
+    /// lost. With `alone` the rest is committed.
+    fn restart_on_log_before(&mut self, first: Index, alone: bool) -> Option<Index> {
+        self.effects.retain(|effect| !matches!(effect, Effect::Persist { .. }));
+        let restart = Restart {
+            alone,
+            leads: self.role.announced().leads(),
+            promoted: self.changes.promoted(),
+            handed_out: self.application.handed_out(),
+        };
+        let lost_from = self.replica.restart(first, restart);
+        if let Some(lost_from) = lost_from {
+            self.persistence.handle_entries_lost(lost_from);
+            self.application.pin_payloads(&mut self.replica);
+        }
+        self.observe_replica();
+        lost_from
+    }
+
+    /// Everything up to `index` is applied.
+    pub fn handle_applied(&mut self, index: Index) {
+        let Some(index) = self.application.handle_applied(&mut self.replica, index) else { return };
+        if self.replica.configurations_mut().handle_applied(index) {
+            if self.has_bug(SeededBug::LateConfiguration) {
+                let configurations = self.replica.configurations_mut();
+                configurations.handle_stored(configurations.committed().clone());
+            }
+            self.step_down_if_removed();
+            self.sync_members();
+        }
+        self.application.pin_payloads(&mut self.replica);
+        let next = self.application.resume(&mut self.replica);
+        self.emit(next);
+        self.check_round();
+        self.follower.handle_applied(&self.replica, index);
+    }
+
+    /// If the configuration in which this node does not vote is committed, another node has to lead.
+    fn step_down_if_removed(&mut self) {
+        let committed = &self.replica.configurations().committed().configuration;
+        // A node that still replays its log may have got its vote by a later configuration.
+        if self.replica.leads() && !is_voter(committed, self.replica.id()) && !self.replica.votes() {
+            self.step_down();
+        }
+    }
+
+    /// A snapshot is durable, and the log before `keep_from` may be dropped.
+    pub fn compact(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
+        let in_flight = self.first_awaited().unwrap_or(keep_from);
+        let keep_from = keep_from.min(in_flight).min(snapshot.index.next()).min(self.applied_index().next());
+        self.replica.compact(snapshot, keep_from);
+    }
+
+    /// The leader's snapshot is installed, or the installation failed and everything is as it was.
+    pub fn handle_snapshot_installed(&mut self, result: Result<(), String>) {
+        let Some(meta) = self.follower.installing().cloned() else { return };
+        let index = meta.index;
+        if let Err(text) = &result {
+            log::error!("snapshot at {index} not installed: {text}");
+        } else if self.replica.replace_log(meta) {
+            self.application.handle_installed(index);
+            self.persistence.handle_log_replaced();
+            self.sync_members();
+        } else {
+            self.fail(&format!("snapshot at {index} has replaced a log that does not match it"));
+        }
+        self.follower.handle_snapshot_installed(&mut self.replica, result.is_ok());
+    }
+}

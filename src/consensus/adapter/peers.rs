@@ -1,0 +1,256 @@
+//! Events of the network: messages, connections and snapshots of peers.
+
+use raft::eraftpb::MessageType;
+
+use super::Consensus;
+use crate::base::{Index, NodeId, Term, Time};
+use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message};
+use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
+use crate::consensus::outbound::OutboundMessage;
+use crate::consensus::partial_appends::commit_for;
+use crate::consensus::replica::raft_message;
+use crate::consensus::{Effect, Offer, Probed};
+
+impl Consensus {
+    /// A message arrived from the peer that connected as `from`, at `from_address`.
+    pub fn handle_peer(&mut self, from: NodeId, from_address: &str, message: Message, now: Time) {
+        let now = self.clock.advance(now);
+        if !self.listens_to(from) {
+            return;
+        }
+        if message.term().0 >= TERMS_FROM {
+            log::error!(
+                "message of node {from} refused: a term below {TERMS_FROM} expected, found {}",
+                message.term()
+            );
+            return;
+        }
+        self.addresses.note_caller(from, from_address);
+        match message {
+            Message::AppendEntries(append) => self.handle_append(from, append, now),
+            Message::AppendResult(result) => {
+                self.handle_append_result(from, result, now);
+                self.advance_transfer();
+            }
+            Message::RequestVote(request) => {
+                let installing = self.is_installing();
+                let probe =
+                    self.elections.handle_vote_request(&mut self.replica, from, request, installing, now);
+                self.effects.extend(probe);
+            }
+            Message::VoteResult(result) => {
+                self.elections.handle_vote_result(&mut self.replica, from, result, now)
+            }
+            Message::TimeoutNow(request) => {
+                let settled = self.is_settled();
+                self.elections.handle_timeout_now(&mut self.replica, from, request, settled, now);
+            }
+            Message::InstallSnapshot(_) => log::warn!("a snapshot of node {from} arrived without its data"),
+        }
+        self.observe_replica();
+        self.role.check_other_leader(&self.replica);
+        self.check_promotion();
+    }
+
+    fn listens_to(&self, from: NodeId) -> bool {
+        self.replica.is_running() && from != NodeId(0) && from != self.replica.id()
+    }
+
+    fn handle_append(&mut self, from: NodeId, append: AppendEntries, now: Time) {
+        if !self.follower.admit_append(&mut self.replica, from, &append, self.application.applied(), now) {
+            return;
+        }
+        let features = self.elections.handle_append(&self.replica, from, &append, now);
+        let durable = self.persistence.durable_term();
+        let answer = (self.replica).answering_with(features, |replica| {
+            self.follower.take_append(replica, from, append, features, durable)
+        });
+        self.send(answer);
+    }
+
+    fn handle_append_result(&mut self, from: NodeId, result: AppendResult, now: Time) {
+        let Some(leadership) = self.leader.current_mut().filter(|it| it.term() <= result.term) else {
+            return;
+        };
+        let effect = if result.term > leadership.term() {
+            self.replica.step(raft_message(
+                MessageType::MsgAppendResponse,
+                from,
+                self.replica.id(),
+                result.term,
+            ));
+            None
+        } else {
+            let applied = self.application.applied();
+            leadership.handle_append_result(&mut self.replica, &self.addresses, (from, result), applied, now)
+        };
+        self.emit(effect);
+    }
+
+    /// More bytes have arrived of an append of `term`, from the peer that connected as `from`, at `from_address`. They
+    /// count as contact, and the leader gets a receipt.
+    pub fn handle_append_arriving(&mut self, from: NodeId, from_address: &str, term: Term, now: Time) {
+        self.note_time(now);
+        if !(self.term().0.max(1)..TERMS_FROM).contains(&term.0)
+            || !self.follower.accepts_leader(&mut self.replica, from, term)
+        {
+            return;
+        }
+        self.addresses.note_caller(from, from_address);
+        self.elections.handle_leader_heard();
+        self.replica.follow(from, term);
+        let (receipt, durable) = (AppendResult::RECEIPT, self.persistence.durable_term());
+        let answer =
+            self.follower.answer_read_probe(&mut self.replica, from, receipt, AppendResult::EXACT, durable);
+        self.send(answer);
+        self.role.check_other_leader(&self.replica);
+    }
+
+    /// Observes the replica, and queues these messages with their addresses.
+    pub(super) fn send(&mut self, outgoing: impl IntoIterator<Item = OutboundMessage>) {
+        self.observe_replica();
+        for OutboundMessage { to, mut message } in outgoing {
+            // An append may have waited. It carries the present commit index, if this node still leads.
+            if let (Message::AppendEntries(append), true) = (&mut message, self.replica.is_running()) {
+                if self.leader.current().is_none_or(|leadership| leadership.term() != append.term) {
+                    continue;
+                }
+                append.commit = commit_for(append, self.replica.commit_index());
+            }
+            let Some(address) = self.addresses.of_receiver(self.replica.configuration(), to, &message) else {
+                log::debug!("a message to node {to} has no address");
+                continue;
+            };
+            match (message, self.leader.current_mut()) {
+                (Message::InstallSnapshot(head), Some(leadership)) => {
+                    let now = self.clock.now();
+                    self.effects.extend(leadership.send_snapshot(
+                        &mut self.replica,
+                        (to, address),
+                        &head,
+                        now,
+                    ));
+                }
+                (Message::InstallSnapshot(_), None) => {}
+                (message, _) => self.effects.push_back(Effect::Send { to, address, message }),
+            }
+        }
+    }
+
+    /// A message to this peer was lost, as far as is known: raft-rs probes what the peer has.
+    pub fn handle_send_failed(&mut self, to: NodeId) {
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.handle_append_lost(to);
+        }
+        self.replica.report_unreachable(to);
+    }
+
+    /// Node `id` has connected. Its handshake on another connection does not count for this one.
+    pub fn handle_peer_connected(&mut self, id: NodeId) {
+        if self.replica.progress(id).is_none() {
+            return;
+        }
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.handle_connected(id);
+        }
+        // The node may have been unreachable when its snapshot failed.
+        self.replica.end_snapshot_pauses(|peer, pause| peer == id && !pause.unreadable);
+    }
+
+    /// A connection that this peer had opened has ended.
+    pub fn handle_peer_closed(&mut self, id: NodeId, now: Time) {
+        let now = self.clock.advance(now);
+        let Some((_, address)) = self.leader_place().filter(|(leader, _)| *leader == id) else { return };
+        let address = address.to_owned();
+        self.elections.handle_leader_closed(&self.replica, (id, address), now);
+    }
+
+    /// The [`Effect::ProbeLeader`] with this number has ended.
+    pub fn handle_probed(&mut self, probe: u64, found: Probed, now: Time) {
+        let now = self.clock.advance(now);
+        let (leader, installing) = (self.leader(), self.is_installing());
+        self.elections.handle_probed(&mut self.replica, (probe, found), leader, installing, now);
+        self.observe_replica();
+    }
+
+    /// This node, and, if it leads, the members that have answered within an election timeout.
+    pub fn in_contact(&self) -> impl Iterator<Item = NodeId> {
+        let (leadership, now) = (self.leader.current(), self.clock.now());
+        let ids = self.configuration().servers.iter().map(|server| server.id);
+        ids.filter(move |&id| {
+            id == self.replica.id() || leadership.is_some_and(|it| it.is_in_contact(&self.replica, id, now))
+        })
+    }
+
+    /// Whether this node leads, and cannot commit because voters that answer do not store its entries.
+    #[must_use]
+    pub fn lacks_storing_majority(&self) -> bool {
+        self.leader.current().is_some_and(|it| it.lacks_storing_majority(&self.replica, self.clock.now()))
+    }
+
+    /// The result of sending a snapshot to `to`: the number of bytes when all were written.
+    pub fn handle_snapshot_sent(&mut self, to: NodeId, result: Result<u64, String>) {
+        let (Some(leadership), now) = (self.leader.current_mut(), self.clock.now()) else { return };
+        match result {
+            Ok(bytes) => leadership.handle_snapshot_written(to, bytes, now),
+            Err(text) => leadership.report_snapshot_failed(&mut self.replica, to, false, &text, now),
+        }
+    }
+
+    /// The snapshot for `to` could not be read here. Another one may be sent as soon as there is one.
+    pub fn handle_snapshot_unreadable(&mut self, to: NodeId, text: &str) {
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.report_snapshot_failed(&mut self.replica, to, true, text, self.clock.now());
+        }
+    }
+
+    /// The first index that a peer needs after it has installed its snapshot. The entries that were appended
+    /// meanwhile must still be there, or the next snapshot would help as little.
+    #[must_use]
+    pub fn first_awaited(&self) -> Option<Index> {
+        self.leader.current()?.first_awaited(&self.replica)
+    }
+
+    /// Whether this peer still needs the snapshot that is being sent to it in this term.
+    #[must_use]
+    pub fn awaits_snapshot(&self, peer: NodeId, term: Term) -> bool {
+        self.replica.term() == term && self.replica.awaits_snapshot(peer)
+    }
+
+    /// The head of a snapshot has arrived; its data follow.
+    pub fn handle_snapshot_offer(
+        &mut self,
+        from: NodeId,
+        from_address: &str,
+        head: InstallSnapshot,
+        now: Time,
+    ) -> Offer {
+        self.note_time(now);
+        if !self.listens_to(from) {
+            return Offer::Skip;
+        }
+        if head.term.0 >= TERMS_FROM || head.meta.index.0 >= READ_PROBES_FROM / 2 {
+            log::error!("snapshot of node {from} refused: index {} in term {}", head.meta.index, head.term);
+            return Offer::Skip;
+        }
+        self.addresses.note_caller(from, from_address);
+        let admitted = self.follower.admit_snapshot(&mut self.replica, from, &head);
+        self.observe_replica();
+        if !admitted {
+            return Offer::Skip;
+        }
+        self.role.check_other_leader(&self.replica);
+        self.follower.handle_snapshot_offer(&mut self.replica, from, head, self.role.is_disk_full())
+    }
+
+    /// All data of the snapshot are stored, beside the databases in use. Returns whether to install the snapshot now.
+    /// Then only term and vote may be made durable before [`Consensus::handle_snapshot_installed`].
+    pub fn handle_snapshot_received(&mut self) -> bool {
+        self.follower.handle_snapshot_received(&mut self.replica, self.role.is_disk_full())
+    }
+
+    /// The data did not arrive completely. The leader tries again.
+    pub fn handle_snapshot_broken_off(&mut self) {
+        self.follower.handle_snapshot_broken_off(&mut self.replica);
+    }
+}

@@ -1,0 +1,290 @@
+//! Requests of the caller: proposals, reads, changes of members, transfers and the stop.
+
+use super::Consensus;
+use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, Time, limits};
+use crate::codec::membership::{Configuration, Server};
+use crate::codec::moves::Moves;
+use crate::consensus::inbound::READ_PROBES_FROM;
+use crate::consensus::log_view::barrier;
+use crate::consensus::membership::{self, ChangeError, Placed, voters_changed};
+use crate::consensus::membership_change::choose_successor;
+use crate::consensus::{Change, ConsensusError, Effect, ReadIndexId, SeededBug, Started};
+
+impl Consensus {
+    /// Appends an entry to this node's log. The entry is committed when an [`Effect::Apply`] holds one with
+    /// this index *and* term.
+    ///
+    /// # Errors
+    /// [`ConsensusError`]; nothing was appended.
+    ///
+    /// # Panics
+    /// When the payload is empty or not a multiple of 8 bytes long (peers cut entries at such boundaries), or
+    /// when `kind` is a configuration, which only [`Consensus::propose_change`] may append.
+    pub fn propose(&mut self, kind: EntryKind, payload: Payload) -> Result<(Index, Term), ConsensusError> {
+        assert!(kind != EntryKind::Change, "proposal: a command or barrier expected, found a configuration");
+        self.may_propose()?;
+        if !self.is_only_voter() && !self.replica.fits_backlog(payload.len()) {
+            if payload.len() as u64 > limits::BACKLOG_BYTES_MAX {
+                // Appended while this node was the only voter, and too large to send: the entry ends with the
+                // leadership.
+                self.step_down();
+                return Err(ConsensusError::NotLeader);
+            }
+            return Err(ConsensusError::Backlog);
+        }
+        self.replica.append(kind, payload)
+    }
+
+    /// Bytes of pages that one transaction may change. The only voter also commits what fits no message.
+    #[must_use]
+    pub fn transaction_max(&self) -> u64 {
+        match self.is_only_voter() {
+            true => limits::TRANSACTION_BYTES_MAX,
+            false => limits::REPLICATED_TRANSACTION_BYTES_MAX,
+        }
+    }
+
+    pub(super) fn may_propose(&self) -> Result<(), ConsensusError> {
+        if !self.replica.is_running() {
+            return Err(ConsensusError::Unavailable);
+        }
+        if self.role.leads_for_readers() {
+            return Err(ConsensusError::OutOfSpace);
+        }
+        // After proposing its own removal a leader appends no more: the term may be used by another leader.
+        if !self.replica.leads() || !self.replica.votes() || self.changes.is_transferring() {
+            return Err(ConsensusError::NotLeader);
+        }
+        Ok(())
+    }
+
+    /// A read had arrived by `now`. `None`: the read may be answered, since no other node votes, or by the lease.
+    /// Otherwise [`Effect::ReadsReady`] follows, unless this leadership ends.
+    ///
+    /// # Errors
+    /// When this node does not lead, or has not applied an entry of its own term yet.
+    pub fn request_read(&mut self, now: Time) -> Result<Option<ReadIndexId>, ConsensusError> {
+        let now = self.clock.advance(now);
+        if !self.is_leader() || !self.has_applied_own_term() {
+            return Err(ConsensusError::NotLeader);
+        }
+        if self.is_only_voter() {
+            return Ok(None);
+        }
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.renew_lease(&self.replica, now).into_iter().for_each(|it| self.effects.push_back(it));
+        }
+        if self.has_lease(now) {
+            return Ok(None);
+        }
+        self.leader.queue_read(&self.replica).map(Some).ok_or(ConsensusError::NotLeader)
+    }
+
+    /// While `gathers`, no read-index round begins: more reads are about to come, and share the round.
+    pub fn gather_reads(&mut self, gathers: bool) {
+        self.leader.gather_reads(gathers);
+    }
+
+    /// Whether no other node can have been elected until `now`.
+    #[must_use]
+    pub fn has_lease(&self, now: Time) -> bool {
+        let now = self.clock.now().max(now);
+        let now = if self.has_bug(SeededBug::LeaseByTicks) { now.min(self.clock.next_tick()) } else { now };
+        let changes = self.has_pending_change() && !self.has_bug(SeededBug::LeaseDuringChange);
+        let has_promised = |id| self.counts_promise(id, now);
+        !changes && self.is_leader() && self.has_applied_own_term() && self.replica.is_majority(has_promised)
+    }
+
+    /// Whether this node leads, and relies on the peer not to vote at this time.
+    pub(in crate::consensus) fn counts_promise(&self, id: NodeId, time: Time) -> bool {
+        self.leader.current().is_some_and(|leadership| leadership.counts_promise(&self.replica, id, time))
+    }
+
+    /// Begins a read-index round, if reads wait for one.
+    pub(super) fn begin_round(&mut self) {
+        if let Some(probes) = self.leader.begin_round(&self.replica, self.clock.now()) {
+            self.effects.extend(probes);
+            self.check_round();
+        }
+    }
+
+    /// Releases the reads of a round that is over.
+    pub(super) fn check_round(&mut self) {
+        let Some(leadership) = self.leader.current_mut() else { return };
+        let (applied, now) = (self.application.applied(), self.clock.now());
+        self.effects.extend(leadership.rounds_mut().poll_ready(&self.replica, applied, now));
+    }
+
+    /// Begins a change of members.
+    ///
+    /// # Errors
+    /// The error for the client; nothing was changed.
+    pub fn request_change(&mut self, change: &Change) -> Result<Started, ChangeError> {
+        self.may_change()?;
+        let next = change.applied_to(self.configuration())?;
+        if self.changes.begin_promotion(&self.replica, change, self.clock.now()) {
+            self.sync_members();
+            return Ok(Started::Promotion);
+        }
+        self.propose_change(&next).map(|(index, term)| Started::Entry(index, term))
+    }
+
+    /// Appends `next` as the configuration; it is in force at once.
+    ///
+    /// # Errors
+    /// The error for the client; nothing was changed.
+    ///
+    /// # Panics
+    /// When more than one node becomes a voter or ceases to be one: majorities before and after might not
+    /// meet.
+    pub fn propose_change(&mut self, next: &Configuration) -> Result<(Index, Term), ChangeError> {
+        let changed = voters_changed(self.configuration(), next);
+        assert!(changed <= 1, "configuration change: one voter at most expected to change, found {changed}");
+        self.may_change()?;
+        let payload = Payload::from_bytes(&next.encode());
+        let (index, term) = self.replica.append(EntryKind::Change, payload).map_err(ChangeError::from)?;
+        if !self.has_bug(SeededBug::LateConfiguration) {
+            self.replica.configurations_mut().handle_stored(Placed { configuration: next.clone(), index });
+        }
+        self.sync_members();
+        Ok((index, term))
+    }
+
+    /// Whether a change of members has to wait for the end of another one, or of a transfer.
+    #[must_use]
+    pub fn is_changing(&self) -> bool {
+        self.may_change() == Err(ChangeError::InProgress)
+    }
+
+    /// The peers that this leader promotes, or sends a snapshot.
+    pub fn catching_up(&self) -> impl Iterator<Item = NodeId> {
+        let ids = self.configuration().servers.iter().map(|server| server.id);
+        ids.filter(|&id| self.changes.promoted() == Some(id) || self.replica.awaits_snapshot(id))
+    }
+
+    fn may_change(&self) -> Result<(), ChangeError> {
+        if self.changes.is_transferring() {
+            return Err(ChangeError::InProgress);
+        }
+        self.may_propose()?;
+        let settled = self.replica.raw().is_some_and(|raw| raw.raft.commit_to_current_term());
+        if !settled || self.changes.promoted().is_some() || self.has_pending_change() {
+            return Err(ChangeError::InProgress);
+        }
+        Ok(())
+    }
+
+    /// Makes a voter of the promoted node once it has caught up, or gives the node up.
+    pub(super) fn check_promotion(&mut self) {
+        let ended = self.changes.poll_promotion(&self.replica, self.leader.current(), self.clock.now());
+        let Some((id, caught_up)) = ended else { return };
+        let next = caught_up.and_then(|()| membership::assign(self.configuration(), id, Role::Voter));
+        let outcome = next.and_then(|next| self.propose_change(&next));
+        self.end_promotion(id, outcome);
+    }
+
+    pub(super) fn end_promotion(&mut self, id: NodeId, outcome: Result<(Index, Term), ChangeError>) {
+        self.sync_members();
+        self.effects.push_back(Effect::PromotionEnded { id, outcome });
+    }
+
+    /// Dials these members at their new addresses, and commits those once this node leads.
+    pub fn set_moves(&mut self, moves: Moves) {
+        self.addresses.set_moves(moves);
+    }
+
+    /// Drops the moves once the cluster has committed them, or an only member's own address supersedes them. Returns
+    /// whether that has just happened.
+    pub fn end_moves(&mut self) -> bool {
+        // Until an entry of this term is applied, the log may still get older entries with the old addresses.
+        self.addresses.has_moves()
+            && self.leader().is_some()
+            && self.term_at(self.applied_index()) == Some(self.term())
+            && self.addresses.end_moves(&self.replica)
+    }
+
+    /// The address at which this member is now.
+    #[must_use]
+    pub fn address_of<'a>(&'a self, server: &'a Server) -> &'a str {
+        self.addresses.of_member(server)
+    }
+
+    /// Corrects the addresses of a renumbered cluster, or the address of an only member that has moved: clients keep the
+    /// list of members, and look for the cluster at its addresses.
+    pub fn correct_own_address(&mut self) {
+        let Some(next) = self.addresses.corrected(&self.replica) else { return };
+        for (old, new) in
+            self.configuration().servers.iter().zip(&next.servers).filter(|(old, new)| old != new)
+        {
+            log::info!("node {} has moved from {} to {}", old.id, old.address, new.address);
+        }
+        if let Err(refusal) = self.propose_change(&next) {
+            log::warn!("the members in this directory keep its old address: {}", refusal.text());
+        }
+    }
+
+    /// Hands leadership to voter `wanted`, or for 0 to the voter with the longest log.
+    /// [`Effect::TransferEnded`] follows, after an election timeout at the latest. Until then nothing is
+    /// proposed. Calls during a transfer share its end.
+    ///
+    /// # Errors
+    /// The error for the client; nothing was begun.
+    pub fn transfer(&mut self, wanted: NodeId) -> Result<NodeId, ChangeError> {
+        if !self.is_leader() {
+            return Err(ChangeError::NotLeader);
+        }
+        if let Some(target) = self.changes.successor() {
+            return if [NodeId(0), target].contains(&wanted) {
+                Ok(target)
+            } else {
+                Err(ChangeError::InProgress)
+            };
+        }
+        let now = self.clock.now();
+        let target = choose_successor(&self.replica, self.leader.current(), wanted, now)?;
+        self.may_propose()?;
+        self.changes.begin_transfer(&mut self.replica, target, now);
+        self.release_lease();
+        self.advance_transfer();
+        Ok(target)
+    }
+
+    pub(super) fn advance_transfer(&mut self) {
+        self.changes.advance_transfer(&mut self.replica, self.leader.current(), self.clock.now());
+    }
+
+    /// Reports the end of a transfer. If this node still leads, its lease resumes.
+    pub(super) fn check_transfer(&mut self) {
+        let leader = self.leader();
+        let Some(target) = self.changes.poll_transfer(&mut self.replica, leader, self.clock.now()) else {
+            return;
+        };
+        if self.leader.current_mut().is_some_and(|leadership| leadership.resume_lease(&self.replica))
+            && let Err(refused) = self.propose(EntryKind::Barrier, barrier())
+        {
+            log::debug!("the lease resumes with the next entry: {refused:?}");
+        }
+        self.effects.push_back(Effect::TransferEnded { target, given_up: !self.is_leader() });
+    }
+
+    /// The node is about to stop. A leader frees its followers, and a follower asks to be freed.
+    pub fn handle_stop(&mut self, now: Time) {
+        let now = self.clock.advance(now);
+        self.release_lease();
+        let (leader, term, random) = (self.leader(), self.term(), self.leader.random());
+        let tag = self.elections.promise_mut().withdraw(leader.map(|id| (id, term)), random, now);
+        let (Some(leader), Some(tag)) = (leader, tag) else { return };
+        let durable = self.persistence.durable_term();
+        // As the answer to a read-index probe that the leader never sent, the request says nothing about the log.
+        let request = self.replica.answering_with(tag.word(), |replica| {
+            self.follower.answer_read_probe(replica, leader, READ_PROBES_FROM, tag.word(), durable)
+        });
+        self.send(request);
+    }
+
+    fn release_lease(&mut self) {
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.release_lease(&mut self.replica, self.clock.now());
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Events of the clock: ticks, timeouts and stalls.
+
+use super::Consensus;
+use crate::base::{EntryKind, NodeId, Time};
+use crate::consensus::SeededBug;
+use crate::consensus::disk_stall::Remedy;
+use crate::consensus::log_view::barrier;
+
+impl Consensus {
+    /// Sets the clock, before a request whose deadline counts from now: a node without ticks may have slept.
+    pub fn note_time(&mut self, now: Time) {
+        self.clock.advance(now);
+    }
+
+    /// Time has passed. Early or repeated calls are harmless.
+    pub fn handle_time(&mut self, now: Time) {
+        let latest = self.clock.advance(now);
+        if self.elections.poll_timeout().is_some_and(|at| at <= latest) {
+            let (leader, settled) = (self.leader(), self.is_settled());
+            let effects =
+                self.elections.handle_timeout(&mut self.replica, &self.addresses, leader, settled, latest);
+            self.emit(effects);
+        }
+        if !self.needs_ticks() {
+            return self.clock.skip_ticks(now);
+        }
+        let mut ticks = 0;
+        while self.clock.next_tick() <= now {
+            // After a pause of this thread messages may wait to be read: no election before they are.
+            if ticks == self.replica.raft_config().heartbeat_tick {
+                self.clock.skip_ticks(now);
+                break;
+            }
+            ticks += 1;
+            self.clock.take_tick();
+            if self.has_bug(SeededBug::PromiseByTicks) && self.clock.next_tick() <= now {
+                self.elections.promise_mut().shorten(self.clock.tick());
+            }
+            self.replica.tick(self.is_settled() && !self.elections.promise().holds(latest));
+            self.observe_replica();
+            self.check_stalls();
+        }
+        if ticks > 0 {
+            self.after_ticks(latest);
+        }
+        if let Some(leadership) = self.leader.current_mut() {
+            self.effects.extend(leadership.rounds_mut().widen(&self.replica, latest));
+        }
+    }
+
+    /// When [`Consensus::handle_time`] is to be called next, if at all.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Time> {
+        let tick = self.needs_ticks().then_some(self.clock.next_tick());
+        let round = self.leader.current().and_then(|leadership| leadership.rounds().poll_timeout());
+        Time::earliest([tick, tick.and(round), self.elections.poll_timeout()])
+    }
+
+    /// Progress of SQLite while statements wait for it: the mark changes whenever one enters.
+    pub fn handle_sql_waits(&mut self, mark: Option<u64>) {
+        self.stalls.handle_sql_waits(mark);
+    }
+
+    /// The number of the disk operation that has run longest, if any runs.
+    pub fn handle_disk_waits(&mut self, mark: Option<u64>) {
+        self.stalls.handle_disk_waits(mark);
+    }
+
+    fn needs_ticks(&self) -> bool {
+        let waits = !self.changes.is_idle() || self.role.is_disk_full() || self.application.waits();
+        self.replica.is_running() && (waits || self.replica.needs_ticks())
+    }
+
+    /// The checks that run once after one tick or several.
+    fn after_ticks(&mut self, now: Time) {
+        self.check_promotion();
+        self.check_lag();
+        self.advance_transfer();
+        self.check_transfer();
+        if self.role.is_retry_due(now) {
+            self.handle_space_available();
+        }
+        let next = self.application.handle_time(&mut self.replica, now);
+        self.emit(next);
+        self.repeat_round(now);
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.broadcast_commit(&mut self.replica);
+            leadership.check_snapshots_sent(&mut self.replica, now);
+        }
+    }
+
+    fn check_stalls(&mut self) {
+        let (oldest, transferring) = (self.persistence.oldest_ticket(), self.changes.is_transferring());
+        match self.stalls.check_stalls(&self.replica, oldest, transferring) {
+            Some(Remedy::GiveUp(why)) => self.give_up(&why),
+            Some(Remedy::HandOver(text)) => match self.transfer(NodeId(0)) {
+                Ok(target) => log::error!("{text}: this node hands leadership over to {target}"),
+                Err(_) => self.give_up(text),
+            },
+            None => {}
+        }
+    }
+
+    fn give_up(&mut self, why: &str) {
+        log::error!("{why}: this node gives up leadership");
+        self.step_down();
+    }
+
+    fn check_lag(&mut self) {
+        let Some(leadership) = self.leader.current_mut() else { return };
+        if !self.stalls.check_lag(&self.replica, leadership.lag_mut(), self.changes.is_transferring()) {
+            return;
+        }
+        match self.transfer(NodeId(0)) {
+            Ok(target) => log::warn!(
+                "the disk is much slower than those of a majority: this node hands leadership over to {target}"
+            ),
+            Err(refusal) => log::info!("the disk is slow, and leadership stays: {}", refusal.text()),
+        }
+    }
+
+    /// Repeats the probes of a read-index round, and after some heartbeats appends an entry instead.
+    fn repeat_round(&mut self, now: Time) {
+        let Some(leadership) = self.leader.current_mut() else { return };
+        let Some((probes, wants_barrier)) = leadership.rounds_mut().repeat(&self.replica, now) else {
+            return;
+        };
+        self.effects.extend(probes);
+        if wants_barrier
+            && let Ok(entry) = self.propose(EntryKind::Barrier, barrier())
+            && let Some(leadership) = self.leader.current_mut()
+        {
+            leadership.rounds_mut().handle_barrier(entry);
+        }
+    }
+}

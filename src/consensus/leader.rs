@@ -1,0 +1,290 @@
+//! What a leader knows beyond raft-rs.
+//!
+//! [`Leader`] lasts as long as the node. [`Leadership`] lasts for one term, so nothing of an earlier term can count in a
+//! later one. A leadership calls raft-rs only in ways that keep the role.
+//!
+//! # Contact
+//!
+//! An empty node replaces a member only if the leader has no contact with the member. On a slow link, one append can
+//! take longer than an election timeout, and heartbeats wait behind the append. Its bytes count as contact then: the
+//! follower starts no election, and sends receipts so that the leader does not step down. A receipt acknowledges no
+//! entry, confirms no read and promises nothing.
+
+mod append_results;
+mod appends;
+mod reads;
+mod snapshots;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{GetEntriesContext, ProgressState};
+
+use self::snapshots::Delivery;
+pub use self::snapshots::snapshot_pause;
+use super::disk_stall::Lag;
+use super::full_followers::{Copies, stores_nothing};
+use super::known_peers::KnownPeers;
+use super::lease::Lease;
+use super::membership::is_voter;
+use super::read_index::{ReadIndexId, ReadIndexRounds};
+use super::replica::Replica;
+use super::{Effect, Reads};
+use crate::base::{Index, NodeId, Prng, Term, Time};
+
+/// The present leadership, and what passes from one leadership to the next.
+#[derive(Debug)]
+pub(super) struct Leader {
+    /// Present while raft-rs leads.
+    current: Option<Leadership>,
+    /// Between leaderships: what the last one has learnt of the peers' libraries.
+    known: KnownPeers,
+    /// For the numbers in read-index probes.
+    prng: Prng,
+    /// The last read that was accepted.
+    last_read: ReadIndexId,
+    /// More reads are about to come, so no read-index round begins.
+    gathers_reads: bool,
+}
+
+/// One leadership of this node.
+#[derive(Debug)]
+pub(super) struct Leadership {
+    term: Term,
+    /// The first entry of the term. Each append to a C node ends there or beyond. So all that the node stores
+    /// after it accepted one is part of this leader's log, however far its answer says it reaches.
+    first: Index,
+    peers: BTreeMap<NodeId, PeerProgress>,
+    known: KnownPeers,
+    rounds: ReadIndexRounds,
+    /// Absent where reads are confirmed by a quorum alone.
+    lease: Option<Lease>,
+    /// The commit index at the last tick.
+    committed_at_tick: Index,
+    lag: Lag,
+    /// Entries that are being read from disk for peers that lag, by the first.
+    reading: BTreeMap<Index, (Index, Vec<GetEntriesContext>)>,
+}
+
+/// One peer during one leadership.
+#[derive(Debug, Default)]
+struct PeerProgress {
+    /// The highest index at which an append of this term to this peer ended.
+    sent_to: Option<Index>,
+    /// The highest commit index that was sent to this peer.
+    commit_sent: Index,
+    /// A heartbeat was sent whose answer raft-rs has not got.
+    heartbeat_due: bool,
+    /// When the peer answered last.
+    heard: Option<Time>,
+    /// Answers in a row without entries that the peer had acknowledged.
+    denials: u32,
+    copies: Copies,
+    snapshot: Delivery,
+}
+
+impl Leader {
+    pub(super) fn new(seed: u64) -> Self {
+        let (known, last_read) = Default::default();
+        Self { current: None, known, prng: Prng::new(seed), last_read, gathers_reads: false }
+    }
+
+    /// Begins or ends a leadership as raft-rs has. Must run before anything is appended after an election: until then
+    /// the log ends with the entry that begins the term.
+    pub(super) fn follow_role(&mut self, replica: &mut Replica) {
+        let term = replica.leads().then(|| replica.term());
+        if term == self.current.as_ref().map(Leadership::term) || !replica.is_running() {
+            return;
+        }
+        if let Some(ended) = self.current.take() {
+            self.known = ended.known;
+        }
+        self.known.handle_new_term();
+        self.current = term.map(|term| Leadership {
+            term,
+            first: replica.last_index(),
+            peers: BTreeMap::new(),
+            known: std::mem::take(&mut self.known),
+            rounds: ReadIndexRounds::new(term, self.prng.next_u64()),
+            lease: (replica.config().reads == Reads::Lease).then(|| Lease::new(replica.config().heartbeat)),
+            committed_at_tick: Index(0),
+            lag: Lag::default(),
+            reading: BTreeMap::new(),
+        });
+        // The log's state for peers belonged to the last leadership.
+        #[cfg(test)]
+        if replica.has_bug(super::SeededBug::LastingPause) {
+            return replica.log_mut().into_iter().for_each(|log| log.begin_supply_wrongly());
+        }
+        if let Some(log) = replica.log_mut() {
+            log.begin_supply();
+        }
+    }
+
+    pub(super) fn current(&self) -> Option<&Leadership> {
+        self.current.as_ref()
+    }
+
+    pub(super) fn current_mut(&mut self) -> Option<&mut Leadership> {
+        self.current.as_mut()
+    }
+
+    /// Draws from the generator of this node's numbers in messages.
+    pub(super) fn random(&mut self) -> u64 {
+        self.prng.next_u64()
+    }
+
+    /// Queues a read for the next read-index round. `None` without a leadership.
+    pub(super) fn queue_read(&mut self, replica: &Replica) -> Option<ReadIndexId> {
+        let leadership = self.current.as_mut()?;
+        self.last_read.0 += 1;
+        leadership.rounds.handle_read(replica, self.last_read);
+        Some(self.last_read)
+    }
+
+    pub(super) fn gather_reads(&mut self, gathers: bool) {
+        self.gathers_reads = gathers;
+    }
+
+    /// See [`ReadIndexRounds::begin`].
+    pub(super) fn begin_round(&mut self, replica: &Replica, now: Time) -> Option<Vec<Effect>> {
+        self.current.as_mut().filter(|_| !self.gathers_reads)?.rounds.begin(replica, now)
+    }
+}
+
+impl Leadership {
+    pub(super) fn term(&self) -> Term {
+        self.term
+    }
+
+    pub(super) fn rounds(&self) -> &ReadIndexRounds {
+        &self.rounds
+    }
+
+    pub(super) fn rounds_mut(&mut self) -> &mut ReadIndexRounds {
+        &mut self.rounds
+    }
+
+    pub(super) fn lag_mut(&mut self) -> &mut Lag {
+        &mut self.lag
+    }
+
+    /// Replication to this node begins now. The node may have been emptied or replaced since it was a member before.
+    pub(super) fn handle_added(&mut self, id: NodeId) {
+        self.peers.remove(&id);
+        self.rounds.handle_added(id);
+        self.known.handle_added(id);
+    }
+
+    /// A member has connected. Its handshake on another connection does not count for this one.
+    pub(super) fn handle_connected(&mut self, id: NodeId) {
+        self.known.handle_connected(id);
+    }
+
+    /// An append to this peer was lost.
+    pub(super) fn handle_append_lost(&mut self, id: NodeId) {
+        self.known.handle_append_failed(id);
+    }
+
+    /// Sends followers the commit index of the last tick, if no message since has carried that index.
+    ///
+    /// raft-rs would send each commit index to each follower at once, in a message of its own that each answers. With
+    /// a single writer these would be half of all messages, and no client waits for them. Only while the configuration
+    /// changes or leadership moves do followers get the index at once.
+    pub(super) fn broadcast_commit(&mut self, replica: &mut Replica) {
+        let Some(raw) = replica.raw() else { return };
+        let before = std::mem::replace(&mut self.committed_at_tick, Index(raw.raft.raft_log.committed));
+        if raw.raft.heartbeat_elapsed() == 0 {
+            // A heartbeat is on its way.
+            return;
+        }
+        let sent = |id: u64| self.peers.get(&NodeId(id)).map_or(Index(0), |peer| peer.commit_sent);
+        let peers = raw.raft.prs().iter().filter(|(id, _)| **id != replica.id().0);
+        let replicating = peers.filter(|(_, progress)| progress.state == ProgressState::Replicate);
+        // A follower cannot take as committed what it is not known to have.
+        let behind = replicating.filter(|(id, progress)| sent(**id) < before.min(Index(progress.matched)));
+        let mut behind: Vec<u64> = behind.map(|(id, _)| *id).collect();
+        if behind.is_empty() {
+            return;
+        }
+        // raft-rs keeps its peers in a hash map.
+        behind.sort_unstable();
+        replica.call("tell commit", |raw| behind.into_iter().for_each(|id| raw.raft.send_append(id)));
+    }
+
+    /// Whether the peer has answered within an election timeout.
+    pub(super) fn is_in_contact(&self, replica: &Replica, id: NodeId, now: Time) -> bool {
+        self.has_heard(id, replica.config().election_timeout, now)
+    }
+
+    /// Whether the peer has answered a moment ago.
+    pub(super) fn is_up(&self, replica: &Replica, id: NodeId, now: Time) -> bool {
+        self.has_heard(id, 2 * replica.config().heartbeat, now)
+    }
+
+    /// Whether this leader cannot commit because voters that answer do not store its entries (`full_followers`).
+    pub(super) fn lacks_storing_majority(&self, replica: &Replica, now: Time) -> bool {
+        let (members, committed) = (replica.configuration(), replica.commit_index());
+        let is_full = |id: NodeId| {
+            self.peers.get(&id).zip(replica.progress(id)).is_some_and(|(peer, progress)| {
+                stores_nothing(
+                    &peer.copies,
+                    progress.matched,
+                    peer.snapshot.failures(),
+                    committed >= self.first,
+                )
+            })
+        };
+        if committed == replica.last_index()
+            || !self.peers.keys().any(|&id| is_full(id) && is_voter(members, id))
+        {
+            return false;
+        }
+        let in_contact = |id| id == replica.id() || self.is_in_contact(replica, id, now);
+        let storing = members.voters().filter(|voter| in_contact(voter.id) && !is_full(voter.id));
+        storing.count() <= members.voters().count() / 2
+    }
+
+    fn has_heard(&self, id: NodeId, within: Duration, now: Time) -> bool {
+        self.peers.get(&id).and_then(|peer| peer.heard).is_some_and(|at| now.since(at) < within)
+    }
+
+    /// The progress of a member. Callers have checked the membership, since any peer that connects can send
+    /// any id.
+    fn peer(&mut self, id: NodeId) -> &mut PeerProgress {
+        self.peers.entry(id).or_default()
+    }
+}
+
+impl PeerProgress {
+    /// An append that ends at `end` was sent with the commit index `commit`. The peer takes that commit index
+    /// as far as it has the entries.
+    fn note_sent(&mut self, end: Index, commit: Index) {
+        self.sent_to = self.sent_to.max(Some(end));
+        self.commit_sent = self.commit_sent.max(commit.min(end));
+    }
+}
+
+#[cfg(test)]
+impl Leadership {
+    pub(super) fn first(&self) -> Index {
+        self.first
+    }
+
+    /// How many peers have a progress, and of how many the library is known.
+    pub(super) fn peer_counts(&self) -> (usize, usize) {
+        (self.peers.len(), self.known.len())
+    }
+
+    pub(super) fn describe(&self, id: NodeId) -> String {
+        format!("{:?}", self.peers.get(&id))
+    }
+
+    pub(super) fn snapshot_failures(&mut self, id: NodeId) -> u32 {
+        self.peer(id).snapshot.failures()
+    }
+
+    pub(super) fn forget_sent(&mut self, id: NodeId) {
+        self.peer(id).sent_to = None;
+    }
+}

@@ -1,0 +1,194 @@
+//! A leader's handling of the answers to its appends: which of them raft-rs gets, and in which form.
+
+use raft::ProgressState;
+use raft::eraftpb::MessageType;
+
+use super::Leadership;
+use crate::base::{Index, NodeId, Time};
+use crate::codec::peer::{AppendResult, LeaseRequest};
+use crate::consensus::addresses::Addresses;
+use crate::consensus::inbound::READ_PROBES_FROM;
+use crate::consensus::lease::read_echo;
+use crate::consensus::replica::{Replica, raft_message};
+use crate::consensus::{Effect, SeededBug};
+
+/// After so many answers a log counts as shorter than it was.
+const DENIALS_MIN: u32 = 3;
+
+impl Leadership {
+    /// A peer has answered in this term. `applied` is this node's applied index.
+    pub(in crate::consensus) fn handle_append_result(
+        &mut self,
+        replica: &mut Replica,
+        addresses: &Addresses,
+        (from, result): (NodeId, AppendResult),
+        applied: Index,
+        now: Time,
+    ) -> Option<Effect> {
+        self.watch_installation(replica, from, &result, now);
+        let is_member = replica.raw()?.raft.prs().get(from.0).is_some();
+        if let Some(tag) = result.echo().filter(|tag| tag.request() == LeaseRequest::Withdraw) {
+            let address = addresses.of_caller(from)?.clone();
+            return Some(Effect::Send {
+                to: from,
+                address,
+                message: self.handle_withdrawal(replica, tag, now),
+            });
+        }
+        if is_member && result.rejected == AppendResult::RECEIPT {
+            self.peer(from).heard = Some(now);
+            note_active(replica, from);
+            return None;
+        }
+        if is_member && let Some((done, sent)) = read_echo(replica, &result, now) {
+            self.known.handle_echo(from, done, sent);
+        }
+        if result.rejected >= READ_PROBES_FROM {
+            let ready = self.handle_probe_answer(replica, from, &result, applied, now);
+            if replica.has_bug(SeededBug::SteppedLabel) {
+                let mut message =
+                    raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
+                (message.index, message.reject) = (result.rejected, true);
+                message.reject_hint = result.last_index.0;
+                replica.step(message);
+            }
+            return ready;
+        }
+        if is_member {
+            self.handle_acknowledgement(replica, from, result, now);
+        }
+        None
+    }
+
+    /// A peer has answered a read-index probe. Returns the reads that are ready now.
+    fn handle_probe_answer(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        result: &AppendResult,
+        applied: Index,
+        now: Time,
+    ) -> Option<Effect> {
+        let Some(seq) = self.rounds.handle_answer(replica, from, result.rejected) else {
+            log::debug!("read-index probe {} of node {from} is not from this leadership", result.rejected);
+            return None;
+        };
+        note_active(replica, from);
+        self.known.handle_probe_answer(from, seq, result.last_index);
+        self.rounds.poll_ready(replica, applied, now)
+    }
+
+    /// A member has accepted or refused an append of this term.
+    fn handle_acknowledgement(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        result: AppendResult,
+        now: Time,
+    ) {
+        let unverified = !self.known.handle_answer(from, &result) && !replica.has_bug(SeededBug::NoHandshake);
+        let uncapped = replica.has_bug(SeededBug::UncappedMatch);
+        if result.rejected > 0 {
+            self.update_append_floor(replica, Some(from));
+        }
+        let Some(progress) = replica.progress(from) else { return };
+        // Nothing that was sent in this term can have been answered yet.
+        let peer = self.peer(from);
+        let Some(sent_to) = peer.sent_to else { return };
+        peer.heard = Some(now);
+        let mut message = raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
+        let (matched, last) = (progress.matched, replica.last_index());
+        let installs = progress.state == ProgressState::Snapshot;
+        let stepped = if result.rejected == 0 && unverified {
+            if installs && result.last_index.0 >= progress.pending_snapshot {
+                self.assume_installed(replica, from, now);
+            }
+            None
+        } else if result.rejected > 0 && installs {
+            if result.rejected == progress.pending_snapshot {
+                self.report_snapshot_failed(
+                    replica,
+                    from,
+                    false,
+                    "it answered that it could not install it",
+                    now,
+                );
+            }
+            None
+        } else if result.rejected > 0 && result.rejected <= matched {
+            // raft-rs would go back behind what is known to be stored.
+            self.handle_denial(replica, from, Index(matched), result.last_index);
+            None
+        } else if result.rejected > 0 {
+            let hint = result.last_index.0.clamp(matched, last.0.max(matched));
+            (message.index, message.reject, message.reject_hint) = (result.rejected, true, hint);
+            Some(message)
+        } else {
+            message.index =
+                if uncapped { result.last_index } else { result.last_index.min(last).min(sent_to) }.0;
+            Some(message)
+        };
+        match stepped {
+            Some(message) if message.reject => replica.step(message),
+            Some(message) => {
+                replica.step(message);
+                self.note_success(replica, from, Index(matched), installs, now);
+            }
+            None => note_active(replica, from),
+        }
+        self.update_append_floor(replica, None);
+        // One answer per heartbeat: raft-rs sends again after each answer, and each message is answered.
+        if std::mem::take(&mut self.peer(from).heartbeat_due) {
+            replica.step(raft_message(MessageType::MsgHeartbeatResponse, from, replica.id(), result.term));
+        }
+    }
+
+    /// A peer does not have entries that it had acknowledged. Late answers look the same, but do not repeat.
+    /// If they do, the peer's directory was emptied or replaced by an old one. The peer is sent all that it lacks; what
+    /// it had helped to commit stays committed.
+    fn handle_denial(&mut self, replica: &mut Replica, from: NodeId, confirmed: Index, last: Index) {
+        let peer = self.peer(from);
+        peer.denials += 1;
+        if peer.denials < DENIALS_MIN || last >= confirmed {
+            return;
+        }
+        peer.denials = 0;
+        log::error!(
+            "member with conflicting history: node {from} had confirmed the entries up to {confirmed} and has a log that ends with \
+             {last}: its directory was emptied, or is an old copy. It gets them again, but it does not know how it has voted: a \
+             node without its directory has to be removed and added under a new id"
+        );
+        replica.call("denial", |raw| {
+            if let Some(progress) = raw.raft.mut_prs().get_mut(from.0) {
+                progress.matched = 0;
+                progress.become_probe();
+                progress.next_idx = last.0 + 1;
+            }
+        });
+    }
+
+    /// Sets where appends may end (`partial_appends`). raft-rs does not tell the log for which peer it asks. So while
+    /// one peer needs whole appends, all get those. `refusing`: raft-rs is about to learn that this peer lags.
+    fn update_append_floor(&self, replica: &mut Replica, refusing: Option<NodeId>) {
+        let anywhere = replica.has_bug(SeededBug::ShortAppends);
+        let Some(raw) = replica.raw() else { return };
+        let first = self.first.0;
+        let whole = raw.raft.prs().iter().any(|(&id, it)| {
+            // Nothing counts yet of an old node that is up to date.
+            let lags = it.matched > 0 || it.next_idx < first || refusing == Some(NodeId(id));
+            it.matched < first && lags && self.known.is_c_node(NodeId(id))
+        });
+        if let Some(log) = replica.log_mut() {
+            log.set_append_floor(if whole && !anywhere { self.first } else { Index(0) });
+        }
+    }
+}
+
+/// Tells raft-rs that the peer has answered, for its check of the quorum.
+fn note_active(replica: &mut Replica, id: NodeId) {
+    replica.call("active", |raw| {
+        if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
+            progress.recent_active = true;
+        }
+    });
+}

@@ -1,0 +1,251 @@
+//! Snapshots to peers that lag. Their data do not pass through this module.
+//!
+//! raft-rs writes nothing more to a peer that was sent a snapshot, until the peer acknowledges the snapshot's index. A
+//! failure comes from the peer, from the sender of the data or after a timeout. Written data alone are no success.
+
+use std::time::Duration;
+
+use raft::{ProgressState, SnapshotStatus};
+
+use super::Leadership;
+use crate::base::limits::{
+    SNAPSHOT_INSTALL_BYTES_PER_SECOND, SNAPSHOT_RETRY, SNAPSHOT_RETRY_MAX, SNAPSHOT_TIMEOUT,
+};
+use crate::base::{Index, NodeId, Time};
+use crate::codec::peer::{AppendResult, InstallSnapshot};
+use crate::consensus::log_view::SnapshotPause;
+use crate::consensus::replica::Replica;
+use crate::consensus::{Effect, SeededBug};
+
+/// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed.
+const HOPEFUL_ATTEMPTS: u32 = 3;
+
+/// The snapshots for one peer.
+#[derive(Debug, Default)]
+pub(super) struct Delivery {
+    /// All data were written: the time until which the peer may take to acknowledge the snapshot.
+    installs_until: Option<Time>,
+    /// The end of the peer's log by its last answer; 0 while it installs a snapshot, perhaps that of another leader.
+    log_end: Option<Index>,
+    /// Failed snapshots in a row.
+    failures: u32,
+    tail: Option<Tail>,
+}
+
+/// The entries that a peer gets after it has installed a snapshot. They stay in the log for the peer.
+#[derive(Clone, Copy, Debug)]
+struct Tail {
+    last: Index,
+    /// How many they were at first.
+    count: u64,
+    /// The last entry that the peer has.
+    stored: Index,
+    /// When `stored` grew last.
+    moved_at: Time,
+}
+
+impl Tail {
+    fn new(stored: Index, last: Index, now: Time) -> Self {
+        Self { last, count: last.0.saturating_sub(stored.0), stored, moved_at: now }
+    }
+}
+
+impl Delivery {
+    pub(super) fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    /// Returns the number of failures in a row.
+    fn handle_failed(&mut self) -> u32 {
+        self.installs_until = None;
+        self.log_end.take_if(|end| *end == Index(0));
+        self.failures = self.failures.saturating_add(1);
+        self.failures
+    }
+
+    /// The peer has stored more, and lacks the entries of `rest`. `installed`: it has just installed a snapshot.
+    fn handle_stored(&mut self, rest: Tail, installed: bool) {
+        self.failures = 0;
+        self.tail = match if installed { Some(rest) } else { self.tail } {
+            // More entries have come meanwhile. They stay in the log too, as long as the peer gains on the writers.
+            Some(tail) if rest.stored >= tail.last => (1..tail.count).contains(&rest.count).then_some(rest),
+            tail => tail.map(|tail| Tail { stored: rest.stored, moved_at: rest.moved_at, ..tail }),
+        };
+    }
+
+    /// Returns whether the acknowledgement of the snapshot is overdue. `awaited`: raft-rs waits for one.
+    fn handle_time(&mut self, awaited: bool, now: Time) -> bool {
+        // A peer that stores nothing may answer all the same, with a full disk for example.
+        self.tail.take_if(|tail| now.since(tail.moved_at) >= SNAPSHOT_TIMEOUT);
+        self.installs_until = self.installs_until.filter(|_| awaited);
+        self.installs_until.is_some_and(|until| until < now)
+    }
+}
+
+impl Leadership {
+    /// The head of the newest snapshot, which raft-rs wants to send to this peer.
+    pub(super) fn snapshot_head(&mut self, replica: &Replica, to: NodeId) -> Option<InstallSnapshot> {
+        let meta = replica.log()?.snapshot_meta()?.clone();
+        let peer = self.peer(to);
+        peer.snapshot.installs_until = None;
+        // The answer to a snapshot counts as the answer to an append.
+        peer.note_sent(meta.index, meta.index);
+        Some(InstallSnapshot { term: self.term, meta, configuration_bytes: Vec::new(), data_bytes: 0 })
+    }
+
+    /// Sends the newest snapshot, if `head` is still that snapshot's and of this term.
+    pub(in crate::consensus) fn send_snapshot(
+        &mut self,
+        replica: &mut Replica,
+        (to, address): (NodeId, String),
+        head: &InstallSnapshot,
+        now: Time,
+    ) -> Option<Effect> {
+        let newest = replica.log().and_then(|log| log.snapshot_meta());
+        let meta = newest.filter(|meta| self.term == head.term && meta.index == head.meta.index).cloned();
+        if meta.is_none() {
+            self.report_snapshot_failed(replica, to, true, "there is a newer one", now);
+        }
+        Some(Effect::SendSnapshot { to, address, term: head.term, meta: meta? })
+    }
+
+    /// All `bytes` of a snapshot were written to this peer.
+    pub(in crate::consensus) fn handle_snapshot_written(&mut self, to: NodeId, bytes: u64, now: Time) {
+        // The peer has to write, read and check them.
+        let installing = Duration::from_secs(bytes / SNAPSHOT_INSTALL_BYTES_PER_SECOND);
+        if let Some(peer) = self.peers.get_mut(&to) {
+            peer.snapshot.installs_until = Some(now.after(SNAPSHOT_TIMEOUT.saturating_add(installing)));
+        }
+    }
+
+    /// The peer does not have its snapshot. The next one goes after a pause, which grows with each failure in a row.
+    pub(in crate::consensus) fn report_snapshot_failed(
+        &mut self,
+        replica: &mut Replica,
+        to: NodeId,
+        unreadable: bool,
+        text: &str,
+        now: Time,
+    ) {
+        let failures = self.peer(to).snapshot.handle_failed();
+        let pause = snapshot_pause(failures);
+        log::warn!(
+            "node {to} did not get its snapshot, attempt {failures}: {text}; no other one for {} s",
+            pause.as_secs()
+        );
+        replica.call("snapshot failed", |raw| {
+            raw.mut_store().begin_pause(to, SnapshotPause { until: now.after(pause), unreadable });
+            raw.report_snapshot(to.0, SnapshotStatus::Failure);
+        });
+    }
+
+    /// A peer that had entries up to `before` has accepted an append. If the peer was `awaited` to install a snapshot,
+    /// it may just have done so.
+    pub(super) fn note_success(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        before: Index,
+        awaited: bool,
+        now: Time,
+    ) {
+        let peer = self.peer(from);
+        peer.denials = 0;
+        // A heartbeat is accepted even with a full disk.
+        let Some(progress) = replica.progress(from).filter(|progress| progress.matched > before.0) else {
+            return;
+        };
+        let rest = Tail::new(Index(progress.matched), replica.last_index(), now);
+        peer.snapshot.handle_stored(rest, awaited && progress.state != ProgressState::Snapshot);
+        replica.end_snapshot_pauses(|id, _| id == from);
+    }
+
+    /// Gives up on peers that do not acknowledge their snapshot in time, or store nothing behind the snapshot.
+    pub(in crate::consensus) fn check_snapshots_sent(&mut self, replica: &mut Replica, now: Time) {
+        let Some(raw) = replica.raw() else { return };
+        let mut late = Vec::new();
+        for (&id, progress) in raw.raft.prs().iter() {
+            if self.peer(NodeId(id)).snapshot.handle_time(progress.state == ProgressState::Snapshot, now) {
+                late.push(NodeId(id));
+            }
+        }
+        late.sort_unstable();
+        for id in late {
+            let text = "it has all data, and did not say in time that they are in place";
+            self.report_snapshot_failed(replica, id, false, text, now);
+        }
+        if let Some(log) = replica.log_mut() {
+            log.end_pauses(|_, pause| pause.until <= now);
+            log.end_shortage(now);
+        }
+    }
+
+    /// The first index that any peer needs after it has installed its snapshot.
+    pub(in crate::consensus) fn first_awaited(&self, replica: &Replica) -> Option<Index> {
+        let raw = replica.raw().filter(|_| !replica.has_bug(SeededBug::ForgottenTail))?;
+        let awaited = raw.raft.prs().iter().filter_map(|(&id, progress)| match progress.state {
+            ProgressState::Snapshot => Some(Index(progress.pending_snapshot).next()),
+            _ => self.first_in_tail(NodeId(id)),
+        });
+        awaited.min()
+    }
+
+    /// A peer has answered with the end of its log, or with none while it installs a snapshot. If the peer has less
+    /// afterwards than the snapshot that it was sent, it installed another leader's, and a C node ignored this one.
+    pub(super) fn watch_installation(
+        &mut self,
+        replica: &mut Replica,
+        from: NodeId,
+        answer: &AppendResult,
+        now: Time,
+    ) {
+        let Some(progress) = replica.progress(from) else { return };
+        let (peer, last) = (self.peer(from), answer.last_index);
+        if progress.state == ProgressState::Snapshot {
+            // The peer may be sent nothing but read-index probes, whose answers do not count elsewhere.
+            peer.heard = Some(now);
+        }
+        if answer.rejected == 0 && last.0 == progress.matched && last > Index(0) {
+            // The peer has accepted a heartbeat, as it does during an installation, too.
+            return;
+        }
+        let before = peer.snapshot.log_end.replace(last).filter(|before| *before != last);
+        if progress.state != ProgressState::Snapshot || peer.snapshot.installs_until.is_none() {
+            return;
+        }
+        if before == Some(Index(0)) && last.0 < progress.pending_snapshot {
+            self.report_snapshot_failed(replica, from, false, "it was busy with that of another leader", now);
+        } else if before.is_some() && answer.rejected > 0 && last.0 == progress.pending_snapshot {
+            // The peer's acknowledgement was lost, and comes only once.
+            self.assume_installed(replica, from, now);
+        }
+    }
+
+    /// Goes on behind the snapshot that this peer was sent. If the peer lacks the snapshot, it refuses the next append.
+    pub(super) fn assume_installed(&mut self, replica: &mut Replica, id: NodeId, now: Time) {
+        let Some(progress) = replica.progress(id) else { return };
+        self.peer(id).snapshot.tail =
+            Some(Tail::new(Index(progress.pending_snapshot), replica.last_index(), now));
+        replica.call("snapshot sent", |raw| raw.report_snapshot(id.0, SnapshotStatus::Finish));
+    }
+
+    /// Whether a snapshot is on its way to this peer, or the peer has the data and still answers; not after many failures.
+    pub(in crate::consensus) fn takes_snapshot(&self, replica: &Replica, id: NodeId, now: Time) -> bool {
+        let Some(peer) = self.peers.get(&id) else { return false };
+        replica.awaits_snapshot(id)
+            && peer.snapshot.failures < HOPEFUL_ATTEMPTS
+            && (peer.snapshot.installs_until.is_none() || self.has_heard(id, SNAPSHOT_TIMEOUT, now))
+    }
+
+    /// The next entry for this peer, while it gets the entries that were appended during its snapshot.
+    pub(in crate::consensus) fn first_in_tail(&self, id: NodeId) -> Option<Index> {
+        Some(self.peers.get(&id)?.snapshot.tail?.stored.next())
+    }
+}
+
+/// The pause after so many failures in a row.
+#[must_use]
+pub fn snapshot_pause(failures: u32) -> Duration {
+    let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
+    SNAPSHOT_RETRY.saturating_mul(factor).min(SNAPSHOT_RETRY_MAX)
+}
