@@ -37,6 +37,12 @@ pub fn reserved_descriptors(limit: u64) -> u64 {
     RESERVED_DESCRIPTORS.min(limit / 4)
 }
 
+/// Whether this descriptor is one of the reserved ones. The system gives out the lowest free number.
+#[must_use]
+pub fn is_reserved_descriptor(descriptor: u64, limit: u64) -> bool {
+    descriptor >= limit - reserved_descriptors(limit)
+}
+
 /// Connections beyond these two limits, which may be those of other nodes or ask about the cluster. With more, the
 /// oldest is closed. Under a low limit for descriptors they get an eighth of the reserve.
 pub const OVERFLOW_CONNECTIONS_MAX: usize = 16;

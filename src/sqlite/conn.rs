@@ -18,7 +18,7 @@ use super::hooks::{self, Shared};
 use super::recursion::Guard;
 use super::rules;
 use super::stmt::{Statements, StmtId};
-use super::{ValueRef, threads};
+use super::threads;
 use crate::base::limits;
 use crate::vfs::{self, Control};
 
@@ -203,34 +203,6 @@ impl Conn {
         // above. SAFETY: the handle is open.
         unsafe { ffi::sqlite3_db_release_memory(self.db.as_ptr()) };
         Ok(())
-    }
-
-    /// Runs all statements of a text. Returns the texts and integers in the first column of their rows, as texts.
-    fn run_all(&mut self, text: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
-        let (mut texts, mut rest) = (Vec::new(), text);
-        while let prepared = self.prepare(rest, false)?
-            && let Some(id) = prepared.id
-        {
-            let mut step = self.step(id);
-            while step == Ok(super::Step::Row) {
-                step = match self.column(id, 0) {
-                    Ok(ValueRef::Text(text)) => {
-                        texts.push(text.to_vec());
-                        self.step(id)
-                    }
-                    Ok(ValueRef::Integer(number)) => {
-                        texts.push(number.to_string().into_bytes());
-                        self.step(id)
-                    }
-                    Ok(_) => self.step(id),
-                    Err(error) => Err(error),
-                };
-            }
-            self.finalize(id);
-            step?;
-            rest = rest.get(prepared.tail..).unwrap_or_default();
-        }
-        Ok(texts)
     }
 
     /// Whether a transaction is open: begun by the client, and not rolled back by an error.

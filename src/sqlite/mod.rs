@@ -12,6 +12,7 @@ mod heard;
 mod hooks;
 pub mod lock;
 pub mod memory;
+mod own_statements;
 mod recursion;
 mod repeatable;
 mod rules;

@@ -7,8 +7,7 @@ use std::ffi::{CStr, c_int};
 
 use libsqlite3_sys as ffi;
 
-use super::codes::SqlError;
-use super::{Conn, Step, StmtId, ValueRef, threads};
+use super::{Conn, StmtId, ValueRef, threads};
 
 /// Functions that SQLite's own extensions, or this library, register like those of the host.
 const OWN_FUNCTIONS: [&[u8]; 8] =
@@ -137,25 +136,6 @@ impl Conn {
         };
         std::iter::successors(next(std::ptr::null_mut()), |after| next(*after)).count()
             != self.statements.count()
-    }
-
-    /// Runs one statement of this library to its end, and returns the number of its rows.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
-    pub fn for_each_row(
-        &mut self,
-        sql: &[u8],
-        mut row: impl FnMut(&Self, StmtId),
-    ) -> Result<usize, SqlError> {
-        let Some(id) = self.prepare(sql, false)?.id else { return Ok(0) };
-        let (mut rows, mut step) = (0, self.step(id));
-        while step == Ok(Step::Row) {
-            row(self, id);
-            (rows, step) = (rows + 1, self.step(id));
-        }
-        self.finalize(id);
-        step.map(|_| rows)
     }
 }
 

@@ -297,11 +297,7 @@ impl Conn {
     }
 
     fn is_pragma(&self, id: StmtId) -> bool {
-        let _guard = threads::enter();
-        let Some(raw) = self.raw(id) else { return false };
-        // SAFETY: the statement is live, so it has its text, which stays where it is until it is finalized.
-        let text = unsafe { CStr::from_ptr(ffi::sqlite3_sql(raw)) };
-        Tokens::new(text.to_bytes()).accept(&["PRAGMA"])
+        Tokens::new(self.text(id)).accept(&["PRAGMA"])
     }
 
     /// The declared type of the table column that a result column shows, if it is one.

@@ -16,7 +16,7 @@ use libsqlite3_sys as ffi;
 
 use super::control::Control;
 use super::main_file::Code;
-use crate::base::limits::{TEMPORARY_BYTES_MAX, reserved_descriptors};
+use crate::base::limits::{TEMPORARY_BYTES_MAX, is_reserved_descriptor};
 use crate::base::memory;
 use crate::platform;
 
@@ -91,10 +91,8 @@ struct OnDisk {
 impl OnDisk {
     fn new(budget: &'static Budget) -> Result<Self, Code> {
         let limit = platform::descriptor_limit();
-        let is_reserved =
-            |file: &File| u64::from(file.as_raw_fd().unsigned_abs()) >= limit - reserved_descriptors(limit);
         let file = (budget.make)().map_err(|error| write_code(&error))?;
-        if is_reserved(&file) {
+        if is_reserved_descriptor(file.as_raw_fd().unsigned_abs().into(), limit) {
             log::warn!("no file descriptor is free for a temporary file: a statement fails");
             return Err(ffi::SQLITE_CANTOPEN);
         }

@@ -60,10 +60,7 @@ impl SlotSet {
                 continue;
             }
             let [start, end] = [at, at + 1].map(|at| u64::from(at) * u64::from(u64::BITS));
-            match removed.last_mut() {
-                Some(last) if last.end == start && end - last.start <= len_max => last.end = end,
-                _ => removed.push(start..end),
-            }
+            push_merged(&mut removed, start..end, len_max);
         }
         removed
     }
@@ -77,10 +74,7 @@ impl SlotSet {
             while unused != 0 {
                 let slot = u64::from(at) * u64::from(u64::BITS) + u64::from(unused.trailing_zeros());
                 unused &= unused - 1;
-                match removed.last_mut() {
-                    Some(last) if last.end == slot && slot - last.start < len_max => last.end += 1,
-                    _ => removed.push(slot..slot + 1),
-                }
+                push_merged(&mut removed, slot..slot + 1, len_max);
             }
         }
         removed
@@ -88,6 +82,14 @@ impl SlotSet {
 
     fn word(&self, at: u32) -> u64 {
         self.0.get(at as usize).copied().unwrap_or(0)
+    }
+}
+
+/// Adds `next` to `ranges`, as part of the last range if the two are neighbours and at most `len_max` long together.
+fn push_merged(ranges: &mut Vec<Range<u64>>, next: Range<u64>, len_max: u64) {
+    match ranges.last_mut() {
+        Some(last) if last.end == next.start && next.end - last.start <= len_max => last.end = next.end,
+        _ => ranges.push(next),
     }
 }
 

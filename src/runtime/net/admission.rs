@@ -9,7 +9,9 @@
 use std::os::fd::AsRawFd;
 
 use super::Stream;
-use crate::base::limits::{CONNECTIONS_MAX, OVERFLOW_CONNECTIONS_MAX, reserved_descriptors};
+use crate::base::limits::{
+    CONNECTIONS_MAX, OVERFLOW_CONNECTIONS_MAX, is_reserved_descriptor, reserved_descriptors,
+};
 use crate::platform;
 
 /// A new connection is beyond the limits.
@@ -31,7 +33,7 @@ impl Overflow {
 
     fn at(descriptor: u64, limit: u64, open: usize) -> Option<Self> {
         let reserved = reserved_descriptors(limit);
-        let reason = if descriptor >= limit - reserved {
+        let reason = if is_reserved_descriptor(descriptor, limit) {
             format!(
                 "too many connections: the process may have {limit} file descriptors (RLIMIT_NOFILE), and the last \
                  {reserved} are reserved for the log and other nodes"

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::SqlConn;
 use super::reads::{Query, Read, Reads, Rows};
-use super::statement::TooMany;
+use super::statement::{READ_SCHEMA, TooMany};
 use crate::base::limits::{REFRESH_CPU_MAX, REFRESH_PROGRESS_CALLS_MAX};
 use crate::codec::client::OwnedParams;
 use crate::engine::jobs::Observation;
@@ -221,32 +221,23 @@ impl SqlConn {
         Ok(defers)
     }
 
-    /// Begins the transaction again on `version`.
+    /// Begins the transaction again on `version`. The statements bypass [`Self::step`], which would record them.
     fn move_to(&mut self, version: Arc<Version>, reads: &Reads, defers: bool) -> Result<(), SqlError> {
         let deferral = defers.then_some(&b"PRAGMA defer_foreign_keys=ON"[..]);
         let boundaries = reads.boundaries().iter().map(Vec::as_slice);
         // Compiling may pin a version as well.
         self.control.pin_only(Some(version));
         let statements = [&b"ROLLBACK"[..]].into_iter().chain(boundaries).chain(deferral);
-        let moved = statements
-            .chain([&b"SELECT 1 FROM sqlite_master WHERE 0"[..]])
-            .try_for_each(|sql| self.run_unrecorded(sql));
+        let moved = statements.chain([READ_SCHEMA]).try_for_each(|sql| self.conn.run_cached(sql));
         self.control.pin_only(None);
         moved.map_err(|error| self.abandon(error))
-    }
-
-    fn run_unrecorded(&mut self, sql: &[u8]) -> Result<(), SqlError> {
-        let Some(id) = self.conn.prepare(sql, true)?.id else { return Ok(()) };
-        let step = self.conn.step(id);
-        self.conn.finalize(id);
-        step.map(drop)
     }
 
     /// Ends a transaction that is not on a checked version with all its savepoints.
     fn abandon(&mut self, error: SqlError) -> SqlError {
         // An interrupt may stop the first attempt.
         while self.conn.in_transaction()
-            && self.run_unrecorded(b"ROLLBACK").is_err_and(|error| error.code == codes::INTERRUPT)
+            && self.conn.run_cached(b"ROLLBACK").is_err_and(|error| error.code == codes::INTERRUPT)
         {}
         error
     }

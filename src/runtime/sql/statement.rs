@@ -10,6 +10,9 @@ use crate::vfs::{self, ClientFile};
 /// the write lock.
 const REPINS_MAX: usize = 3;
 
+/// Returns no row, but pins a version and makes SQLite check its schema against that version.
+pub(super) const READ_SCHEMA: &[u8] = b"SELECT 1 FROM sqlite_master WHERE 0";
+
 /// Reason why a statement did not run to its end.
 pub(super) enum Halt {
     /// Another connection has the write lock; the statement had no effect.
@@ -136,7 +139,7 @@ impl SqlConn {
 
     /// Makes SQLite read the schema again if it has changed. Returns whether it had.
     pub(super) fn check_schema(&mut self) -> Result<bool, SqlError> {
-        let Some(id) = self.conn.prepare(b"SELECT 1 FROM sqlite_master WHERE 0", true)?.id else {
+        let Some(id) = self.conn.prepare(READ_SCHEMA, true)?.id else {
             return Ok(false);
         };
         let outcome = self.conn.step(id);
