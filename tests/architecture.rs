@@ -162,7 +162,7 @@ const NODE: Layout = &[
 const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
 
 /// The state machines, in which each type owns a piece of state that a reader can keep in mind.
-const STATE_MACHINES: &[&str] = &["node"];
+const STATE_MACHINES: &[&str] = &["consensus", "node"];
 const FIELDS_MAX: usize = 12;
 const IMPL_FILES_MAX: usize = 5;
 
