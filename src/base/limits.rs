@@ -65,13 +65,10 @@ pub const KEEPALIVE_PROBES: u32 = 6;
 pub const EARLY_INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a writer waits for the write lock when the program set no busy timeout; then code 5.
-pub const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+pub const BUSY_TIMEOUT: Duration = Duration::from_millis(dqlite_settings::BUSY_TIMEOUT_MS.default);
 
 /// How long the place in the queue of writers is kept for a program that waits by asking again and again.
 pub const WRITER_PLACE_KEPT: Duration = Duration::from_millis(250);
-
-/// How long an explicit transaction may idle with the write lock while others wait; then it is rolled back.
-pub const IDLE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the first read of a transaction that is expected to write waits for the write lock; then it reads without.
 /// That is enough for 160 such transactions where replication takes 12 ms.
@@ -204,9 +201,6 @@ pub const BLOCKED_THREADS_MAX: usize = if IS_32_BIT { 4 } else { 64 };
 /// SQL threads of one kind, each with a stack of [`SQL_STACK_BYTES`]; with so many, work waits for a statement to end.
 pub const SQL_THREADS_MAX: usize = if IS_32_BIT { 8 } else { 256 };
 
-/// The largest memory budget, in MiB; a larger one is refused. On 32 bits the rest is for stacks and transactions.
-pub const MEMORY_MIB_MAX: usize = if IS_32_BIT { 1 << 10 } else { 1 << 20 };
-
 /// Bytes of entries after which a message to a lagging peer ends, where it may.
 pub const APPEND_BYTES: u64 = 4 << 20;
 
@@ -303,11 +297,11 @@ pub const READ_AGE_MAX_ELECTION_TIMEOUTS: u32 = 2;
 pub const PROMISE_MAX: Duration = Duration::from_millis(900);
 
 /// How long a reader may use an old version, whatever memory that keeps; see [`READER_BYTES_MAX`].
-pub const READER_AGE_MAX: Duration = Duration::from_secs(60);
+pub const READER_AGE_MAX: Duration = Duration::from_millis(dqlite_settings::OLD_READER_GRACE_MS.default);
 
 /// Bytes of replaced pages per database that readers older than [`READER_AGE_MAX`] may keep in memory, or a
 /// quarter of the database where that is more; beyond, the oldest readers are interrupted.
-pub const READER_BYTES_MAX: u64 = 64 << 20;
+pub const READER_BYTES_MAX: u64 = dqlite_settings::OLD_READER_MIB_MAX.default << 20;
 
 /// How long the client of a node with a memory budget may read nothing of a dump; then that is broken off.
 pub const DUMP_IDLE_MAX: Duration = Duration::from_secs(30);

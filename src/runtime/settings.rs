@@ -1,31 +1,11 @@
 //! Environment variables: settings beside the C API, read once when a node is created.
 //!
-//! | Variable | Values | Default |
-//! |---|---|---|
-//! | `LIBDQLITE_SQLITE_THREADS` | `auto`, `keep`, `lock`, `free` | `auto` |
-//! | `LIBDQLITE_BUSY_TIMEOUT_MS` | milliseconds a writer waits when the program set no busy timeout | 10000 |
-//! | `LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS` | milliseconds a transaction may idle with the write lock while others wait; 0: for ever | 60000 |
-//! | `LIBDQLITE_OLD_READER_GRACE_MS` | milliseconds a reader may stay on an old version whatever that keeps in memory | 60000 |
-//! | `LIBDQLITE_OLD_READER_MIB_MAX` | MiB of replaced pages per database that older readers may keep; beyond they are interrupted | 64 |
-//! | `LIBDQLITE_SQL_WORKERS` | threads that run SQL while statements are short, 1 to 64 | 2 |
-//! | `LIBDQLITE_MEMORY_MIB` | MiB that the pages of all databases may take in memory, 16 at least; others are kept in a file; 0: all in memory | 256 in disk mode, with page tables, and on 32 bits; else 0 |
-//! | `LIBDQLITE_TEST_CACHE_PAGES` | for tests, in place of the one before: pages of the cache; all snapshots have page tables | none |
-//! | `LIBDQLITE_PAGES` | `off`, `read`, `write`: what programs may do that run SQLite themselves | `off` |
-//! | `LIBDQLITE_READS` | `lease`, `quorum`: how a leader confirms reads | `lease` |
-//! | `LIBDQLITE_DEFENSIVE` | `0`, `1`: whether SQL is refused that could damage its database | 0 |
-//! | `LIBDQLITE_EXACT_SNAPSHOTS` | `0`, `1`: whether the program's threshold counts exactly for large snapshots too | 0 |
-//! | `LIBDQLITE_NETWORK_LATENCY_MS` | the network latency, unless the program sets one; 0: the default timeouts | 0 |
-//! | `LIBDQLITE_METRICS` | `ADDR:PORT` or `@NAME` of the metrics endpoint (HTTP) | none |
-//! | `LIBDQLITE_SERVER_REFRESH_MS` | milliseconds from one refresh of a server's list of servers to the next | 30000 |
-//! | `LIBDQLITE_ROLE_GRACE_MS` | milliseconds an absent node keeps its role although another could take it; unless 0, a handover keeps the vote | 0 |
-//! | `LIBDQLITE_NEVER_VOTE` | `0`, `1`: whether role management keeps this node from being a voter | 0 |
-//! | `LIBDQLITE_EXACT_NULLS` | `0`, `1`: whether all clients get NULL as NULL in columns of dates and booleans | 0 |
-//! | `LIBDQLITE_FAILURE_DOMAIN` | the failure domain, unless the program sets one | 0 |
-//!
-//! Four variables are also read under an older name, see [`ALIASES`].
+//! The crate `dqlite_settings` has their names, ranges and defaults.
 
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use dqlite_settings::{self as table, Setting};
 
 use super::net::address::parse_bind;
 use crate::base::{SLOT_BYTES, limits};
@@ -34,17 +14,6 @@ use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::pages::MemoryBudget;
 use crate::sqlite::threads;
-
-/// The smallest and the largest memory budget, in MiB.
-const MEMORY_MIB: RangeInclusive<usize> = 16..=limits::MEMORY_MIB_MAX;
-
-/// Variables and the names that an earlier release gave them. An alias is read if the variable is not set.
-const ALIASES: [(&str, &str); 4] = [
-    ("LIBDQLITE_BUSY_TIMEOUT_MS", "LIBDQLITE_WRITER_PATIENCE_MS"),
-    ("LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS", "LIBDQLITE_SLOT_IDLE_MS"),
-    ("LIBDQLITE_OLD_READER_GRACE_MS", "LIBDQLITE_READER_AGE_MS"),
-    ("LIBDQLITE_OLD_READER_MIB_MAX", "LIBDQLITE_READER_OLD_MIB"),
-];
 
 /// Where the pages of databases are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,21 +26,6 @@ pub enum MemorySetting {
 }
 
 impl MemorySetting {
-    fn parse(value: &str) -> Result<Self, String> {
-        match value.parse() {
-            Ok(0) => Ok(Self::Unlimited),
-            Ok(mib) if MEMORY_MIB.contains(&mib) => {
-                Ok(Self::Budget(MemoryBudget::new(mib.saturating_mul(1 << 20))))
-            }
-            _ => {
-                let (min, max) = MEMORY_MIB.into_inner();
-                Err(format!(
-                    "LIBDQLITE_MEMORY_MIB: 0 or a number from {min} to {max} expected, found '{value}'"
-                ))
-            }
-        }
-    }
-
     /// For tests: a cache of so many pages, and a page table in each snapshot.
     #[must_use]
     pub fn with_cache_pages(pages: usize) -> Self {
@@ -126,92 +80,67 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            sqlite_threads: threads::Setting::Auto,
-            busy_timeout: limits::BUSY_TIMEOUT,
-            idle_transaction_timeout: Some(limits::IDLE_TRANSACTION_TIMEOUT),
-            readers: ReaderLimits::default(),
-            sql_workers: 2,
-            memory: MemorySetting::Unset,
-            pages: PagesAccess::Off,
-            reads: Reads::default(),
-            defensive: false,
-            exact_snapshots: false,
-            network_latency_ms: None,
-            metrics: None,
-            server_refresh: Duration::from_secs(30),
-            role_grace: Duration::ZERO,
-            never_votes: false,
-            exact_nulls: false,
-            failure_domain: 0,
-        }
+        Self::new(&Variables::default())
     }
 }
 
 impl Settings {
+    fn new(set: &Variables) -> Self {
+        let memory = match (set.count(&table::TEST_CACHE_PAGES), set.count(&table::MEMORY_MIB)) {
+            (Some(pages), _) => MemorySetting::with_cache_pages(pages),
+            (None, None) => MemorySetting::Unset,
+            (None, Some(0)) => MemorySetting::Unlimited,
+            (None, Some(mib)) => MemorySetting::Budget(MemoryBudget::new(mib.saturating_mul(1 << 20))),
+        };
+        let idle = set.duration(&table::IDLE_TRANSACTION_TIMEOUT_MS);
+        let workers = usize::try_from(set.number(&table::SQL_WORKERS)).unwrap_or(1);
+        Self {
+            sqlite_threads: set
+                .text(&table::SQLITE_THREADS)
+                .and_then(threads::Setting::parse)
+                .unwrap_or_default(),
+            busy_timeout: set.duration(&table::BUSY_TIMEOUT_MS),
+            idle_transaction_timeout: (!idle.is_zero()).then_some(idle),
+            readers: ReaderLimits {
+                age: set.duration(&table::OLD_READER_GRACE_MS),
+                bytes: set.number(&table::OLD_READER_MIB_MAX) << 20,
+            },
+            sql_workers: workers.min(limits::SQL_THREADS_MAX),
+            memory,
+            pages: set.text(&table::PAGES).and_then(PagesAccess::parse).unwrap_or_default(),
+            reads: if set.text(&table::READS) == Some("quorum") { Reads::Quorum } else { Reads::Lease },
+            defensive: set.is_on(&table::DEFENSIVE),
+            exact_snapshots: set.is_on(&table::EXACT_SNAPSHOTS),
+            network_latency_ms: u32::try_from(set.number(&table::NETWORK_LATENCY_MS))
+                .ok()
+                .filter(|ms| *ms > 0),
+            metrics: set.text(&table::METRICS).filter(|address| !address.is_empty()).map(str::to_owned),
+            server_refresh: set.duration(&table::SERVER_REFRESH_MS),
+            role_grace: set.duration(&table::ROLE_GRACE_MS),
+            never_votes: set.is_on(&table::NEVER_VOTE),
+            exact_nulls: set.is_on(&table::EXACT_NULLS),
+            failure_domain: set.number(&table::FAILURE_DOMAIN),
+        }
+    }
+
     /// Reads the variables through `lookup`, usually from the process's environment.
     ///
     /// # Errors
-    /// The value of a variable is not valid: the text names it and the valid values.
+    /// The value of a variable is not valid: the text names the variable and the valid values.
     pub fn read(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let mut settings = Self::default();
-        if let Some(value) = lookup("LIBDQLITE_SQLITE_THREADS") {
-            settings.sqlite_threads = threads::Setting::parse(&value).ok_or_else(|| {
-                format!("LIBDQLITE_SQLITE_THREADS: auto, keep, lock or free expected, found '{value}'")
-            })?;
+        let mut set = Variables::default();
+        for setting in table::ALL {
+            set.0.extend(setting.read(&lookup)?.map(|value| (setting.variable, value)));
         }
-        if let Some(ms) = number(&lookup, "LIBDQLITE_BUSY_TIMEOUT_MS", 0, 3_600_000)? {
-            settings.busy_timeout = Duration::from_millis(ms);
-        }
-        if let Some(ms) = number(&lookup, "LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS", 0, 86_400_000)? {
-            settings.idle_transaction_timeout = (ms > 0).then(|| Duration::from_millis(ms));
-        }
-        if let Some(ms) = number(&lookup, "LIBDQLITE_OLD_READER_GRACE_MS", 100, 86_400_000)? {
-            settings.readers.age = Duration::from_millis(ms);
-        }
-        if let Some(mib) = number(&lookup, "LIBDQLITE_OLD_READER_MIB_MAX", 1, 1 << 20)? {
-            settings.readers.bytes = mib << 20;
-        }
-        if let Some(count) = number(&lookup, "LIBDQLITE_SQL_WORKERS", 1, 64)? {
-            settings.sql_workers = usize::try_from(count).unwrap_or(1).min(limits::SQL_THREADS_MAX);
-        }
-        if let Some(value) = lookup("LIBDQLITE_MEMORY_MIB") {
-            settings.memory = MemorySetting::parse(&value)?;
-        } else if limits::IS_32_BIT {
+        let mut settings = Self::new(&set);
+        if limits::IS_32_BIT {
             // Else the process would run out of addresses when its cluster's databases grow, and again at each start.
             settings.memory.enable_disk_mode();
         }
-        if let Some(pages) = number(&lookup, "LIBDQLITE_TEST_CACHE_PAGES", 8, 1 << 16)? {
-            settings.memory = MemorySetting::with_cache_pages(usize::try_from(pages).unwrap_or(8));
+        if let Some(address) = &settings.metrics {
+            parse_bind(address.as_bytes())
+                .map_err(|error| format!("{}: {error}", table::METRICS.variable))?;
         }
-        if let Some(value) = lookup("LIBDQLITE_PAGES") {
-            settings.pages = PagesAccess::parse(&value)
-                .ok_or_else(|| format!("LIBDQLITE_PAGES: off, read or write expected, found '{value}'"))?;
-        }
-        if let Some(value) = lookup("LIBDQLITE_READS") {
-            settings.reads = match value.as_str() {
-                "lease" => Reads::Lease,
-                "quorum" => Reads::Quorum,
-                _ => return Err(format!("LIBDQLITE_READS: lease or quorum expected, found '{value}'")),
-            };
-        }
-        settings.defensive = number(&lookup, "LIBDQLITE_DEFENSIVE", 0, 1)? == Some(1);
-        settings.exact_snapshots = number(&lookup, "LIBDQLITE_EXACT_SNAPSHOTS", 0, 1)? == Some(1);
-        let latency = number(&lookup, "LIBDQLITE_NETWORK_LATENCY_MS", 0, 3_600_000)?;
-        settings.network_latency_ms = latency.and_then(|ms| u32::try_from(ms).ok()).filter(|ms| *ms > 0);
-        if let Some(value) = lookup("LIBDQLITE_METRICS").filter(|value| !value.is_empty()) {
-            parse_bind(value.as_bytes()).map_err(|error| format!("LIBDQLITE_METRICS: {error}"))?;
-            settings.metrics = Some(value);
-        }
-        if let Some(ms) = number(&lookup, "LIBDQLITE_SERVER_REFRESH_MS", 1, 86_400_000)? {
-            settings.server_refresh = Duration::from_millis(ms);
-        }
-        if let Some(ms) = number(&lookup, "LIBDQLITE_ROLE_GRACE_MS", 0, 86_400_000)? {
-            settings.role_grace = Duration::from_millis(ms);
-        }
-        settings.never_votes = number(&lookup, "LIBDQLITE_NEVER_VOTE", 0, 1)? == Some(1);
-        settings.exact_nulls = number(&lookup, "LIBDQLITE_EXACT_NULLS", 0, 1)? == Some(1);
-        settings.failure_domain = number(&lookup, "LIBDQLITE_FAILURE_DOMAIN", 0, u64::MAX)?.unwrap_or(0);
         Ok(settings)
     }
 
@@ -224,19 +153,30 @@ impl Settings {
     }
 }
 
-/// Reads a numeric variable or its alias. An error names the one that was set.
-fn number(
-    lookup: &impl Fn(&str) -> Option<String>,
-    name: &str,
-    min: u64,
-    max: u64,
-) -> Result<Option<u64>, String> {
-    let aliases = ALIASES.iter().filter(|(current, _)| *current == name).map(|(_, alias)| *alias);
-    let found = [name].into_iter().chain(aliases).find_map(|name| Some((name, lookup(name)?)));
-    let Some((name, value)) = found else { return Ok(None) };
-    match value.parse::<u64>() {
-        Ok(number) if (min..=max).contains(&number) => Ok(Some(number)),
-        _ => Err(format!("{name}: a number from {min} to {max} expected, found '{value}'")),
+/// The variables that are set, each with a valid value.
+#[derive(Default)]
+struct Variables(BTreeMap<&'static str, String>);
+
+impl Variables {
+    fn text(&self, setting: &Setting) -> Option<&str> {
+        self.0.get(setting.variable).map(String::as_str)
+    }
+
+    fn count(&self, setting: &Setting) -> Option<usize> {
+        self.text(setting)?.parse().ok()
+    }
+
+    /// The variable's number, or the default.
+    fn number(&self, setting: &Setting) -> u64 {
+        self.text(setting).and_then(|text| text.parse().ok()).unwrap_or(setting.default)
+    }
+
+    fn duration(&self, setting: &Setting) -> Duration {
+        Duration::from_millis(self.number(setting))
+    }
+
+    fn is_on(&self, setting: &Setting) -> bool {
+        self.number(setting) == 1
     }
 }
 

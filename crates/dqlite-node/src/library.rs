@@ -6,6 +6,7 @@ mod server;
 
 use std::ffi::c_int;
 
+use dqlite_settings::MEMORY_MIB;
 pub use server::{ErrorKind, Server};
 
 #[link(name = "dqlite")]
@@ -31,13 +32,10 @@ pub fn set_variable(name: &str, value: &str) {
 }
 
 /// Sets the memory budget of nodes, in MiB. As [`set_variable`].
-pub fn set_memory(mib: u32) -> anyhow::Result<()> {
-    const MOST: u32 = if usize::BITS == 32 { 1 << 10 } else { 1 << 20 };
-    anyhow::ensure!(
-        matches!(mib, 0 | 16..=MOST),
-        "--memory: 0, or MiB from 16 to {MOST} expected, found {mib}"
-    );
-    let (name, value) = ("LIBDQLITE_MEMORY_MIB", mib.to_string());
+pub fn set_memory(mib: impl Into<u64>) -> anyhow::Result<()> {
+    let mib = mib.into();
+    MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
+    let (name, value) = (MEMORY_MIB.variable, mib.to_string());
     if std::env::var(name).is_ok_and(|other| other != value) {
         crate::stdio::print_error(format_args!(
             "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"

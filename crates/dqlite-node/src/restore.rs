@@ -62,8 +62,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         let progress = progress.clone();
         until_signal(move || restore(&directory, &address, &databases, &progress))
     })?;
-    if options.memory.is_some() {
-        Settings { memory: options.memory, ..Settings::default() }.keep(made.unfinished())?;
+    if let Some(mib) = options.memory {
+        let mut settings = Settings::default();
+        settings.options.set(&dqlite_settings::MEMORY_MIB, mib);
+        settings.keep(made.unfinished())?;
     }
     made.finish()?;
     print(format_args!(

@@ -28,7 +28,7 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
-use crate::{addresses, environment, library};
+use crate::{addresses, environment};
 use directory::{Content, FirstStart, Removed};
 use network::{Inside, Network};
 use settings::{KEPT, Settings, Sources};
@@ -83,27 +83,7 @@ pub fn report(error: &anyhow::Error) -> u8 {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     network::renewal::survive_hangups()?;
     let plan = Plan::new(options)?;
-    plan.settings.policy.apply()?;
-    library::set_default("LIBDQLITE_SERVER_REFRESH_MS", "5000");
-    if let Some(metrics) = &plan.settings.metrics {
-        let metrics = if metrics == "off" { "" } else { metrics };
-        // The library would start all the same, and only its log would tell.
-        if !metrics.is_empty() && !metrics.starts_with('@') {
-            TcpListener::bind(with_port(metrics))
-                .with_context(|| format!("--metrics: cannot listen on {metrics}"))?;
-        }
-        library::set_variable("LIBDQLITE_METRICS", metrics);
-    }
-    if let Some(access) = plan.settings.pages {
-        library::set_variable("LIBDQLITE_PAGES", access.name());
-    }
-    if let Some(reads) = plan.settings.reads {
-        library::set_variable("LIBDQLITE_READS", reads.name());
-    }
-    if let Some(defensive) = plan.settings.defensive {
-        library::set_variable("LIBDQLITE_DEFENSIVE", if defensive { "1" } else { "0" });
-    }
-    memory::apply(plan.settings.memory)?;
+    plan.settings.options.apply()?;
     // Not before: variables are set while there is one thread.
     early_exit::install()?;
     let listener = listen(&plan)?;
@@ -165,7 +145,7 @@ impl Plan {
         }
         let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
         let identity = settings.tls.node_identity()?;
-        if identity.is_none() && settings.insecure != Some(true) && !is_local(&bind) {
+        if identity.is_none() && !settings.options.is_on(&dqlite_settings::INSECURE) && !is_local(&bind) {
             bail!(
                 "{bind} can be reached from other machines: give --cert and --key (dqlite-node certificate makes \
                  them), or --insecure"

@@ -4,38 +4,28 @@ use std::env;
 use std::fmt::Display;
 use std::sync::{Once, OnceLock};
 
-use clap::ValueEnum;
 use dqlite_protocol::RELEASE;
-use serde::{Deserialize, Serialize};
+use dqlite_settings::LOG_LEVEL;
 
 use crate::library;
 use crate::stdio::print_error;
 
 /// The least severe lines that are logged.
-static LEVEL: OnceLock<Level> = OnceLock::new();
+static LEVEL: OnceLock<u64> = OnceLock::new();
 
-/// The severity of a line. The number is that of `LIBDQLITE_TRACE`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Level {
-    Trace = 0,
-    Debug = 1,
-    Info = 2,
-    #[value(alias = "warning")]
-    #[serde(alias = "warning")]
-    Warn = 3,
-    Error = 4,
-}
+/// Levels, numbered as in `LIBDQLITE_TRACE`.
+const INFO: u64 = 2;
+const WARN: u64 = 3;
 
 /// Sets the level. Without one, `LIBDQLITE_TRACE` has its usual effect. Call this before there are threads.
-pub fn configure(given: Option<Level>) {
-    let level = *LEVEL.get_or_init(|| given.unwrap_or(Level::Info));
+pub fn configure(given: Option<u64>) {
+    let level = *LEVEL.get_or_init(|| given.unwrap_or(LOG_LEVEL.default));
     let traced = ["LIBDQLITE_TRACE", "LIBCOWSQL_TRACE"].iter().any(|name| env::var_os(name).is_some());
     if is_journal() {
         library::set_default("LIBDQLITE_LOG_FORMAT", "journal");
     }
     if given.is_some() || !traced {
-        library::set_variable("LIBDQLITE_TRACE", &(level as u8).to_string());
+        library::set_variable("LIBDQLITE_TRACE", &level.to_string());
         library::set_default("LIBDQLITE_LOG_FORMAT", "plain");
     }
 }
@@ -52,13 +42,13 @@ pub fn notice(text: impl Display) {
 }
 
 pub fn info(text: impl Display) {
-    if is_logged(Level::Info) {
+    if is_logged(INFO) {
         write_after_release(6, text);
     }
 }
 
 pub fn warn(text: impl Display) {
-    if is_logged(Level::Warn) {
+    if is_logged(WARN) {
         write_after_release(4, text);
     }
 }
@@ -67,14 +57,14 @@ pub fn error(text: impl Display) {
     write(3, text);
 }
 
-fn is_logged(level: Level) -> bool {
+fn is_logged(level: u64) -> bool {
     LEVEL.get().is_none_or(|least| level >= *least)
 }
 
 /// The program's first line names its release, unless it is an error: a refused start prints only the reason.
 fn write_after_release(priority: u8, text: impl Display) {
     static FIRST_LINE: Once = Once::new();
-    if is_logged(Level::Info) {
+    if is_logged(INFO) {
         FIRST_LINE.call_once(|| write(6, format_args!("release {RELEASE}")));
     }
     write(priority, text);

@@ -128,14 +128,14 @@ fn allow_many_connections() {
 
 /// Gives a node that is new to this program its cluster's numbers of voters and stand-bys.
 fn adopt_targets(plan: &mut Plan) {
-    let policy = &mut plan.settings.policy;
+    let options = &mut plan.settings.options;
     if let Start::TakeOver(_, members) = &plan.start {
         let roles = [Role::Voter, Role::StandBy, Role::Spare];
         let role = |member: &Member| roles.get(usize::try_from(member.role).ok()?).copied();
-        policy.adopt_roles(&members.iter().filter_map(role).collect::<Vec<_>>());
+        options.adopt_roles(&members.iter().filter_map(role).collect::<Vec<_>>());
     } else if matches!(plan.start, Start::Join)
         && let Err(error) =
-            policy.adopt_from(&Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join))
+            options.adopt_from(&Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join))
     {
         log::warn(format_args!("the cluster's --voters and --standbys are not known: {error}"));
     }
@@ -171,7 +171,7 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
         Inside::Private(name) => server.set_addresses(&plan.address, &format!("@{name}"))?,
         Inside::Tcp(_) => server.set_addresses(&plan.address, &plan.bind)?,
     }
-    let (voters, standbys) = plan.settings.policy.counts();
+    let (voters, standbys) = plan.settings.options.counts();
     server.set_role_targets(voters.try_into()?, standbys.try_into()?)?;
     PeerWatch::prepare(plan, &mut server)?;
     match &plan.start {

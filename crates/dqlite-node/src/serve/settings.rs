@@ -1,6 +1,7 @@
-//! The settings of a node: from the command line, a configuration file, and the node's directory, which keeps them. What
-//! one of them does not say is taken from the next.
+//! The settings of a node: from the command line, a configuration file, and the node's directory, which keeps them. An
+//! option that one source lacks is taken from the next.
 
+mod options;
 mod origins;
 
 use std::collections::BTreeMap;
@@ -8,11 +9,12 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
-use clap::{Args, Command, ValueEnum};
+use clap::{Args, Command};
 use serde::{Deserialize, Serialize};
 use toml::{Spanned, Table, Value};
 
 use crate::{addresses, files, text_file, tls};
+pub use options::Options;
 use origins::Origins;
 pub use origins::Sources;
 
@@ -22,8 +24,8 @@ pub const KEPT: &str = "dqlite-node.toml";
 /// The first line of that file.
 const HEAD: &str = "# Kept by dqlite-node: the options of its last start.\n";
 
-/// Each of them may stand in a configuration file, under its long name.
-#[derive(Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+// The options that locate a node, and those of the table. Each may stand in a configuration file, under its long name.
+#[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Settings {
     /// The directory with the node's data. These options are saved there, so a restart needs no others
@@ -54,75 +56,9 @@ pub struct Settings {
     #[command(flatten)]
     #[serde(flatten)]
     pub tls: tls::Options,
-    /// Accept connections from other machines without a certificate: anyone who can connect has full access
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub insecure: Option<bool>,
-    /// The HTTP address for /metrics (Prometheus), /readyz and /livez, or off. Choose a local address
-    #[arg(long, value_name = "HOST:PORT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metrics: Option<String>,
-    /// Access for programs that run SQLite themselves, as with dqlite-run; off by default. With write they can write
-    /// anything into a database, bypassing SQL's checks. Set it on all nodes: the leader serves them
-    #[arg(long, value_name = "ACCESS")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pages: Option<PagesAccess>,
-    /// Let databases be larger than memory: keep up to this many MiB of pages in memory (at least 16) and read the rest
-    /// from disk. 0 keeps all pages in memory again. Under a cgroup's memory limit the default is nearly half of that
-    #[arg(long, value_name = "MIB")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory: Option<u32>,
-    /// How a leader confirms reads; lease by default. A lease needs no round trip, but relies on clocks that keep
-    /// running. Choose quorum on all nodes where a virtual machine may be frozen together with its clocks
-    #[arg(long, value_name = "MODE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reads: Option<Reads>,
-    /// Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of virtual
-    /// tables. Set it on all nodes: the leader runs the SQL
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL", require_equals = true)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub defensive: Option<bool>,
     #[command(flatten)]
     #[serde(flatten)]
-    pub policy: super::policy::Options,
-}
-
-/// How a leader confirms reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Reads {
-    Lease,
-    Quorum,
-}
-
-impl Reads {
-    /// The library's word for it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Lease => "lease",
-            Self::Quorum => "quorum",
-        }
-    }
-}
-
-/// What clients may do with the pages of databases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PagesAccess {
-    Off,
-    Read,
-    Write,
-}
-
-impl PagesAccess {
-    /// The library's word for it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Read => "read",
-            Self::Write => "write",
-        }
-    }
+    pub options: Options,
 }
 
 impl Settings {
@@ -132,7 +68,7 @@ impl Settings {
             Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let text = if text.starts_with(HEAD) { super::policy::uncomment(&text) } else { text };
+        let text = if text.starts_with(HEAD) { options::uncomment(&text) } else { text };
         Self::parse(&text).with_context(|| path.display().to_string())
     }
 
@@ -173,7 +109,7 @@ impl Settings {
     pub fn checked(mut self) -> anyhow::Result<Self> {
         (self.join, self.peers) = (addresses::split(&self.join), addresses::split(&self.peers));
         ensure!(self.join.is_empty() || self.peers.is_empty(), "join or peers expected, found both");
-        for address in [&mut self.address, &mut self.bind, &mut self.metrics].into_iter().flatten() {
+        for address in [&mut self.address, &mut self.bind].into_iter().flatten() {
             *address = address.trim().to_owned();
         }
         Ok(self)
@@ -191,13 +127,7 @@ impl Settings {
             address: self.address.or(other.address),
             bind: self.bind.or(other.bind),
             tls: if self.tls.is_empty() { other.tls } else { self.tls },
-            insecure: self.insecure.or(other.insecure),
-            metrics: self.metrics.or(other.metrics),
-            pages: self.pages.or(other.pages),
-            memory: self.memory.or(other.memory),
-            reads: self.reads.or(other.reads),
-            defensive: self.defensive.or(other.defensive),
-            policy: self.policy.or(other.policy),
+            options: self.options.or(other.options),
         }
     }
 
@@ -208,15 +138,11 @@ impl Settings {
 
     /// Writes the settings into the node's directory.
     pub fn keep(&self, directory: &Path) -> anyhow::Result<()> {
-        // A kept default would override the library's variable, and earlier releases refuse the key.
-        let reads = self.reads.filter(|reads| *reads != Reads::Lease);
-        let defensive = self.defensive.filter(|defensive| *defensive);
-        let mut kept = Self { data: None, reads, defensive, ..self.clone() };
-        // A member needs them no more, `join` has them, and earlier releases refuse this key, too.
-        kept.peers.clear();
+        // A member needs `peers` no more, since `join` has the addresses, and release 2 refuses the key.
+        let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
-        let policy = std::mem::take(&mut kept.policy).kept_lines()?;
-        let text = format!("{HEAD}{}{}{policy}", kept.origins.comments(), toml::to_string(&kept)?);
+        let options = self.options.stored_lines()?;
+        let text = format!("{HEAD}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
         if text_file::read(&path).is_ok_and(|before| before == text) {
             return Ok(());
@@ -278,9 +204,10 @@ mod tests {
     #[test]
     fn quorum_reads_are_kept_until_a_start_asks_for_the_lease() {
         let place = tempfile::tempdir().unwrap();
-        for (given, kept) in [(Reads::Quorum, Some(Reads::Quorum)), (Reads::Lease, None)] {
-            Settings { reads: Some(given), ..Settings::default() }.keep(place.path()).unwrap();
-            assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap().reads, kept);
+        for (given, kept) in [("quorum", Some("quorum")), ("lease", None)] {
+            Settings::parse(&format!("reads = '{given}'")).unwrap().keep(place.path()).unwrap();
+            let stored = Settings::read(&place.path().join(KEPT), false).unwrap();
+            assert_eq!(stored.options.text(&dqlite_settings::READS), kept);
         }
     }
 

@@ -96,7 +96,7 @@ impl Sources<'_> {
             }
         }
         let mut settings = self.given().or(inherited.try_into()?);
-        if self.given().insecure == Some(true) && self.given().tls.is_empty() {
+        if self.given().options.is_on(&dqlite_settings::INSECURE) && self.given().tls.is_empty() {
             settings.tls = crate::tls::Options::default();
         }
         for (key, value) in Table::try_from(&settings)? {

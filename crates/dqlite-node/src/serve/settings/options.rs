@@ -1,0 +1,267 @@
+//! The values of the options in the table of `dqlite_settings`: parsed, merged, stored and passed to the library, each
+//! as its row says.
+
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use dqlite_settings::{ALL, Flag, Setting, Stored, Values};
+use serde::de::Error as _;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use crate::library;
+
+/// The options that were given, by name. Each value has the type of its row.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "Table")]
+pub struct Options(Table);
+
+impl Options {
+    /// The text, name or word that was given.
+    pub fn text(&self, setting: &Setting) -> Option<&str> {
+        self.0.get(setting.key())?.as_str()
+    }
+
+    /// The number that was given, 0 or 1 for a switch, the position of a word, or the code of a name.
+    pub fn given(&self, setting: &Setting) -> Option<u64> {
+        match (self.0.get(setting.key())?, setting.values) {
+            (Value::String(word), Values::Words(words)) => {
+                Some(words.iter().position(|it| it == word)? as u64)
+            }
+            (Value::String(name), Values::Name(_)) => Some(code(name)),
+            (Value::Boolean(is_on), _) => Some(u64::from(*is_on)),
+            (value, _) => value.as_integer()?.try_into().ok(),
+        }
+    }
+
+    /// As [`Self::given`], or the default.
+    pub fn number(&self, setting: &Setting) -> u64 {
+        self.given(setting).unwrap_or(setting.default)
+    }
+
+    pub fn is_on(&self, setting: &Setting) -> bool {
+        self.number(setting) == 1
+    }
+
+    pub fn set(&mut self, setting: &Setting, value: impl Into<Value>) {
+        self.0.insert(setting.key().to_owned(), value.into());
+    }
+
+    /// These options, and those of `other` that these lack.
+    pub fn or(self, mut other: Self) -> Self {
+        other.0.extend(self.0);
+        other
+    }
+
+    /// Refuses values that are out of range.
+    pub fn check(&self) -> anyhow::Result<()> {
+        for setting in ALL {
+            let found = self.text(setting).map(|text| text.len() as u64).or(self.given(setting));
+            found.map(|found| setting.check_option(found)).transpose().map_err(anyhow::Error::msg)?;
+        }
+        Ok(())
+    }
+
+    /// Sets the library's variable of each option that was given. Call this before there are threads.
+    pub fn export(&self) {
+        for setting in ALL.iter().filter(|setting| !setting.variable.is_empty()) {
+            let number = || Some(self.given(setting)?.to_string());
+            if let Some(value) = self.text(setting).map(str::to_owned).or_else(number) {
+                library::set_variable(setting.variable, &value);
+            }
+        }
+    }
+
+    /// The lines for the end of the stored file.
+    pub fn stored_lines(&self) -> anyhow::Result<String> {
+        let mut lines = String::new();
+        for (setting, flag) in rows() {
+            let is_stored = flag.stored == Stored::Always || self.given(setting) != Some(setting.default);
+            let Some(value) = self.0.get(flag.name).filter(|_| is_stored) else { continue };
+            let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
+            lines.extend(entry.lines().flat_map(|line| [flag.stored.prefix(), line, "\n"]));
+        }
+        Ok(lines)
+    }
+}
+
+/// The text of a stored file, with all options as keys.
+pub fn uncomment(text: &str) -> String {
+    let key = |line: &'_ str| {
+        let prefixes = rows().map(|(_, flag)| flag.stored.prefix()).filter(|prefix| !prefix.is_empty());
+        prefixes.filter_map(|prefix| line.strip_prefix(prefix)).next().unwrap_or(line).to_owned()
+    };
+    text.split_inclusive('\n').map(key).collect()
+}
+
+/// The settings that have an option.
+fn rows() -> impl Iterator<Item = (&'static Setting, Flag)> {
+    ALL.iter().filter_map(|setting| Some((setting, setting.flag?)))
+}
+
+/// The number that the protocol carries for a name: the FNV-1a hash, on which all releases must agree.
+fn code(name: &str) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    name.parse().unwrap_or_else(|_| name.bytes().fold(0xcbf2_9ce4_8422_2325, step))
+}
+
+/// Checks the type of a value, and returns its usual spelling.
+fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
+    Ok(match (setting.values, value) {
+        (Values::Switch, value) => value.try_into::<bool>()?.into(),
+        (Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_), value) => value.try_into::<u32>()?.into(),
+        (Values::Text, value) => value.try_into::<String>()?.trim().into(),
+        (Values::Words(words), value) => {
+            let given: String = value.try_into()?;
+            let word = setting.synonym.filter(|(other, _)| *other == given).map_or(&*given, |(_, word)| word);
+            if !words.contains(&word) {
+                return Err(toml::de::Error::unknown_variant(word, words));
+            }
+            word.into()
+        }
+        (Values::Name(_), Value::Integer(number @ 0..)) => number.to_string().into(),
+        (Values::Name(_), name @ Value::String(_)) => name,
+        (Values::Name(_), _) => {
+            let key = setting.key();
+            return Err(serde::de::Error::custom(format!("{key}: a name, or a number from 0 expected")));
+        }
+    })
+}
+
+impl TryFrom<Table> for Options {
+    type Error = String;
+
+    fn try_from(mut given: Table) -> Result<Self, String> {
+        let mut options = Self::default();
+        for (setting, flag) in rows() {
+            if let Some(value) = given.remove(flag.name) {
+                options.set(setting, typed(setting, value).map_err(|error| error.message().to_owned())?);
+            }
+        }
+        Ok(options)
+    }
+}
+
+impl Args for Options {
+    fn augment_args(command: Command) -> Command {
+        command.args(rows().map(|(setting, flag)| {
+            let option = Arg::new(flag.name).long(flag.name).value_name(flag.value_name).help(flag.help);
+            let possible = |word: &&'static str| {
+                let synonym = setting.synonym.filter(|(_, of)| of == word).map(|(other, _)| other);
+                PossibleValue::new(*word).aliases(synonym)
+            };
+            match setting.values {
+                Values::Switch => option
+                    .value_parser(value_parser!(bool))
+                    .num_args(0..=1)
+                    .default_missing_value("true")
+                    .require_equals(true),
+                Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_) => {
+                    option.value_parser(value_parser!(u32))
+                }
+                Values::Words(words) => {
+                    option.value_parser(PossibleValuesParser::new(words.iter().map(possible)))
+                }
+                Values::Name(_) | Values::Text => option.value_parser(value_parser!(String)),
+            }
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Options {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let entry = |(setting, Flag { name, .. }): (&Setting, Flag)| {
+            let value: Value = match setting.values {
+                Values::Switch => (*matches.get_one::<bool>(name)?).into(),
+                Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_) => {
+                    (*matches.get_one::<u32>(name)?).into()
+                }
+                Values::Words(_) | Values::Name(_) | Values::Text => {
+                    matches.get_one::<String>(name)?.as_str().into()
+                }
+            };
+            Some((name.to_owned(), value))
+        };
+        Self::try_from(rows().filter_map(entry).collect::<Table>())
+            .map_err(|error| clap::Error::raw(clap::error::ErrorKind::InvalidValue, error))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.extend(Self::from_arg_matches(matches)?.0);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dqlite_settings::{FAILURE_DOMAIN_NAME, LOG_LEVEL};
+
+    use super::*;
+
+    fn parse(text: &str) -> Options {
+        toml::from_str(text).unwrap()
+    }
+
+    #[test]
+    fn a_failure_domain_is_a_number_or_a_name_and_is_stored() {
+        for (value, code) in
+            [("7", 7), ("'18446744073709551615'", u64::MAX), ("'foobar'", 0x8594_4171_f739_67e8)]
+        {
+            let options = parse(&format!("failure-domain = {value}"));
+            let stored = options.stored_lines().unwrap();
+            assert_eq!(parse(&uncomment(&stored)), options);
+            assert!(stored.parse::<Table>().unwrap().is_empty(), "earlier releases find no key");
+            assert_eq!(options.number(&FAILURE_DOMAIN_NAME), code);
+        }
+    }
+
+    #[test]
+    fn earlier_releases_find_only_their_own_options_in_the_stored_file() {
+        let keys =
+            |prefix| rows().filter(move |(_, flag)| flag.stored.prefix() == prefix).map(|(it, _)| it.key());
+        assert!(keys("").eq(["insecure", "metrics", "pages", "memory", "reads", "defensive"]));
+        assert!(keys("#+ ").eq(["voters", "standbys", "failure-domain", "role-grace", "log-level"]));
+
+        let options = parse("pages = 'off'\nvoters = 5\nnetwork-latency = 500");
+        let stored = options.stored_lines().unwrap();
+        assert_eq!(stored, "pages = \"off\"\n#+ voters = 5\n#++ network-latency = 500\n");
+        assert_eq!(parse(&uncomment(&stored)), options);
+    }
+
+    #[test]
+    fn defaults_are_not_stored() {
+        let given = parse(
+            "voters = 3\nstandbys = 3\nfailure-domain = 0\nrole-grace = 60\nnetwork-latency = 0\nlog-level = 'info'\n\
+             reads = 'lease'\ndefensive = false",
+        );
+        assert_eq!(given.stored_lines().unwrap(), "");
+    }
+
+    #[test]
+    fn the_command_line_and_a_file_give_the_same_values() {
+        let line = "node --defensive --voters 5 --failure-domain 7 --log-level warning --metrics a:1";
+        let matches = Options::augment_args(Command::new("node")).get_matches_from(line.split(' '));
+        let file =
+            parse("defensive = true\nvoters = 5\nfailure-domain = 7\nlog-level = 'warn'\nmetrics = ' a:1'");
+        assert_eq!(Options::from_arg_matches(&matches).unwrap(), file);
+        assert_eq!(file.number(&LOG_LEVEL), 3);
+    }
+
+    #[test]
+    fn values_out_of_range_are_refused() {
+        for (text, reason) in [
+            ("voters = 0", "--voters: an odd number from 1 to 99 expected, found 0"),
+            ("voters = 4", "--voters: an odd number from 1 to 99 expected, found 4"),
+            ("voters = 101", "--voters: an odd number from 1 to 99 expected, found 101"),
+            ("standbys = 100", "--standbys: at most 99 expected, found 100"),
+            ("role-grace = 86401", "--role-grace: at most 86400 seconds expected, found 86401"),
+            ("network-latency = 3600001", "--network-latency: at most 3600000 ms expected, found 3600001"),
+            ("failure-domain = ''", "--failure-domain: 1 to 255 bytes expected, found 0"),
+        ] {
+            assert_eq!(parse(text).check().unwrap_err().to_string(), reason);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The table of settings: the library's environment variables, and the options of `dqlite-node`.
+//!
+//! A row has a setting's values and default, its variable, its option, or both. From the row come the checks, the
+//! option's help, its `DQLITE_NODE_` variable, its key in files, and the variable that `dqlite-node` sets for the
+//! library. Only the options that locate a node (directory, addresses, certificate) are not here.
+
+#![forbid(unsafe_code)]
+
+mod setting;
+
+use Stored::{Always, Key, Release3, Release4};
+pub use setting::{Flag, Setting, Stored, Values};
+use setting::{name, number, odd, switch, text, words, zero_or};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// Limit for voters and for stand-bys: the leader sends every write to each of these nodes.
+pub const ROLES_MAX: u32 = 99;
+
+/// The smallest memory budget, in MiB.
+pub const MEMORY_MIB_MIN: u64 = 16;
+
+/// The largest memory budget, in MiB. On 32 bits the other addresses are for stacks and transactions.
+const MEMORY_MIB_MAX: u64 = if usize::BITS == 32 { 1 << 10 } else { 1 << 20 };
+
+macro_rules! table {
+    ($($(#[$comment:meta])* $name:ident = $row:expr;)*) => {
+        $($(#[$comment])* pub const $name: Setting = $row;)*
+
+        /// All settings. `--help` lists the options in this order.
+        pub const ALL: &[Setting] = &[$($name),*];
+    };
+}
+
+table! {
+    SQLITE_THREADS = words(&["auto", "keep", "lock", "free"]).variable("LIBDQLITE_SQLITE_THREADS");
+    BUSY_TIMEOUT_MS = number(0, HOUR_MS).default(10_000)
+        .variable("LIBDQLITE_BUSY_TIMEOUT_MS").alias("LIBDQLITE_WRITER_PATIENCE_MS");
+    IDLE_TRANSACTION_TIMEOUT_MS = number(0, DAY_MS).default(60_000)
+        .variable("LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS").alias("LIBDQLITE_SLOT_IDLE_MS");
+    OLD_READER_GRACE_MS = number(100, DAY_MS).default(60_000)
+        .variable("LIBDQLITE_OLD_READER_GRACE_MS").alias("LIBDQLITE_READER_AGE_MS");
+    OLD_READER_MIB_MAX = number(1, 1 << 20).default(64)
+        .variable("LIBDQLITE_OLD_READER_MIB_MAX").alias("LIBDQLITE_READER_OLD_MIB");
+    SQL_WORKERS = number(1, 64).default(2).variable("LIBDQLITE_SQL_WORKERS");
+    /// For tests, in place of [`MEMORY_MIB`]: the pages of the cache. All snapshots then have page tables.
+    TEST_CACHE_PAGES = number(8, 1 << 16).variable("LIBDQLITE_TEST_CACHE_PAGES");
+    EXACT_SNAPSHOTS = switch().variable("LIBDQLITE_EXACT_SNAPSHOTS");
+    SERVER_REFRESH_MS = number(1, DAY_MS).default(30_000).variable("LIBDQLITE_SERVER_REFRESH_MS");
+    ROLE_GRACE_MS = number(0, DAY_MS).variable("LIBDQLITE_ROLE_GRACE_MS");
+    FAILURE_DOMAIN = number(0, u64::MAX).variable("LIBDQLITE_FAILURE_DOMAIN");
+
+    INSECURE = switch().option("insecure", "BOOL", Always,
+        "Accept connections from other machines without a certificate: anyone who can connect has full access");
+    METRICS = text().variable("LIBDQLITE_METRICS").option("metrics", "HOST:PORT", Always,
+        "The HTTP address for /metrics (Prometheus), /readyz and /livez, or off. Choose a local address");
+    PAGES = words(&["off", "read", "write"]).variable("LIBDQLITE_PAGES").option("pages", "ACCESS", Always,
+        "Access for programs that run SQLite themselves, as with dqlite-run; off by default. With write they can \
+         write anything into a database, bypassing SQL's checks. Set it on all nodes: the leader serves them");
+    MEMORY_MIB = zero_or(MEMORY_MIB_MIN, MEMORY_MIB_MAX).unit("MiB")
+        .variable("LIBDQLITE_MEMORY_MIB").option("memory", "MIB", Always,
+        "Let databases be larger than memory: keep up to this many MiB of pages in memory (at least 16) and read \
+         the rest from disk. 0 keeps all pages in memory again. Under a cgroup's memory limit the default is \
+         nearly half of that");
+    READS = words(&["lease", "quorum"]).variable("LIBDQLITE_READS").option("reads", "MODE", Key,
+        "How a leader confirms reads; lease by default. A lease needs no round trip, but relies on clocks that \
+         keep running. Choose quorum on all nodes where a virtual machine may be frozen together with its clocks");
+    DEFENSIVE = switch().variable("LIBDQLITE_DEFENSIVE").option("defensive", "BOOL", Key,
+        "Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of \
+         virtual tables. Set it on all nodes: the leader runs the SQL");
+    /// The defaults for voters and stand-bys are those of go-dqlite's `app` package.
+    VOTERS = odd(ROLES_MAX as u64).default(3).option("voters", "COUNT", Release3,
+        "How many nodes vote, an odd number: 3 survive one failure, 5 survive two. The default is 3, or the \
+         number of the cluster that the node joins. Change it on all nodes: the leader's counts");
+    STANDBYS = number(0, ROLES_MAX as u64).default(3).option("standbys", "COUNT", Release3,
+        "How many further nodes keep the data, ready to replace a voter. The default and changes are as for \
+         --voters");
+    /// The library gets the name's number, as [`FAILURE_DOMAIN`].
+    FAILURE_DOMAIN_NAME = name(255).option("failure-domain", "NAME", Release3,
+        "A name or number shared by nodes that may fail together, as in one rack or zone; 0 by default. Votes \
+         are spread over the domains");
+    /// The library gets [`ROLE_GRACE_MS`]. The default allows for a reboot; a longer time would leave a cluster
+    /// without a reserve for longer after a real loss.
+    ROLE_GRACE = number(0, DAY_MS / 1000).unit("seconds").default(60).option("role-grace", "SECONDS", Release3,
+        "How long a node may be down before another one gets its role; 60 by default. Set it on all nodes");
+    NETWORK_LATENCY_MS = number(0, HOUR_MS).unit("ms")
+        .variable("LIBDQLITE_NETWORK_LATENCY_MS").option("network-latency", "MS", Release4,
+        "The one-way latency between nodes; the election timeout becomes 15 times this. 0, the default, leaves \
+         it at 3 s. Set it on all nodes");
+    NEVER_VOTE = switch().variable("LIBDQLITE_NEVER_VOTE").option("never-vote", "BOOL", Release4,
+        "Keep this node a stand-by or a spare, as for a remote site or a weak machine. The cluster needs enough \
+         other nodes for its --voters");
+    EXACT_NULLS = switch().variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
+        "Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C \
+         library does. Set it on all nodes");
+    /// A word's position is its number in `LIBDQLITE_TRACE`, which the library reads once for the whole process.
+    LOG_LEVEL = words(&["trace", "debug", "info", "warn", "error"]).synonym("warning", "warn").default(2)
+        .option("log-level", "LEVEL", Release3, "The least severe messages to log; info by default");
+}
