@@ -34,7 +34,7 @@ check: deps
 		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
 		'deny lint go-test interop-test operator-test'
 
-PROGRAM_CRATES := -p dqlite-cluster -p dqlite-node -p dqlite-resolver -p dqlite-wire
+PROGRAM_CRATES := -p dqlite-cluster -p dqlite-node -p dqlite-protocol -p dqlite-resolver -p dqlite-wire
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
 TEST := test --locked $(PLATFORM_FEATURES)
 
@@ -47,7 +47,7 @@ CLIPPY := clippy --locked --all-targets $(PLATFORM_FEATURES)
 clippy: library-clippy program-clippy fuzz-clippy
 
 library-clippy:
-	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-btree -p dqlite-protocol -- -D warnings
+	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-btree -p dqlite-settings -- -D warnings
 
 program-clippy:
 	$(PROGRAM_CARGO) $(CLIPPY) $(PROGRAM_CRATES) -- -D warnings
@@ -63,7 +63,7 @@ library-doc program-doc: export RUSTDOCFLAGS := -D warnings -A rustdoc::private_
 doc: library-doc program-doc
 
 library-doc:
-	$(CARGO) $(DOC) -p dqlite -p dqlite-btree -p dqlite-protocol
+	$(CARGO) $(DOC) -p dqlite -p dqlite-btree -p dqlite-settings
 	tools/check-links
 
 program-doc:
@@ -232,6 +232,7 @@ soak-large:
 
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
 format-test: message-test
+	$(CARGO) $(TEST) -p dqlite-protocol
 	$(CARGO) $(TEST) --lib -- codec:: format::
 	$(CARGO) $(TEST) --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
 

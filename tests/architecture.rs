@@ -63,7 +63,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("crossbeam_channel", &["runtime"]),
     ("dqlite_btree", &["runtime"]),
     ("dqlite_cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
-    ("dqlite_protocol", &["codec"]),
+    ("dqlite_protocol", &["base", "codec"]),
     ("dqlite_resolver", &["runtime"]),
     ("getrandom", &["platform", "vfs", "sqlite", "runtime", "admin"]),
     ("libc", &["platform", "ffi", "sqlite"]),

@@ -3,6 +3,7 @@
 use std::fmt;
 
 pub use dqlite_cluster::{BOOTSTRAP_IDS, NodeId};
+pub use dqlite_protocol::pages::{CommitId, PageNo};
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {
@@ -32,10 +33,6 @@ number! {
     /// The position of an entry in the Raft log, from 1; 0 means none.
     Index, u64
 }
-number! {
-    /// The number of a page within a database, from 1.
-    PageNo, u32
-}
 
 impl Index {
     /// The index after this one.
@@ -50,7 +47,3 @@ impl Index {
         Self(self.0.saturating_sub(1))
     }
 }
-
-/// Number that a client which runs SQLite itself gives to a commit, so that it can ask for its outcome: random,
-/// never used again.
-pub type CommitId = [u8; 16];

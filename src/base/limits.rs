@@ -10,15 +10,12 @@ pub const IS_32_BIT: bool = usize::BITS == 32;
 /// 1,000,000,000 bytes; a longer message closes the connection before it is buffered.
 pub const CLIENT_REQUEST_BYTES_MAX: u64 = 1_073_741_824;
 
-/// A database name of an OPEN request, in bytes. A longer one closes the connection, as in C.
-pub const DATABASE_NAME_BYTES_MAX: usize = 504;
+pub use dqlite_protocol::request::DATABASE_NAME_BYTES_MAX;
+pub use dqlite_protocol::rows::ROWS_MESSAGE_BYTES;
 
 /// The address that another node gives for itself, in bytes. It is kept for answers after the connection, and
 /// any client can send one. A longer one closes the connection.
 pub const ADDRESS_BYTES_MAX: usize = 4096;
-
-/// Body bytes of a rows message at which it ends with the part marker: the machine's page in C.
-pub const ROWS_MESSAGE_BYTES: usize = 4096;
 
 /// Bytes that a client may send ahead while its request is being answered; then its socket is not read until
 /// the answer is sent. Room for an interrupt behind any usual pipeline.

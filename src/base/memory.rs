@@ -7,8 +7,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Smaller buffers are allocated without a check: the reserve has room for them.
-pub const LARGE_BYTES: usize = 2 << 20;
+pub use dqlite_protocol::memory::{LARGE_BYTES, concat, reserve};
 
 /// The address of the reserve; [`SPENT`], or [`NONE_YET`] in a process without a node.
 static RESERVE: AtomicUsize = AtomicUsize::new(NONE_YET);
@@ -42,26 +41,6 @@ pub fn spend_reserve() -> Option<usize> {
 /// Ends the reserve, as no node is left that needs it; returns its address, so that the caller can release it.
 pub fn end_reserve() -> Option<usize> {
     Some(RESERVE.swap(NONE_YET, Ordering::AcqRel)).filter(|address| *address > NONE_YET)
-}
-
-/// Reserves `more` bytes. `false`: there is no memory for them, and nothing changed.
-///
-/// A small buffer grows by itself. A large one grows exactly: twice its size may be more than there is.
-#[must_use]
-pub fn reserve(buffer: &mut Vec<u8>, more: usize) -> bool {
-    let fits = buffer.capacity().saturating_sub(buffer.len()) >= more;
-    fits || buffer.len().saturating_add(more) < LARGE_BYTES || buffer.try_reserve_exact(more).is_ok()
-}
-
-/// Joins these bytes, or returns `None` when there is no memory for them.
-#[must_use]
-pub fn concat(parts: &[&[u8]]) -> Option<Vec<u8>> {
-    let mut all = Vec::new();
-    // SQLite needs a NUL after a text: without room for it that one byte would double the whole.
-    let bytes: usize = parts.iter().map(|part| part.len()).sum();
-    all.try_reserve_exact(bytes.saturating_add(1)).ok()?;
-    parts.iter().for_each(|part| all.extend_from_slice(part));
-    Some(all)
 }
 
 /// Whether there is memory for so many bytes in small allocations, which cannot be checked one by one.

@@ -1,7 +1,6 @@
 //! Basic types for every other module. Imports no other module of the crate.
 
 pub mod backlog;
-pub mod bytes;
 pub mod chunk;
 pub mod counters;
 pub mod crc;
@@ -23,8 +22,8 @@ pub mod sql_tokens;
 pub mod time;
 
 pub use backlog::Backlog;
-pub use bytes::{DecodeError, Reader, Writer};
 pub use chunk::Chunk;
+pub use dqlite_protocol::{DecodeError, Reader, Writer, bytes};
 pub use entry::{Entry, EntryKind, Payload, Unread};
 pub use flight_recorder::{Event, FlightRecorder};
 pub use ids::{CommitId, Index, NodeId, PageNo, Term};

@@ -5,7 +5,7 @@
 
 use crate::codec::client::front_end::Restriction;
 use crate::codec::client::pages::{self, PagesRequest};
-use crate::codec::client::request::kind;
+use crate::codec::client::request as kind;
 use crate::codec::client::{Failure, failure};
 
 /// What a connection may do with the databases that it may open.

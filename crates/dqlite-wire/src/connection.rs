@@ -7,9 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use dqlite_protocol::{Header, VERSION, extension, open};
+use dqlite_protocol::{
+    Context, DecodeError, Frame, Header, NodeId, Params, Request, Response, Schema, ServerEntry, VERSION,
+    extension, open,
+};
 
-use crate::codec::{Decoded, Decoder, Encoder, Role, Server, WORD, answer, request};
+use crate::codec::{Role, Server, WORD, answer, describe, string};
 use crate::error::Error;
 use crate::files::Files;
 use crate::parts::Parts;
@@ -51,6 +54,9 @@ pub struct Connection {
     /// The server is known to send NULL as such in columns of dates and booleans.
     has_exact_nulls: bool,
 }
+
+/// The bytes of a request; `None` if it is too long for a header or for the memory.
+pub(crate) type Encoded = Option<Vec<u8>>;
 
 /// An answer in memory.
 pub(crate) struct Message {
@@ -96,24 +102,19 @@ impl Connection {
 
     /// The leader's id and address, as far as this server knows one.
     pub fn leader(&mut self) -> Result<Option<(u64, String)>, Error> {
-        let answer = self.ask_shortly(Encoder::new(request::LEADER).u64(0), answer::SERVER)?;
-        let server = self.decode(&answer, |body| Ok((body.u64("id")?, body.string("address")?)))?;
-        Ok(Some(server).filter(|(_, address)| !address.is_empty()))
+        let answer = self.ask_shortly(Request::Leader, answer::SERVER)?;
+        let Response::Server { id, address } = self.decode(&answer)? else { return Err(self.other(&answer)) };
+        Ok((!address.is_empty()).then(|| (id.0, string(address))))
     }
 
     /// The members of the cluster, as far as this server knows them.
     pub fn servers(&mut self) -> Result<Vec<Server>, Error> {
-        let answer = self.ask_shortly(Encoder::new(request::CLUSTER).u64(1), answer::SERVERS)?;
-        self.decode(&answer, |body| {
-            let count = body.count("servers", 3 * WORD)?;
-            let server = |_| {
-                let (id, address, role) = (body.u64("id")?, body.string("address")?, body.u64("role")?);
-                let role =
-                    Role::from_code(role).ok_or_else(|| format!("role: 0 to 2 expected, found {role}"))?;
-                Ok(Server { id, address, role })
-            };
-            (0..count).map(server).collect()
-        })
+        let answer = self.ask_shortly(Request::Cluster { format: 1 }, answer::SERVERS)?;
+        let Response::Servers { servers, .. } = self.decode(&answer)? else {
+            return Err(self.other(&answer));
+        };
+        let owned = |ServerEntry { id, address, role }| Server { id: id.0, address: string(address), role };
+        Ok(servers.into_iter().map(owned).collect())
     }
 
     /// Opens the connection's database. One that does not exist is made by the first write.
@@ -123,8 +124,8 @@ impl Connection {
 
     fn open_with(&mut self, database: &str, flags: u64) -> Result<(), Error> {
         crate::check_name(database.as_bytes())?;
-        let request = Encoder::new(request::OPEN).text(checked(database)?).u64(flags).text("volatile");
-        self.ask(request, answer::DB).map(drop)
+        let request = Request::Open { filename: checked(database)?, flags, vfs: b"volatile" };
+        self.ask(request.encode(), answer::DB).map(drop)
     }
 
     /// As [`Self::open`], and finds out whether the server tells NULL from an empty date. That takes one more request.
@@ -145,14 +146,17 @@ impl Connection {
 
     /// As [`Self::execute`], for a text that need not be UTF-8.
     pub fn execute_bytes(&mut self, sql: &[u8]) -> Result<Changes, Error> {
-        self.send(Encoder::new(request::EXEC_SQL).u64(0).text(checked(sql)?))?;
+        let (schema, params) = (Schema::V0, Params::default());
+        self.send(Request::ExecSql { schema, db: 0, sql: checked(sql)?, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
     }
 
     /// Runs the only statement of a text.
     pub fn query(&mut self, sql: &str) -> Result<Rows<'_>, Error> {
-        let answer = self.ask(Encoder::new(request::QUERY_SQL).u64(0).text(checked(sql)?), answer::ROWS)?;
+        let request =
+            Request::QuerySql { schema: Schema::V0, db: 0, sql: checked(sql)?, params: Params::default() };
+        let answer = self.ask(request.encode(), answer::ROWS)?;
         Rows::new(self, answer)
     }
 
@@ -163,147 +167,138 @@ impl Connection {
 
     /// As [`Self::prepare`], for a text that need not be UTF-8.
     pub fn prepare_bytes(&mut self, sql: &[u8]) -> Result<Statement, Error> {
-        let request = Encoder::with_schema(request::PREPARE, 1).u64(0).text(checked(sql)?);
-        let answer = self.ask(request, answer::STMT)?;
-        self.decode(&answer, |body| {
-            body.u32("database")?;
-            let id = body.u32("statement")?;
-            body.u64("parameters")?;
-            let tail = if answer.schema == 1 { Some(body.u64("tail")?) } else { None };
-            let is_boundary = |tail: &usize| {
-                *tail == sql.len()
-                    || str::from_utf8(sql).map_or(*tail < sql.len(), |sql| sql.is_char_boundary(*tail))
-            };
-            let tail = tail.map(|tail| usize::try_from(tail).ok().filter(is_boundary));
-            match tail {
-                Some(None) => Err("tail: an offset in the statement expected".to_owned()),
-                tail => Ok(Statement { id, tail: tail.flatten() }),
-            }
-        })
+        let request = Request::Prepare { schema: Schema::V1, db: 0, sql: checked(sql)? };
+        let answer = self.ask(request.encode(), answer::STMT)?;
+        let Response::Stmt { id, tail, .. } = self.decode(&answer)? else { return Err(self.other(&answer)) };
+        let is_boundary = |tail: &usize| {
+            *tail == sql.len()
+                || str::from_utf8(sql).map_or(*tail < sql.len(), |sql| sql.is_char_boundary(*tail))
+        };
+        match tail.map(|tail| usize::try_from(tail).ok().filter(is_boundary)) {
+            Some(None) => Err(self.malformed("tail: an offset in the statement expected".to_owned())),
+            tail => Ok(Statement { id, tail: tail.flatten() }),
+        }
     }
 
     /// Runs a prepared statement that gives no rows.
     pub fn execute_prepared(&mut self, statement: Statement) -> Result<Changes, Error> {
-        self.send(Encoder::new(request::EXEC).u32(0).u32(statement.id))?;
+        let (schema, params) = (Schema::V0, Params::default());
+        self.send(Request::Exec { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
     }
 
     /// Runs a prepared statement.
     pub fn query_prepared(&mut self, statement: Statement) -> Result<Rows<'_>, Error> {
-        self.send(Encoder::new(request::QUERY).u32(0).u32(statement.id))?;
+        let (schema, params) = (Schema::V0, Params::default());
+        self.send(Request::Query { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::ROWS)?;
         Rows::new(self, answer)
     }
 
     /// Forgets a prepared statement.
     pub fn finalize(&mut self, statement: Statement) -> Result<(), Error> {
-        self.ask(Encoder::new(request::FINALIZE).u32(0).u32(statement.id), answer::EMPTY).map(drop)
+        self.ask(Request::Finalize { db: 0, stmt: statement.id }.encode(), answer::EMPTY).map(drop)
     }
 
     /// Adds a server, as a spare.
     pub fn add(&mut self, id: u64, address: &str) -> Result<(), Error> {
-        self.ask(Encoder::new(request::ADD).u64(id).text(checked(address)?), answer::EMPTY).map(drop)
+        self.ask(Request::Add { id: NodeId(id), address: checked(address)? }.encode(), answer::EMPTY)
+            .map(drop)
     }
 
     /// Gives a server a role. A new voter gets all data first, which may take a while.
     pub fn assign(&mut self, id: u64, role: Role) -> Result<(), Error> {
-        self.ask(Encoder::new(request::ASSIGN).u64(id).u64(role.code()), answer::EMPTY).map(drop)
+        self.ask(Request::Assign { id: NodeId(id), role }.encode(), answer::EMPTY).map(drop)
     }
 
     /// Removes a server from the cluster.
     pub fn remove(&mut self, id: u64) -> Result<(), Error> {
-        self.ask(Encoder::new(request::REMOVE).u64(id), answer::EMPTY).map(drop)
+        self.ask(Request::Remove { id: NodeId(id) }.encode(), answer::EMPTY).map(drop)
     }
 
     /// Makes another voter the leader; 0 for any.
     pub fn transfer(&mut self, id: u64) -> Result<(), Error> {
-        self.ask(Encoder::new(request::TRANSFER).u64(id), answer::EMPTY).map(drop)
+        self.ask(Request::Transfer { id: NodeId(id) }.encode(), answer::EMPTY).map(drop)
     }
 
     /// The database as this server has it committed now: a main file and its WAL.
     pub fn dump(mut self, database: &str) -> Result<Files, Error> {
-        self.send(Encoder::new(request::DUMP).text(checked(database)?))?;
+        self.send(Request::Dump { filename: checked(database)? }.encode())?;
         Files::new(self)
     }
 
     /// The database, or all as of one entry of the log if the name is empty. Only a server with
     /// [`Self::has_extensions`] knows the request.
     pub fn dump_parts(mut self, database: &str) -> Result<Parts, Error> {
-        self.send(Encoder::new(request::DUMP_PARTS).text(checked(database)?))?;
+        self.send(Request::DumpParts { filename: checked(database)? }.encode())?;
         Ok(Parts::new(self))
     }
 
     /// Whether the server is one of this library, with [`Self::report`] and [`Self::dump_parts`]. Servers of the C
     /// library must not be sent these: those of 1.11 never answer an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
-        let answer = self.ask_shortly(Encoder::new(request::CLIENT).u64(extension::ASK), answer::WELCOME)?;
-        self.decode(&answer, |body| {
-            body.u64("heartbeat timeout")?;
-            Ok(!body.rest().is_empty() && body.u64("extensions")? & extension::REPORT_AND_PARTS != 0)
-        })
+        let answer = self.ask_shortly(Request::Client { id: extension::ASK }, answer::WELCOME)?;
+        Ok(self.decoded(extension::decode_offers(&answer.body))? & extension::REPORT_AND_PARTS != 0)
     }
 
     /// The server's state, as names and values.
     pub fn report(&mut self) -> Result<Vec<(String, String)>, Error> {
-        let answer = self.ask_shortly(Encoder::new(request::REPORT).u64(0), answer::REPORT)?;
-        self.decode(&answer, |body| {
-            let count = body.count("report", 2 * WORD)?;
-            (0..count).map(|_| Ok((body.string("name")?, body.string("value")?))).collect()
-        })
+        let answer = self.ask_shortly(Request::Report, answer::REPORT)?;
+        let items = self.decoded(extension::decode_report(&answer.body))?;
+        Ok(items.into_iter().map(|(name, value)| (string(name), string(value))).collect())
     }
 
     fn changes(&self, answer: &Message) -> Result<Changes, Error> {
-        self.decode(answer, |body| {
-            let last_insert_id = body.u64("last insert id")?.cast_signed();
-            Ok(Changes { last_insert_id, rows: body.u64("rows affected")? })
-        })
+        let Response::Result { last_insert_id, rows_affected } = self.decode(answer)? else {
+            return Err(self.other(answer));
+        };
+        Ok(Changes { last_insert_id: last_insert_id.cast_signed(), rows: rows_affected })
     }
 
     /// For requests that a server answers at once.
-    fn ask_shortly(&mut self, request: Encoder, expected: u8) -> Result<Message, Error> {
+    fn ask_shortly(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
         let (before, soon) = (self.stream.patience, Instant::now() + SHORT);
         self.stream.patience = match before {
             Patience::Until(deadline) => Patience::Until(deadline.min(soon)),
             Patience::WhileAlive => Patience::Until(soon),
         };
-        let answer = self.ask_now(request, expected);
+        let answer = self.ask_now(request.encode(), expected);
         self.stream.patience = before;
         answer
     }
 
-    pub(crate) fn ask(&mut self, request: Encoder, expected: u8) -> Result<Message, Error> {
+    pub(crate) fn ask(&mut self, request: Encoded, expected: u8) -> Result<Message, Error> {
         self.stream.patience = Patience::WhileAlive;
         self.ask_now(request, expected)
     }
 
-    fn ask_now(&mut self, request: Encoder, expected: u8) -> Result<Message, Error> {
+    fn ask_now(&mut self, request: Encoded, expected: u8) -> Result<Message, Error> {
         self.send_now(request)?;
         self.receive(expected)
     }
 
     /// Sends a request that has no answer. It may wait a moment for the next one: then the server wakes only once.
-    pub(crate) fn tell(&mut self, request: Encoder) -> Result<(), Error> {
+    pub(crate) fn tell(&mut self, request: Encoded) -> Result<(), Error> {
         self.stream.set_deferred(!self.unread);
         let sent = self.send(request);
         self.stream.set_deferred(false);
         sent
     }
 
-    fn send(&mut self, request: Encoder) -> Result<(), Error> {
+    fn send(&mut self, request: Encoded) -> Result<(), Error> {
         self.stream.patience = Patience::WhileAlive;
         self.send_now(request)
     }
 
-    fn send_now(&mut self, request: Encoder) -> Result<(), Error> {
+    fn send_now(&mut self, request: Encoded) -> Result<(), Error> {
         self.skip_unread()?;
         self.write(request)
     }
 
-    fn write(&mut self, request: Encoder) -> Result<(), Error> {
-        let message = request.finish();
+    fn write(&mut self, request: Encoded) -> Result<(), Error> {
         let message =
-            message.ok_or_else(|| Error::Invalid("the request is too long for the memory".to_owned()))?;
+            request.ok_or_else(|| Error::Invalid("the request is too long for the memory".to_owned()))?;
         let written = self.stream.write_all(&message).and_then(|()| self.stream.flush());
         written.map_err(|error| self.write_failed(error))
     }
@@ -337,8 +332,9 @@ impl Connection {
     }
 
     fn failure(&self, message: &Message) -> Error {
-        match self.decode(message, |body| Ok((body.u64("code")?, body.string("message")?))) {
-            Ok((code, text)) => Error::Refused { code, text },
+        match self.decode(message) {
+            Ok(Response::Failure { code, text }) => Error::Refused { code, text: string(text) },
+            Ok(_) => self.other(message),
             Err(error) => error,
         }
     }
@@ -417,12 +413,19 @@ impl Connection {
         }
     }
 
-    fn decode<T>(
-        &self,
-        message: &Message,
-        body: impl FnOnce(&mut Decoder<'_>) -> Decoded<T>,
-    ) -> Result<T, Error> {
-        body(&mut Decoder::new(&message.body)).map_err(|text| self.malformed(text))
+    fn decode<'a>(&self, message: &'a Message) -> Result<Response<'a>, Error> {
+        let header = Header { words: 0, kind: message.kind, schema: message.schema, extra: 0 };
+        self.decoded(Response::decode(Frame { header, body: &message.body }, Context::default()))
+    }
+
+    /// Turns the codec's error into one that names the server.
+    pub(crate) fn decoded<T>(&self, result: Result<T, DecodeError>) -> Result<T, Error> {
+        result.map_err(|error| self.malformed(describe(&error)))
+    }
+
+    /// The error for a response of another type than the request has.
+    fn other(&self, message: &Message) -> Error {
+        self.malformed(format!("another type, found {}", message.kind))
     }
 
     pub(crate) fn malformed(&self, text: String) -> Error {
@@ -447,9 +450,9 @@ impl Connection {
 }
 
 /// A text that the server reads to its end.
-fn checked<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&T, Error> {
+fn checked<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
     if text.as_ref().contains(&0) {
         return Err(Error::Invalid("a text without NUL characters expected".to_owned()));
     }
-    Ok(text)
+    Ok(text.as_ref())
 }

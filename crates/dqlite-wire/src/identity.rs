@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dqlite_cluster::{ClusterId, ClusterIdentity, ClusterView, Member, NodeId, REPORT_ITEM};
 
 use crate::cluster::Cluster;
-use crate::codec::{Role, Server};
+use crate::codec::Server;
 use crate::connection::Connection;
 use crate::error::Error;
 
@@ -121,10 +121,5 @@ impl fmt::Display for NodeView {
 }
 
 fn member(Server { id, address, role }: Server) -> Member {
-    let role = match role {
-        Role::Voter => dqlite_cluster::Role::Voter,
-        Role::StandBy => dqlite_cluster::Role::StandBy,
-        Role::Spare => dqlite_cluster::Role::Spare,
-    };
     Member { id: NodeId(id), address: address.into_bytes(), role }
 }

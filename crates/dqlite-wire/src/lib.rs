@@ -1,8 +1,8 @@
 //! The client side of dqlite's client protocol, for programs in this repository.
 //!
 //! [`Cluster`] finds the leader among the servers it was told of, a [`Connection`] has one request at a time, and
-//! `transport` is what they speak over: TCP, with [`tls`], or whatever a program brings as a [`Connector`]. `codec` has
-//! the bytes.
+//! `transport` is what they speak over: TCP, with [`tls`], or whatever a program brings as a [`Connector`]. The bytes of
+//! messages are in `dqlite_protocol`.
 //!
 //! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
 //! and each wait ends when the server answers nobody any more.

@@ -1,11 +1,10 @@
 //! Names of databases.
 
+use dqlite_protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
+
 use crate::error::Error;
 
-/// Servers close the connection at a longer name, without a word.
-const NAME_BYTES_MAX: usize = 504;
-
-/// Checks that a name is short enough for a server.
+/// Checks that a name is short enough for a server, which would close the connection without a word.
 pub fn check_name(database: &[u8]) -> Result<(), Error> {
     match database.len() {
         ..=NAME_BYTES_MAX => Ok(()),

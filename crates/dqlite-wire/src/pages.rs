@@ -1,15 +1,13 @@
 //! Pages: requests of programs that run SQLite themselves, over pages of the leader.
 
-use std::ops::Range;
 use std::time::Duration;
 
-use dqlite_protocol::pages::{
-    ALL_CHANGED, BEGIN, COMMIT, DELTAS, END, LOST, NO_VERSION, OUTCOME, READ, RELEASE, RELEASES, apply,
-    blocks,
-};
+use dqlite_protocol::delta::Delta;
+use dqlite_protocol::pages::{self, LOST, Leadership, PagesRequest, RELEASE_BODY, encode_commit};
+use dqlite_protocol::{DecodeError, PageNo, Request};
 
-use crate::codec::{Decoded, Decoder, Encoder, WORD, answer, request};
-use crate::connection::Connection;
+use crate::codec::answer;
+use crate::connection::{Connection, Encoded};
 use crate::error::Error;
 
 pub use dqlite_protocol::pages::{Access, CommitId};
@@ -41,9 +39,9 @@ pub struct PageSet {
     pub changed: Option<Vec<u32>>,
     /// `None` from servers of earlier releases, which do not know [`Connection::release_pages`] either.
     pub identity: Option<Identity>,
-    images: Vec<u32>,
-    /// Ascending pages, each with its mask and the place of its blocks.
-    deltas: Vec<(u32, u64, Range<usize>)>,
+    images: Vec<PageNo>,
+    /// In ascending order of their pages.
+    deltas: Vec<Delta>,
     /// The images stand from here on.
     at: usize,
     body: Vec<u8>,
@@ -53,75 +51,35 @@ impl PageSet {
     /// Pages with their images.
     pub fn images(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let bytes = self.body.get(self.at..).unwrap_or_default();
-        self.images.iter().copied().zip(bytes.chunks_exact(self.page_size.max(1) as usize))
+        self.images.iter().map(|page| page.0).zip(bytes.chunks_exact(self.page_size.max(1) as usize))
     }
 
     /// Turns the image of a changed page into the new one, if its delta came along. Returns whether it did.
     pub fn update(&self, page: u32, image: &mut [u8]) -> bool {
-        let at = self.deltas.binary_search_by_key(&page, |(page, ..)| *page).ok();
+        let at = self.deltas.binary_search_by_key(&PageNo(page), Delta::page).ok();
         let delta = at.and_then(|at| self.deltas.get(at)).filter(|_| image.len() == self.page_size as usize);
-        let Some((_, mask, place)) = delta else { return false };
-        apply(*mask, self.body.get(place.clone()).unwrap_or_default(), image);
-        true
+        delta.map(|delta| delta.apply(image)).is_some()
     }
 
-    fn decode(body: Vec<u8>) -> Decoded<Self> {
-        let mut r = Decoder::new(&body);
-        let version = (r.u64("instance")?, r.u64("version")?);
-        let (entry, applied) = (r.u64("entry")?, r.u64("applied")?);
-        let (n_pages, page_size) = (r.u32("page count")?, r.u32("page size")?);
-        if !page_size.is_power_of_two() || !(512..=65536).contains(&page_size) {
-            return Err(format!("page size: a power of two from 512 to 65536 expected, found {page_size}"));
-        }
-        let (changed, images) = (r.u32("changed")?, r.u32("images")?);
-        let changed = if changed == ALL_CHANGED { None } else { Some(numbers(&mut r, changed)?) };
-        let images = numbers(&mut r, images)?;
-        let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?.len();
-        let at = body.len() - r.rest().len() - bytes;
-        let identity = match r.rest() {
-            [] => None,
-            _ => Some(Identity { digest: r.u64("digest")?, term: r.u64("term")?, run: r.u64("run")? }),
-        };
-        let count = if r.rest().is_empty() { 0 } else { r.count("deltas", 2 * WORD)? };
-        let delta = |_| {
-            let (page, _, mask) = (r.u32("page")?, r.u32("padding")?, r.u64("mask")?);
-            let begin = body.len() - r.rest().len();
-            let bytes = r.take("blocks", blocks(mask, page_size as usize).map(|block| block.len()).sum())?;
-            Ok((page, mask, begin..begin + bytes.len()))
-        };
-        let deltas = (0..count).map(delta).collect::<Decoded<_>>()?;
+    fn decode(body: Vec<u8>) -> Result<Self, DecodeError> {
+        let (set, bytes) = pages::PageSet::decode(&body)?;
+        let pages::PageSet { entry, applied, n_pages, page_size, images, digest, leader, deltas, .. } = set;
+        let (version, at) = ((set.instance, set.version), bytes.as_ptr().addr() - body.as_ptr().addr());
+        let has_identity = at + bytes.len() < body.len();
+        let identity = has_identity.then_some(Identity { digest, term: leader.term, run: leader.run });
+        let changed = set.changed.map(|pages| pages.into_iter().map(|page| page.0).collect());
         Ok(Self { version, entry, applied, n_pages, page_size, changed, identity, images, deltas, at, body })
     }
 }
 
-/// Page numbers, padded to whole words.
-fn numbers(r: &mut Decoder<'_>, count: u32) -> Decoded<Vec<u32>> {
-    let bytes = r.take("pages", (count as usize).saturating_mul(4))?;
-    let numbers =
-        bytes.chunks_exact(4).map(|number| u32::from_le_bytes(number.try_into().unwrap_or_default()));
-    let numbers = numbers.collect();
-    if count % 2 == 1 {
-        r.u32("padding")?;
-    }
-    Ok(numbers)
-}
-
-fn begin(access: Access, known: Option<(u64, u64)>, wait: Duration, images: u64, options: u64) -> Encoder {
-    let (instance, version) = known.unwrap_or((0, NO_VERSION));
-    let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    let request = Encoder::new(request::PAGES).u64(BEGIN).u64(instance).u64(version).u64(access.flags());
-    request.u64(wait).u64(images).u64(options)
-}
-
-fn commit<'a>(
-    id: CommitId,
-    n_pages: u32,
-    pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
-) -> Encoder {
-    let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
-    let request = Encoder::new(request::PAGES).u64(COMMIT).bytes(&id).u32(n_pages).u32(count);
-    let request = pages.clone().fold(request, |request, (page, _)| request.u32(page)).pad();
-    pages.fold(request, |request, (_, image)| request.bytes(image))
+fn begin(
+    access: Access,
+    known: Option<(u64, u64)>,
+    wait: Duration,
+    images_max: u64,
+    releases: bool,
+) -> Encoded {
+    PagesRequest::Begin { access, known, wait, images_max, releases, deltas: false }.encode_message()
 }
 
 impl Connection {
@@ -136,7 +94,7 @@ impl Connection {
         images: u64,
         releases: bool,
     ) -> Result<PageSet, Error> {
-        self.ask_pages(begin(access, known, wait, images, if releases { RELEASES } else { 0 }))
+        self.ask_pages(begin(access, known, wait, images, releases))
     }
 
     /// As [`Self::begin_pages`], for a program that applies deltas with [`PageSet::update`]. Many more changed pages
@@ -149,13 +107,15 @@ impl Connection {
         images: u64,
         releases: bool,
     ) -> Result<PageSet, Error> {
-        self.ask_pages(begin(access, known, wait, images, DELTAS | if releases { RELEASES } else { 0 }))
+        let request = PagesRequest::Begin { access, known, wait, images_max: images, releases, deltas: true };
+        self.ask_pages(request.encode_message())
     }
 
     /// Pages of the version that the transaction began with.
     pub fn read_pages(&mut self, pages: &[u32]) -> Result<PageSet, Error> {
-        let request = Encoder::new(request::PAGES).u64(READ).u64(pages.len() as u64);
-        self.ask_pages(pages.iter().fold(request, |request, page| request.u32(*page)).pad())
+        self.ask_pages(
+            PagesRequest::Read { pages: pages.iter().copied().map(PageNo).collect() }.encode_message(),
+        )
     }
 
     /// Replaces pages, ascending and with their images, and ends the write. `n_pages`: the page count of the
@@ -166,7 +126,7 @@ impl Connection {
         n_pages: u32,
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
     ) -> Result<PageSet, Error> {
-        self.ask_pages(commit(id, n_pages, pages))
+        self.ask_pages(encode_commit(&id, n_pages, pages))
     }
 
     /// As [`Self::commit_pages`], and begins the next transaction in the same round trip if the write lock is free.
@@ -178,26 +138,26 @@ impl Connection {
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
         next: Access,
     ) -> Result<PageSet, Error> {
-        self.tell(commit(id, n_pages, pages))?;
+        self.tell(encode_commit(&id, n_pages, pages))?;
         // Servers answer in order: this reads the answer to the commit.
-        self.ask_pages(begin(next, None, Duration::ZERO, 0, RELEASES))
+        self.ask_pages(begin(next, None, Duration::ZERO, 0, true))
     }
 
     /// The version of the transaction that [`Self::commit_pages_and_begin`] began, without changes or images.
     pub fn next_begun(&mut self) -> Result<PageSet, Error> {
         let answer = self.receive(answer::PAGES)?;
-        PageSet::decode(answer.body).map_err(|text| self.malformed(text))
+        self.decoded(PageSet::decode(answer.body))
     }
 
     /// Gives the write lock back. The answer comes when the version that the transaction began with is committed.
     pub fn end_pages(&mut self) -> Result<(), Error> {
-        self.ask(Encoder::new(request::PAGES).u64(END), answer::EMPTY).map(drop)
+        self.ask(PagesRequest::End.encode_message(), answer::EMPTY).map(drop)
     }
 
     /// Tells the server that it need not keep the version any longer, and waits for nothing. Only for a server whose
     /// answers have an [`Identity`].
     pub fn release_pages(&mut self) -> Result<(), Error> {
-        self.tell(Encoder::new(request::PAGES).u64(RELEASE))
+        self.tell(Request::Pages { body: &RELEASE_BODY }.encode())
     }
 
     /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after, with the
@@ -208,20 +168,17 @@ impl Connection {
         entry: u64,
         identity: Option<Identity>,
     ) -> Result<bool, Error> {
-        let mut request = Encoder::new(request::PAGES).u64(OUTCOME).bytes(&id).u64(entry);
-        if let Some(identity) = identity {
-            request = request.u64(identity.term).u64(identity.run);
-        }
-        match self.ask(request, answer::EMPTY) {
+        let leader = identity.map(|Identity { term, run, .. }| Leadership { term, run });
+        match self.ask(PagesRequest::Outcome { id, entry, leader }.encode_message(), answer::EMPTY) {
             Ok(_) => Ok(true),
             Err(Error::Refused { code: LOST, .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    pub(crate) fn ask_pages(&mut self, request: Encoder) -> Result<PageSet, Error> {
+    pub(crate) fn ask_pages(&mut self, request: Encoded) -> Result<PageSet, Error> {
         let answer = self.ask(request, answer::PAGES)?;
-        PageSet::decode(answer.body).map_err(|text| self.malformed(text))
+        self.decoded(PageSet::decode(answer.body))
     }
 }
 

@@ -5,9 +5,9 @@ use std::io::{self, BufReader, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::VERSION;
+use dqlite_protocol::{Request, VERSION};
 
-use crate::codec::{Encoder, WORD, request};
+use crate::codec::WORD;
 use crate::transport::{Connector, Stream};
 
 /// How long a connection may be silent before the server is asked on another one.
@@ -98,7 +98,7 @@ impl WaitingStream {
         let deadline = Instant::now() + SHORT;
         let ask = || -> io::Result<()> {
             let mut other = Self::connect(&self.connector, &self.address, deadline)?;
-            let request = Encoder::new(request::LEADER).u64(0).finish().unwrap_or_default();
+            let request = Request::Leader.encode().unwrap_or_default();
             io::Write::write_all(&mut other, &VERSION.to_le_bytes())?;
             io::Write::write_all(&mut other, &request)?;
             io::Read::read_exact(&mut other, &mut [0; WORD])

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use dqlite_protocol::Request;
+
 use super::{Connection, Message};
-use crate::codec::{Encoder, answer, request};
+use crate::codec::answer;
 use crate::error::Error;
 use crate::waiting::{Patience, SILENCE};
 
@@ -60,7 +62,7 @@ impl Connection {
     }
 
     fn interrupt(&mut self) -> Result<(), Error> {
-        self.write(Encoder::new(request::INTERRUPT).u64(0))?;
+        self.write(Request::Interrupt { db: 0 }.encode())?;
         self.interrupting = true;
         Ok(())
     }

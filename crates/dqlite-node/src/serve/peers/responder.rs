@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use dqlite_protocol::{HEADER_BYTES, Header, VERSION, code, request, response};
+use dqlite_protocol::{HEADER_BYTES, Header, Response, VERSION, code, extension, request};
 use dqlite_wire::tls::Identity;
 use dqlite_wire::{prepare, with_port};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
@@ -125,35 +125,18 @@ async fn answer_requests(
             return Ok(());
         }
         copy(&mut (&mut stream).take(header.body_bytes()), &mut sink()).await?;
-        let answer = encode_answer(header.kind, &own.borrow())?;
+        let answer = encode_answer(header.kind, &own.borrow());
         stream.write_all(&answer).await?;
         stream.flush().await?;
     }
 }
 
-fn encode_answer(request: u8, own: &Candidate) -> io::Result<Vec<u8>> {
-    let (kind, first_word, texts) = if request == request::REPORT {
-        let items = own.report();
-        let count = items.len() as u64;
-        (
-            response::REPORT,
-            count,
-            items.into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect(),
-        )
-    } else {
-        (
-            response::FAILURE,
-            code::NOT_LEADER,
-            vec![format!("{} is empty and waits for its peers", own.address)],
-        )
-    };
-    let mut body = first_word.to_le_bytes().to_vec();
-    for text in texts {
-        body.extend(text.as_bytes());
-        body.resize((body.len() + 1).next_multiple_of(8), 0);
+fn encode_answer(request: u8, own: &Candidate) -> Vec<u8> {
+    if request == request::REPORT {
+        return extension::encode_report(&own.report());
     }
-    let words = u32::try_from(body.len() / 8).map_err(io::Error::other)?;
-    Ok([&Header { words, kind, schema: 0, extra: 0 }.encode()[..], &body].concat())
+    let text = format!("{} is empty and waits for its peers", own.address);
+    Response::Failure { code: code::NOT_LEADER, text: text.as_bytes() }.encode()
 }
 
 async fn answer_probe(mut tcp: TcpStream) -> io::Result<()> {

@@ -3,11 +3,21 @@
 //! A parameter tuple whose header fits is valid as a message. A bad value in it is found when it is bound, so
 //! [`Params`] is decoded one value at a time.
 
-use dqlite_protocol::value as code;
+use crate::{DecodeError, Reader, Writer, memory};
 
-use crate::base::{DecodeError, Reader, Writer, memory};
+use crate::Schema;
 
-use super::Schema;
+// Types of parameters and of the values in rows.
+pub const INTEGER: u8 = 1;
+pub const FLOAT: u8 = 2;
+pub const TEXT: u8 = 3;
+pub const BLOB: u8 = 4;
+pub const NULL: u8 = 5;
+pub const UNIXTIME: u8 = 9;
+pub const ISO8601: u8 = 10;
+pub const BOOLEAN: u8 = 11;
+/// The part of a text before its first NUL, for clients that have set [`CUTS`](crate::open::CUTS).
+pub const CUT_TEXT: u8 = 12;
 
 /// A parameter of a statement.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -97,8 +107,12 @@ impl<'a> Params<'a> {
         Some(OwnedParams { count: self.types.len(), bytes, passed: (0, 0) })
     }
 
+    pub(crate) fn encoded_len(&self) -> usize {
+        self.types.len() + self.bodies.len()
+    }
+
     /// Appends the tuple; nothing when it is empty. `schema` is wide enough for the number of parameters.
-    pub(super) fn encode(&self, out: &mut Writer, schema: Schema) {
+    pub(crate) fn encode(&self, out: &mut Writer, schema: Schema) {
         if self.is_empty() {
             return;
         }
@@ -185,13 +199,13 @@ impl OwnedParams {
 
 fn param_code(value: &Param<'_>) -> u8 {
     match value {
-        Param::Integer(_) => code::INTEGER,
-        Param::Float(_) => code::FLOAT,
-        Param::Text(_) => code::TEXT,
-        Param::Blob(_) => code::BLOB,
-        Param::Null => code::NULL,
-        Param::Iso8601(_) => code::ISO8601,
-        Param::Boolean(_) => code::BOOLEAN,
+        Param::Integer(_) => INTEGER,
+        Param::Float(_) => FLOAT,
+        Param::Text(_) => TEXT,
+        Param::Blob(_) => BLOB,
+        Param::Null => NULL,
+        Param::Iso8601(_) => ISO8601,
+        Param::Boolean(_) => BOOLEAN,
     }
 }
 
@@ -217,19 +231,19 @@ impl Cell<'_> {
     #[must_use]
     pub fn code(&self) -> u8 {
         match self {
-            Self::Integer(_) => code::INTEGER,
-            Self::Float(_) => code::FLOAT,
-            Self::Text(_) => code::TEXT,
-            Self::Blob(_) => code::BLOB,
-            Self::Null => code::NULL,
-            Self::Unixtime(_) => code::UNIXTIME,
-            Self::Iso8601(_) => code::ISO8601,
-            Self::Boolean(_) => code::BOOLEAN,
+            Self::Integer(_) => INTEGER,
+            Self::Float(_) => FLOAT,
+            Self::Text(_) => TEXT,
+            Self::Blob(_) => BLOB,
+            Self::Null => NULL,
+            Self::Unixtime(_) => UNIXTIME,
+            Self::Iso8601(_) => ISO8601,
+            Self::Boolean(_) => BOOLEAN,
         }
     }
 
     /// Appends the value, without its code.
-    pub(super) fn encode(&self, out: &mut Writer) {
+    pub(crate) fn encode(&self, out: &mut Writer) {
         match *self {
             Self::Integer(value) | Self::Unixtime(value) | Self::Boolean(value) => {
                 out.u64(value.cast_unsigned())
@@ -243,21 +257,21 @@ impl Cell<'_> {
 }
 
 /// The value with this type code.
-pub(super) fn decode_cell<'a>(reader: &mut Reader<'a>, code: u8) -> Result<Cell<'a>, DecodeError> {
+pub(crate) fn decode_cell<'a>(reader: &mut Reader<'a>, code: u8) -> Result<Cell<'a>, DecodeError> {
     Ok(match code {
-        code::INTEGER => Cell::Integer(reader.u64("integer")?.cast_signed()),
-        code::FLOAT => Cell::Float(f64::from_bits(reader.u64("float")?)),
-        code::TEXT => Cell::Text(reader.text("text")?),
-        code::BLOB => Cell::Blob(take_blob(reader)?),
-        code::NULL => {
-            reader.u64("null")?;
+        INTEGER => Cell::Integer(reader.u64("value")?.cast_signed()),
+        FLOAT => Cell::Float(f64::from_bits(reader.u64("value")?)),
+        TEXT => Cell::Text(reader.text("value")?),
+        BLOB => Cell::Blob(take_blob(reader)?),
+        NULL => {
+            reader.u64("value")?;
             Cell::Null
         }
-        code::UNIXTIME => Cell::Unixtime(reader.u64("unix time")?.cast_signed()),
-        code::ISO8601 => Cell::Iso8601(reader.text("time")?),
-        code::BOOLEAN => Cell::Boolean(reader.u64("boolean")?.cast_signed()),
+        UNIXTIME => Cell::Unixtime(reader.u64("value")?.cast_signed()),
+        ISO8601 => Cell::Iso8601(reader.text("value")?),
+        BOOLEAN => Cell::Boolean(reader.u64("value")?.cast_signed()),
         _ => {
-            let (field, expected) = ("value type", "1 to 5 or 9 to 11");
+            let (field, expected) = ("type of a value", "1 to 5 or 9 to 11");
             return Err(DecodeError::Value { field, expected, found: u64::from(code) });
         }
     })
@@ -304,7 +318,7 @@ impl ColumnClass {
 }
 
 /// Appends a text up to its first NUL, which would end it for the reader anyway.
-pub(super) fn append_text<'w>(out: &'w mut Writer, text: &[u8]) -> &'w mut Writer {
+pub(crate) fn append_text<'w>(out: &'w mut Writer, text: &[u8]) -> &'w mut Writer {
     out.text(text.split(|&byte| byte == 0).next().unwrap_or_default())
 }
 
@@ -315,17 +329,17 @@ fn append_blob<'w>(out: &'w mut Writer, blob: &[u8]) -> &'w mut Writer {
 }
 
 fn take_blob<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
-    let blob_len = reader.count("blob length", u64::MAX, 1)?;
-    let blob = reader.take("blob", blob_len)?;
-    reader.take("blob padding", blob_len.wrapping_neg() % 8)?;
+    let blob_len = reader.count("value", u64::MAX, 1)?;
+    let blob = reader.take("value", blob_len)?;
+    reader.take("value", blob_len.wrapping_neg() % 8)?;
     Ok(blob)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Schema;
-    use super::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};
-    use crate::base::{DecodeError, Reader, Writer};
+    use super::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params, decode_cell};
+    use crate::Schema;
+    use crate::{DecodeError, Reader, Writer};
 
     fn values<'a>(params: Params<'a>) -> Vec<Result<Param<'a>, BadValue>> {
         params.iter().collect()
@@ -376,6 +390,18 @@ mod tests {
         long_blob.u8(1).u8(4).pad().u64(u64::MAX);
         let params = Params::decode(&mut Reader::new(long_blob.as_slice()), Schema::V0).unwrap();
         assert_eq!(values(params), [Err(BadValue)]);
+    }
+
+    #[test]
+    fn a_cut_value_is_an_error() {
+        let blob = [&3_u64.to_le_bytes()[..], b"abc\0\0\0\0\0"].concat();
+        assert_eq!(decode_cell(&mut Reader::new(&blob), 4), Ok(Cell::Blob(b"abc")));
+        for length in 0..blob.len() {
+            decode_cell(&mut Reader::new(&blob[..length]), 4).unwrap_err();
+        }
+        for code in 0..=15 {
+            decode_cell(&mut Reader::new(b"abcdefg"), code).unwrap_err();
+        }
     }
 
     #[test]

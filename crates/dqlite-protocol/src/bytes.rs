@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::memory;
+use crate::memory;
 
 /// A decoding error: the field, the expected and the found value.
 #[derive(Clone, Debug, PartialEq, Eq)]

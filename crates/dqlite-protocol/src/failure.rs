@@ -2,11 +2,9 @@
 
 use std::borrow::Cow;
 
-use dqlite_protocol::code::{
+use crate::code::{
     LEADERSHIP_LOST as LEADERSHIP_LOST_CODE, NOT_AUTHORIZED, NOT_FOUND, NOT_LEADER as NOT_LEADER_CODE, PARSE,
 };
-
-use crate::base::limits::PREPARED_STATEMENTS_MAX;
 
 /// A failure answer: a SQLite result code (extended) or one of the protocol's own, and a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,15 +109,6 @@ table! {
 #[must_use]
 pub fn too_many_connections(reason: String) -> Failure {
     Failure::new(14, reason)
-}
-
-/// The error for one prepared statement too many.
-#[must_use]
-pub fn too_many_statements() -> Failure {
-    let text = format!(
-        "too many prepared statements: a connection has at most {PREPARED_STATEMENTS_MAX}; finalize some"
-    );
-    Failure::new(18, text)
 }
 
 /// The error for a database name that is not created: C nodes that met it in the log would die for good.

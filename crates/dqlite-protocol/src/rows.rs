@@ -1,13 +1,21 @@
 //! Rows messages: column names, rows, and a marker which shows whether more messages follow.
 
-use dqlite_protocol::rows::{DONE, PART};
+use std::ops::ControlFlow;
 
-use crate::base::limits::ROWS_MESSAGE_BYTES;
-use crate::base::{DecodeError, Reader, Writer};
+use crate::{DecodeError, Reader, Writer};
 
-use super::frame::finish;
-use super::response::{kind, too_big};
-use super::value::{Cell, append_text, decode_cell};
+use crate::frame::finish;
+use crate::response::{ROWS, too_big};
+use crate::value::{CUT_TEXT, Cell, TEXT, append_text, decode_cell};
+
+/// The word behind the last row of a result.
+pub const DONE: u64 = u64::MAX;
+
+/// The word behind the last row of a message that another one follows.
+const PART: u64 = 0xeeee_eeee_eeee_eeee;
+
+/// Bytes of a rows message at which it ends with the part marker: the machine's page in C.
+pub const ROWS_MESSAGE_BYTES: usize = 4096;
 
 /// Cells whose type codes share one word of a row's header.
 const CELLS_PER_WORD: usize = 16;
@@ -118,7 +126,7 @@ impl RowsWriter {
 
     /// As [`Self::push`], with the type that says that the text goes on behind a NUL.
     pub fn push_cut_text(&mut self, text: &[u8]) {
-        self.push_as(dqlite_protocol::value::CUT_TEXT, Cell::Text(text));
+        self.push_as(CUT_TEXT, Cell::Text(text));
     }
 
     fn push_as(&mut self, code: u8, cell: Cell<'_>) {
@@ -157,7 +165,7 @@ fn begin_message(columns: &[u8]) -> Writer {
 
 fn finish_message(mut out: Writer, end: RowsEnd) -> Vec<u8> {
     out.u64(end.mark());
-    finish(out, kind::ROWS, 0).unwrap_or_else(too_big)
+    finish(out, ROWS, 0).unwrap_or_else(too_big)
 }
 
 /// A rows message as a client reads it.
@@ -170,34 +178,17 @@ pub struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    /// The rows in a body. A row cannot be taken for a marker: no type code is 14 or 15.
-    pub(super) fn decode(r: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        let column_count = r.count("column count", u64::MAX, 8)?;
-        let mut columns = Vec::with_capacity(column_count);
-        for _ in 0..column_count {
-            columns.push(r.text("column name")?);
-        }
-        let mut rows = Vec::new();
+    pub(crate) fn decode(r: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        let (columns, mut rows) = (decode_columns(r, u64::MAX)?, Vec::new());
         loop {
-            let word = Reader::new(r.rest()).u64("rows marker")?;
-            let end = match word {
-                DONE => RowsEnd::Done,
-                PART => RowsEnd::Part,
-                found if column_count == 0 => {
-                    let (field, expected) = ("rows marker", "done or part");
-                    return Err(DecodeError::Value { field, expected, found });
-                }
-                _ => {
-                    rows.push(decode_row(r, column_count)?);
-                    continue;
-                }
-            };
-            r.u64("rows marker")?;
-            return Ok(Self { columns, rows, end });
+            match decode_row(r, columns.len(), |_, cell| cell)? {
+                ControlFlow::Continue(row) => rows.push(row),
+                ControlFlow::Break(end) => return Ok(Self { columns, rows, end }),
+            }
         }
     }
 
-    pub(super) fn encode(&self, out: &mut Writer) {
+    pub(crate) fn encode(&self, out: &mut Writer) {
         let mut writer = RowsWriter::new(&self.columns);
         for row in &self.rows {
             writer.begin_row();
@@ -207,16 +198,35 @@ impl<'a> Rows<'a> {
     }
 }
 
-fn decode_row<'a>(r: &mut Reader<'a>, column_count: usize) -> Result<Vec<Cell<'a>>, DecodeError> {
-    let head = r.take("row header", column_count.div_ceil(CELLS_PER_WORD) * 8)?;
-    let codes = head.iter().flat_map(|byte| [byte & 15, byte >> 4]);
-    codes.take(column_count).map(|code| decode_cell(r, code)).collect()
+/// Reads the names at the start of a rows message, at most `columns_max`.
+pub fn decode_columns<'a>(r: &mut Reader<'a>, columns_max: u64) -> Result<Vec<&'a [u8]>, DecodeError> {
+    (0..r.count("columns", columns_max, 8)?).map(|_| r.text("column")).collect()
+}
+
+/// Reads the next row, or the marker at the end of the message. `convert` gets each cell with its type code.
+pub fn decode_row<'a, T>(
+    r: &mut Reader<'a>,
+    column_count: usize,
+    mut convert: impl FnMut(u8, Cell<'a>) -> T,
+) -> Result<ControlFlow<RowsEnd, Vec<T>>, DecodeError> {
+    // A row cannot be taken for a marker: no type code is 14 or 15.
+    let found = r.clone().u64("types of a row")?;
+    if let Some(end) = [RowsEnd::Done, RowsEnd::Part].into_iter().find(|end| end.mark() == found) {
+        return r.u64("rows marker").map(|_| ControlFlow::Break(end));
+    }
+    if column_count == 0 {
+        return Err(DecodeError::Value { field: "rows marker", expected: "done or part", found });
+    }
+    let head = r.take("types of a row", column_count.div_ceil(CELLS_PER_WORD) * 8)?;
+    let codes = head.iter().flat_map(|byte| [byte & 15, byte >> 4]).take(column_count);
+    let cell = |code| Ok(convert(code, decode_cell(r, if code == CUT_TEXT { TEXT } else { code })?));
+    codes.map(cell).collect::<Result<_, _>>().map(ControlFlow::Continue)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Context, FrameReader, Response};
     use super::{Cell, Rows, RowsEnd, RowsWriter};
+    use crate::{Context, Frame, Header, Response};
 
     /// The messages of a result of `rows` rows, made as the node makes them.
     fn messages(mut writer: RowsWriter, rows: impl IntoIterator<Item = Vec<Cell<'static>>>) -> Vec<Vec<u8>> {
@@ -234,9 +244,8 @@ mod tests {
     }
 
     fn decode(message: &[u8], check: impl FnOnce(Rows<'_>)) {
-        let mut reader = FrameReader::new(u64::MAX);
-        reader.feed(message);
-        match Response::decode(reader.next_frame().unwrap().unwrap(), Context::default()).unwrap() {
+        let (header, body) = message.split_first_chunk().unwrap();
+        match Response::decode(Frame { header: Header::decode(*header), body }, Context::default()).unwrap() {
             Response::Rows(rows) => check(rows),
             other => panic!("{other:?}"),
         }

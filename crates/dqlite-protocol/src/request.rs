@@ -2,25 +2,48 @@
 
 use std::fmt;
 
-use dqlite_protocol::role;
+use crate::{DecodeError, NodeId, Reader, Role, Writer};
 
-use crate::base::limits::DATABASE_NAME_BYTES_MAX;
-use crate::base::{DecodeError, NodeId, Reader, Role, Writer};
+use crate::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
+use crate::frame::{begin, finish};
+use crate::front_end::Expiry;
+use crate::value::append_text;
+use crate::{Failure, Frame, Params, Schema};
 
-use super::extension;
-use super::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
-use super::frame::{begin, finish};
-use super::front_end::Expiry;
-use super::load::LOAD;
-use super::pages::PAGES;
-use super::value::append_text;
-use super::{Failure, Frame, Params, Schema};
+pub use crate::open::{FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS};
 
-pub use dqlite_protocol::open::{FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS};
-pub(crate) use dqlite_protocol::request as kind;
+// Types of requests. Those from 64 on are extensions, which the C library does not have.
+pub const LEADER: u8 = 0;
+pub const CLIENT: u8 = 1;
+pub const OPEN: u8 = 3;
+pub const PREPARE: u8 = 4;
+pub const EXEC: u8 = 5;
+pub const QUERY: u8 = 6;
+pub const FINALIZE: u8 = 7;
+pub const EXEC_SQL: u8 = 8;
+pub const QUERY_SQL: u8 = 9;
+pub const INTERRUPT: u8 = 10;
+pub const CONNECT: u8 = 11;
+pub const ADD: u8 = 12;
+pub const ASSIGN: u8 = 13;
+pub const REMOVE: u8 = 14;
+pub const DUMP: u8 = 15;
+pub const CLUSTER: u8 = 16;
+pub const TRANSFER: u8 = 17;
+pub const DESCRIBE: u8 = 18;
+pub const WEIGHT: u8 = 19;
+pub const REPORT: u8 = 64;
+pub const DUMP_PARTS: u8 = 65;
+pub const PAGES: u8 = 66;
+pub const RESTRICT: u8 = 67;
+pub const EXPIRY: u8 = 72;
+pub const LOAD: u8 = 69;
 
-/// The type of an interrupt, for callers that read headers alone.
-pub const INTERRUPT: u8 = kind::INTERRUPT;
+/// The longest name of a database, in bytes. A longer one closes the connection, as in C.
+pub const DATABASE_NAME_BYTES_MAX: usize = 504;
+
+/// More than the bytes of a request beside its SQL and parameters.
+const OVERHEAD_BYTES: usize = 64;
 
 /// What a client's rows tell apart that the C library's do not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +59,7 @@ impl RowDetail {
     #[must_use]
     pub fn from_flags(flags: u64) -> Self {
         let nulls = flags & (OPEN_NULLS | OPEN_NULLS << 1) == OPEN_NULLS;
-        Self { nulls, cuts: nulls && flags & dqlite_protocol::open::CUTS != 0 }
+        Self { nulls, cuts: nulls && flags & crate::open::CUTS != 0 }
     }
 }
 
@@ -158,7 +181,7 @@ pub enum Request<'a> {
     DumpParts {
         filename: &'a [u8],
     },
-    /// Reads or writes pages, for a client that runs SQLite itself: see [`super::pages`].
+    /// Reads or writes pages, for a client that runs SQLite itself: see [`crate::pages`].
     Pages {
         /// The message's body, not decoded yet.
         body: &'a [u8],
@@ -168,7 +191,7 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
-    /// Reduces the connection's rights: see [`super::front_end::Restriction`].
+    /// Reduces the connection's rights: see [`crate::front_end::Restriction`].
     Restrict {
         /// The message's body, not decoded yet.
         body: &'a [u8],
@@ -213,56 +236,72 @@ impl<'a> Request<'a> {
         let schema = check_schema(frame.header.kind, frame.header.schema).map_err(RequestError::Answer)?;
         let mut r = Reader::new(frame.body);
         Ok(match frame.header.kind {
-            kind::LEADER => {
+            LEADER => {
                 r.u64("unused")?;
                 Self::Leader
             }
-            kind::CLIENT => Self::Client { id: r.u64("client id")? },
-            kind::OPEN => decode_open(&mut r)?,
-            kind::PREPARE => Self::Prepare { schema, db: r.u64("database")?, sql: r.text("sql")? },
-            kind::EXEC => {
+            CLIENT => Self::Client { id: r.u64("client id")? },
+            OPEN => decode_open(&mut r)?,
+            PREPARE => Self::Prepare { schema, db: r.u64("database")?, sql: r.text("sql")? },
+            EXEC => {
                 let (db, stmt) = (r.u32("database")?, r.u32("statement")?);
                 Self::Exec { schema, db, stmt, params: Params::decode(&mut r, schema)? }
             }
-            kind::QUERY => {
+            QUERY => {
                 let (db, stmt) = (r.u32("database")?, r.u32("statement")?);
                 Self::Query { schema, db, stmt, params: Params::decode(&mut r, schema)? }
             }
-            kind::FINALIZE => Self::Finalize { db: r.u32("database")?, stmt: r.u32("statement")? },
-            kind::EXEC_SQL => {
+            FINALIZE => Self::Finalize { db: r.u32("database")?, stmt: r.u32("statement")? },
+            EXEC_SQL => {
                 let (db, sql) = (r.u64("database")?, r.text("sql")?);
                 Self::ExecSql { schema, db, sql, params: Params::decode(&mut r, schema)? }
             }
-            kind::QUERY_SQL => {
+            QUERY_SQL => {
                 let (db, sql) = (r.u64("database")?, r.text("sql")?);
                 Self::QuerySql { schema, db, sql, params: Params::decode(&mut r, schema)? }
             }
-            kind::INTERRUPT => Self::Interrupt { db: r.u64("database")? },
-            kind::CONNECT => Self::Connect { id: id(&mut r)?, address: r.text("address")? },
-            kind::ADD => Self::Add { id: id(&mut r)?, address: r.text("address")? },
-            kind::ASSIGN => decode_assign(&mut r)?,
-            kind::REMOVE => Self::Remove { id: id(&mut r)? },
-            kind::DUMP => Self::Dump { filename: r.text("filename")? },
-            kind::CLUSTER => Self::Cluster { format: r.u64("format")? },
-            kind::TRANSFER => Self::Transfer { id: id(&mut r)? },
-            kind::DESCRIBE => Self::Describe { format: r.u64("format")? },
-            kind::WEIGHT => Self::Weight { weight: r.u64("weight")? },
-            extension::REPORT => Self::Report,
-            extension::DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
+            INTERRUPT => Self::Interrupt { db: r.u64("database")? },
+            CONNECT => Self::Connect { id: id(&mut r)?, address: r.text("address")? },
+            ADD => Self::Add { id: id(&mut r)?, address: r.text("address")? },
+            ASSIGN => decode_assign(&mut r)?,
+            REMOVE => Self::Remove { id: id(&mut r)? },
+            DUMP => Self::Dump { filename: r.text("filename")? },
+            CLUSTER => Self::Cluster { format: r.u64("format")? },
+            TRANSFER => Self::Transfer { id: id(&mut r)? },
+            DESCRIBE => Self::Describe { format: r.u64("format")? },
+            WEIGHT => Self::Weight { weight: r.u64("weight")? },
+            REPORT => Self::Report,
+            DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
-            kind::RESTRICT => Self::Restrict { body: frame.body },
-            kind::EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
+            RESTRICT => Self::Restrict { body: frame.body },
+            EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
         })
     }
 
-    /// The whole message, header included. `None` when it is too long for a header (32 GiB).
+    /// The whole message, header included. `None` when it is too long for a header (32 GiB), or for the memory.
     #[must_use]
     pub fn encode(&self) -> Option<Vec<u8>> {
         let (mut w, schema) = (begin(), self.schema());
+        let bulk = self.bulk_bytes();
+        if bulk > 0 && !w.reserve(bulk.saturating_add(OVERHEAD_BYTES)) {
+            return None;
+        }
         self.encode_body(&mut w, schema);
         finish(w, self.kind(), schema.code())
+    }
+
+    /// Bytes of the fields that may be large.
+    fn bulk_bytes(&self) -> usize {
+        match *self {
+            Self::Prepare { sql, .. } => sql.len(),
+            Self::Exec { params, .. } | Self::Query { params, .. } => params.encoded_len(),
+            Self::ExecSql { sql, params, .. } | Self::QuerySql { sql, params, .. } => {
+                sql.len() + params.encoded_len()
+            }
+            _ => 0,
+        }
     }
 
     fn encode_body(&self, w: &mut Writer, schema: Schema) {
@@ -294,31 +333,31 @@ impl<'a> Request<'a> {
 
     fn kind(&self) -> u8 {
         match self {
-            Self::Leader => kind::LEADER,
-            Self::Client { .. } => kind::CLIENT,
-            Self::Open { .. } => kind::OPEN,
-            Self::Prepare { .. } => kind::PREPARE,
-            Self::Exec { .. } => kind::EXEC,
-            Self::Query { .. } => kind::QUERY,
-            Self::Finalize { .. } => kind::FINALIZE,
-            Self::ExecSql { .. } => kind::EXEC_SQL,
-            Self::QuerySql { .. } => kind::QUERY_SQL,
-            Self::Interrupt { .. } => kind::INTERRUPT,
-            Self::Connect { .. } => kind::CONNECT,
-            Self::Add { .. } => kind::ADD,
-            Self::Promote { .. } | Self::Assign { .. } => kind::ASSIGN,
-            Self::Remove { .. } => kind::REMOVE,
-            Self::Dump { .. } => kind::DUMP,
-            Self::Cluster { .. } => kind::CLUSTER,
-            Self::Transfer { .. } => kind::TRANSFER,
-            Self::Describe { .. } => kind::DESCRIBE,
-            Self::Weight { .. } => kind::WEIGHT,
-            Self::Report => extension::REPORT,
-            Self::DumpParts { .. } => extension::DUMP_PARTS,
+            Self::Leader => LEADER,
+            Self::Client { .. } => CLIENT,
+            Self::Open { .. } => OPEN,
+            Self::Prepare { .. } => PREPARE,
+            Self::Exec { .. } => EXEC,
+            Self::Query { .. } => QUERY,
+            Self::Finalize { .. } => FINALIZE,
+            Self::ExecSql { .. } => EXEC_SQL,
+            Self::QuerySql { .. } => QUERY_SQL,
+            Self::Interrupt { .. } => INTERRUPT,
+            Self::Connect { .. } => CONNECT,
+            Self::Add { .. } => ADD,
+            Self::Promote { .. } | Self::Assign { .. } => ASSIGN,
+            Self::Remove { .. } => REMOVE,
+            Self::Dump { .. } => DUMP,
+            Self::Cluster { .. } => CLUSTER,
+            Self::Transfer { .. } => TRANSFER,
+            Self::Describe { .. } => DESCRIBE,
+            Self::Weight { .. } => WEIGHT,
+            Self::Report => REPORT,
+            Self::DumpParts { .. } => DUMP_PARTS,
             Self::Pages { .. } => PAGES,
             Self::Load { .. } => LOAD,
-            Self::Restrict { .. } => kind::RESTRICT,
-            Self::Expiry(_) => kind::EXPIRY,
+            Self::Restrict { .. } => RESTRICT,
+            Self::Expiry(_) => EXPIRY,
         }
     }
 
@@ -339,12 +378,10 @@ impl<'a> Request<'a> {
 /// The schema to decode with. Which failure refuses an unknown one depends on the request's type.
 fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
     match kind {
-        kind::PREPARE | kind::EXEC | kind::QUERY | kind::EXEC_SQL | kind::QUERY_SQL => {
-            Schema::from_code(schema).ok_or(STATEMENT_SCHEMA)
-        }
-        kind::CONNECT => Ok(Schema::V0),
-        extension::REPORT | extension::DUMP_PARTS if schema == 0 => Ok(Schema::V0),
-        PAGES | LOAD | kind::RESTRICT | kind::EXPIRY if schema == 0 => Ok(Schema::V0),
+        PREPARE | EXEC | QUERY | EXEC_SQL | QUERY_SQL => Schema::from_code(schema).ok_or(STATEMENT_SCHEMA),
+        CONNECT => Ok(Schema::V0),
+        REPORT | DUMP_PARTS if schema == 0 => Ok(Schema::V0),
+        PAGES | LOAD | RESTRICT | EXPIRY if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),
         _ => Err(REQUEST_SCHEMA),
@@ -376,18 +413,18 @@ fn id(r: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
 #[must_use]
 pub fn role_code(role: Role) -> u64 {
     match role {
-        Role::Voter => role::VOTER,
-        Role::StandBy => role::STAND_BY,
-        Role::Spare => role::SPARE,
+        Role::Voter => 0,
+        Role::StandBy => 1,
+        Role::Spare => 2,
     }
 }
 
 /// The role with this number in this protocol.
-pub(super) fn role_from_code(code: u64) -> Option<Role> {
+pub(crate) fn role_from_code(code: u64) -> Option<Role> {
     match code {
-        role::VOTER => Some(Role::Voter),
-        role::STAND_BY => Some(Role::StandBy),
-        role::SPARE => Some(Role::Spare),
+        0 => Some(Role::Voter),
+        1 => Some(Role::StandBy),
+        2 => Some(Role::Spare),
         _ => None,
     }
 }

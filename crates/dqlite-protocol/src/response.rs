@@ -1,14 +1,29 @@
 //! Responses of a node to its clients.
 
-use crate::base::{DecodeError, NodeId, Reader, Role, Writer};
+use crate::{DecodeError, NodeId, Reader, Role, Writer};
 
-use super::failure::TOO_BIG;
-use super::frame::{begin, finish};
-use super::request::{role_code, role_from_code};
-use super::value::append_text;
-use super::{Failure, Frame, Rows, Schema};
+use crate::failure::TOO_BIG;
+use crate::frame::{begin, finish};
+use crate::request::{role_code, role_from_code};
+use crate::value::append_text;
+use crate::{Failure, Frame, Rows, Schema};
 
-pub(super) use dqlite_protocol::response as kind;
+// Types of responses. An extension's response has the type of its request.
+pub const FAILURE: u8 = 0;
+pub const SERVER: u8 = 1;
+pub const WELCOME: u8 = 2;
+pub const SERVERS: u8 = 3;
+pub const DB: u8 = 4;
+pub const STMT: u8 = 5;
+pub const RESULT: u8 = 6;
+pub const ROWS: u8 = 7;
+pub const EMPTY: u8 = 8;
+pub const FILES: u8 = 9;
+pub const METADATA: u8 = 10;
+pub const REPORT: u8 = crate::request::REPORT;
+pub const PART: u8 = crate::request::DUMP_PARTS;
+pub const PAGES: u8 = crate::request::PAGES;
+pub const RESTRICTED: u8 = crate::request::RESTRICT;
 
 /// Whether a list of nodes contains their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,36 +153,34 @@ impl<'a> Response<'a> {
     pub fn decode(frame: Frame<'a>, context: Context) -> Result<Self, DecodeError> {
         let mut r = Reader::new(frame.body);
         Ok(match frame.header.kind {
-            kind::FAILURE => Self::Failure { code: r.u64("code")?, text: r.text("message")? },
-            kind::SERVER if context.legacy => Self::ServerLegacy { address: r.text("address")? },
-            kind::SERVER => Self::Server { id: NodeId(r.u64("id")?), address: r.text("address")? },
-            kind::WELCOME => Self::Welcome { heartbeat_timeout_ms: r.u64("heartbeat timeout")? },
-            kind::SERVERS => decode_servers(&mut r, context.format)?,
-            kind::DB => {
+            FAILURE => Self::Failure { code: r.u64("code")?, text: r.text("message")? },
+            SERVER if context.legacy => Self::ServerLegacy { address: r.text("address")? },
+            SERVER => Self::Server { id: NodeId(r.u64("id")?), address: r.text("address")? },
+            WELCOME => Self::Welcome { heartbeat_timeout_ms: r.u64("heartbeat timeout")? },
+            SERVERS => decode_servers(&mut r, context.format)?,
+            DB => {
                 let id = r.u32("database")?;
                 r.u32("unused")?;
                 Self::Db { id }
             }
-            kind::STMT => {
+            STMT => {
                 let (db, id) = (r.u32("database")?, r.u32("statement")?);
-                let params = r.u64("parameter count")?;
+                let params = r.u64("parameters")?;
                 let with_tail = Schema::from_code(frame.header.schema) == Some(Schema::V1);
                 let tail = if with_tail { Some(r.u64("tail")?) } else { None };
                 Self::Stmt { db, id, params, tail }
             }
-            kind::RESULT => {
+            RESULT => {
                 let last_insert_id = r.u64("last insert id")?;
                 Self::Result { last_insert_id, rows_affected: r.u64("rows affected")? }
             }
-            kind::ROWS => Self::Rows(Rows::decode(&mut r)?),
-            kind::EMPTY => {
+            ROWS => Self::Rows(Rows::decode(&mut r)?),
+            EMPTY => {
                 r.u64("unused")?;
                 Self::Empty
             }
-            kind::FILES => decode_files(&mut r)?,
-            kind::METADATA => {
-                Self::Metadata { failure_domain: r.u64("failure domain")?, weight: r.u64("weight")? }
-            }
+            FILES => decode_files(&mut r)?,
+            METADATA => Self::Metadata { failure_domain: r.u64("failure domain")?, weight: r.u64("weight")? },
             found => {
                 let (field, expected) = ("response type", "0 to 10");
                 return Err(DecodeError::Value { field, expected, found: u64::from(found) });
@@ -188,27 +201,27 @@ impl<'a> Response<'a> {
         let kind = match self {
             Self::Failure { code, text } => {
                 append_text(w.u64(*code), text);
-                kind::FAILURE
+                FAILURE
             }
             Self::Server { id, address } => {
                 append_text(w.u64(id.0), address);
-                kind::SERVER
+                SERVER
             }
             Self::ServerLegacy { address } => {
                 append_text(w, address);
-                kind::SERVER
+                SERVER
             }
             Self::Welcome { heartbeat_timeout_ms } => {
                 w.u64(*heartbeat_timeout_ms);
-                kind::WELCOME
+                WELCOME
             }
             Self::Servers { format, servers } => {
                 encode_servers(w, *format, servers);
-                kind::SERVERS
+                SERVERS
             }
             Self::Db { id } => {
                 w.u32(*id).u32(0);
-                kind::DB
+                DB
             }
             Self::Stmt { db, id, params, tail } => {
                 w.u32(*db).u32(*id).u64(*params);
@@ -216,27 +229,27 @@ impl<'a> Response<'a> {
                     w.u64(*tail);
                     schema = Schema::V1;
                 }
-                kind::STMT
+                STMT
             }
             Self::Result { last_insert_id, rows_affected } => {
                 w.u64(*last_insert_id).u64(*rows_affected);
-                kind::RESULT
+                RESULT
             }
             Self::Rows(rows) => {
                 rows.encode(w);
-                kind::ROWS
+                ROWS
             }
             Self::Empty => {
                 w.u64(0);
-                kind::EMPTY
+                EMPTY
             }
             Self::Files(files) => {
                 encode_files(w, files);
-                kind::FILES
+                FILES
             }
             Self::Metadata { failure_domain, weight } => {
                 w.u64(*failure_domain).u64(*weight);
-                kind::METADATA
+                METADATA
             }
         };
         (kind, schema)
@@ -244,12 +257,12 @@ impl<'a> Response<'a> {
 }
 
 /// The answer that replaces one that is too long.
-pub(super) fn too_big() -> Vec<u8> {
+pub(crate) fn too_big() -> Vec<u8> {
     Response::from(&TOO_BIG).encode()
 }
 
 fn decode_servers<'a>(r: &mut Reader<'a>, format: Format) -> Result<Response<'a>, DecodeError> {
-    let server_count = r.count("server count", u64::MAX, 16)?;
+    let server_count = r.count("servers", u64::MAX, if format == Format::Roles { 24 } else { 16 })?;
     let mut servers = Vec::with_capacity(server_count);
     for _ in 0..server_count {
         let (id, address) = (NodeId(r.u64("id")?), r.text("address")?);

@@ -1,10 +1,18 @@
 //! Deltas: the changed blocks of pages whose old images a client may have.
 
-use dqlite_protocol::pages::blocks;
+use std::ops::Range;
 
-use crate::base::{DecodeError, PageNo, Reader, Writer};
+use crate::{DecodeError, PageNo, Reader, Writer};
 
-pub use dqlite_protocol::pages::{ALL_BLOCKS, BLOCKS};
+/// A page has so many blocks of equal size. A mask has one bit for each, the lowest for the first.
+pub const BLOCKS: usize = 64;
+pub const ALL_BLOCKS: u64 = u64::MAX;
+
+/// The places of a mask's blocks in a page, ascending.
+fn blocks(mask: u64, page_size: usize) -> impl Iterator<Item = Range<usize>> {
+    let size = page_size / BLOCKS;
+    (0..BLOCKS).filter(move |at| mask >> at & 1 == 1).map(move |at| at * size..(at + 1) * size)
+}
 
 /// The changed blocks of one page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,17 +37,21 @@ impl Delta {
 
     /// Turns the old image into the new one.
     pub fn apply(&self, image: &mut [u8]) {
-        dqlite_protocol::pages::apply(self.mask, &self.bytes, image);
+        let mut new = Reader::new(&self.bytes);
+        for block in blocks(self.mask, image.len()) {
+            let (Ok(new), Some(old)) = (new.take("block", block.len()), image.get_mut(block)) else { return };
+            old.copy_from_slice(new);
+        }
     }
 }
 
 /// Bytes of the list in a response. An empty one is left out.
-pub(super) fn encoded_len(deltas: &[Delta]) -> u64 {
+pub(crate) fn encoded_len(deltas: &[Delta]) -> u64 {
     let each = deltas.iter().map(|delta| 16 + delta.bytes.len() as u64);
     if deltas.is_empty() { 0 } else { 8 + each.sum::<u64>() }
 }
 
-pub(super) fn encode(deltas: &[Delta], w: &mut Writer) {
+pub(crate) fn encode(deltas: &[Delta], w: &mut Writer) {
     if !deltas.is_empty() {
         w.u64(deltas.len() as u64);
     }
@@ -48,7 +60,7 @@ pub(super) fn encode(deltas: &[Delta], w: &mut Writer) {
     }
 }
 
-pub(super) fn decode(r: &mut Reader<'_>, page_size: u32) -> Result<Vec<Delta>, DecodeError> {
+pub(crate) fn decode(r: &mut Reader<'_>, page_size: u32) -> Result<Vec<Delta>, DecodeError> {
     let count = if r.rest().is_empty() { 0 } else { r.count("deltas", u64::MAX, 16)? };
     let delta = |_| {
         let (page, _, mask) = (PageNo(r.u32("page")?), r.u32("padding")?, r.u64("mask")?);

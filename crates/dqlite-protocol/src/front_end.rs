@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use dqlite_protocol::restrict::{DATABASES_MAX, READ_ONLY};
+use crate::frame::{begin, finish};
+use crate::request::DATABASE_NAME_BYTES_MAX;
+use crate::{DecodeError, Reader, Writer};
 
-use super::frame::{begin, finish};
-use crate::base::limits::DATABASE_NAME_BYTES_MAX;
-use crate::base::{DecodeError, Reader, Writer};
+pub use crate::request::{EXPIRY, RESTRICT};
 
-pub use dqlite_protocol::request::{EXPIRY, RESTRICT};
+/// The flag of RESTRICT that takes away the right to write.
+const READ_ONLY: u64 = 1;
+
+/// The most databases that RESTRICT can name.
+pub const DATABASES_MAX: usize = 256;
 
 /// What a restricted connection may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,13 +40,18 @@ impl Restriction {
     /// The body of a message with this restriction.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut body = Writer::new();
-        body.u64(if self.read_only { READ_ONLY } else { 0 }).u64(self.databases.len() as u64);
-        for name in &self.databases {
-            body.text(name);
-        }
-        body.into_bytes()
+        encode_restriction(self.databases.iter(), self.read_only)
     }
+}
+
+/// The body of RESTRICT, with the databases in this order.
+pub fn encode_restriction(databases: impl ExactSizeIterator<Item: AsRef<[u8]>>, read_only: bool) -> Vec<u8> {
+    let mut body = Writer::new();
+    body.u64(if read_only { READ_ONLY } else { 0 }).u64(databases.len() as u64);
+    for name in databases {
+        body.text(name.as_ref());
+    }
+    body.into_bytes()
 }
 
 fn at_most(field: &'static str, max: u64, found: u64) -> Result<u64, DecodeError> {
@@ -68,7 +77,7 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { certificate: r.u64("certificate")?, ca: r.u64("ca")?, renew_by: r.u64("renew by")? })
     }
 }
