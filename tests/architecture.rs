@@ -61,7 +61,7 @@ const MODULES: Layout = &[
 const CRATES: &[(&str, &[&str])] = &[
     ("crc32fast", &["base"]),
     ("crossbeam_channel", &["runtime"]),
-    ("dqlite_btree", &["runtime"]),
+    ("dqlite_btree", &["codec", "format", "pages", "runtime", "admin"]),
     ("dqlite_cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
     ("dqlite_protocol", &["base", "codec"]),
     ("dqlite_resolver", &["runtime"]),

@@ -11,6 +11,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use dqlite_btree::header;
+
 use super::failure::AdminError;
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::base::{Role, Term};
@@ -191,15 +193,10 @@ fn open_source(path: &Path) -> io::Result<File> {
 
 /// Checks the first page of a file of this length; returns the number of pages.
 fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
-    if !first.starts_with(b"SQLite format 3\0") {
+    if !first.starts_with(header::MAGIC) {
         return Err("an SQLite file expected".to_owned());
     }
-    let byte = |at: usize| first.get(at).copied().unwrap_or(0);
-    let size = match u32::from_be_bytes([0, 0, byte(16), byte(17)]) {
-        1 => 65536,
-        size => size,
-    };
-    let reserved = byte(20);
+    let (size, reserved) = (header::stated_page_size(first), header::reserved_bytes(first));
     if size != PAGE_BYTES || reserved != 0 {
         return Err(format!(
             "pages of {PAGE_BYTES} bytes with 0 reserved expected, found {size} with {reserved}: copy it into a new \
@@ -211,7 +208,7 @@ fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
     {
         return Err(format!("whole pages of {PAGE_BYTES} bytes expected, found {length} bytes"));
     }
-    match page1::valid_page_count(first) {
+    match header::page_count(first) {
         Some(count) if count > n_pages => {
             Err(format!("{count} pages expected, found {n_pages}: the file is truncated"))
         }

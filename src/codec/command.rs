@@ -17,9 +17,6 @@ const CHECKPOINT: u8 = 4;
 /// The largest page number that C accepts.
 pub const PAGE_NUMBER_MAX: u64 = 0x7fff_ffff;
 
-/// The byte of a database file that SQLite locks; the page around it never holds data.
-const PENDING_BYTE: u64 = 0x4000_0000;
-
 /// One command, borrowed from the entry's payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
@@ -132,7 +129,7 @@ fn frames_head<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Result<FramesHe
     Ok(FramesHead { filename, is_commit, page_size, numbers })
 }
 
-fn page_number(found: u64, page_size: u64) -> Result<PageNo, DecodeError> {
+fn page_number(found: u64, page_size: u32) -> Result<PageNo, DecodeError> {
     let field = "page number";
     if found == 0 {
         return Err(DecodeError::Value { field, expected: "at least 1", found });
@@ -140,7 +137,7 @@ fn page_number(found: u64, page_size: u64) -> Result<PageNo, DecodeError> {
     if found > PAGE_NUMBER_MAX {
         return Err(DecodeError::Range { field, max: PAGE_NUMBER_MAX, found });
     }
-    if found == PENDING_BYTE / page_size + 1 {
+    if found == u64::from(dqlite_btree::header::pending_page(page_size)) {
         return Err(DecodeError::Value { field, expected: "not the page of the pending byte", found });
     }
     let number = u32::try_from(found);

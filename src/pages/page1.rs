@@ -9,21 +9,18 @@
 
 use std::ops::Range;
 
+use dqlite_btree::header::{
+    self, CACHE_SIZE, COOKIE, COUNTER, FIRST_TRUNK, FORMATS, FRACTIONS, FREE_PAGES, MAGIC, PAGE_COUNT,
+    RESERVED, SCHEMA_FORMAT, SQLITE_VERSION, USER_VERSION, VALID_FOR, field, put, set_field,
+};
+
 use super::Page;
 
-const MAGIC: Range<usize> = 0..16;
-const PAGE_SIZE: Range<usize> = 16..18;
-const FORMATS: Range<usize> = 18..20;
-const RESERVED: usize = 20;
-const COUNTER: Range<usize> = 24..28;
-const PAGE_COUNT: Range<usize> = 28..32;
-const FIRST_TRUNK: Range<usize> = 32..36;
-const FREE_PAGES: Range<usize> = 36..40;
-const COOKIE: Range<usize> = 40..44;
-const SCHEMA_FORMAT: Range<usize> = 44..48;
-const VALID_FOR: Range<usize> = 92..96;
-const SQLITE_VERSION: Range<usize> = 96..100;
-pub(super) const HEADER: usize = 100;
+pub(super) const HEADER: usize = header::BYTES;
+
+/// The format versions of a database with a write-ahead log.
+const WAL: [u8; 2] = [2, 2];
+
 /// The version-valid-for number of a database that was deleted: deliberately not its change counter.
 const DELETED: u32 = 0x0100_0000;
 
@@ -31,20 +28,22 @@ const DELETED: u32 = 0x0100_0000;
 #[must_use]
 pub fn base(page_size: u32, sqlite_version: u32) -> Page {
     let mut image = vec![0; page_size as usize];
-    // 65536 is written as 1, being 0x10000 without its low half.
-    let [_, high, low, last] = page_size.to_be_bytes();
-    let size = if high == 1 { [0, 1] } else { [low, last] };
-    put(&mut image, MAGIC, b"SQLite format 3\0");
-    put(&mut image, PAGE_SIZE, &size);
-    put(&mut image, FORMATS, &[2, 2]);
-    put(&mut image, 21..24, &[0x40, 0x20, 0x20]);
-    put(&mut image, COUNTER, &1u32.to_be_bytes());
-    put(&mut image, PAGE_COUNT, &1u32.to_be_bytes());
-    put(&mut image, VALID_FOR, &1u32.to_be_bytes());
-    put(&mut image, SQLITE_VERSION, &sqlite_version.to_be_bytes());
-    put(&mut image, 100..101, &[0x0d]);
+    put(&mut image, 0, MAGIC);
+    header::set_page_size(&mut image, page_size);
+    put(&mut image, FRACTIONS, &[0x40, 0x20, 0x20]);
+    set_field(&mut image, COUNTER, 1);
+    header::set_page_count(&mut image, 1);
+    set_field(&mut image, SQLITE_VERSION, sqlite_version);
+    with_empty_schema(image)
+}
+
+/// Completes a page 1 that has only its header: the format versions, and a schema table without rows.
+fn with_empty_schema(mut image: Vec<u8>) -> Page {
+    put(&mut image, FORMATS, &WAL);
+    put(&mut image, HEADER, &[0x0d]);
     // The start of the cell content; 65536 is written as 0.
-    put(&mut image, 105..107, &[low, last]);
+    let start = u16::try_from(image.len()).unwrap_or(0);
+    put(&mut image, HEADER + 5, &start.to_be_bytes());
     Page::from_slice(&image)
 }
 
@@ -52,7 +51,7 @@ pub fn base(page_size: u32, sqlite_version: u32) -> Page {
 #[must_use]
 pub fn is_base(image: &[u8]) -> bool {
     let size = u32::try_from(image.len()).unwrap_or_default();
-    image == base(size, get(image, SQLITE_VERSION)).as_slice()
+    image == base(size, field(image, SQLITE_VERSION)).as_slice()
 }
 
 /// Copies the bytes of page 1 from `at` on into `out`, as SQLite must see them.
@@ -61,14 +60,7 @@ pub fn is_base(image: &[u8]) -> bool {
 pub fn present(stored: &[u8], counter: u32, at: usize, out: &mut [u8]) {
     let tail = stored.get(at..).unwrap_or_default();
     out.iter_mut().zip(tail).for_each(|(to, from)| *to = *from);
-    let counter = counter.to_be_bytes();
-    for (range, bytes) in [(FORMATS, &[1, 1][..]), (COUNTER, &counter), (VALID_FOR, &counter)] {
-        for (place, byte) in range.zip(bytes) {
-            if let Some(to) = place.checked_sub(at).and_then(|place| out.get_mut(place)) {
-                *to = *byte;
-            }
-        }
-    }
+    header::present(out, at, counter);
 }
 
 /// The image to store when SQLite wrote `written` over `previous`. `None` when only counters and the version
@@ -76,26 +68,24 @@ pub fn present(stored: &[u8], counter: u32, at: usize, out: &mut [u8]) {
 #[must_use]
 pub fn normalise(written: &[u8], previous: &[u8], n_pages: u32) -> Option<Page> {
     let same = |range: Range<usize>| written.get(range.clone()) == previous.get(range);
-    if same(0..18)
-        && same(20..24)
+    if same(0..FORMATS)
+        && same(RESERVED..COUNTER)
         && page_count(previous) == n_pages
-        && same(32..92)
+        && same(FIRST_TRUNK..VALID_FOR)
         && same(HEADER..written.len().max(previous.len()))
     {
         return None;
     }
     let mut image = written.to_vec();
-    put(&mut image, FORMATS, &[2, 2]);
-    put(&mut image, PAGE_COUNT, &n_pages.to_be_bytes());
-    let counter = get(previous, COUNTER).wrapping_add(1).to_be_bytes();
-    put(&mut image, COUNTER, &counter);
-    put(&mut image, VALID_FOR, &counter);
+    put(&mut image, FORMATS, &WAL);
+    set_field(&mut image, COUNTER, counter(previous).wrapping_add(1));
+    header::set_page_count(&mut image, n_pages);
     Some(Page::from_slice(&image))
 }
 
 /// Whether two images are equal apart from the counters, the page count, the freelist and SQLite's version.
 pub(super) fn differs_only_in_size(one: &[u8], other: &[u8]) -> bool {
-    [0..COUNTER.start, FREE_PAGES.end..VALID_FOR.start, HEADER..one.len()]
+    [0..COUNTER, COOKIE..VALID_FOR, HEADER..one.len()]
         .into_iter()
         .all(|range| one.get(range.clone()).is_some_and(|bytes| Some(bytes) == other.get(range)))
 }
@@ -104,24 +94,20 @@ pub(super) fn differs_only_in_size(one: &[u8], other: &[u8]) -> bool {
 #[must_use]
 pub fn marker(previous: &[u8]) -> Page {
     let mut image = vec![0; previous.len()];
-    put(&mut image, 0..HEADER, previous.get(..HEADER).unwrap_or_default());
-    put(&mut image, FORMATS, &[2, 2]);
-    let counter = match get(previous, COUNTER).wrapping_add(1) {
+    put(&mut image, 0, previous.get(..HEADER).unwrap_or_default());
+    let counter = match field(previous, COUNTER).wrapping_add(1) {
         DELETED => DELETED + 1,
         other => other,
     };
-    put(&mut image, COUNTER, &counter.to_be_bytes());
-    put(&mut image, VALID_FOR, &DELETED.to_be_bytes());
+    set_field(&mut image, COUNTER, counter);
+    set_field(&mut image, VALID_FOR, DELETED);
     // Page count and freelist; default cache size and largest root; user version, vacuum mode, application.
-    put(&mut image, 28..40, &[0; 12]);
-    put(&mut image, 48..56, &[0; 8]);
-    put(&mut image, 60..72, &[0; 12]);
+    put(&mut image, PAGE_COUNT, &[0; 12]);
+    put(&mut image, CACHE_SIZE, &[0; 8]);
+    put(&mut image, USER_VERSION, &[0; 12]);
     // Other connections must read the schema again.
-    put(&mut image, COOKIE, &get(previous, COOKIE).wrapping_add(1).to_be_bytes());
-    put(&mut image, HEADER..HEADER + 1, &[0x0d]);
-    let [_, _, low, last] = u32::try_from(previous.len()).unwrap_or_default().to_be_bytes();
-    put(&mut image, 105..107, &[low, last]);
-    Page::from_slice(&image)
+    set_field(&mut image, COOKIE, field(previous, COOKIE).wrapping_add(1));
+    with_empty_schema(image)
 }
 
 /// Whether SQLite reserves bytes at the end of each page: no database of ours does that.
@@ -132,49 +118,43 @@ pub(super) fn reserves_bytes(image: &[u8]) -> bool {
 /// Whether an image of page 1 is a deletion mark.
 #[must_use]
 pub fn is_marker(image: &[u8]) -> bool {
-    page_count(image) == 0 && get(image, VALID_FOR) == DELETED
+    page_count(image) == 0 && field(image, VALID_FOR) == DELETED
 }
 
 /// The page count that the header gives; 0 in a deletion mark.
 #[must_use]
 pub fn page_count(image: &[u8]) -> u32 {
-    get(image, PAGE_COUNT)
-}
-
-/// The page count of a file's header, where SQLite trusts it: very old releases did not keep it up to date.
-#[must_use]
-pub fn valid_page_count(image: &[u8]) -> Option<u32> {
-    Some(page_count(image)).filter(|count| *count > 0 && get(image, COUNTER) == get(image, VALID_FOR))
+    field(image, PAGE_COUNT)
 }
 
 /// The first trunk page of the freelist, and the number of all free pages.
 pub(super) fn freelist(image: &[u8]) -> (u32, u32) {
-    (get(image, FIRST_TRUNK), get(image, FREE_PAGES))
+    (field(image, FIRST_TRUNK), field(image, FREE_PAGES))
 }
 
 /// The schema cookie in the header.
 pub(super) fn schema_cookie(image: &[u8]) -> u32 {
-    get(image, COOKIE)
+    field(image, COOKIE)
 }
 
 /// Gives the header another schema cookie.
 pub fn spoil_schema_cookie(image: &mut [u8]) {
-    put(image, COOKIE, &(schema_cookie(image) ^ 0x4000_0000).to_be_bytes());
+    set_field(image, COOKIE, schema_cookie(image) ^ 0x4000_0000);
 }
 
 /// The change counter in the header.
 #[must_use]
 pub fn counter(image: &[u8]) -> u32 {
-    get(image, COUNTER)
+    field(image, COUNTER)
 }
 
 /// Whether an image of ours may be stored for a database of `n_pages` pages: its header must have the values
 /// that other nodes expect.
 #[must_use]
 pub fn is_sound(image: &[u8], n_pages: u32) -> bool {
-    let counters = (get(image, COUNTER), get(image, VALID_FOR));
+    let counters = (field(image, COUNTER), field(image, VALID_FOR));
     let deleted = is_marker(image) && n_pages == 1;
-    image.get(FORMATS) == Some(&[2, 2])
+    image.get(FORMATS..RESERVED) == Some(&WAL)
         && (deleted || (counters.0 == counters.1 && page_count(image) == n_pages))
 }
 
@@ -183,12 +163,10 @@ pub fn is_sound(image: &[u8], n_pages: u32) -> bool {
 /// # Errors
 /// A text with what was expected.
 pub fn check_format(image: &[u8]) -> Result<(), String> {
-    if image.get(MAGIC) != Some(b"SQLite format 3\0") {
+    if !image.starts_with(MAGIC) {
         return Err("the header of a SQLite database expected in page 1".to_owned());
     }
-    let [_, high, low, last] = u32::try_from(image.len()).unwrap_or_default().to_be_bytes();
-    let size = if high == 1 { [0, 1] } else { [low, last] };
-    if image.get(PAGE_SIZE) != Some(&size) {
+    if header::stated_page_size(image) as usize != image.len() {
         return Err(format!("a page size of {} in page 1 expected", image.len()));
     }
     Ok(())
@@ -207,18 +185,8 @@ pub fn check_written(image: &[u8], n_pages: u32) -> Result<(), String> {
     if found != n_pages {
         return Err(format!("a page count of {n_pages} in page 1 expected, found {found}"));
     }
-    let format = get(image, SCHEMA_FORMAT);
+    let format = field(image, SCHEMA_FORMAT);
     if format > 4 { Err(format!("a schema format up to 4 expected, found {format}")) } else { Ok(()) }
-}
-
-fn get(image: &[u8], range: Range<usize>) -> u32 {
-    image.get(range).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_be_bytes)
-}
-
-fn put(image: &mut [u8], range: Range<usize>, bytes: &[u8]) {
-    if let Some(place) = image.get_mut(range) {
-        place.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
-    }
 }
 
 #[cfg(test)]

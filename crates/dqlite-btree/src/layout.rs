@@ -1,5 +1,7 @@
 //! Layout: what the file format derives from the page size.
 
+use crate::header::pending_page;
+
 /// Kinds of b-tree pages.
 pub const INDEX_INTERIOR: u8 = 2;
 pub const TABLE_INTERIOR: u8 = 5;
@@ -19,9 +21,6 @@ pub const MAP_ENTRY_BYTES: usize = 5;
 /// The least room that a cell takes.
 pub const CELL_BYTES_MIN: usize = 4;
 
-/// Offset of the bytes that SQLite locks.
-const PENDING_BYTE: u32 = 1 << 30;
-
 #[derive(Clone, Copy)]
 pub struct Layout {
     /// Bytes of a page without the reserved ones at its end.
@@ -35,7 +34,7 @@ pub struct Layout {
 impl Layout {
     pub fn new(page_size: u32, reserved: u32, has_map: bool) -> crate::Checked<Self> {
         match page_size.saturating_sub(reserved) as usize {
-            usable @ 480..=65536 => Ok(Self { usable, pending: PENDING_BYTE / page_size + 1, has_map }),
+            usable @ 480..=65536 => Ok(Self { usable, pending: pending_page(page_size), has_map }),
             usable => Err(crate::unlike(1, "480 usable bytes a page at least", usable)),
         }
     }

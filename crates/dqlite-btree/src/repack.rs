@@ -31,7 +31,7 @@ pub fn repack(pages: Pages<'_>, page_size: u32, write: &mut WritePage<'_>) -> Ch
     let mut first = copy_schema(pages, &mut out, &roots)?;
     put(&mut first, 0, walk.first().get(..header::BYTES).unwrap_or_default());
     // 65536 is written as 1.
-    put(&mut first, header::PAGE_SIZE, &u16::try_from(page_size).unwrap_or(1).to_be_bytes());
+    header::set_page_size(&mut first, page_size);
     put(&mut first, header::RESERVED, &[0]);
     put(&mut first, header::FIRST_TRUNK, &[0; 4]);
     put(&mut first, header::FREE_PAGES, &[0; 4]);

@@ -3,10 +3,7 @@
 //! It only counts changes, so a database that was recovered, restored or made anew may have another schema under the same
 //! number. Where that may have happened, SQLite is shown a number that it has never seen. What is stored stays as it is.
 
-use std::ops::Range;
-
-/// The place of the cookie in page 1.
-pub const COOKIE: Range<usize> = 40..44;
+use dqlite_btree::header::{COOKIE, field, set_field};
 
 /// Translates between the stored cookie and the one that a connection's SQLite sees.
 #[derive(Debug, Default)]
@@ -38,12 +35,9 @@ impl Cookie {
 
     /// Turns the cookie in an image of page 1 that SQLite wrote into the one to store.
     pub fn store(&mut self, image: &mut [u8]) {
-        let Some(place) = image.get_mut(COOKIE).and_then(|bytes| <&mut [u8; 4]>::try_from(bytes).ok()) else {
-            return;
-        };
-        let written = u32::from_be_bytes(*place);
+        let written = field(image, COOKIE);
         self.highest = self.highest.max(written);
-        *place = written.wrapping_sub(self.shift).to_be_bytes();
+        set_field(image, COOKIE, written.wrapping_sub(self.shift));
     }
 }
 
@@ -62,9 +56,9 @@ mod tests {
             assert_eq!((cookie.show(stored), cookie.show(stored)), (shown, shown));
         }
         let mut image = [0; 100];
-        image[COOKIE].copy_from_slice(&10_u32.to_be_bytes());
+        image[COOKIE..COOKIE + 4].copy_from_slice(&10_u32.to_be_bytes());
         cookie.store(&mut image);
-        assert_eq!(image[COOKIE], 4_u32.to_be_bytes());
+        assert_eq!(image[COOKIE..COOKIE + 4], 4_u32.to_be_bytes());
         cookie.doubt();
         assert_eq!(cookie.show(4), 11);
     }

@@ -5,26 +5,27 @@
 
 mod convert;
 mod exclusive;
-mod header;
 mod locks;
 mod pragmas;
 
 use std::collections::BTreeMap;
 
-use crate::cookie::{COOKIE, Cookie};
+use dqlite_btree::header::{self, field};
+
+use crate::cookie::Cookie;
 use crate::link::{Link, Probe};
 use crate::trouble::{self, Trouble, code};
 use crate::version::Version;
 use exclusive::Exclusive;
-use header::{COUNTERS, number, present};
 pub use pragmas::Answer;
 
 /// The largest transaction, in bytes: leaders close the connection of a longer request. On 32 bits there are no
 /// addresses for so many pages and their request.
 const COMMIT_BYTES_MAX: usize = if usize::BITS == 32 { 1 << 29 } else { 1 << 30 };
 
-/// The place of the locks in an SQLite file: nothing is stored in the page that has it.
-const LOCK_BYTE: u32 = 1 << 30;
+/// Offset and length of SQLite's read when it opens a file, and of the one that checks its cache in each transaction.
+const READ_AT_OPEN: (u64, usize) = (0, header::BYTES);
+const CACHE_CHECK: (u64, usize) = (header::COUNTER as u64, 16);
 
 /// SQLite's lock levels, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -168,10 +169,10 @@ impl MainFile {
     pub fn read(&mut self, offset: u64, out: &mut [u8]) -> Result<bool, Trouble> {
         self.link()?.note_use();
         // Without locks, only the check of its cache shows that SQLite begins a transaction.
-        if self.is_lockless && (offset, out.len()) == header::CACHE_CHECK {
+        if self.is_lockless && (offset, out.len()) == CACHE_CHECK {
             self.unlock(Lock::None);
         }
-        if (offset, out.len()) != header::READ_AT_OPEN {
+        if (offset, out.len()) != READ_AT_OPEN {
             self.lock_unasked(Lock::Shared)?;
         }
         // SQLite asks for the lock to write after it has read page 1 alone: this statement writes another database.
@@ -207,14 +208,11 @@ impl MainFile {
                     let image = self.image(page)?;
                     copy(image.get(within..).unwrap_or_default(), part);
                     if page == 1 {
-                        let cookie = number(image, COOKIE.start);
+                        let cookie = field(image, header::COOKIE);
                         let is_written = self.writes.as_ref().is_some_and(|it| it.pages.contains_key(&1));
-                        present(
-                            counter,
-                            if is_written { cookie } else { self.cookie.show(cookie) },
-                            within,
-                            part,
-                        );
+                        let cookie = if is_written { cookie } else { self.cookie.show(cookie) };
+                        header::present(part, within, counter);
+                        header::overlay(part, within, header::COOKIE, &cookie.to_be_bytes());
                     }
                 }
             }
@@ -274,7 +272,7 @@ impl MainFile {
             image.iter_mut().skip(within).zip(bytes).for_each(|(to, from)| *to = *from);
             image.into_boxed_slice()
         };
-        let lock_page = LOCK_BYTE / self.page_size + 1;
+        let lock_page = header::pending_page(self.page_size);
         let writes = self.writes();
         // Pages that were cut off before come back as zeros. The lock page exists in the numbering only.
         let old_end = writes.n_pages;
@@ -337,7 +335,7 @@ impl MainFile {
         }
         let (true, Some(writes)) = (self.writer, &self.writes) else { return Ok(()) };
         let Some(first) = writes.pages.get(&1) else { return Ok(()) };
-        let counter = number(first, COUNTERS[0]);
+        let counter = field(first, header::COUNTER);
         // A rollback writes the old pages back, with the old counter.
         if counter == self.counter {
             return Ok(());
@@ -347,9 +345,9 @@ impl MainFile {
             .inspect_err(|it| trouble::print(&it.text))?;
         let is_converted = converted.is_some();
         // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.
-        let is_as_presented = !is_converted && first.get(18..20) == Some(&[1, 1]);
+        let is_as_presented = !is_converted && first.get(header::FORMATS..header::RESERVED) == Some(&[1, 1]);
         // SQLite cuts the file after the commit: its new size is in page 1.
-        let n_pages = number(first, 28);
+        let n_pages = field(first, header::PAGE_COUNT);
         if let Some((writes, notice)) = converted {
             trouble::print(&notice);
             (self.writes, self.failure.0) = (Some(writes), notice);

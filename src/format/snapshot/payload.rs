@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use dqlite_btree::header::{self, BYTES as DATABASE_HEADER_BYTES};
+
 use super::{FORMAT, SnapshotDatabase};
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::format::{Class, FormatError};
 
 const WAL_HEADER_BYTES: u64 = 32;
 const FRAME_HEADER_BYTES: usize = 24;
-/// The header of a database file, with which page 1 begins.
-const DATABASE_HEADER_BYTES: usize = 100;
 /// Name, two sizes.
 const ENTRY_BYTES_MIN: u64 = 24;
-const PENDING_BYTE: u64 = 0x4000_0000;
 /// Releases up to 1.16 count the bytes of the main part in 32 bits.
 const WRAP: u64 = 1 << 32;
 
@@ -71,7 +70,7 @@ fn decode_database<R: Read, P>(
 ) -> Result<SnapshotDatabase<P>, String> {
     let (mut main_size, wal_size) = (source.u64_of("main size")?, source.u64_of("WAL size")?);
     source.check("main part and WAL", main_size.saturating_add(wal_size))?;
-    let wrapped = main_size == 0 && source.left >= WRAP && source.peek(16)? == b"SQLite format 3\0";
+    let wrapped = main_size == 0 && source.left >= WRAP && source.peek(16)? == header::MAGIC;
     let mut header = None;
     if main_size > 0 || wrapped {
         let found = Header::read(&source.peek(DATABASE_HEADER_BYTES)?)?;
@@ -126,7 +125,7 @@ fn overlay<R: Read, P>(
     let header = source.bytes("WAL header", 32)?;
     let size = match *page_size {
         Some(size) => size,
-        None => valid_page_size(big_endian(&header, 8))?,
+        None => valid_page_size(header::field(&header, 8))?,
     };
     *page_size = Some(size);
     let frame = FRAME_HEADER_BYTES as u64 + u64::from(size);
@@ -139,8 +138,8 @@ fn overlay<R: Read, P>(
     let (mut newest, mut n_pages) = (BTreeMap::new(), 0);
     for _ in 0..frames {
         let header = source.bytes("frame header", FRAME_HEADER_BYTES)?;
-        n_pages = big_endian(&header, 4);
-        newest.insert(big_endian(&header, 0), keep(source.page(size)?)?);
+        n_pages = header::field(&header, 4);
+        newest.insert(header::field(&header, 0), keep(source.page(size)?)?);
     }
     if n_pages == 0 {
         return Err("WAL: a commit expected as last frame, found one that is not".to_owned());
@@ -151,22 +150,12 @@ fn overlay<R: Read, P>(
         let below = main.next();
         let image = match newest.remove(&number).or(below) {
             Some(image) => image,
-            None if u64::from(number) == PENDING_BYTE / u64::from(size) + 1 => {
-                keep(vec![0; size as usize].into())?
-            }
+            None if number == header::pending_page(size) => keep(vec![0; size as usize].into())?,
             None => return Err(format!("{n_pages} pages expected, page {number} found nowhere")),
         };
         pages.push(image);
     }
     Ok(pages)
-}
-
-fn big_endian(bytes: &[u8], at: usize) -> u32 {
-    let mut word = [0; 4];
-    if let Some(found) = bytes.get(at..at.saturating_add(4)) {
-        word.copy_from_slice(found);
-    }
-    u32::from_be_bytes(word)
 }
 
 pub(in crate::format) fn valid_page_size(found: u32) -> Result<u32, String> {
@@ -193,12 +182,9 @@ impl Header {
                 bytes.len()
             ));
         }
-        // 65536 does not fit its two bytes and is written as 1.
-        let stored = big_endian(bytes, 16) >> 16;
-        let page_size = valid_page_size(if stored == 1 { 65536 } else { stored })?;
-        let n_pages = big_endian(bytes, 28);
-        let trusted = n_pages > 0 && big_endian(bytes, 24) == big_endian(bytes, 92);
-        Ok(Self { page_size, n_pages, trusted })
+        let (page_size, count) =
+            (valid_page_size(header::stated_page_size(bytes))?, header::page_count(bytes));
+        Ok(Self { page_size, n_pages: count.unwrap_or(0), trusted: count.is_some() })
     }
 
     fn size(&self) -> u64 {

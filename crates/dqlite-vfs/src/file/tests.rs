@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Intent, Link, Lock, MainFile, Probe, Program, Writes, code, number};
+use super::{Intent, Link, Lock, MainFile, Probe, Program, Writes, code, field};
 use crate::link::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
 
 impl Program for Intent {
@@ -48,7 +48,7 @@ fn sqlite_keeps_no_page_of_a_commit_that_failed() {
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     let mut page = [0; 4096];
     file.read(0, &mut page).unwrap();
-    let failed = number(&page, 24) + 1;
+    let failed = field(&page, 24) + 1;
     // Page size, reserved bytes, change counter and page count.
     page[16..18].copy_from_slice(&[16, 0]);
     page[20] = 0;
@@ -61,7 +61,7 @@ fn sqlite_keeps_no_page_of_a_commit_that_failed() {
     file.unlock(Lock::None);
     file.lock(Lock::Shared, &mut Intent::Read).unwrap();
     file.read(0, &mut page).unwrap();
-    assert_ne!(number(&page, 24), failed);
+    assert_ne!(field(&page, 24), failed);
 }
 
 #[test]
