@@ -1,7 +1,8 @@
-//! DESCRIBE client: requests the metadata of many servers at once. Each request has its own thread, since the
-//! program's connect function and the servers may block for any time.
+//! Requests to other nodes, such as for the metadata of many servers at once. Each request has its own thread, since
+//! the program's connect function and the servers may block for any time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,7 @@ use crate::base::{NodeId, lock};
 use crate::codec::membership::Server;
 use crate::roles::NodeMetadata;
 use crate::runtime::net::connector::Connector;
-use crate::runtime::os::threads::{self, Calls};
+use crate::runtime::os::threads::{self, Call, Calls};
 
 mod confirm;
 mod leader;
@@ -75,6 +76,9 @@ impl Drop for RunningRequest {
     }
 }
 
+/// The result of a request; `None` after a panic, which proves nothing about the server.
+type Outcome<R> = Option<Result<R, AskError>>;
+
 type Queue = Arc<Mutex<VecDeque<(Server, RunningRequest)>>>;
 
 impl DescribeClient {
@@ -128,7 +132,7 @@ impl DescribeClient {
         let queue = Queue::new(Mutex::new(queue));
         let (report, reports) = unbounded();
         for _ in 0..expected.min(INQUIRY_THREADS_MAX) {
-            if let Err(error) = self.start(&queue, &report, &budget) {
+            if let Err(error) = self.describe_queued(&queue, &report, &budget) {
                 log::warn!("no thread for requests to other nodes: {error}");
             }
         }
@@ -144,35 +148,68 @@ impl DescribeClient {
         begun.then(|| RunningRequest { address: address.to_owned(), under_way: Arc::clone(&self.under_way) })
     }
 
-    fn start(
+    /// Asks one node on a new thread, which calls `report` once the request is no longer counted.
+    fn ask_node<R>(
+        &self,
+        request: RunningRequest,
+        budget: Budget,
+        question: impl FnOnce(Client, &Budget, RunningRequest) -> Result<R, AskError> + Send + 'static,
+        report: impl FnOnce(Outcome<R>) + Send + 'static,
+    ) -> io::Result<()> {
+        self.spawn(move |describe, call| {
+            let outcome = describe.run(request, &budget, question);
+            drop(call);
+            report(outcome);
+        })
+    }
+
+    /// Starts a thread. A stop of the node waits until the thread drops its `Call`.
+    fn spawn(&self, body: impl FnOnce(Self, Call) + Send + 'static) -> io::Result<()> {
+        let (call, describe) = (self.calls.begin(usize::MAX)?, self.clone());
+        threads::start("dqlite-ask", move || body(describe, call)).map(drop)
+    }
+
+    /// Connects and runs `question`, which may drop the request early to allow further ones to the address.
+    fn run<R>(
+        &self,
+        request: RunningRequest,
+        budget: &Budget,
+        question: impl FnOnce(Client, &Budget, RunningRequest) -> Result<R, AskError>,
+    ) -> Outcome<R> {
+        let ask = || {
+            let address = &request.address;
+            // The node may have stopped before this thread began; then the connect function must not be called.
+            budget
+                .left()
+                .ok_or_else(|| AskError::Broken(format!("'{address}': not asked, it is too late")))?;
+            question(
+                Client::connect(&self.connector, address, budget).map_err(AskError::Broken)?,
+                budget,
+                request,
+            )
+        };
+        catch_unwind(AssertUnwindSafe(ask)).ok()
+    }
+
+    /// Starts a thread that requests the metadata of the queued servers, one after the other.
+    fn describe_queued(
         &self,
         queue: &Queue,
         report: &Sender<(NodeId, Option<NodeMetadata>)>,
         budget: &Budget,
-    ) -> std::io::Result<()> {
-        let call = self.calls.begin(usize::MAX)?;
-        let (describe, queue) = (self.clone(), Arc::clone(queue));
-        let (report, budget) = (report.clone(), budget.clone());
-        threads::start("dqlite-ask", move || {
+    ) -> io::Result<()> {
+        let (queue, report, budget) = (Arc::clone(queue), report.clone(), budget.clone());
+        self.spawn(move |describe, _call| {
             let next = || lock(&queue).pop_front();
-            // Counted until the request ends.
-            let _call = call;
-            while let Some((server, request)) = next() {
-                let answer = catch_unwind(AssertUnwindSafe(|| describe.describe(&server, &budget)));
-                drop(request);
+            while let Some((Server { id, .. }, request)) = next() {
+                let outcome = describe.run(request, &budget, |mut client, budget, _| client.describe(budget));
+                if let Some(Err(error)) = &outcome {
+                    log::debug!("node {id} did not send its metadata: {error}");
+                }
                 // The receiver may have timed out.
-                let _ = report.send((server.id, answer.unwrap_or_default()));
+                let _ = report.send((id, outcome.and_then(Result::ok)));
             }
-        })?;
-        Ok(())
-    }
-
-    fn describe(&self, server: &Server, budget: &Budget) -> Option<NodeMetadata> {
-        // The node may have stopped before this thread began; then the connect function must not be called.
-        budget.left()?;
-        let described = Client::connect(&self.connector, &server.address, budget)
-            .and_then(|mut client| client.describe(budget).map_err(|error| error.to_string()));
-        described.map_err(|text| log::debug!("node {} did not send its metadata: {text}", server.id)).ok()
+        })
     }
 
     /// Prevents further requests, and waits up to `patience` for running connect functions.

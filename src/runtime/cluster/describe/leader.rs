@@ -1,15 +1,13 @@
 //! Search for the leader. All servers get the request at once: a silent one must not use up the others' time.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crossbeam_channel::{Sender, unbounded};
 
-use super::{CANCEL_DELAY, DescribeClient, RunningRequest};
+use super::{CANCEL_DELAY, DescribeClient, Outcome, RunningRequest};
 use crate::base::Role;
 use crate::base::limits::SERVERS_ASKED_MAX;
-use crate::runtime::cluster::client::{Budget, Client};
-use crate::runtime::os::threads;
+use crate::runtime::cluster::client::{AskError, Budget, Client};
 
 /// The addresses with which a search begins.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +58,7 @@ impl DescribeClient {
                 && let Some(address) = queue.pop_front()
             {
                 if let Some(request) = self.begin(&address) {
-                    self.ask_for_leader(address, wants_voters, request, report.clone(), budget.clone())?;
+                    self.ask_for_leader(request, wants_voters, report.clone(), budget.clone())?;
                     running += 1;
                 } else {
                     last = format!("'{address}': the connect function has not returned");
@@ -96,37 +94,32 @@ impl DescribeClient {
 
     fn ask_for_leader(
         &self,
-        address: String,
-        wants_voters: bool,
         request: RunningRequest,
+        wants_voters: bool,
         report: Sender<Answer>,
         budget: Budget,
     ) -> Result<(), String> {
-        let begun = self.calls.begin(usize::MAX).and_then(|call| {
-            let describe = self.clone();
-            threads::start("dqlite-ask", move || {
-                // Counted until the request ends.
-                let _call = call;
-                let ask = || {
-                    // The node may have stopped before this thread began; then the connect function must not
-                    // be called.
-                    budget.left().ok_or_else(|| format!("'{address}': not asked, it is too late"))?;
-                    let connected = Client::connect(&describe.connector, &address, &budget);
-                    drop(request);
-                    let mut leader = follow(connected?, wants_voters, &report, &budget)?;
-                    match describe.is_wanted(&mut leader, &budget) {
-                        Ok(true) => Ok(Answer::Leads(leader)),
-                        Ok(false) => Ok(Answer::Foreign(address.clone())),
-                        Err(error) => Err(format!("'{address}': {error}")),
-                    }
-                };
-                let end = catch_unwind(AssertUnwindSafe(ask))
-                    .unwrap_or_else(|_| Err(format!("'{address}': the thread that asked it panicked")));
-                // Another thread may have found the leader.
-                let _ = report.send(end.unwrap_or_else(|text| Answer::Ended { address, text }));
-            })
-        });
-        begun.map(drop).map_err(|error| format!("no thread to ask other servers: {error}"))
+        let (address, hints, is_wanted) = (request.address.clone(), report.clone(), self.is_wanted.clone());
+        let question = move |client, budget: &Budget, request| {
+            // Only a connect function that hangs holds back further requests.
+            drop(request);
+            let mut leader = follow(client, wants_voters, &hints, budget).map_err(AskError::Broken)?;
+            match is_wanted(&mut leader, budget) {
+                Ok(true) => Ok(Answer::Leads(leader)),
+                Ok(false) => Ok(Answer::Foreign(leader.address().to_owned())),
+                Err(error) => Err(AskError::Broken(format!("'{}': {error}", leader.address()))),
+            }
+        };
+        let end = move |outcome: Outcome<Answer>| {
+            let panicked =
+                || Err(AskError::Broken(format!("'{address}': the thread that asked it panicked")));
+            let end = outcome.unwrap_or_else(panicked);
+            // Another thread may have found the leader.
+            let _ =
+                report.send(end.unwrap_or_else(|error| Answer::Ended { address, text: error.to_string() }));
+        };
+        self.ask_node(request, budget, question, end)
+            .map_err(|error| format!("no thread to ask other servers: {error}"))
     }
 }
 

@@ -1,14 +1,12 @@
 //! Probe of a leader whose connection has closed: asks it on a new connection who leads.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use super::DescribeClient;
 use crate::base::NodeId;
 use crate::consensus::Probed;
-use crate::runtime::cluster::client::{AskError, Budget, Client};
-use crate::runtime::os::threads;
+use crate::runtime::cluster::client::AskError;
 
 impl DescribeClient {
     /// Probes the leader with this id and address on a new thread, which calls `report` at its end.
@@ -22,31 +20,23 @@ impl DescribeClient {
         report: impl FnOnce(Probed) + Send + 'static,
     ) -> io::Result<()> {
         let request = self.begin(&address).ok_or(io::ErrorKind::ResourceBusy)?;
-        let call = self.calls.begin(usize::MAX)?;
-        let (describe, budget) = (self.clone(), self.budget(patience));
-        threads::start("dqlite-probe", move || {
-            let found = catch_unwind(AssertUnwindSafe(|| describe.probe(id, &address, &budget)));
-            drop((request, call));
-            report(found.unwrap_or(Probed::Unknown));
-        })?;
-        Ok(())
-    }
-
-    fn probe(&self, id: NodeId, address: &str, budget: &Budget) -> Probed {
-        // The node may have stopped before this thread began; then the connect function must not be called.
-        if budget.left().is_none() {
-            return Probed::Unknown;
-        }
-        let client = Client::connect(&self.connector, address, budget).map_err(AskError::Broken);
-        match client.and_then(|mut client| client.leader(budget)) {
-            Ok(Some((leader, _))) if leader == id => Probed::Leads,
-            Ok(_) => Probed::Gone,
-            Err(AskError::Broken(text)) if budget.left().is_some() => {
-                log::debug!("the leader, node {id}, cannot be reached: {text}");
-                Probed::Gone
-            }
-            Err(AskError::Broken(_) | AskError::Refused { .. }) => Probed::Unknown,
-        }
+        let budget = self.budget(patience);
+        self.ask_node(
+            request,
+            budget.clone(),
+            |mut client, budget, _| client.leader(budget),
+            move |outcome| {
+                report(match outcome {
+                    Some(Ok(Some((leader, _)))) if leader == id => Probed::Leads,
+                    Some(Ok(_)) => Probed::Gone,
+                    Some(Err(AskError::Broken(text))) if budget.left().is_some() => {
+                        log::debug!("the leader, node {id}, cannot be reached: {text}");
+                        Probed::Gone
+                    }
+                    Some(Err(AskError::Broken(_) | AskError::Refused { .. })) | None => Probed::Unknown,
+                });
+            },
+        )
     }
 }
 
