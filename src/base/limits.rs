@@ -176,7 +176,7 @@ pub const SQL_STACK_BYTES_PER_LEVEL: usize = 1 << 10;
 /// The largest stack for recursion that is not proportional to the length of a text.
 pub const SQL_STACK_SPARE_MAX: usize = if IS_32_BIT { 64 << 20 } else { 4096_usize.saturating_mul(1 << 20) };
 
-/// The largest mapped stack that a thread keeps for its next statement; a larger one is unmapped.
+/// A thread keeps a mapped stack for its next statement, unless more than this was used.
 pub const SQL_STACK_KEPT_MAX: usize = if IS_32_BIT { 32 << 20 } else { 64 << 20 };
 
 /// The depth of one expression: SQLite's usual limit, whatever it was built with.

@@ -26,6 +26,9 @@ const BASE_BYTES: usize = SQL_STACK_COMPILING_MAX + (512 << 10);
 /// The inaccessible end of a mapped stack; a multiple of every page size.
 const GUARD_BYTES: usize = 64 << 10;
 
+/// A recursion cannot pass so many bytes of a stack without leaving a return address in them.
+const PROBE_BYTES: usize = 8 << 10;
+
 /// Mapped stacks have a multiple of this size, so that one serves a schema that grows.
 const STEP_BYTES: usize = 4 << 20;
 
@@ -55,7 +58,7 @@ impl Bounds {
 
 thread_local! {
     static BOUNDS: Cell<Bounds> = const { Cell::new(Bounds { floor: 0, end: 0, levels: UNKNOWN_LEVELS }) };
-    /// The last mapped stack of moderate size. With a large schema, short statements need one too.
+    /// The last mapped stack that holds little memory. With a large schema, short statements need one too.
     static KEPT: Cell<Option<Mapping>> = const { Cell::new(None) };
 }
 
@@ -114,7 +117,7 @@ impl Stacks {
     /// Takes a stack back after a call.
     pub(super) fn put_back(&mut self, stack: Stack) {
         match stack.mapping {
-            Some(mapping) if mapping.bytes <= SQL_STACK_KEPT_MAX => KEPT.set(Some(mapping)),
+            Some(mapping) if mapping.may_be_kept() => KEPT.set(Some(mapping)),
             Some(mapping) => self.held = Some(mapping),
             None => {}
         }
@@ -166,6 +169,8 @@ impl Stack {
 struct Mapping {
     start: *mut c_void,
     bytes: usize,
+    /// The process has enough address space for each thread to keep such a stack.
+    is_affordable: bool,
 }
 
 impl Mapping {
@@ -173,7 +178,8 @@ impl Mapping {
         let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | MAP_UNRESERVED;
         // SAFETY: asks for new pages at a place of the system's choice.
         let start = unsafe { libc::mmap(ptr::null_mut(), bytes, libc::PROT_NONE, kind, -1, 0) };
-        let mapping = (start != libc::MAP_FAILED).then(|| Self { start, bytes })?;
+        let is_affordable = bytes <= spare_bytes() / 4;
+        let mapping = (start != libc::MAP_FAILED).then(|| Self { start, bytes, is_affordable })?;
         // SAFETY: both ranges are in the new mapping, which is larger than its guard.
         let code = unsafe {
             // After `mlockall` in the program, the system would fill all pages once they are accessible.
@@ -185,6 +191,16 @@ impl Mapping {
             )
         };
         (code == 0).then_some(mapping)
+    }
+
+    /// Whether calls have used at most [`SQL_STACK_KEPT_MAX`] bytes. Many views make every statement reserve far more
+    /// than it uses, and a new mapping for each would double the cost of a short query.
+    fn may_be_kept(&self) -> bool {
+        static UNTOUCHED: [u8; PROBE_BYTES] = [0; PROBE_BYTES];
+        let Some(offset) = self.bytes.checked_sub(SQL_STACK_KEPT_MAX + PROBE_BYTES) else { return true };
+        // SAFETY: sizes are multiples of a step, so the range is above the guard and readable. No call runs on it.
+        let probe = unsafe { std::slice::from_raw_parts(self.start.cast::<u8>().add(offset), PROBE_BYTES) };
+        self.is_affordable && probe == UNTOUCHED
     }
 }
 
@@ -234,13 +250,25 @@ mod tests {
         assert!(may_begin() && !mapping.contains(&address()));
     }
 
+    fn recurse_to(end: usize) {
+        if address() > end {
+            recurse_to(end);
+        }
+        std::hint::black_box([1_u8; 512]);
+    }
+
     #[test]
-    fn a_thread_keeps_a_moderate_stack_but_no_large_one() {
+    fn a_thread_keeps_a_stack_unless_it_was_used_deeply_or_is_huge() {
         let mut stacks = Stacks::default();
-        for (levels, is_kept) in [(20_000, true), (100_000, false)] {
-            let stack = stacks.reserve(Depth::linear(levels)).unwrap();
+        let is_wide = cfg!(target_pointer_width = "64");
+        for (levels, used_mib, is_kept) in
+            [(20_000, 16, true), (100_000, 1, is_wide), (100_000, 80, false), (1_100_000, 1, false)]
+        {
+            let mut stack = stacks.reserve(Depth::linear(levels)).unwrap();
+            stack.run(|| recurse_to(address() - (used_mib << 20)));
             stacks.put_back(stack);
-            assert_eq!((KEPT.take().is_some(), stacks.held.is_none()), (is_kept, is_kept));
+            assert_eq!((KEPT.take().is_some(), stacks.held.is_none()), (is_kept, is_kept), "{levels}");
+            stacks.release();
         }
     }
 
