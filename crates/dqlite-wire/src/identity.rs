@@ -13,6 +13,7 @@ use crate::error::Error;
 /// How long [`OneCluster`] waits for one server, and for all. A silent server must not hold up those that serve.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const NEAR_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Refuses a list of servers that belong to different clusters. It starts no thread.
 #[derive(Debug, Default)]
@@ -22,25 +23,28 @@ pub struct OneCluster {
 }
 
 impl OneCluster {
-    /// Checks the servers of `cluster` against its `leader`. Those that answer the leader are not asked, and none is
-    /// if the leader's cluster was accepted before: a failover does not wait for the server that failed.
+    /// Checks the servers of `cluster` against its `leader`. No server is asked if the leader's cluster was accepted
+    /// before: a failover does not wait for the server that failed.
     pub fn check(&mut self, cluster: &Cluster, leader: &mut Connection) -> Result<(), Error> {
         if cluster.servers().iter().all(|server| server == leader.address()) {
             return Ok(());
         }
+        let began = Instant::now();
         let Some(mut own) = NodeView::ask(leader)? else { return Ok(()) };
         let id = own.view.identity.as_ref().map(|identity| identity.id);
         if self.accepted == Some(id) {
             return Ok(());
         }
+        let others: Vec<&String> =
+            cluster.servers().iter().filter(|server| !own.is_in_contact(server)).collect();
+        let timeout = answer_timeout(others.len(), cluster.servers().len(), began.elapsed());
         let end = Instant::now() + CHECK_TIMEOUT;
         let ask = |server: &String| {
             let now = Some(Instant::now()).filter(|now| *now < end)?;
-            NodeView::ask(&mut cluster.connect_until(server, end.min(now + ANSWER_TIMEOUT)).ok()?).ok()?
+            NodeView::ask(&mut cluster.connect_until(server, end.min(now + timeout)).ok()?).ok()?
         };
-        let others = cluster.servers().iter().filter(|server| !own.is_in_contact(server));
         let foreign: Vec<NodeView> =
-            others.filter_map(ask).filter(|other| own.is_foreign_to(other)).collect();
+            others.into_iter().filter_map(ask).filter(|other| own.is_foreign_to(other)).collect();
         if !foreign.is_empty() {
             // One of them may have joined meanwhile.
             own = NodeView::ask(leader)?.unwrap_or(own);
@@ -49,6 +53,14 @@ impl OneCluster {
         self.accepted = Some(id);
         Ok(())
     }
+}
+
+/// How long to wait for each of the `others` that do not answer the leader, out of `listed` servers.
+///
+/// Only one cluster can have most of the list, so clients of that one cannot be split between two. They wait just long
+/// enough for a server that is as near as the leader, since a frozen machine would delay each new connection.
+fn answer_timeout(others: usize, listed: usize, leader_took: Duration) -> Duration {
+    if 2 * others < listed { (3 * leader_took).clamp(NEAR_TIMEOUT, ANSWER_TIMEOUT) } else { ANSWER_TIMEOUT }
 }
 
 /// A node, and what it knows of its cluster.
@@ -122,4 +134,21 @@ impl fmt::Display for NodeView {
 
 fn member(Server { id, address, role }: Server) -> Member {
     Member { id: NodeId(id), address: address.into_bytes(), role }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::answer_timeout;
+
+    #[test]
+    fn a_silent_server_costs_little_if_the_leader_hears_most_of_the_list() {
+        for (others, listed, leader_ms, expected_ms) in
+            [(1, 3, 0, 5), (2, 5, 20, 60), (1, 3, 900, 400), (1, 2, 0, 400), (2, 3, 0, 400)]
+        {
+            let timeout = answer_timeout(others, listed, Duration::from_millis(leader_ms));
+            assert_eq!(timeout, Duration::from_millis(expected_ms), "{others} of {listed}");
+        }
+    }
 }
