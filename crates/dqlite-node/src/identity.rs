@@ -82,7 +82,8 @@ pub fn check_join(directory: &Path, join: &Cluster) -> anyhow::Result<()> {
     let views = ask_all(join, join.servers(), if is_kept { ANSWER_TIMEOUT } else { JOIN_TIMEOUT });
     let Some(other) = views.iter().find(|other| own.is_foreign_to(other)) else { return Ok(()) };
     let text = format!(
-        "--join: {other} belongs to another cluster than the node in {own}: to join it, empty the directory"
+        "--join: {other} belongs to another cluster than the node in {own}: to keep this node's data, leave out \
+         --join; to join, move the directory away"
     );
     if !is_kept && views.iter().all(|other| own.is_foreign_to(other)) {
         bail!(text);

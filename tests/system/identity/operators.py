@@ -92,7 +92,7 @@ def a_node_with_data_joins_no_other_cluster(scene):
     (one,), (other,) = scene.found(1), scene.found(1)
     scene.common_cluster([one])
     one.kill()
-    scene.refuse("to join it, empty the directory", "--data", one.directory, "--join", other.address)
+    scene.refuse("move the directory away", "--data", one.directory, "--join", other.address)
 
 
 def slow_proxy(address, target, is_held):
@@ -244,6 +244,11 @@ def a_restore_on_every_node_is_not_ready_until_one_cluster_has_most_peers(scene)
 
     second.kill()
     third.kill()
+    # Some rounds of questions find nobody.
+    end = time.monotonic() + 2.5
+    while time.monotonic() < end:
+        expect(readiness(probes[first])[0] == 503, "the last of several clusters is ready")
+        time.sleep(0.1)
     shutil.rmtree(second.directory)
     serve(second)
     wait_for(second, 200)

@@ -18,7 +18,7 @@ use crate::tls;
 /// How long a round waits for answers. A signal waits as long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The peers that were foreign in the last round.
+/// The peers that were foreign when they last answered. Stopping them does not show that this node has the right data.
 #[derive(Default)]
 pub struct PeerWatch {
     foreign: BTreeSet<String>,
@@ -44,6 +44,12 @@ impl PeerWatch {
         let mut views = ask_all(&cluster, &strangers, ANSWER_TIMEOUT);
         // After the peers: one of them may have joined meanwhile.
         let own = if views.is_empty() { None } else { own() };
+        let is_silent = |peer: &String| own.is_none() || views.iter().all(|view| view.place != *peer);
+        let silent: Vec<String> = strangers
+            .iter()
+            .filter(|peer| self.foreign.contains(*peer) && is_silent(peer))
+            .cloned()
+            .collect();
         views.retain(|view| own.as_ref().is_some_and(|own| own.is_foreign_to(view)));
         for (view, own) in
             views.iter().filter(|view| !self.foreign.contains(&view.place)).zip(own.iter().cycle())
@@ -53,7 +59,7 @@ impl PeerWatch {
                  nodes of the other, move their directories away, and start them again to join"
             ));
         }
-        self.foreign = views.into_iter().map(|view| view.place).collect();
+        self.foreign = views.into_iter().map(|view| view.place).chain(silent).collect();
         let reason = self.foreign.first().filter(|_| is_minority(plan, &strangers));
         let reason =
             reason.map(|peer| format!("its peer {} belongs to another cluster", peer.escape_debug()));
