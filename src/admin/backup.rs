@@ -15,8 +15,7 @@ use crate::codec::client::request::role_code;
 use crate::format::names::METADATA;
 use crate::storage::loader::Loaded;
 
-/// Name of the file. No release of the C library or of go-dqlite reads or deletes files with this name.
-pub const NAME: &str = "cluster-before-recover.yaml";
+pub use dqlite_cluster::names::BEFORE_RECOVER as NAME;
 
 /// Start of the lines that are parsed again.
 const LAST: &str = "# last entry: index ";

@@ -3,7 +3,7 @@
 //! `settings` has the options, `directory` what is there before a start, `cluster` the questions to other nodes, `network`
 //! the connections, `peers` the wait of an empty node with `--peers`, `running` the time from the start to the end.
 
-mod app_files;
+pub mod app_files;
 mod cluster;
 pub mod directory;
 mod early_exit;

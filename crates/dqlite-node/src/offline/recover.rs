@@ -5,10 +5,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use dqlite_cluster::names::BEFORE_RECOVER;
 
 use super::journal::Journal;
 use crate::library::offline::{OfflineNode, inspect};
 use crate::progress::Progress;
+use crate::serve::app_files;
 use crate::serve::directory::{Content, check_owner, keep_only_member};
 use crate::stdio::print;
 
@@ -24,7 +26,6 @@ pub fn recover(options: &Recover) -> anyhow::Result<ExitCode> {
     let content = Content::of(directory)?;
     let Some((id, address)) = content.identity() else { bail!("{} has no node", directory.display()) };
     check_owner(directory)?;
-    let role = content.members(directory).iter().find(|member| member.id == id).map(|own| own.stored().role);
     Journal::close(directory)?;
     OfflineNode::new(id, address, directory)?.recover_alone()?;
     // Else the next start would look for the old members, and might find some.
@@ -35,6 +36,9 @@ pub fn recover(options: &Recover) -> anyhow::Result<ExitCode> {
     })?;
 
     let mut lacks = lacks(directory, id)?;
+    // The log's members before the recovery. `node-store` lags behind a change of role, and a first run replaces it.
+    let before = app_files::read_members(&directory.join(BEFORE_RECOVER)).unwrap_or_default();
+    let role = before.iter().find(|member| member.id == id).map(|own| own.stored().role);
     if let Some(role) = role.filter(|role| *role != dqlite_cluster::Role::Voter) {
         lacks.push(format!("its role was {}, so it may have missed writes", role.name()));
     }

@@ -16,9 +16,9 @@ const DEPTH_MAX: usize = 16;
 
 /// The node of `info.yaml`, and the members of `cluster.yaml` with that node among them.
 pub fn read(info: &Path, cluster: &Path) -> anyhow::Result<(Member, Vec<Member>)> {
-    let text = |path: &Path| text_file::read(path).with_context(|| format!("cannot read {}", path.display()));
-    let own = parse_info(&text(info)?).with_context(|| info.display().to_string())?;
-    let mut members = parse_cluster(&text(cluster)?).with_context(|| cluster.display().to_string())?;
+    let text = text_file::read(info).with_context(|| format!("cannot read {}", info.display()))?;
+    let own = parse_info(&text).with_context(|| info.display().to_string())?;
+    let mut members = read_members(cluster)?;
     // go-dqlite gives the id 0 to the addresses that it was told to join.
     let to_join: Vec<_> = members.iter().filter(|it| it.id == 0).map(|it| it.address.as_str()).collect();
     ensure!(
@@ -33,6 +33,12 @@ pub fn read(info: &Path, cluster: &Path) -> anyhow::Result<(Member, Vec<Member>)
         members.push(own.clone());
     }
     Ok((own, members))
+}
+
+/// The members in a file that has the format of `cluster.yaml`.
+pub fn read_members(path: &Path) -> anyhow::Result<Vec<Member>> {
+    let text = text_file::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    parse_cluster(&text).with_context(|| path.display().to_string())
 }
 
 fn parse_info(text: &str) -> anyhow::Result<Member> {
