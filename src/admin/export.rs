@@ -185,10 +185,9 @@ impl Export<'_> {
                 return Err(format!("position {position} is too late: the log ends at {last}"));
             }
             (None, None) => {
-                let torn = plan
-                    .torn
-                    .iter()
-                    .map(|name| format!("{name} ends with an unfinished write, which is left out"));
+                let torn = plan.torn.iter().map(|name| {
+                    format!("{name} ends with a write that is unfinished or damaged, and is left out")
+                });
                 torn.for_each(|text| report(Finding::Note, text));
             }
         }

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use super::Class;
 use super::names::{self, FileName};
 use super::recovery::{
     self, Listing, Log, LogPlan, RecoverySettings, RecoveryStep, SegmentFile, SnapshotFiles,
@@ -103,6 +104,7 @@ fn describe(
     // The marks of this library's batches show such damage to the planner. Those of the C library have none.
     let has_unplaced = |file: &&SegmentFile| {
         (is_renamed(file) && !file.entries.is_empty())
+            || is_mutilated(file)
             || file.behind.iter().any(|it| it.good && it.mark.is_none())
     };
     let incomplete = log.closed.iter().filter(|segment| segment.last > last).map(|segment| &segment.file);
@@ -114,6 +116,13 @@ fn describe(
     let torn = log.open.iter().find(|file| !file.tail_zero && !file.blank).map(|file| file.name.clone());
     let segments = plan.closed.iter().map(|&(first, last)| (present_name(&plan, first, last), first, last));
     ReplayPlan { snapshot: snapshot.cloned(), segments: segments.collect(), last, known, gap, torn }
+}
+
+/// Whether an open segment has lost its beginning or its end. A start takes that for an unfinished write, as C does,
+/// but it is also what a bad sector or an interrupted copy leaves.
+fn is_mutilated(file: &SegmentFile) -> bool {
+    let is_cut = file.end.as_ref().is_err_and(|error| error.class == Class::Io);
+    !file.blank && (!file.format_good || (is_cut && !file.tail_zero))
 }
 
 fn defect(file: &SegmentFile) -> String {

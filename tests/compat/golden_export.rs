@@ -39,7 +39,7 @@ const DAMAGED: &[(&str, PositionAndRows, &str)] = &[
     ("open-first-flip", None, "entries after 1 are missing"),
     ("open-format", None, "entries after 1 are missing"),
     ("open-middle-flip", Some((3, 1)), "entries after 3 are missing"),
-    ("open-short", Some((7, 5)), ""),
+    ("open-short", Some((7, 5)), "entries after 7 are missing"),
     ("open-tiny", None, "entries after 1 are missing"),
     ("snapshot-ahead-no-open", Some((1000, 22)), ""),
     ("snapshot-ahead-of-log", Some((1000, 22)), "entries after 1000 are missing"),
@@ -148,4 +148,18 @@ fn a_damaged_directory_gives_what_is_intact_and_names_the_rest() {
         assert!(damage.contains(part) && damage.is_empty() == part.is_empty(), "{}: {damage}", golden.name);
     }
     assert_eq!(damaged.len(), DAMAGED.len());
+}
+
+#[test]
+fn an_open_segment_without_its_first_block_is_damaged() {
+    let golden = GOLDENS.iter().find(|golden| golden.name == "corrupt-torn-last-batch").unwrap();
+    let (name, bytes) = golden.files.iter().find(|(name, _)| *name == "open-1").unwrap();
+    let (place, mut bytes) = (directory(golden), bytes.clone());
+    bytes[..4096].fill(0);
+    fs::write(place.path().join(name), bytes).unwrap();
+    let (_, found) = export(place.path(), "test", None);
+    assert!(
+        found.iter().any(|(kind, text)| *kind == Finding::Damage && text.contains("open-1")),
+        "{found:?}"
+    );
 }
