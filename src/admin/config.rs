@@ -10,6 +10,9 @@ use crate::runtime::settings::Settings;
 /// Limit for the network latency, in milliseconds: an hour.
 const LATENCY_MS_MAX: u32 = 3_600_000;
 
+/// The network latency that gives the default election timeout, in milliseconds.
+const LATENCY_MS_DEFAULT: u32 = 200;
+
 /// Minimum of log entries that stay before a snapshot.
 const TRAILING_MIN: u32 = 4;
 
@@ -20,7 +23,8 @@ impl NodeOptions {
     /// Takes the environment's settings. Later calls of the program override those that have a setter.
     pub(super) fn apply_settings(&mut self, settings: Settings) {
         self.failure_domain = settings.failure_domain;
-        if let Some(milliseconds) = settings.network_latency_ms {
+        // The true latency of a LAN would give an election timeout of 15 ms, which any busy machine misses.
+        if let Some(milliseconds) = settings.network_latency_ms.filter(|ms| *ms > LATENCY_MS_DEFAULT) {
             self.set_timeouts(milliseconds);
         }
         self.settings = settings;
@@ -126,8 +130,9 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_sets_the_latency_and_0_leaves_the_defaults() {
-        for (value, expected) in [("0", (ms(500), ms(3000))), ("1000", (ms(1500), ms(15_000)))] {
+    fn the_variable_for_the_latency_only_raises_the_timeouts() {
+        let defaults = (ms(500), ms(3000));
+        for (value, expected) in [("0", defaults), ("1", defaults), ("1000", (ms(1500), ms(15_000)))] {
             let lookup = |name: &str| (name == "LIBDQLITE_NETWORK_LATENCY_MS").then(|| value.to_owned());
             let mut config = NodeOptions::default();
             config.apply_settings(Settings::read(lookup).unwrap());

@@ -86,8 +86,8 @@ table! {
         "How long a node may be down before another one gets its role; 60 by default. Set it on all nodes");
     NETWORK_LATENCY_MS = number(0, HOUR_MS).unit("ms")
         .variable("LIBDQLITE_NETWORK_LATENCY_MS").option("network-latency", "MS", Release4,
-        "The one-way latency between nodes; the election timeout becomes 15 times this. 0, the default, leaves \
-         it at 3 s. Set it on all nodes");
+        "The one-way latency between nodes, for slow links; the election timeout becomes 15 times this, but at \
+         least the default of 3 s. Set it on all nodes");
     NEVER_VOTE = switch().variable("LIBDQLITE_NEVER_VOTE").option("never-vote", "BOOL", Release4,
         "Keep this node a stand-by or a spare, as for a remote site or a weak machine. The cluster needs enough \
          other nodes for its --voters");
