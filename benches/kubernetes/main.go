@@ -34,6 +34,7 @@ const (
 	compact = `DELETE FROM log WHERE id IN (SELECT old.id FROM log AS new JOIN log AS old
 		ON old.name = new.name AND old.id < new.id WHERE new.id > ? AND new.id <= ?)`
 
+	columns     = 2
 	listedNames = 2000
 )
 
@@ -52,11 +53,12 @@ func check(err error) {
 	}
 }
 
-// retry repeats an operation while the database is busy, as the C library reports during its checkpoints.
+// retry repeats an operation while the database is busy, as the C library reports during its checkpoints. That library also
+// ends a query now and then with a failure whose code is the number of columns, and whose text is the first column's name.
 func retry(operation func() error) {
 	for {
 		var failure driver.Error
-		if err := operation(); !errors.As(err, &failure) || failure.Code&0xff != driver.ErrBusy {
+		if err := operation(); !errors.As(err, &failure) || (failure.Code&0xff != driver.ErrBusy && failure.Code != columns) {
 			check(err)
 			return
 		}

@@ -1,0 +1,77 @@
+"""Writes the results of benchmarks into docs/: a short table into the page, all figures into a data file, and plots."""
+
+from __future__ import annotations
+
+import csv
+import html
+import re
+import sys
+from pathlib import Path
+
+DOCS = Path(__file__).resolve().parent.parent / "docs"
+BLUE, LIGHT_BLUE, YELLOW, GREY = "#2a6f97", "#89c2d9", "#c9a227", "#7a7a7a"
+CHARACTER_WIDTH = 7
+LONGEST_BAR = 400
+
+# The rate of each library, by its label.
+Rates = dict[str, float]
+# A title, and the rates of each load.
+Chart = tuple[str, list[tuple[str, Rates]]]
+
+
+def colour(label: str) -> str:
+    """The same in every plot: blue for this library, yellow for the C library, and grey for plain SQLite."""
+    if re.search(r"\bC\b", label):
+        return YELLOW
+    return {"program on a file": GREY, "program on the cluster": LIGHT_BLUE}.get(label, BLUE)
+
+
+def bars(charts: list[Chart], labels: list[str]) -> str:
+    """An SVG picture of horizontal bars. All bars of a chart have one scale."""
+    left = 20 + CHARACTER_WIDTH * max(len(name) for _, loads in charts for name, _ in loads)
+    parts, y = [], 28
+    for title, loads in charts:
+        top = max(rate for _, rates in loads for rate in rates.values()) or 1
+        parts.append(f'<text x="10" y="{y}" font-weight="bold">{html.escape(title)} (longer is better)</text>')
+        y += 12
+        for name, rates in loads:
+            y += 8
+            parts.append(f'<text x="{left - 10}" y="{y + 8 * len(rates) + 2}" text-anchor="end">{html.escape(name)}</text>')
+            for label, rate in rates.items():
+                width = max(1, rate / top * LONGEST_BAR)
+                parts.append(f'<rect x="{left}" y="{y}" width="{width:.1f}" height="13" fill="{colour(label)}"/>')
+                parts.append(f'<text x="{left + 5 + width:.1f}" y="{y + 11}">{rate:,.0f}</text>')
+                y += 16
+        y += 26
+    for label in labels:
+        parts.append(f'<rect x="{left}" y="{y - 11}" width="12" height="12" fill="{colour(label)}"/>')
+        parts.append(f'<text x="{left + 18}" y="{y}">{html.escape(label)}</text>')
+        y += 18
+    size = f'width="{left + LONGEST_BAR + 70}" height="{y}"'
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
+    return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
+
+
+def write_section(name: str, text: str) -> None:
+    """Replaces what stands between the comments `name` and `end of name` in docs/benchmarks.md."""
+    page = DOCS / "benchmarks.md"
+    marks = f"(<!-- {name} -->\n).*(<!-- end of {name} -->)"
+    new, count = re.subn(marks, lambda match: f"{match[1]}{text}\n{match[2]}", page.read_text(), flags=re.S)
+    if not count:
+        sys.exit(f"docs/benchmarks.md has no section <!-- {name} -->")
+    page.write_text(new)
+
+
+def write_data(name: str, tables: str) -> None:
+    """Writes the rows of Markdown tables to docs/data/NAME.csv, with an empty line between two tables."""
+    lines = [line for line in tables.strip().splitlines() if not line.startswith("|---")]
+    rows = [[re.sub(r"(?<=\d),(?=\d{3})", "", cell.strip()) for cell in line.split("|")[1:-1]] for line in lines]
+    (DOCS / "data").mkdir(exist_ok=True)
+    with (DOCS / "data" / f"{name}.csv").open("w", newline="") as file:
+        csv.writer(file, lineterminator="\n").writerows(rows)
+
+
+def write_plot(name: str, charts: list[Chart], labels: list[str]) -> None:
+    """Leaves docs/NAME.svg as it is if none of its loads ran."""
+    if charts := [chart for chart in charts if chart[1]]:
+        (DOCS / f"{name}.svg").write_text(bars(charts, labels))
