@@ -1,7 +1,8 @@
 # Other platforms than the one that builds. The Makefile includes this file and defines the variables.
 #
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
-#   make platforms-short    the part that CI runs
+#   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
+#   make shipped-check      what CI runs after `make check`: tests of the release build, and short ones of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      all of `make check` on the portable platform layer
 
@@ -26,6 +27,25 @@ platforms:
 platforms-short:
 	@tools/deps check $(SYSTEM_TOOLS) i386
 	@$(CHECK_PLATFORMS) 'platform-macos-arm64 clippy-macos-amd64 clippy-freebsd-amd64' 'i386-test platform-portable'
+
+# The first lane mostly compiles, and the second mostly waits. The programs are built without optimisation, which saves ten minutes.
+.PHONY: shipped-check shipped-library-test short-platforms-test static-test
+SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
+shipped-check:
+	@$(CHECK_PLATFORMS) 'fuzz-clippy short-platforms-test' 'shipped-library-test sqlite-releases-test'
+	@$(SHIPPED) large-test
+
+shipped-library-test:
+	@$(SHIPPED) ffi-test crash-test
+
+short-platforms-test:
+	@if tools/deps aarch64-apple-darwin i686-unknown-linux-gnu $(MUSL_TARGET); then \
+		tools/deps check llvm i386 musl && $(SUBMAKE) static-test clippy-macos-arm64 i386-test arm64-test; \
+	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
+
+# The program of the container image, in an empty root.
+static-test: static-musl
+	CC='$(MUSL_CC)' tests/system/static/run '$(MUSL_DIST)' $(ARCH) symbols host empty_root
 
 $(SYSTEMS:%=platform-%): platform-%:
 	@$(SUBMAKE) $(call as_system,$*) system-test
