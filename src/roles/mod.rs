@@ -34,6 +34,13 @@ impl NodeMetadata {
     pub fn may_vote(self) -> bool {
         self.weight != Self::NEVER_VOTES
     }
+
+    /// Takes the weight that a client has sent. That does not undo the operator's choice that the node never votes.
+    pub fn reweigh(&mut self, weight: u64) {
+        if self.weight != Self::NEVER_VOTES {
+            self.weight = weight;
+        }
+    }
 }
 
 /// A server of the configuration, with its metadata if it responded.

@@ -180,7 +180,7 @@ impl Core {
                 self.reply(conn, Reply::Metadata { failure_domain, weight }, now);
             }
             SessionEvent::Weight { weight } => {
-                self.membership.metadata_mut().weight = weight;
+                self.membership.metadata_mut().reweigh(weight);
                 self.reply(conn, Reply::Empty, now);
             }
             SessionEvent::PeerUpgrade { id, address, identity, has_offer, rest } => {

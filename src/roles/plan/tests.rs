@@ -44,6 +44,15 @@ fn with_refusals(text: &str) -> String {
 }
 
 #[test]
+fn a_new_weight_does_not_let_a_server_vote_that_never_votes() {
+    for (before, after) in [(1, 7), (NodeMetadata::NEVER_VOTES, NodeMetadata::NEVER_VOTES)] {
+        let mut metadata = NodeMetadata { failure_domain: 0, weight: before };
+        metadata.reweigh(7);
+        assert_eq!(metadata.weight, after);
+    }
+}
+
+#[test]
 fn a_server_that_never_votes_becomes_a_standby_at_most() {
     for (cluster, voters, changes) in [
         ("1v 2pn 3p", 3, "3v 2s"),
