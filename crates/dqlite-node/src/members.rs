@@ -21,7 +21,7 @@ pub fn ids(text: &str) -> Vec<u64> {
 
 /// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.
 pub fn catching_up(leader: &mut Connection) -> Result<Vec<u64>, Error> {
-    let report = if leader.has_extensions()? { leader.report()? } else { Vec::new() };
+    let report = leader.report_if_offered()?;
     Ok(report.iter().find(|(name, _)| name == CATCHING_UP).map(|(_, text)| ids(text)).unwrap_or_default())
 }
 

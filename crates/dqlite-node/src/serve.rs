@@ -93,7 +93,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if !plan.settings.peers.is_empty() {
         return peers::run(options, plan, listener);
     }
-    let join = dqlite_wire::Cluster::new(crate::tls::connector(plan.identity.clone()), &plan.settings.join);
+    let join = plan.cluster_to_join();
     crate::identity::check_join(&plan.directory, &join)?;
     if matches!(plan.start, Start::Join) {
         cluster::check_join(&plan)?;
@@ -107,6 +107,11 @@ fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
 }
 
 impl Plan {
+    /// The servers of `--join`, reached with this node's certificate.
+    fn cluster_to_join(&self) -> dqlite_wire::Cluster {
+        dqlite_wire::Cluster::new(crate::tls::connector(self.identity.clone()), &self.settings.join)
+    }
+
     fn new(options: &Options) -> anyhow::Result<Self> {
         let file = options.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
         let command_line = &options.settings.clone().checked()?;

@@ -249,6 +249,11 @@ impl Connection {
         Ok(items.into_iter().map(|(name, value)| (string(name), string(value))).collect())
     }
 
+    /// The report, or nothing from a server of the C library, which has no such request.
+    pub fn report_if_offered(&mut self) -> Result<Vec<(String, String)>, Error> {
+        if self.has_extensions()? { self.report() } else { Ok(Vec::new()) }
+    }
+
     fn changes(&self, answer: &Message) -> Result<Changes, Error> {
         let Response::Result { last_insert_id, rows_affected } = self.decode(answer)? else {
             return Err(self.other(answer));

@@ -82,7 +82,7 @@ impl NodeView {
 
     /// Asks a server. `None` for a node of the C library, and for one that has no cluster yet.
     pub fn ask(connection: &mut Connection) -> Result<Option<Self>, Error> {
-        let report = if connection.has_extensions()? { connection.report()? } else { Vec::new() };
+        let report = connection.report_if_offered()?;
         let item =
             |name: &str| report.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str());
         let Some(id) = item("id").and_then(|id| id.parse().ok()).map(NodeId) else { return Ok(None) };

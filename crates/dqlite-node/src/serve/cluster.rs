@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
+use dqlite_wire::{Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
 
 use super::Plan;
 use super::log;
 use super::network::{Network, connect_tcp};
 use crate::members::catching_up;
-use crate::tls;
 
 /// How long a new node looks for the leader of the cluster that it is to join.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,7 +59,7 @@ fn does_not_listen(error: &Error) -> bool {
 
 /// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
 pub fn wait_for_catch_up(plan: &Plan) -> bool {
-    let cluster = Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join);
+    let cluster = plan.cluster_to_join();
     let busy = || {
         let mut leader = cluster.leader(LEADER_TIMEOUT).ok()?;
         let ids = catching_up(&mut leader).ok()?;
@@ -82,7 +81,7 @@ pub fn knows(plan: &Plan) -> Option<bool> {
 
 /// The members as the leader lists them; `None` where no node knows a leader. An error has the reasons of all nodes.
 fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
-    let cluster = Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join);
+    let cluster = plan.cluster_to_join();
     let mut reasons = Vec::new();
     let mut answered = false;
     let (mut queue, mut asked) = (VecDeque::from(plan.settings.join.clone()), BTreeSet::new());

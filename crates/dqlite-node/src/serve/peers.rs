@@ -182,7 +182,7 @@ fn follow_leader(
 ) -> Result<Option<String>, Error> {
     let mut connection = Cluster::new(Arc::clone(connector), nodes).leader(ANSWER_TIMEOUT)?;
     let members = connection.servers()?;
-    let report = if connection.has_extensions()? { connection.report()? } else { Vec::new() };
+    let report = connection.report_if_offered()?;
     let item = |name| report.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
     let leader = Leader {
         address: connection.address().to_owned(),

@@ -53,7 +53,7 @@ impl Options {
     /// Takes the numbers that were not given from the cluster's leader. Else this node would undo them when it leads.
     pub fn adopt_from(&mut self, cluster: &Cluster) -> Result<(), Error> {
         let mut leader = cluster.leader(LEADER_TIMEOUT)?;
-        let report = if leader.has_extensions()? { leader.report()? } else { Vec::new() };
+        let report = leader.report_if_offered()?;
         let told = |item: &str| report.iter().find(|(name, _)| name == item)?.1.parse().ok();
         match (told("target_voters"), told("target_standbys")) {
             (Some(voters), Some(standbys)) => self.adopt(voters, standbys),

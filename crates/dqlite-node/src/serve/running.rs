@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use anyhow::Context;
+use dqlite_wire::Role;
 use dqlite_wire::tls::now;
-use dqlite_wire::{Cluster, Role};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -18,9 +18,9 @@ use super::network::accept;
 use super::notify::{READY, STOPPING, notify};
 use super::peers::PeerWatch;
 use super::{FirstStart, Inside, Network, Plan, Start, cluster, log, report};
+use crate::files;
 use crate::library::{self, ErrorKind, Server};
 use crate::platform;
-use crate::{files, tls};
 
 /// How often the library is asked whether it still serves.
 const CHECK: Duration = Duration::from_secs(2);
@@ -128,14 +128,14 @@ fn allow_many_connections() {
 
 /// Gives a node that is new to this program its cluster's numbers of voters and stand-bys.
 fn adopt_targets(plan: &mut Plan) {
+    let cluster = plan.cluster_to_join();
     let options = &mut plan.settings.options;
     if let Start::TakeOver(_, members) = &plan.start {
         let roles = [Role::Voter, Role::StandBy, Role::Spare];
         let role = |member: &Member| roles.get(usize::try_from(member.role).ok()?).copied();
         options.adopt_roles(&members.iter().filter_map(role).collect::<Vec<_>>());
     } else if matches!(plan.start, Start::Join)
-        && let Err(error) =
-            options.adopt_from(&Cluster::new(tls::connector(plan.identity.clone()), &plan.settings.join))
+        && let Err(error) = options.adopt_from(&cluster)
     {
         log::warn(format_args!("the cluster's --voters and --standbys are not known: {error}"));
     }

@@ -74,7 +74,7 @@ impl Session {
     /// The leader's report; empty from one that has none.
     pub fn report(&self) -> anyhow::Result<Vec<(String, String)>> {
         let mut leader = connect::leader(&self.cluster, self.patience)?;
-        Ok(if leader.has_extensions()? { leader.report()? } else { Vec::new() })
+        Ok(leader.report_if_offered()?)
     }
 
     /// Runs one statement whose rows nobody needs.

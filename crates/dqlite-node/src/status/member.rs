@@ -36,7 +36,7 @@ impl Member {
     /// Asks the member over its connection.
     pub fn of(server: Server, connection: Result<Connection, Error>) -> Self {
         let ask = |mut connection: Connection| {
-            let report = if connection.has_extensions()? { connection.report()? } else { Vec::new() };
+            let report = connection.report_if_offered()?;
             Ok((
                 report,
                 View { leader: connection.leader()?.map(|(id, _)| id), servers: connection.servers()? },
