@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dqlite::base::Role;
 use dqlite::base::limits::PROMISE_MAX;
 use dqlite::consensus::Reads;
 use dqlite::runtime::NodeOptions;
@@ -91,6 +92,8 @@ fn neither_broken_connections_nor_a_follower_that_is_refused_depose_a_leader() {
         options.connector = links.around(&options.address, options.connector.clone());
     });
     let mut client = client_with_rows(&cluster);
+    // Only a voter probes its leader, and node 3 is one once its disk has the configuration.
+    wait_for("the vote of node 3", || (cluster.node(3).stats().role == Some(Role::Voter)).then_some(()));
     let term = cluster.node(1).stats().term;
     links.close(None);
     let heard =

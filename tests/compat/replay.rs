@@ -12,6 +12,7 @@ use dqlite::base::{NodeId, Role};
 use dqlite::codec::client::{OwnedParams, Param, RowsWriter, failure};
 use dqlite::session::{MemberInfo, Reply, Session, SessionEvent, Sql};
 
+use crate::support::client::TIMEOUT;
 use crate::support::client::{Answer, Client, Value};
 use crate::support::transcript::{Step, Transcript, load_all};
 
@@ -162,9 +163,11 @@ fn the_replay_sees_a_wrong_answer_a_missing_one_a_surplus_one_and_a_connection_t
 
     let changed = |name, number: usize, change: fn(&mut Step)| {
         let mut transcript = transcript(name);
+        transcript.steps.iter_mut().for_each(|step| step.silent = false);
         change(&mut transcript.steps[number]);
         transcript.steps.drain(number + 1..);
-        let found = differences(&Node::single(), &transcript);
+        // The last step waits for its difference, however slow the machine is.
+        let found = with_server(&Node::single(), |address| transcript.replay(address, None, TIMEOUT));
         assert_eq!(found.len(), 1, "{found:?}");
         found[0].clone()
     };

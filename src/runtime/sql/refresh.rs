@@ -24,6 +24,8 @@ use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, ValueRef, codes};
 thread_local! {
     /// The processor time of this thread at which the reads that it runs again are stopped.
     static DEADLINE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// The processor time for those reads. Tests raise it, since a virtual machine's pauses may count as such time.
+    pub(super) static CPU_MAX: Cell<Duration> = const { Cell::new(REFRESH_CPU_MAX) };
 }
 
 fn is_late() -> bool {
@@ -181,7 +183,7 @@ impl SqlConn {
             return true;
         }
         let listed = self.refresh.host_functions.take().unwrap_or_else(|| self.conn.host_functions());
-        DEADLINE.set(thread_cpu().saturating_add(REFRESH_CPU_MAX));
+        DEADLINE.set(thread_cpu().saturating_add(CPU_MAX.get()));
         self.conn.limit_progress_calls(Some((REFRESH_PROGRESS_CALLS_MAX, is_late)));
         let holds = positions.iter().enumerate().all(|(done, at)| {
             (done == 0 || !is_late())

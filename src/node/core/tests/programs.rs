@@ -48,7 +48,10 @@ impl World {
         let (place, version) = (database.note_pins_of(WriterId(conn.0)), database.pin(View::Committed));
         place.pin().set(&version);
         place.pin().keep(Some(version));
-        let reply = Some(Reply::Pages { set: Box::default(), images: Vec::new() });
+        let reply = Some(Reply::Pages {
+            set: Box::new(PageSet { page_size: 512, ..PageSet::default() }),
+            images: Vec::new(),
+        });
         self.end_job(Outcome { reply, ..Outcome::default() });
         (place, PageSet::decode(&self.take(conn, usize::MAX)[8..]).unwrap().0)
     }

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::base::Prng;
+use crate::base::limits::REFRESH_CPU_MAX;
 use crate::pages::ReadCheck;
+use crate::runtime::sql::refresh::CPU_MAX;
 
 const WRITE: &str = "INSERT INTO log VALUES(1)";
 
@@ -20,6 +22,7 @@ impl Race {
     }
 
     fn on(database: Arc<Database>) -> Self {
+        CPU_MAX.set(std::time::Duration::MAX);
         let mut race = Self { first: open(&database, 1), other: open(&database, 2), database };
         race.overtake(
             "CREATE TABLE t(a INTEGER PRIMARY KEY, b); CREATE TABLE u(a); CREATE TABLE log(a);
@@ -256,7 +259,9 @@ fn a_second_run_of_few_but_slow_instructions_is_stopped() {
     // The result is the same after the change, which makes each row cost milliseconds.
     let slow = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000)
                 SELECT count(hex(zeroblob(b * 200000 + i))) FROM n CROSS JOIN t WHERE a = 3";
-    assert!(!Race::new().survives(slow, SAME_PAGE));
+    let mut race = Race::new();
+    CPU_MAX.set(REFRESH_CPU_MAX);
+    assert!(!race.survives(slow, SAME_PAGE));
 }
 
 #[test]
