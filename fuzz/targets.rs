@@ -6,12 +6,14 @@ use std::io::Cursor;
 
 use dqlite::base::crc::checksum;
 use dqlite::base::{EntryKind, Index, NodeId, PageNo, Payload};
-use dqlite::codec::client::{Context, Format, FrameReader, Request, Response, failure};
-use dqlite::codec::command::{Command, split};
+use dqlite::codec::client::follow::{Record, Subscription};
+use dqlite::codec::client::{Context, Format, FrameReader, Position, Request, Response, failure};
+use dqlite::codec::command::{Command, FramesLayout, frames_filename, split};
 use dqlite::codec::membership::Configuration;
 use dqlite::codec::peer::{self, Incoming, PeerReader};
 use dqlite::disk::SimulatedDisk;
 use dqlite::engine::apply::Applier;
+use dqlite::engine::wait::WaitPragma;
 use dqlite::engine::{Databases, Timeouts};
 use dqlite::format::page_file::{self, PageFileHeader};
 use dqlite::format::page_table::PageTable;
@@ -48,6 +50,17 @@ pub fn client_request(data: &[u8]) {
     frames.feed(data);
     while let Ok(Some(frame)) = frames.next_frame() {
         let Ok(request) = Request::decode(frame) else { continue };
+        match request {
+            Request::Follow { body } => {
+                if let Ok(subscription) = Subscription::decode(body) {
+                    assert_eq!(Subscription::decode(&subscription.encode()[8..]), Ok(subscription));
+                }
+            }
+            Request::QuerySql { sql, .. } => {
+                let _any = (WaitPragma::parse(sql), String::from_utf8_lossy(sql).parse::<Position>());
+            }
+            _ => {}
+        }
         let encoded = request.encode().expect("what was short enough to come in is short enough to go out");
         let mut again = FrameReader::new(BODY_BYTES_MAX * 2);
         again.feed(&encoded);
@@ -62,6 +75,11 @@ pub fn client_response(data: &[u8]) {
         let mut frames = FrameReader::new(BODY_BYTES_MAX);
         frames.feed(data);
         while let Ok(Some(frame)) = frames.next_frame() {
+            if let Ok(record) = Record::decode(frame.body) {
+                let mut encoded = Vec::new();
+                record.encode(&mut encoded);
+                assert_eq!(Record::decode(&encoded[8..]), Ok(record));
+            }
             let _any = Response::decode(frame, Context { legacy, format: Format::Roles });
         }
     }
@@ -133,6 +151,10 @@ pub fn peer_stream(data: &[u8]) {
 pub fn command(data: &[u8]) {
     let _decoded = Command::decode(data);
     let Some((at, data)) = data.split_first() else { return };
+    if let Some(layout) = FramesLayout::of(data, data.len()) {
+        assert_eq!(frames_filename(data), Some(layout.filename));
+        assert!(layout.pages_at + layout.numbers.len() * layout.page_size <= data.len());
+    }
     let (first, second) = data.split_at(data.len().min(usize::from(*at) * 64));
     let applied = |payload: fn(&[u8]) -> Payload| {
         let patience = Timeouts { wait: std::time::Duration::ZERO, idle: None };

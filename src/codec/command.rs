@@ -196,6 +196,36 @@ pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
     found.then_some(SharedFrames { filename, is_commit, pages })
 }
 
+/// The database of a FRAMES command that begins with these bytes.
+#[must_use]
+pub fn frames_filename(start: &[u8]) -> Option<&[u8]> {
+    let mut reader = Reader::new(start);
+    starts_frames(&mut reader).then(|| filename(&mut reader).ok())?
+}
+
+/// Where a FRAMES command has its pages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FramesLayout<'a> {
+    pub filename: &'a [u8],
+    pub is_commit: bool,
+    pub page_size: usize,
+    pub numbers: Vec<PageNo>,
+    /// The offset of the first image.
+    pub pages_at: usize,
+}
+
+impl<'a> FramesLayout<'a> {
+    /// The layout of a command of `length` bytes, from a `start` that has all page numbers.
+    #[must_use]
+    pub fn of(start: &'a [u8], length: usize) -> Option<Self> {
+        let (mut reader, elsewhere) = (Reader::new(start), length.checked_sub(start.len())?);
+        let FramesHead { filename, is_commit, page_size, numbers } =
+            starts_frames(&mut reader).then(|| frames_head(&mut reader, elsewhere).ok())??;
+        let pages_at = start.len() - reader.rest().len();
+        Some(Self { filename, is_commit, page_size: page_size.into(), numbers, pages_at })
+    }
+}
+
 /// Stands before the ids of commits, behind the pages of a FRAMES command. Every release ignores what is there.
 const COMMIT_IDS: &[u8; 8] = b"txn ids:";
 

@@ -29,7 +29,7 @@ use super::start::Start;
 use super::timer::Clock;
 use super::votes::Elections;
 use super::{Config, Effect, Restored};
-use crate::base::{Entry, Index, NodeId, Payload, Term, Time};
+use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Term, Time};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 
 /// One node's part in Raft. See the description of [`super`].
@@ -244,6 +244,12 @@ impl Consensus {
         self.replica.term_at(index)
     }
 
+    /// The kind and the payload's length of an entry in the log.
+    #[must_use]
+    pub fn entry_shape(&self, index: Index) -> Option<(EntryKind, usize)> {
+        self.replica.log()?.shape_at(index)
+    }
+
     /// The first index that the log in memory knows.
     #[must_use]
     pub fn first_index(&self) -> Index {
@@ -254,12 +260,6 @@ impl Consensus {
     #[must_use]
     pub fn cached_entry(&self, index: Index) -> Option<Entry> {
         self.replica.log()?.entry(index)
-    }
-
-    /// The end of the chunk to read from disk, at most `last`, if entry `first` is in the log but not in memory.
-    #[must_use]
-    pub fn piece_on_disk(&self, first: Index, last: Index) -> Option<Index> {
-        self.replica.log()?.piece_on_disk(first, last)
     }
 
     /// The newest snapshot that this log knows of.

@@ -5,6 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use super::wait::WaitPragma;
 use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::OwnedParams;
 
@@ -30,6 +31,8 @@ pub struct StatementClass {
     /// The text takes long, whatever its earlier runs took.
     pub is_long: bool,
     pub fingerprint: Fingerprint,
+    /// The first statement is `PRAGMA dqlite_wait`.
+    pub wait: Option<WaitPragma>,
 }
 
 /// Identifies a statement.
@@ -78,6 +81,7 @@ impl StatementClass {
             is_query: is(QUERIES) && statements == 1 && !is_cut,
             is_long: is(CHANGES_TABLES) || is(&["ANALYZE"]) || statements > STATEMENTS_MAX || is_cut,
             fingerprint: Fingerprint { shape, exact: hash(text) },
+            wait: is(&["PRAGMA"]).then(|| WaitPragma::parse(text)).flatten().map(|(pragma, _)| pragma),
         }
     }
 }

@@ -9,6 +9,7 @@ pub mod gathering;
 pub mod jobs;
 pub mod proposer;
 pub mod scheduler;
+pub mod wait;
 
 pub use databases::{DataSize, DatabaseId, Databases, Hold};
 pub use scheduler::{ConnectionId, QueueEffect, Timeouts};

@@ -292,6 +292,7 @@ impl Core {
                 self.membership.handle_applied(entry.index, entry.term);
                 self.report_changes(now);
             }
+            self.clients.handle_applied(entry, &self.databases);
             self.snapshots.handle_applied(entry);
         }
         if let Some(last) = last {

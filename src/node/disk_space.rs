@@ -169,6 +169,13 @@ impl DiskSpace {
         std::mem::take(&mut self.ends_readers)
     }
 
+    /// Whether twice the space is free that the next snapshot needs: then the log may keep more than it has to.
+    #[must_use]
+    pub fn is_ample(&self, data: DataSize) -> bool {
+        let holdings = self.holdings(data);
+        !self.is_short && holdings.files.free / 2 >= holdings.wanted()
+    }
+
     /// An entry of so many bytes was applied.
     pub fn handle_applied(&mut self, bytes: u64) {
         self.growth.uncovered = self.growth.uncovered.saturating_add(bytes);

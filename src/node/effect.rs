@@ -1,6 +1,7 @@
 //! Effects: what the core requests from the event loop.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +64,22 @@ pub struct Discarded {
     pub payloads: Vec<Payload>,
 }
 
+/// What a client that follows needs from the log on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogRead {
+    Entries {
+        first: Index,
+        last: Index,
+    },
+    /// Bytes of one large entry.
+    Part {
+        index: Index,
+        bytes: Range<usize>,
+        /// Whether the checksum of the whole entry is compared too.
+        verifies: bool,
+    },
+}
+
 /// An effect. Those that take time name the method that takes their result.
 #[derive(Debug)]
 pub enum Effect {
@@ -111,7 +128,9 @@ pub enum Effect {
     SendPeer { to: NodeId, address: String, message: Message },
     /// Read entries from the segments that are no longer in memory. Result: `handle_entries_read`.
     ReadEntries { first: Index, last: Index },
-    /// Read evicted pages of a database for a dump. Result: `handle_pages_read`.
+    /// Read from the segments for a client that follows. Result: `handle_log_read`.
+    ReadLog { conn: ConnectionId, read: LogRead },
+    /// Read evicted pages of a database for a dump or a copy. Result: `handle_pages_read`.
     ReadPages { conn: ConnectionId, db: DatabaseId, version: Arc<Version>, pages: Vec<PageNo> },
     /// Receive a leader's snapshot, and cancel an earlier one that is still arriving. Result:
     /// `handle_intake_stored` or `handle_intake_failed`.

@@ -8,6 +8,7 @@ use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
     NOT_LEADER, REQUEST_TYPE, too_many_statements,
 };
+use crate::codec::client::follow::Subscription;
 use crate::codec::client::front_end::{self, Restriction};
 use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
@@ -150,7 +151,10 @@ impl Client {
             Request::Describe { .. } => Err(DESCRIBE_FORMAT),
             Request::Weight { weight } => Next::other(SessionEvent::Weight { weight }),
             // To all others these requests are as unknown as they are to the C library.
-            Request::Report | Request::DumpParts { .. } if !self.extensions => Err(REQUEST_TYPE),
+            Request::Report | Request::DumpParts { .. } | Request::Follow { .. } if !self.extensions => {
+                Err(REQUEST_TYPE)
+            }
+            Request::Follow { body } => self.follow(body),
             Request::Report => Next::other(SessionEvent::Report),
             Request::DumpParts { filename } => {
                 Next::other(SessionEvent::DumpParts { name: self.dumped(filename)? })
@@ -174,6 +178,14 @@ impl Client {
         let malformed = |error| Failure::new(REQUEST_TYPE.code, format!("restrict: {error}"));
         self.rights.reduce(Restriction::decode(body).map_err(malformed)?);
         Ok(Next::Answer(front_end::encode_restricted()))
+    }
+
+    fn follow(&self, body: &[u8]) -> Result<Next, Failure> {
+        let malformed = |text: String| Failure::new(REQUEST_TYPE.code, text);
+        let mut request = Subscription::decode(body).map_err(|error| malformed(error.to_string()))?;
+        self.rights.select(&mut request.databases)?;
+        self.refusal.clone().map_or(Ok(()), Err)?;
+        Next::other(SessionEvent::Follow(Box::new(request)))
     }
 
     /// The name of a database that the client may dump.

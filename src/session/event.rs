@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::base::{DecodeError, NodeId, Role};
+use crate::codec::client::follow::Subscription;
 use crate::codec::client::front_end::Expiry;
 use crate::codec::client::pages::{PageSet, PagesRequest};
 use crate::codec::client::{Failure, FrameError, OwnedParams, RowDetail, Schema};
@@ -52,6 +53,8 @@ pub enum SessionEvent {
     /// Send a database, or all if the name is empty, as they are now: parts of them, replied as for
     /// [`SessionEvent::Dump`], or a failure.
     DumpParts { name: Vec<u8> },
+    /// Stream committed pages: [`Reply::RowsPart`] until a failure. The client may read all that it selects.
+    Follow(Box<Subscription>),
     /// Return the node's state: [`Reply::Message`].
     Report,
 
@@ -153,7 +156,7 @@ pub enum Reply {
         rows_affected: u64,
     },
     /// Encoded rows messages with the part marker. Several together, a little more than
-    /// `limits::ROWS_BATCH_BYTES` in all, save a wake-up for each.
+    /// `limits::ROWS_BATCH_BYTES` in all, save a wake-up for each. Also the records of a stream.
     RowsPart(Vec<u8>),
     /// The request is done, without data.
     Empty,

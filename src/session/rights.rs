@@ -20,7 +20,7 @@ pub enum Access {
 }
 
 /// The requests of a restricted connection. Those that name a database are checked again.
-const ALLOWED: [u8; 17] = [
+const ALLOWED: [u8; 18] = [
     kind::LEADER,
     kind::CLIENT,
     kind::OPEN,
@@ -38,6 +38,7 @@ const ALLOWED: [u8; 17] = [
     kind::DUMP_PARTS,
     kind::PAGES,
     kind::RESTRICT,
+    kind::FOLLOW,
 ];
 
 /// The rights of one connection.
@@ -75,6 +76,15 @@ impl Rights {
     pub(super) fn check_database(&self, name: &[u8]) -> Result<(), Failure> {
         let allows = |limits: &Restriction| !name.is_empty() && limits.databases.contains(name);
         if self.0.as_ref().is_none_or(allows) { Ok(()) } else { Err(failure::database_not_allowed(name)) }
+    }
+
+    /// Checks the databases that it wants to follow. An empty list, which stands for all, becomes that of its own.
+    pub(super) fn select(&self, names: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
+        if let Some(limits) = self.0.as_ref().filter(|_| names.is_empty()) {
+            names.extend(limits.databases.iter().filter(|name| !name.is_empty()).cloned());
+            return if names.is_empty() { Err(failure::database_not_allowed(b"")) } else { Ok(()) };
+        }
+        names.iter().try_for_each(|name| self.check_database(name))
     }
 
     /// Whether it may send this request for pages.

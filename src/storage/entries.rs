@@ -9,6 +9,7 @@
 //! segments afterwards as before.
 
 use std::io;
+use std::ops::Range;
 
 use super::snapshots::complete_snapshots;
 use crate::base::crc::checksum;
@@ -36,10 +37,37 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// # Errors
 /// The missing entry, with the first or last one that was found; or the error of the system.
 pub fn read_entries<D: Disk>(disk: &mut D, first: Index, last: Index) -> Result<Vec<Entry>, Unread> {
+    read_stable(disk, (first, last), None)
+}
+
+/// Reads these bytes of a durable entry, as the payload of the only entry in the result. It takes memory only for them.
+/// The checksum, which covers the whole batch, is compared only if the read `verifies`.
+///
+/// # Errors
+/// As [`read_entries`].
+pub fn read_entry_part<D: Disk>(
+    disk: &mut D,
+    index: Index,
+    bytes: Range<usize>,
+    verifies: bool,
+) -> Result<Vec<Entry>, Unread> {
+    read_stable(disk, (index, index), Some(&EntryPart { bytes, verifies }))
+}
+
+struct EntryPart {
+    bytes: Range<usize>,
+    verifies: bool,
+}
+
+fn read_stable<D: Disk>(
+    disk: &mut D,
+    (first, last): (Index, Index),
+    part: Option<&EntryPart>,
+) -> Result<Vec<Entry>, Unread> {
     let mut outcome = Err(Unread::from(String::new()));
     for _ in 0..TRIES {
         let before = Segments::list(disk)?;
-        outcome = before.read(disk, first, last);
+        outcome = before.read(disk, first, last, part);
         if Segments::list(disk)? == before {
             return outcome;
         }
@@ -123,8 +151,14 @@ impl Segments {
         Ok(Self { closed, open, open_from: end.unwrap_or_default().next() })
     }
 
-    fn read<D: Disk>(&self, disk: &mut D, first: Index, last: Index) -> Result<Vec<Entry>, Unread> {
-        let mut found = Found { entries: Vec::new(), next: first, last };
+    fn read<D: Disk>(
+        &self,
+        disk: &mut D,
+        first: Index,
+        last: Index,
+        part: Option<&EntryPart>,
+    ) -> Result<Vec<Entry>, Unread> {
+        let mut found = Found { entries: Vec::new(), next: first, last, part };
         let mut taken_to = Index(0);
         for (from, to, name) in &self.closed {
             // A segment that begins inside another one is about to be deleted.
@@ -159,13 +193,15 @@ impl Segments {
     }
 }
 
-struct Found {
+struct Found<'a> {
     entries: Vec<Entry>,
     next: Index,
     last: Index,
+    /// Only this part of the entry is wanted.
+    part: Option<&'a EntryPart>,
 }
 
-impl Found {
+impl Found<'_> {
     fn is_complete(&self) -> bool {
         self.next > self.last
     }
@@ -196,7 +232,10 @@ impl Found {
             };
             let after = Index(index.0.saturating_add(head.entries.len() as u64));
             let good = match after > self.next {
-                true => self.take_batch(&mut batches, &head, index),
+                true => match self.part {
+                    Some(part) => self.take_part(&mut batches, &head, index, part),
+                    None => self.take_batch(&mut batches, &head, index),
+                },
                 false if checks => batches.is_good(&head),
                 false => Ok(true),
             };
@@ -220,17 +259,20 @@ impl Found {
         let (taken, first, mut sum) = (self.entries.len(), self.next, 0);
         let mut at = batches.at + head.head_bytes;
         for (term, kind, len) in &head.entries {
-            let bytes = batches.read(at, *len)?;
-            if bytes.len() < *len {
-                break;
-            }
-            sum = checksum(sum, bytes);
-            at += *len as u64;
             if index == self.next && !self.is_complete() {
+                let bytes = batches.read(at, *len)?;
+                if bytes.len() < *len {
+                    break;
+                }
+                sum = checksum(sum, bytes);
                 let payload = command::split(*kind, bytes);
                 self.entries.push(Entry { index, term: *term, kind: *kind, payload });
                 self.next = index.next();
+            } else {
+                let Some(longer) = batches.continue_checksum(sum, at, *len as u64)? else { break };
+                sum = longer;
             }
+            at += *len as u64;
             index = index.next();
         }
         let good = at == batches.at + head.head_bytes + head.data_bytes && sum == head.data_crc;
@@ -239,6 +281,39 @@ impl Found {
             self.next = first;
         }
         Ok(good)
+    }
+
+    /// As [`Self::take_batch`], for a part of one entry.
+    fn take_part<D: Disk>(
+        &mut self,
+        batches: &mut Batches<'_, D>,
+        head: &BatchHead,
+        first: Index,
+        part: &EntryPart,
+    ) -> io::Result<bool> {
+        let place = self.next.0.checked_sub(first.0).and_then(|place| usize::try_from(place).ok());
+        let Some((before, [(term, kind, len), ..])) =
+            place.and_then(|place| head.entries.split_at_checked(place))
+        else {
+            return Ok(false);
+        };
+        if part.bytes.end > *len || (part.verifies && !batches.is_good(head)?) {
+            return Ok(false);
+        }
+        let skipped: u64 = before.iter().map(|(.., len)| *len as u64).sum();
+        let at = batches.at + head.head_bytes + skipped + part.bytes.start as u64;
+        let bytes = batches.read(at, part.bytes.len())?;
+        if bytes.len() < part.bytes.len() {
+            return Ok(false);
+        }
+        self.entries.push(Entry {
+            index: self.next,
+            term: *term,
+            kind: *kind,
+            payload: Payload::from_bytes(bytes),
+        });
+        self.next = self.next.next();
+        Ok(true)
     }
 }
 
@@ -291,18 +366,21 @@ impl<D: Disk> Batches<'_, D> {
 
     /// Whether the data behind this head match its checksum.
     fn is_good(&mut self, head: &BatchHead) -> io::Result<bool> {
-        let (mut at, mut sum) = (self.at + head.head_bytes, 0);
-        let mut left = head.data_bytes;
+        Ok(self.continue_checksum(0, self.at + head.head_bytes, head.data_bytes)? == Some(head.data_crc))
+    }
+
+    /// Continues a checksum over `left` bytes, a chunk at a time. `None` if the file ends first.
+    fn continue_checksum(&mut self, mut sum: u32, mut at: u64, mut left: u64) -> io::Result<Option<u32>> {
         while left > 0 {
             let len = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
             let bytes = self.read(at, len)?;
             if bytes.len() < len {
-                return Ok(false);
+                return Ok(None);
             }
             sum = checksum(sum, bytes);
             (at, left) = (at + len as u64, left - len as u64);
         }
-        Ok(sum == head.data_crc)
+        Ok(Some(sum))
     }
 }
 

@@ -12,6 +12,7 @@ mod cache_limit;
 mod damage;
 mod erasure;
 mod extension;
+mod follow;
 mod interrupts;
 mod latency;
 mod members;
@@ -25,6 +26,7 @@ mod statements;
 mod takeover;
 mod transactions;
 mod values;
+mod waits;
 mod writable_schema;
 mod writers;
 

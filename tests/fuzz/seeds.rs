@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use dqlite::base::{Entry, EntryKind, Index, NodeId, PageAddress, PageNo, Payload, Role, Term};
-use dqlite::codec::client::{OwnedParams, PROTOCOL_VERSION, Param, Request, Schema};
+use dqlite::codec::client::follow::{CommitTime, Record, Subscription};
+use dqlite::codec::client::{OwnedParams, PROTOCOL_VERSION, Param, Position, Request, Schema};
 use dqlite::codec::command::encode_frames;
 use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
 use dqlite::codec::peer::{
@@ -48,6 +49,7 @@ pub fn write(folder: &Path) {
     for (name, bytes) in responses() {
         put(folder, "client_response", name, &bytes);
     }
+    write_follow(folder);
     for (name, bytes) in peer_messages() {
         put(folder, "peer_stream", name, &bytes);
     }
@@ -97,6 +99,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
         ("query", Request::Query { schema, db: 0, stmt: 1, params: none.view() }),
         ("exec-sql", Request::ExecSql { schema, db, sql: b"CREATE TABLE t(a)", params: none.view() }),
         ("query-sql", Request::QuerySql { schema: Schema::V1, db, sql: b"SELECT ?", params: some.view() }),
+        ("wait", Request::QuerySql { schema, db, sql: b"PRAGMA dqlite_wait('0 5')", params: none.view() }),
         ("interrupt", Request::Interrupt { db }),
         ("finalize", Request::Finalize { db: 0, stmt: 0 }),
         ("dump", Request::Dump { filename: b"bad" }),
@@ -110,6 +113,25 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
         ("connect", Request::Connect { id: NodeId(2), address: b"127.0.0.1:9002" }),
     ];
     requests.into_iter().map(|(name, request)| (name, request.encode().unwrap())).collect()
+}
+
+fn write_follow(folder: &Path) {
+    let (position, time) = (Position::new(7, 2, 9), CommitTime::default());
+    let request = Subscription { after: Some(position), pace_ms: 5, databases: vec![b"test".to_vec()] };
+    put(folder, "client_request", "follow", &request.encode());
+    let mut stream = Vec::new();
+    for record in [
+        Record::CopyBegin { history: 7, bytes: 512 },
+        Record::Database { name: b"test", page_size: 512, page_count: Some(1) },
+        Record::Pages { numbers: &[[1, 0, 0, 0]], images: &[5; 512] },
+        Record::CopyEnd { position, time },
+        Record::Deleted { name: b"test" },
+        Record::EntryEnd { position, time },
+        Record::Heartbeat { position, now_us: 1, is_newest: true },
+    ] {
+        record.encode(&mut stream);
+    }
+    put(folder, "client_response", "follow", &stream);
 }
 
 /// A message of the protocol, by hand.

@@ -233,6 +233,7 @@ impl Node {
                     let read = pages.into_iter().map(read).collect();
                     self.core.handle_pages_read(conn, (db, version.seq()), read, self.now);
                 }
+                Effect::ReadLog { .. } => unreachable!("no client follows"),
                 // There is no role management.
                 Effect::PeerConnected { .. }
                 | Effect::AcceptOffer { .. }

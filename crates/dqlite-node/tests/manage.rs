@@ -16,6 +16,7 @@ use tempfile::TempDir;
 mod backup;
 mod damaged;
 mod export;
+mod follow;
 mod support;
 
 /// A subcommand on the cluster of `node`.

@@ -37,6 +37,7 @@ pub const DUMP_PARTS: u8 = 65;
 pub const PAGES: u8 = 66;
 pub const RESTRICT: u8 = 67;
 pub const EXPIRY: u8 = 72;
+pub const FOLLOW: u8 = 73;
 pub const LOAD: u8 = 69;
 
 /// The longest name of a database, in bytes. A longer one closes the connection, as in C.
@@ -191,6 +192,11 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
+    /// Streams committed pages: see [`crate::follow::Subscription`].
+    Follow {
+        /// The message's body, not decoded yet.
+        body: &'a [u8],
+    },
     /// Reduces the connection's rights: see [`crate::front_end::Restriction`].
     Restrict {
         /// The message's body, not decoded yet.
@@ -274,6 +280,7 @@ impl<'a> Request<'a> {
             DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
+            FOLLOW => Self::Follow { body: frame.body },
             RESTRICT => Self::Restrict { body: frame.body },
             EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
@@ -326,7 +333,9 @@ impl<'a> Request<'a> {
             Self::Dump { filename } | Self::DumpParts { filename } => append_text(w, filename),
             Self::Cluster { format } | Self::Describe { format } => w.u64(format),
             Self::Weight { weight } => w.u64(weight),
-            Self::Pages { body } | Self::Load { body } | Self::Restrict { body } => w.bytes(body),
+            Self::Pages { body } | Self::Load { body } | Self::Follow { body } | Self::Restrict { body } => {
+                w.bytes(body)
+            }
             Self::Expiry(Expiry { certificate, ca, renew_by }) => w.u64(certificate).u64(ca).u64(renew_by),
         };
     }
@@ -356,6 +365,7 @@ impl<'a> Request<'a> {
             Self::DumpParts { .. } => DUMP_PARTS,
             Self::Pages { .. } => PAGES,
             Self::Load { .. } => LOAD,
+            Self::Follow { .. } => FOLLOW,
             Self::Restrict { .. } => RESTRICT,
             Self::Expiry(_) => EXPIRY,
         }
@@ -381,7 +391,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
         PREPARE | EXEC | QUERY | EXEC_SQL | QUERY_SQL => Schema::from_code(schema).ok_or(STATEMENT_SCHEMA),
         CONNECT => Ok(Schema::V0),
         REPORT | DUMP_PARTS if schema == 0 => Ok(Schema::V0),
-        PAGES | LOAD | RESTRICT | EXPIRY if schema == 0 => Ok(Schema::V0),
+        PAGES | LOAD | RESTRICT | EXPIRY | FOLLOW if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),
         _ => Err(REQUEST_SCHEMA),

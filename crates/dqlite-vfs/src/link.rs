@@ -9,6 +9,7 @@ mod connect;
 mod early;
 mod idle;
 mod line;
+mod wait;
 
 use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +27,7 @@ use connect::is_another_leaders;
 use early::Forecast;
 use line::Line;
 pub use line::Probe;
+use wait::WaitConnection;
 
 /// The access of a statement that commits by itself, and shows no row before that.
 const HIDDEN: Access = Access::Write { shows_no_row: true };
@@ -39,7 +41,7 @@ const BEGIN_IMAGES: u64 = 16;
 /// Pages that one link keeps, in KiB, unless `DQLITE_CACHE_KIB` says otherwise.
 const CACHE_KIB: usize = 64 << 10;
 
-/// Counts the commits of this process: it always sees its own writes.
+/// Counts the commits of this process, and its waits for commits: it always sees both.
 static COMMITS: AtomicU64 = AtomicU64::new(0);
 
 /// The time, and `COMMITS`: from before a request, since the answer may have been on its way for long.
@@ -75,6 +77,7 @@ pub struct Link {
     cluster: Cluster,
     one_cluster: OneCluster,
     line: Line,
+    waits: Option<WaitConnection>,
     version: Option<Version>,
     /// How the current transaction began. All but reads have the write lock.
     access: Access,
@@ -119,6 +122,7 @@ impl Link {
             one_cluster: OneCluster::default(),
             database: target.database.clone(),
             line: Line::new(pid),
+            waits: None,
             version: None,
             access: Access::Read,
             can_release: false,

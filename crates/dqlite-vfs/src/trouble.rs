@@ -7,6 +7,7 @@ use dqlite_wire::Error;
 
 /// Codes of SQLite.
 pub mod code {
+    pub const ERROR: i32 = 1;
     pub const BUSY: i32 = 5;
     pub const IOERR: i32 = 10;
     pub const FULL: i32 = 13;

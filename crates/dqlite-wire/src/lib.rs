@@ -12,6 +12,7 @@ mod codec;
 mod connection;
 mod error;
 mod files;
+pub mod follow;
 mod identity;
 pub mod load;
 mod name;

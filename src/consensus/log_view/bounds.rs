@@ -1,7 +1,7 @@
 //! Bounds of the log: how much stays in memory, and how much one append carries.
 
 use super::LogView;
-use crate::base::{Index, Payload, limits};
+use crate::base::{EntryKind, Index, Payload, limits};
 
 impl LogView {
     /// Sets other bounds of the cache and of appends.
@@ -30,6 +30,12 @@ impl LogView {
     #[cfg(test)]
     pub(in crate::consensus) fn forget_payloads(&mut self) {
         self.cache.clear();
+    }
+
+    /// The kind and the payload's length of an entry.
+    pub(in crate::consensus) fn shape_at(&self, index: Index) -> Option<(EntryKind, usize)> {
+        let shape = self.shapes.get(usize::try_from(index.0.checked_sub(self.first())?).ok()?)?;
+        Some((shape.kind(), usize::try_from(shape.len()).ok()?))
     }
 
     /// The end of the chunk to read from disk, if `first` is not in memory. It ends with enough bytes, at

@@ -19,10 +19,12 @@ use super::follower_reads::{check_follower_reads, not_leader};
 use super::linearizable_reads::{Confirmation, ReadQueue};
 use super::pages::{LastRequest, Program};
 use crate::base::Time;
+use crate::codec::client::follow::Subscription;
 use crate::codec::client::{Failure, RowDetail, failure};
 use crate::engine::class::StatementClass;
 use crate::engine::databases::DatabaseState;
 use crate::engine::jobs::{SqlRequest, Stage};
+use crate::engine::wait::WaitPragma;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::effect::Effect;
 use crate::node::stats::ClientCounters;
@@ -57,6 +59,9 @@ pub(super) enum Queued {
         name: Vec<u8>,
         in_parts: bool,
     },
+    Follow(Box<Subscription>),
+    /// `PRAGMA dqlite_wait`, which waits for a commit.
+    Wait,
     /// Change the cluster. The request also waits for the end of another change.
     Change(SessionEvent),
 }
@@ -179,6 +184,21 @@ impl Client {
     /// Whether the connection is open and has no request.
     pub fn is_idle(&self) -> bool {
         matches!(self.sql, SqlState::Idle)
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.transaction.stage != Stage::None || self.transaction.is_lost
+    }
+
+    /// The `PRAGMA dqlite_wait` that a request runs. SQLite gets texts with further statements.
+    pub fn wait_pragma(&self, sql: &Sql) -> Option<WaitPragma> {
+        match sql {
+            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => self.statements.prepared.get(stmt)?.wait,
+            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
+                WaitPragma::parse(sql).and_then(|(pragma, has_tail)| (!has_tail).then_some(pragma))
+            }
+            Sql::Prepare { .. } | Sql::Finalize { .. } | Sql::Pages(_) => None,
+        }
     }
 
     pub fn holds_reply(&self) -> bool {

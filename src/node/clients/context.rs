@@ -4,6 +4,7 @@ use std::ops::Deref;
 
 use crate::base::Time;
 use crate::codec::client::{Failure, failure};
+use crate::codec::identity::ClusterIdentity;
 use crate::consensus::{Consensus, ConsensusError, ReadIndexId};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::config::CoreConfig;
@@ -18,6 +19,7 @@ pub(in crate::node) struct Context<'a> {
     pub consensus: ReadAccess<'a>,
     pub config: &'a CoreConfig,
     pub replica: &'a Replica,
+    pub identity: Option<&'a ClusterIdentity>,
     /// A leader's snapshot is replacing log and databases.
     pub is_installing: bool,
     pub now: Time,

@@ -12,6 +12,8 @@ impl Clients {
     /// The client has left, or its connection belongs to a peer now.
     pub(super) fn remove(&mut self, conn: ConnectionId, node: &mut Context<'_>) {
         self.events.push_back(ClientEvent::Left(conn));
+        self.streams.remove(conn);
+        self.waits.remove(conn);
         self.cancel_dump(conn, node);
         self.with(conn, node, |client| client.leave());
     }

@@ -10,6 +10,7 @@ mod client;
 pub(in crate::node) mod context;
 pub(in crate::node) mod drain;
 mod dump;
+mod follow;
 mod follower_reads;
 mod idle_programs;
 mod interruptions;
@@ -18,6 +19,8 @@ pub mod pages;
 pub mod reader_limits;
 pub mod report;
 mod requests;
+mod waits;
+mod watchers;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -36,9 +39,11 @@ use client::{ActiveClient, Client};
 use context::Context;
 use drain::Drain;
 use dump::Dumps;
+use follow::Streams;
 use linearizable_reads::ReadQueue;
 use pages::PagesAccess;
 use reader_limits::{ReaderLimits, Readers};
+use waits::Waits;
 
 /// All clients of the node.
 #[derive(Default)]
@@ -46,6 +51,8 @@ pub(in crate::node) struct Clients {
     connected: BTreeMap<ConnectionId, Client>,
     reads: ReadQueue,
     dumps: Dumps,
+    streams: Streams,
+    waits: Waits,
     readers: Readers,
     drain: Drain,
     /// Interrupts that arrived together with their statements, in the order of the times when they take effect.
@@ -89,7 +96,12 @@ impl Clients {
 
     pub fn poll_timeout(&self) -> Option<Time> {
         let interrupt = self.early_interrupts.front().map(|&(at, ..)| at);
-        Time::earliest([self.readers.poll_timeout(), self.drain.poll_timeout(), interrupt])
+        Time::earliest([
+            self.readers.poll_timeout(),
+            self.drain.poll_timeout(),
+            self.watchers_due_at(),
+            interrupt,
+        ])
     }
 
     pub fn connections(&self) -> Vec<ConnectionId> {

@@ -46,6 +46,7 @@ impl Clients {
             SessionEvent::Cluster => self.reply(conn, cluster_reply(node), node),
             SessionEvent::Dump { name } => self.start_dump(conn, name, false, node),
             SessionEvent::DumpParts { name } => self.start_dump(conn, name, true, node),
+            SessionEvent::Follow(request) => self.start_stream(conn, *request, node),
             // Another thread looks at the disk, which may hang.
             SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
             SessionEvent::Expiry(expiry) => {
@@ -53,6 +54,7 @@ impl Clients {
                 self.reply(conn, Reply::Empty, node);
             }
             SessionEvent::Interrupt => _ = self.with(conn, node, |client| client.interrupt()),
+            SessionEvent::MoreRows if self.streams.handle_sent(conn) => {}
             SessionEvent::MoreRows => match self.dumps.resume(conn, node) {
                 Some(step) => self.send_dump(conn, step, node),
                 None => _ = self.with(conn, node, |client| client.resume()),
@@ -96,7 +98,11 @@ impl Clients {
 
     fn run_sql(&mut self, conn: ConnectionId, sql: Sql, node: &mut Context<'_>) {
         let (access, is_draining) = (self.pages_access, self.drain.is_waiting());
-        match self.with(conn, node, |client| client.run_sql(sql, access, is_draining)) {
+        let started = match self.connected.get(&conn).and_then(|client| client.wait_pragma(&sql)) {
+            Some(pragma) => Some(self.start_wait(conn, (&sql, pragma), node)),
+            None => self.with(conn, node, |client| client.run_sql(sql, access, is_draining)),
+        };
+        match started {
             Some(Ok(early_interrupt)) => {
                 if let Some(number) = early_interrupt {
                     self.early_interrupts.push_back((
@@ -120,7 +126,11 @@ impl Clients {
         self.connected.entry(conn).and_modify(|client| client.queue(request));
     }
 
-    fn take_queued(&mut self, conn: ConnectionId, wanted: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
+    pub(super) fn take_queued(
+        &mut self,
+        conn: ConnectionId,
+        wanted: impl FnOnce(&Queued) -> bool,
+    ) -> Option<Queued> {
         self.connected.get_mut(&conn)?.take_queued(wanted)
     }
 
@@ -141,6 +151,8 @@ impl Clients {
             Some(Queued::Open(name)) => _ = self.with(conn, node, |client| client.open(name)),
             Some(Queued::Sql(sql)) => self.run_sql(conn, sql, node),
             Some(Queued::Dump { name, in_parts }) => self.start_dump(conn, name, in_parts, node),
+            Some(Queued::Follow(request)) => self.start_stream(conn, *request, node),
+            Some(Queued::Wait) => self.end_wait(conn, node),
             Some(Queued::Change(request)) => self.events.push_back(ClientEvent::Request(conn, request)),
             None => {}
         }
@@ -195,6 +207,9 @@ impl Clients {
         result: Result<Vec<(PageNo, Page)>, PageError>,
         node: &mut Context<'_>,
     ) {
+        if self.streams.contains(conn) {
+            return self.streams.handle_pages_read(conn, version, result);
+        }
         match self.dumps.handle_pages_read(conn, version, result, node) {
             Ok(Some(step)) => self.send_dump(conn, step, node),
             Ok(None) => {}

@@ -1,7 +1,7 @@
 //! Routes the events of connections to the clients, and clients' requests about the cluster to their owners.
 
 use super::Core;
-use crate::base::{Event, PageNo, Time};
+use crate::base::{Entry, Event, PageNo, Time, Unread};
 use crate::codec::client::Failure;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
@@ -12,7 +12,7 @@ use crate::node::clients::reader_limits::ReaderLimits;
 use crate::node::clients::{ClientEvent, Clients};
 use crate::node::cluster::frozen_members;
 use crate::node::cluster::peers::Opening;
-use crate::node::effect::Effect;
+use crate::node::effect::{Effect, LogRead};
 use crate::node::status::NodeStatus;
 use crate::pages::{Page, PageError};
 use crate::roles::NodeMetadata;
@@ -140,6 +140,31 @@ impl Core {
         self.run_until_idle(now);
     }
 
+    /// Entries that a stream had requested, or the reason why they cannot be read.
+    pub fn handle_log_read(
+        &mut self,
+        conn: ConnectionId,
+        read: &LogRead,
+        result: Result<Vec<Entry>, Unread>,
+        now: Time,
+    ) {
+        self.with_clients(now, |clients, node| clients.handle_log_read(conn, read, result, node));
+    }
+
+    /// Whether to call [`Self::handle_replies_sent`].
+    #[must_use]
+    pub fn has_work_after_replies(&self, now: Time) -> bool {
+        self.clients.has_work_after_replies(self.replica.applied_index(), now)
+    }
+
+    /// All effects are carried out: clients that wait or follow have their turn. `wall_us` is the time since 1970, read
+    /// just now; it becomes the time of the entries that were applied since the last call.
+    pub fn handle_replies_sent(&mut self, wall_us: u64, now: Time) {
+        if self.with_clients(now, |clients, node| clients.serve_watchers(wall_us, node)) {
+            self.run_until_idle(now);
+        }
+    }
+
     /// Lets the clients act, then routes what they have left to other owners.
     pub(super) fn with_clients<R>(
         &mut self,
@@ -152,6 +177,7 @@ impl Core {
             consensus: ReadAccess::new(&mut self.consensus),
             config: &self.config,
             replica: &self.replica,
+            identity: self.peers.cluster_identity(),
             is_installing: self.intake.is_installing(),
             now,
         };

@@ -76,7 +76,11 @@ impl Core {
     /// Number of log entries before the new snapshot that must stay; called right before the snapshot is
     /// installed. Entries after an older snapshot stay while a peer still receives that snapshot.
     pub fn choose_trailing(&mut self) -> u64 {
-        self.snapshots.choose_trailing(&self.consensus)
+        self.snapshots.choose_trailing(
+            &self.consensus,
+            self.clients.followed_entries(),
+            self.databases.size(),
+        )
     }
 
     /// The requested snapshot is installed, or failed.

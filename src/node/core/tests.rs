@@ -207,7 +207,8 @@ impl World {
                     let (of, read) = ((db, version.seq()), pages.iter().filter_map(read).collect());
                     self.core.handle_pages_read(conn, of, Ok(read), self.now);
                 }
-                Effect::ReadEntries { .. }
+                Effect::ReadLog { .. }
+                | Effect::ReadEntries { .. }
                 | Effect::TakeSnapshot(..)
                 | Effect::SnapshotBytes { .. }
                 | Effect::DropSnapshot

@@ -129,10 +129,21 @@ impl Snapshotter {
         outbox.push(Effect::Snapshot(SnapshotJob { meta, form, databases: versions.collect() }));
     }
 
-    /// Number of log entries that must stay before the snapshot that is being written.
-    pub fn choose_trailing(&mut self, consensus: &Consensus) -> u64 {
+    /// Number of log entries that must stay before the snapshot that is being written. `followed` has the next
+    /// entry of each client that follows. Those since the last snapshot stay while disk space is ample: else a
+    /// transaction that causes a snapshot would be deleted before anybody could read it.
+    pub fn choose_trailing(
+        &mut self,
+        consensus: &Consensus,
+        followed: impl Iterator<Item = Index>,
+        data: DataSize,
+    ) -> u64 {
+        let followed = followed
+            .filter(|next| *next > self.schedule.covered())
+            .min()
+            .filter(|_| self.space.is_ample(data));
         let Some((meta, trailing)) = &mut self.in_flight else { return u64::MAX };
-        if let Some(awaited) = consensus.first_awaited() {
+        if let Some(awaited) = consensus.first_awaited().into_iter().chain(followed).min() {
             *trailing = (*trailing).max(meta.index.0.saturating_add(1).saturating_sub(awaited.0));
         }
         *trailing

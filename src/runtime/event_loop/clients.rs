@@ -15,6 +15,7 @@ use crate::base::Time;
 use crate::base::limits::FLUSH_PER_TURN_BYTES;
 use crate::engine::ConnectionId;
 use crate::node::Core;
+use crate::node::effect::LogRead;
 use crate::node::logged::Logged;
 use crate::runtime::net::admission::Overflow;
 use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, Stream, WriteOutcome};
@@ -66,6 +67,8 @@ pub struct Sockets {
     pub(super) space_requests: SpaceRequests,
     /// Requests of dumps for evicted pages; the thread behind it starts with the first one.
     pub(super) page_reader: Option<Sender<PagesWanted>>,
+    /// The same for requests of streams for old entries.
+    pub(super) log_reader: Option<Sender<(ConnectionId, LogRead)>>,
     /// While another thread steps the loop: the sockets whose replies it sends afterwards.
     pub(super) deferred: Option<Vec<Arc<SharedSocket>>>,
     /// Warnings about clients that were not accepted.

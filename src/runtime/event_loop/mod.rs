@@ -45,6 +45,7 @@ use crate::disk::real::RealDisk;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::Core;
 use crate::node::clients::report::DirectorySpace;
+use crate::node::effect::LogRead;
 use crate::node::effect::{Effect, HandoverStep};
 use crate::pages::{Page, PageError, PageEvent};
 use crate::roles::{NodeMetadata, Targets};
@@ -54,6 +55,7 @@ use single_writer::SingleWriterDetector;
 
 pub(in crate::runtime::event_loop) mod clients;
 mod evicted_pages;
+mod follow;
 mod handle;
 mod identity;
 pub mod inline;
@@ -126,6 +128,11 @@ pub enum Message {
         /// The first index that was requested.
         first: Index,
         /// The entries, or the reason why there are none.
+        result: Result<Vec<Entry>, Unread>,
+    },
+    LogRead {
+        conn: ConnectionId,
+        read: LogRead,
         result: Result<Vec<Entry>, Unread>,
     },
     /// From the thread that receives a snapshot: it has room again.
@@ -270,14 +277,18 @@ impl EventLoop {
 
     /// Carries out effects and writes to sockets until neither is left.
     fn run_until_idle(&mut self, now: Time) {
+        let mut watchers_wait = true;
         loop {
             self.execute_all(now);
             // Peers first: they work on their messages while clients get replies.
             if self.serve_peers(now) {
                 continue;
             }
-            let Some(conn) = self.sockets.to_flush.pop_first() else { break };
-            self.flush(conn, now);
+            match self.sockets.to_flush.pop_first() {
+                Some(conn) => self.flush(conn, now),
+                None if std::mem::take(&mut watchers_wait) && self.serve_watchers(now) => {}
+                None => break,
+            }
         }
         while self.sockets.flushed.pop_first().is_some() {}
         self.end_transfers();
@@ -320,6 +331,7 @@ impl EventLoop {
             Message::Disk(done) => self.handle_disk(done, now),
             Message::PagesRead { conn, of, result } => self.core.handle_pages_read(conn, of, result, now),
             Message::PageFile(event) => self.core.handle_page_event(event, now),
+            Message::LogRead { conn, read, result } => self.core.handle_log_read(conn, &read, result, now),
             Message::EntriesRead { first, result } => self.core.handle_entries_read(first, result, now),
             Message::IntakeRoom => self.core.pause_intake(false, now),
             Message::Arrived { attempt, result } => self.handle_arrived(attempt, result, now),
@@ -415,9 +427,7 @@ impl EventLoop {
 
     fn execute(&mut self, effect: Effect, now: Time) {
         match effect {
-            Effect::Flush { conn } => {
-                self.sockets.to_flush.insert(conn);
-            }
+            Effect::Flush { conn } => _ = self.sockets.to_flush.insert(conn),
             Effect::Close { conn } => self.drop_socket(conn, now),
             Effect::OpenSql { conn, database, mut detail, access } => {
                 detail.nulls |= self.exact_nulls;
@@ -471,6 +481,7 @@ impl EventLoop {
             Effect::ReadPages { conn, db, version, pages } => {
                 self.read_pages(PagesWanted { conn, db, version, pages }, now);
             }
+            Effect::ReadLog { conn, read } => self.read_log(conn, read, now),
             Effect::ReadEntries { first, last } => self.read_entries(first, last, now),
             Effect::TakeSnapshot(head, form) => self.take_snapshot(head, form, now),
             Effect::FreeSpace(request) => self.submit(DiskWork::FreeSpace(request)),

@@ -29,7 +29,7 @@ fn every_type_is_refused_but_those_that_use_databases_or_find_the_leader() {
             passed.push(kind);
         }
     }
-    assert_eq!(passed, [0, 1, 3, 4, 5, 6, 7, 8, 9, 10, 15, 16, 18, 64, 65, 66, 67]);
+    assert_eq!(passed, [0, 1, 3, 4, 5, 6, 7, 8, 9, 10, 15, 16, 18, 64, 65, 66, 67, 73]);
 }
 
 #[test]

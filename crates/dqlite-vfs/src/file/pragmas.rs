@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dqlite_wire::Access;
 
-use super::{Lock, MainFile, Program, header};
+use super::{Intent, Lock, MainFile, Program, header};
 use crate::trouble::{self, Trouble};
 
 /// In the order in which SQLite matches abbreviations.
@@ -38,9 +38,20 @@ impl MainFile {
             ("locking_mode", value) => self.set_locking_mode(value),
             ("page_size", Some(value)) => self.set_page_size(value),
             ("auto_vacuum", Some(value)) => self.set_auto_vacuum(value, program)?,
+            ("dqlite_wait", value) => self.wait(value.unwrap_or_default(), program)?,
             ("dqlite_status", _) => Answer::Text(self.status()),
             _ => Answer::Pass,
         })
+    }
+
+    /// SQLite gives a VFS no way to answer with an integer, so the position is a text.
+    fn wait(&mut self, argument: &str, program: &dyn Program) -> Result<Answer, Trouble> {
+        if self.lock > Lock::None || program.intent() != Intent::Read {
+            let text = "dqlite_wait: not possible within a transaction, which would never see the change";
+            return Err(Trouble::new(trouble::code::ERROR, text));
+        }
+        let position = self.link()?.wait(argument)?;
+        Ok(position.map_or(Answer::Pass, |position| Answer::Text(position.to_string())))
     }
 
     /// The journal is in memory, and commits are atomic, whatever the mode. SQLite cannot have `wal` here, and with `off`

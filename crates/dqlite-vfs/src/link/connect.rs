@@ -9,7 +9,7 @@ use crate::target::{CONNECT, Target};
 use crate::trouble::{self, Trouble, code};
 
 /// The pause before a server is asked again that leads and does not serve yet.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
 impl Link {
     /// A new link. Earlier releases took comments and escapes for a part of the name: a database that they have made
@@ -68,7 +68,7 @@ impl Link {
     }
 
     /// Opens the database on the leader.
-    fn open_on(&mut self, mut leader: Connection) -> Result<Connection, Error> {
+    pub(super) fn open_on(&mut self, mut leader: Connection) -> Result<Connection, Error> {
         if !leader.has_extensions()? {
             let text = format!(
                 "the leader at {} is a server of the C library, which serves no pages to programs",

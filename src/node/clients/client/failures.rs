@@ -13,8 +13,8 @@ impl ActiveClient<'_, '_> {
     }
 
     pub fn interrupt(&mut self) {
-        if matches!(self.client.queued, Some(Queued::Sql(_))) {
-            // The statement has not begun: this node does not serve clients yet.
+        if matches!(self.client.queued, Some(Queued::Sql(_) | Queued::Wait)) {
+            // No statement runs in SQLite.
             return self.fail(failure::INTERRUPTED);
         }
         match self.client.sql {

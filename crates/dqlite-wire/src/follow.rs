@@ -1,0 +1,230 @@
+//! Follows a cluster: its committed pages in the order of the log, across failures of servers.
+//!
+//! The events of a [`Follower`] keep a copy of the databases in step. They have this order, which is checked:
+//!
+//! ```text
+//! stream = (copy | entry | Heartbeat)*
+//! copy   = CopyBegin change* (CopyEnd | Abandoned)
+//! entry  = change (EntryEnd | Abandoned)
+//! change = Deleted | Database Pages*
+//! ```
+//!
+//! An event has at most 256 KiB, whatever the size of its entry or copy.
+
+mod order;
+mod search;
+mod stream;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+pub use dqlite_protocol::Position;
+pub use dqlite_protocol::follow::CommitTime;
+use dqlite_protocol::follow::{DATABASES_MAX, PACE_MS_MAX, Subscription};
+
+use self::order::Order;
+use self::search::Servers;
+use self::stream::RecordStream;
+use crate::{Cluster, Error};
+
+/// The least time between two searches for a server.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// The longest wait for an event: the clock cannot represent an unlimited one.
+const TIMEOUT_MAX: Duration = Duration::from_secs(1 << 32);
+
+/// What to follow, and from where.
+#[derive(Clone, Debug, Default)]
+pub struct FollowOptions {
+    /// The state that the caller has. Without one, the first event is [`FollowEvent::CopyBegin`].
+    pub after: Option<Position>,
+    /// At most 256 names, which need not exist yet. Empty for all that the certificate may read.
+    pub databases: Vec<Vec<u8>>,
+    /// Start again with a copy, instead of failing with [`FollowError::TooOld`] or [`FollowError::OtherHistory`].
+    pub copy_after_gap: bool,
+    /// The least time between two batches of entries, up to a second. A commit after a quiet time is sent at once.
+    pub pace: Duration,
+}
+
+/// Why a copy is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyReason {
+    /// The caller had no position.
+    NoPosition,
+    /// No server's log reaches back to the caller's position: entries are skipped.
+    TooOld,
+    /// The caller's position is from before a restore or recovery, or from another cluster.
+    OtherHistory,
+}
+
+/// One step of the stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FollowEvent {
+    /// A copy begins, from no databases at all. `bytes` estimates its size.
+    ///
+    /// Commits go on meanwhile, so databases and pages may come several times. The last image counts.
+    CopyBegin { reason: CopyReason, history: u64, bytes: u64 },
+    /// The copy is the state at `position`. Before this event it is not consistent.
+    CopyEnd { position: Position, time: CommitTime },
+    /// The next pages belong to this database, which is created if it is new. With a page count, it is cut or extended
+    /// with zeros to that size. Without one it keeps its size, unless a page lies beyond its end.
+    Database { name: Vec<u8>, page_size: u32, page_count: Option<u32> },
+    /// Pages of the database that was named last.
+    Pages(PageImages),
+    /// The database is gone. The caller may never have had it.
+    Deleted { name: Vec<u8> },
+    /// The change is complete: one log entry, with one or more whole transactions.
+    EntryEnd { position: Position, time: CommitTime },
+    /// The caller's state is also that at `position`: entries in between did not change its databases. `now_us` is the
+    /// server's time. With `is_newest`, the server has applied nothing later.
+    Heartbeat { position: Position, now_us: u64, is_newest: bool },
+    /// The connection broke within a copy or an entry. The caller discards all since the last position.
+    Abandoned,
+}
+
+/// Some pages of one database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PageImages {
+    /// Ascending, and counted from 1.
+    pub numbers: Vec<u32>,
+    /// The images, one after the other.
+    pub images: Vec<u8>,
+}
+
+impl PageImages {
+    /// Each number with its image.
+    pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
+        let page_size = self.images.len().checked_div(self.numbers.len()).unwrap_or(0).max(1);
+        self.numbers.iter().copied().zip(self.images.chunks_exact(page_size))
+    }
+}
+
+/// Why there is no event.
+#[derive(Debug)]
+pub enum FollowError {
+    /// No server can be followed now, with the reason of each. The next call tries again.
+    Unavailable(Vec<String>),
+    /// No server's log reaches back to the position.
+    TooOld(String),
+    /// The position is from before a restore or recovery, or from another cluster.
+    OtherHistory(String),
+    /// All servers run the C library, or a release before 4.
+    Unsupported,
+    /// The servers refuse the certificate or its access to a database, or the options are invalid.
+    Refused(Error),
+}
+
+impl fmt::Display for FollowError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unavailable(reasons) => write!(f, "no server can be followed: {}", reasons.join("; ")),
+            Self::TooOld(text) | Self::OtherHistory(text) => f.write_str(text),
+            Self::Unsupported => f.write_str(
+                "no server can be followed: one voter or stand-by needs release 4 of this library",
+            ),
+            Self::Refused(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for FollowError {}
+
+/// A stream of committed pages that finds a server, and resumes on another when that one fails.
+pub struct Follower {
+    servers: Servers,
+    options: FollowOptions,
+    order: Order,
+    stream: Option<RecordStream>,
+    next_search: Instant,
+}
+
+impl Follower {
+    /// Connects with the first call of [`Self::next_event`].
+    #[must_use]
+    pub fn new(cluster: Cluster, options: FollowOptions) -> Self {
+        let (servers, order) = (Servers::new(cluster), Order::new(options.after));
+        Self { servers, options, order, stream: None, next_search: Instant::now() }
+    }
+
+    /// The position of the last complete copy, entry or heartbeat.
+    #[must_use]
+    pub fn position(&self) -> Option<Position> {
+        self.order.position()
+    }
+
+    /// The address of the server that is being followed.
+    #[must_use]
+    pub fn server(&self) -> Option<&str> {
+        self.stream.as_ref().map(RecordStream::address)
+    }
+
+    /// The next event, or `None` if none comes within `timeout`. A search for a server may take some seconds longer.
+    pub fn next_event(&mut self, timeout: Duration) -> Result<Option<FollowEvent>, FollowError> {
+        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
+        loop {
+            let Some(stream) = &mut self.stream else {
+                if !self.wait_for_search(deadline) {
+                    return Ok(None);
+                }
+                self.connect()?;
+                continue;
+            };
+            let event = match stream.next_record(deadline) {
+                Ok(None) => return Ok(None),
+                Ok(Some(record)) => self.order.accept(record).map_err(|text| stream.malformed(text)),
+                Err(error) => Err(error),
+            };
+            match event {
+                Ok(Some(event)) => return Ok(Some(event)),
+                Ok(None) => {}
+                Err(error) => {
+                    self.servers.note_failure(stream.address(), self.order.position(), &error);
+                    self.stream = None;
+                    if self.order.abandon() {
+                        return Ok(Some(FollowEvent::Abandoned));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether the next search is due by the deadline. Sleeps until the earlier of the two.
+    fn wait_for_search(&self, deadline: Instant) -> bool {
+        #[expect(clippy::disallowed_methods, reason = "no server tells a client when it is back")]
+        std::thread::sleep(self.next_search.min(deadline).saturating_duration_since(Instant::now()));
+        self.next_search <= Instant::now()
+    }
+
+    fn connect(&mut self) -> Result<(), FollowError> {
+        let mut subscription = self.subscription().map_err(FollowError::Refused)?;
+        let mut found = self.servers.subscribe(&subscription);
+        let reason = match &found {
+            Err(FollowError::TooOld(_)) if self.options.copy_after_gap => CopyReason::TooOld,
+            Err(FollowError::OtherHistory(_)) if self.options.copy_after_gap => CopyReason::OtherHistory,
+            _ => CopyReason::NoPosition,
+        };
+        if reason != CopyReason::NoPosition {
+            subscription.after = None;
+            found = self.servers.subscribe(&subscription);
+        }
+        self.next_search = Instant::now() + SEARCH_PAUSE;
+        self.stream = Some(found?);
+        self.order.expect_copy(subscription.after.is_none().then_some(reason));
+        Ok(())
+    }
+
+    fn subscription(&self) -> Result<Subscription, Error> {
+        let databases = self.options.databases.clone();
+        if databases.len() > DATABASES_MAX {
+            let found = databases.len();
+            return Err(Error::Invalid(format!("at most {DATABASES_MAX} databases expected, found {found}")));
+        }
+        if databases.iter().any(|name| name.is_empty() || name.contains(&0)) {
+            return Err(Error::Invalid(
+                "database names that are not empty and have no NUL expected".to_owned(),
+            ));
+        }
+        let pace_ms = u64::try_from(self.options.pace.as_millis()).unwrap_or(u64::MAX).min(PACE_MS_MAX);
+        Ok(Subscription { after: self.order.position(), pace_ms, databases })
+    }
+}

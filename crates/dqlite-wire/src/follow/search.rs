@@ -1,0 +1,149 @@
+//! Finds a server to follow. The leader is asked first, since it learns of commits first.
+//!
+//! A position counts as lost only when no server can resume from it: logs differ in length.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use dqlite_protocol::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
+use dqlite_protocol::{Position, code};
+
+use super::FollowError;
+use super::stream::RecordStream;
+use crate::{Cluster, Connection, Error};
+
+/// Limit for servers that are asked: more than any cluster has, fewer than an answer could name.
+const SERVERS_MAX: usize = 64;
+
+/// How long a server may take to connect and to name the members.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The servers that were given, and the members that they named.
+pub(super) struct Servers {
+    cluster: Cluster,
+    members: Vec<String>,
+    /// The server whose stream broke last. It is asked last, because it may be frozen.
+    suspect: Option<String>,
+    /// Servers that accepted a position but could not go on from it, with their reasons.
+    dead_ends: Vec<(String, Position, String)>,
+}
+
+/// One attempt at each server.
+struct Round {
+    waiting: VecDeque<String>,
+    /// The servers that were connected to.
+    asked: Vec<String>,
+    /// Followers that wait until the leader has been asked.
+    deferred: VecDeque<Connection>,
+    failures: Vec<(String, Error)>,
+}
+
+impl Servers {
+    pub(super) fn new(cluster: Cluster) -> Self {
+        Self { cluster, members: Vec::new(), suspect: None, dead_ends: Vec::new() }
+    }
+
+    pub(super) fn note_failure(&mut self, address: &str, position: Option<Position>, error: &Error) {
+        self.suspect = (!matches!(error, Error::Refused { .. })).then(|| address.to_owned());
+        self.dead_ends.retain(|(_, at, _)| Some(*at) == position);
+        if let (Error::Refused { code: TOO_OLD, text }, Some(position)) = (error, position)
+            && self.dead_ends.len() < SERVERS_MAX
+        {
+            self.dead_ends.push((address.to_owned(), position, text.clone()));
+        }
+    }
+
+    /// Asks each server once, until one accepts.
+    pub(super) fn subscribe(&mut self, subscription: &Subscription) -> Result<RecordStream, FollowError> {
+        let mut waiting: VecDeque<String> =
+            self.cluster.servers().iter().chain(&self.members).cloned().collect();
+        waiting.make_contiguous().sort_by_key(|address| Some(address) == self.suspect.as_ref());
+        let mut round = Round { waiting, asked: Vec::new(), deferred: VecDeque::new(), failures: Vec::new() };
+        while let Some(connection) = self.next_connection(&mut round) {
+            let address = connection.address().to_owned();
+            let is_here =
+                |(server, at, _): &&(_, _, _)| *server == address && Some(*at) == subscription.after;
+            let opened = match self.dead_ends.iter().find(is_here) {
+                Some((.., text)) => Err(Error::Refused { code: TOO_OLD, text: text.clone() }),
+                None => open(connection, subscription),
+            };
+            match opened {
+                Ok(stream) => return Ok(stream),
+                Err(error) => round.failures.push((address, error)),
+            }
+        }
+        Err(verdict(round.failures))
+    }
+
+    fn next_connection(&mut self, round: &mut Round) -> Option<Connection> {
+        loop {
+            let Some(address) = round.waiting.pop_front() else { return round.deferred.pop_front() };
+            if round.asked.contains(&address) || round.asked.len() >= SERVERS_MAX {
+                continue;
+            }
+            round.asked.push(address.clone());
+            match self.greet(&address) {
+                Ok((connection, leader)) => {
+                    round.waiting.extend(self.members.iter().cloned());
+                    let is_new = |leader: &String| {
+                        !round.asked.contains(leader) && self.suspect.as_ref() != Some(leader)
+                    };
+                    let Some(leader) = leader.filter(is_new) else { return Some(connection) };
+                    round.waiting.push_front(leader);
+                    round.deferred.push_back(connection);
+                }
+                Err(error) => {
+                    round.failures.push((address, error));
+                    if let Some(connection) = round.deferred.pop_front() {
+                        return Some(connection);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Connects, and learns the members and the leader's address.
+    fn greet(&mut self, address: &str) -> Result<(Connection, Option<String>), Error> {
+        let mut connection = self.cluster.connect_until(address, Instant::now() + GREETING_TIMEOUT)?;
+        let leader = connection.leader()?.map(|(_, address)| address);
+        let members = connection.servers()?;
+        if leader.is_some() {
+            self.members = members.into_iter().take(SERVERS_MAX).map(|server| server.address).collect();
+        }
+        Ok((connection, leader))
+    }
+}
+
+fn open(mut connection: Connection, subscription: &Subscription) -> Result<RecordStream, Error> {
+    connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
+    if !connection.has_extensions()? {
+        return Err(Error::Refused {
+            code: code::PARSE,
+            text: "the C library cannot be followed".to_owned(),
+        });
+    }
+    RecordStream::open(connection, subscription)
+}
+
+/// The error for a round in which no server accepted.
+fn verdict(mut failures: Vec<(String, Error)>) -> FollowError {
+    let code_of = |error: &Error| if let Error::Refused { code, .. } = error { Some(*code) } else { None };
+    let find = |wanted: u64| failures.iter().position(|(_, error)| code_of(error) == Some(wanted));
+    let has_answer = failures.iter().any(|(_, error)| code_of(error).is_some());
+    let for_good = failures.iter().position(|(_, error)| !has_answer && error.is_refusal_for_good());
+    if let Some(at) = find(code::NOT_AUTHORIZED).or(for_good) {
+        FollowError::Refused(failures.swap_remove(at).1)
+    } else if let Some(at) = find(TOO_OLD) {
+        FollowError::TooOld(failures.swap_remove(at).1.to_string())
+    } else if let Some(at) = find(OTHER_HISTORY) {
+        FollowError::OtherHistory(failures.swap_remove(at).1.to_string())
+    } else if has_answer && failures.iter().all(|(_, error)| code_of(error) == Some(code::PARSE)) {
+        FollowError::Unsupported
+    } else {
+        let reason = |(address, error): (String, Error)| match error {
+            Error::Refused { text, .. } => format!("{address}: {text}"),
+            error => error.to_string(),
+        };
+        FollowError::Unavailable(failures.into_iter().map(reason).collect())
+    }
+}

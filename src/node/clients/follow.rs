@@ -1,0 +1,207 @@
+//! Follow: streams committed pages to clients, in the order of the log.
+//!
+//! A stream is only a position in the log. It pins no version, and its entries outlive at most one snapshot, so a slow
+//! client costs one batch of memory, and is told when the log has moved on without it. Streams advance only in
+//! [`Streams::advance`], which runs after the replies to writers have been sent.
+
+mod copy;
+mod entry;
+mod log_reader;
+mod stream;
+mod times;
+
+use std::collections::BTreeMap;
+
+use super::context::Context;
+use super::follower_reads::{check_follower_reads, not_leader};
+use crate::base::{Entry, Index, PageNo, Time, Unread};
+use crate::codec::client::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
+use crate::codec::client::{Failure, Position, failure};
+use crate::engine::{ConnectionId, DatabaseId};
+use crate::node::effect::LogRead;
+use crate::pages::{Page, PageError};
+use stream::Stream;
+use times::CommitTimes;
+
+/// Streams per node. Each may hold a batch and a chunk of the log, about 3 MiB.
+const STREAMS_MAX: usize = 128;
+
+/// The streams of all clients, and the times of recent commits.
+#[derive(Default)]
+pub(super) struct Streams {
+    by_client: BTreeMap<ConnectionId, Stream>,
+    times: CommitTimes,
+}
+
+impl Streams {
+    /// When [`Self::advance`] has something to send.
+    pub fn poll_timeout(&self) -> Option<Time> {
+        self.by_client.values().filter_map(|stream| stream.due_at(self.times.last_index())).min()
+    }
+
+    pub fn next_entries(&self) -> impl Iterator<Item = Index> {
+        self.by_client.values().map(Stream::next_entry)
+    }
+
+    /// Whether this entry has its time.
+    pub fn has_time_of(&self, applied: Index) -> bool {
+        self.times.last_index() == applied
+    }
+
+    /// Accepts a request. On a leader, the caller has confirmed the leadership.
+    pub fn start(
+        &mut self,
+        conn: ConnectionId,
+        request: Subscription,
+        node: &Context<'_>,
+    ) -> Result<(), Failure> {
+        if self.by_client.len() >= STREAMS_MAX {
+            let text = format!("at most {STREAMS_MAX} clients may follow one node");
+            return Err(Failure::new(failure::LOCKED.code, text));
+        }
+        match request.after {
+            // A node without a leader may still have entries that the client lacks.
+            Some(after) if Index(after.index) < node.replica.applied_index() => {}
+            Some(_) | None => check_current(node)?,
+        }
+        let stream = match request.after {
+            Some(after) => {
+                check_position(after, node).map_err(|failure| unless_stale(failure, node))?;
+                Stream::resuming(conn, after, request, node.now)
+            }
+            None if node.replica.is_within_transaction() => {
+                return Err(not_leader("the log ends within a transaction"));
+            }
+            None => Stream::copying(conn, request, node),
+        };
+        self.by_client.insert(conn, stream);
+        Ok(())
+    }
+
+    pub fn remove(&mut self, conn: ConnectionId) {
+        self.by_client.remove(&conn);
+    }
+
+    /// The client's socket has taken the last batch. Returns whether the client follows.
+    pub fn handle_sent(&mut self, conn: ConnectionId) -> bool {
+        self.by_client.get_mut(&conn).map(Stream::handle_sent).is_some()
+    }
+
+    pub fn contains(&self, conn: ConnectionId) -> bool {
+        self.by_client.contains_key(&conn)
+    }
+
+    pub fn handle_log_read(
+        &mut self,
+        conn: ConnectionId,
+        wanted: &LogRead,
+        result: Result<Vec<Entry>, Unread>,
+        node: &Context<'_>,
+    ) {
+        if let Some(stream) = self.by_client.get_mut(&conn) {
+            stream.handle_log_read(wanted, result, node);
+        }
+    }
+
+    pub fn handle_pages_read(
+        &mut self,
+        conn: ConnectionId,
+        version: (DatabaseId, u64),
+        result: Result<Vec<(PageNo, Page)>, PageError>,
+    ) {
+        if let Some(stream) = self.by_client.get_mut(&conn) {
+            stream.handle_pages_read(version, result);
+        }
+    }
+
+    /// Notes the time of the entries that were applied, and returns the next batch of each stream that is due, or
+    /// the failure that ends it. `wall_us` was read after the last entry was applied.
+    pub fn advance(
+        &mut self,
+        wall_us: u64,
+        node: &mut Context<'_>,
+    ) -> Vec<(ConnectionId, Result<Vec<u8>, Failure>)> {
+        let applied = node.replica.applied_index();
+        self.times.note(applied, wall_us, node.consensus.first_index());
+        if check_current(node).is_ok() {
+            // A follower's staleness is known only to within an election timeout.
+            let doubt = node.config.read_age_max() + node.config.consensus.election_timeout;
+            self.times
+                .note_current(wall_us.saturating_sub(u64::try_from(doubt.as_micros()).unwrap_or(u64::MAX)));
+        }
+        let mut batches = Vec::new();
+        self.by_client.retain(|conn, stream| {
+            if stream.due_at(applied).is_none_or(|due| due > node.now) {
+                return true;
+            }
+            let batch = stream.next_batch(&self.times, wall_us, node).map_err(|it| unless_stale(it, node));
+            let goes_on = batch.is_ok();
+            if !batch.as_ref().is_ok_and(Vec::is_empty) {
+                batches.push((*conn, batch));
+            }
+            goes_on
+        });
+        batches
+    }
+}
+
+/// Checks that this node learns of new commits.
+fn check_current(node: &Context<'_>) -> Result<(), Failure> {
+    if node.replica.is_ready() { Ok(()) } else { check_follower_reads(true, node) }
+}
+
+/// A node that is cut off may itself be a leftover of an earlier history, so it declares no position lost.
+fn unless_stale(failure: Failure, node: &Context<'_>) -> Failure {
+    check_current(node).err().unwrap_or(failure)
+}
+
+/// The number that positions of this cluster have.
+fn own_history(node: &Context<'_>) -> u64 {
+    node.identity.map_or(0, |identity| identity.id.0)
+}
+
+/// Checks that a client's history is this cluster's. A cluster that gets its first identity keeps its history.
+fn check_history(position: Position, node: &Context<'_>) -> Result<(), Failure> {
+    match node.identity {
+        _ if position.history == own_history(node) => Ok(()),
+        Some(identity) if position.history == 0 && !identity.replaces_another() => Ok(()),
+        None if !node.replica.is_ready() => {
+            Err(not_leader("this node does not know its cluster's identity yet"))
+        }
+        Some(_) | None => {
+            Err(other_history(position, &format!("this cluster is {:016x}", own_history(node))))
+        }
+    }
+}
+
+/// Checks that the log has the entry of this position, and that it is applied.
+fn check_position(position: Position, node: &Context<'_>) -> Result<(), Failure> {
+    check_history(position, node)?;
+    let (index, last) = (Index(position.index), node.consensus.last_index());
+    if index > last && node.replica.is_ready() {
+        return Err(other_history(position, &format!("the log ends at entry {last}")));
+    }
+    if index > node.replica.applied_index() {
+        return Err(not_leader(&format!("this node has not applied entry {index} yet")));
+    }
+    match node.consensus.term_at(index) {
+        Some(term) if term.0 == position.term => Ok(()),
+        Some(term) => Err(other_history(position, &format!("entry {index} has term {term}"))),
+        None => Err(compacted(index.next(), node)),
+    }
+}
+
+fn other_history(position: Position, reason: &str) -> Failure {
+    let text = format!(
+        "position {position} is from another cluster, or from before a restore or recovery: {reason}"
+    );
+    Failure::new(OTHER_HISTORY, text)
+}
+
+fn too_old(reason: &str) -> Failure {
+    Failure::new(TOO_OLD, format!("the position is too old: {reason}"))
+}
+
+fn compacted(needed: Index, node: &Context<'_>) -> Failure {
+    too_old(&format!("entry {needed} is next, but the log begins at entry {}", node.consensus.first_index()))
+}

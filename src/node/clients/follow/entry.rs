@@ -1,0 +1,182 @@
+//! One log entry as records: its database, and its pages in ascending order, as the applier would take them.
+
+use std::ops::Range;
+
+use super::log_reader::{CHUNK_BYTES, EntryBytes, LogReader, Wanted};
+use super::stream::{BATCH_BYTES, Selection};
+use super::{compacted, too_old};
+use crate::base::crc::page_checksum;
+use crate::base::{EntryKind, Index, limits};
+use crate::codec::client::Failure;
+use crate::codec::client::follow::{IMAGE_BYTES_MAX, Record};
+use crate::codec::command::{FramesLayout, frames_filename};
+use crate::node::clients::context::Context;
+use crate::pages::page1;
+
+/// The start of an entry that its fingerprint covers: the name, and as a rule the page numbers and three pages.
+/// Positions are stored, so the fingerprint of an entry must never change.
+const FINGERPRINT_BYTES: usize = 16 << 10;
+const _: () = assert!(limits::DATABASE_NAME_BYTES_MAX + 16 <= FINGERPRINT_BYTES);
+
+/// The result of a step that may have to wait for the disk.
+pub(super) enum Loaded<T> {
+    Ready(T),
+    Reading,
+}
+
+/// The length of an entry, if it is a command.
+fn command_length(index: Index, node: &Context<'_>) -> Result<Option<usize>, Failure> {
+    let (kind, length) = node.consensus.entry_shape(index).ok_or_else(|| compacted(index, node))?;
+    Ok((kind == EntryKind::Command).then_some(length))
+}
+
+/// The fingerprint of an entry. It is 0 unless the entry has pages of a selected database: the client may have no
+/// right to know anything about others.
+pub(super) fn fingerprint(
+    index: Index,
+    selection: &Selection,
+    log: &mut LogReader,
+    node: &mut Context<'_>,
+) -> Result<Loaded<u32>, Failure> {
+    let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(0)) };
+    let end = length.min(FINGERPRINT_BYTES);
+    let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end, verifies: false }, node)? else {
+        return Ok(Loaded::Reading);
+    };
+    Ok(Loaded::Ready(if is_selected(bytes, selection) { fingerprint_of(bytes, length) } else { 0 }))
+}
+
+fn is_selected(bytes: &EntryBytes, selection: &Selection) -> bool {
+    bytes.parts().next().and_then(frames_filename).is_some_and(|name| selection.contains(name))
+}
+
+fn fingerprint_of(bytes: &EntryBytes, length: usize) -> u32 {
+    let mut start = Vec::with_capacity(FINGERPRINT_BYTES + 8);
+    for part in bytes.parts() {
+        start.extend_from_slice(part.get(..FINGERPRINT_BYTES - start.len()).unwrap_or(part));
+        if start.len() == FINGERPRINT_BYTES {
+            break;
+        }
+    }
+    start.extend((length as u64).to_le_bytes());
+    page_checksum(&start).max(1)
+}
+
+/// An entry whose records are being sent. It has no page images.
+pub(super) struct OutgoingEntry {
+    index: Index,
+    fingerprint: u32,
+    /// The database, until its record is sent.
+    name: Option<Vec<u8>>,
+    page_size: usize,
+    /// The numbers of the pages in ascending order, each with the offset of its image in the entry.
+    pages: Vec<(u32, usize)>,
+    sent: usize,
+}
+
+impl OutgoingEntry {
+    /// `None` if the entry changes no selected database.
+    pub fn open(
+        index: Index,
+        selection: &Selection,
+        log: &mut LogReader,
+        node: &mut Context<'_>,
+    ) -> Result<Loaded<Option<Self>>, Failure> {
+        let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(None)) };
+        // The list of page numbers has 8 bytes for at least 512.
+        let end = length.min(CHUNK_BYTES.max(length / 64 + FINGERPRINT_BYTES));
+        let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end, verifies: true }, node)?
+        else {
+            return Ok(Loaded::Reading);
+        };
+        let head = bytes.parts().next().unwrap_or_default();
+        if frames_filename(head).is_none() {
+            return Ok(Loaded::Ready(None));
+        }
+        let layout = FramesLayout::of(head, length).filter(|layout| layout.is_commit);
+        let layout = layout.ok_or_else(|| too_old(&format!("entry {index} is not a whole transaction")))?;
+        if !selection.contains(layout.filename) {
+            return Ok(Loaded::Ready(None));
+        }
+        let offsets = (0..layout.numbers.len()).map(|place| layout.pages_at + place * layout.page_size);
+        // If a page occurs twice, the last image counts.
+        let mut pages: Vec<(u32, usize)> = layout.numbers.iter().map(|no| no.0).zip(offsets).rev().collect();
+        pages.sort_by_key(|(no, _)| *no);
+        pages.dedup_by_key(|(no, _)| *no);
+        let (name, page_size) = (Some(layout.filename.to_vec()), layout.page_size);
+        let fingerprint = fingerprint_of(bytes, length);
+        Ok(Loaded::Ready(Some(Self { index, fingerprint, name, page_size, pages, sent: 0 })))
+    }
+
+    pub fn fingerprint(&self) -> u32 {
+        self.fingerprint
+    }
+
+    /// Appends records until the batch is full or a read is needed. Returns whether that was all of the entry.
+    pub fn write(
+        &mut self,
+        out: &mut Vec<u8>,
+        log: &mut LogReader,
+        node: &mut Context<'_>,
+    ) -> Result<bool, Failure> {
+        while let Some(&(no, offset)) = self.pages.get(self.sent) {
+            if out.len() >= BATCH_BYTES {
+                return Ok(false);
+            }
+            let range = self.range(offset);
+            let wanted = Wanted {
+                index: self.index,
+                bytes: range.clone(),
+                read_to: self.end_of_run(),
+                verifies: false,
+            };
+            let Some(bytes) = log.get(wanted, node)? else { return Ok(false) };
+            let image = bytes.page(&range).ok_or_else(|| too_old(&format!("entry {} is cut", self.index)))?;
+            match self.name.take() {
+                Some(name) => self.write_database(&name, (no == 1).then_some(image), out),
+                None => self.write_pages(bytes, out),
+            }
+        }
+        self.name.take().into_iter().for_each(|name| self.write_database(&name, None, out));
+        Ok(true)
+    }
+
+    fn range(&self, offset: usize) -> Range<usize> {
+        offset..offset + self.page_size
+    }
+
+    /// The end of the next images that follow each other in the entry, within one chunk.
+    fn end_of_run(&self) -> usize {
+        let offsets = self.pages.iter().skip(self.sent).take(CHUNK_BYTES / self.page_size).map(|(_, at)| *at);
+        let mut end = None;
+        for offset in offsets {
+            if end.is_some_and(|end| end != offset) {
+                break;
+            }
+            end = Some(offset + self.page_size);
+        }
+        end.unwrap_or_default()
+    }
+
+    /// Only page 1 tells the size of the database, or that it is deleted.
+    fn write_database(&mut self, name: &[u8], first: Option<&[u8]>, out: &mut Vec<u8>) {
+        if first.is_some_and(page1::is_marker) {
+            self.pages.clear();
+            return Record::Deleted { name }.encode(out);
+        }
+        let page_count = first.map(|first| page1::page_count(first).max(1));
+        self.pages.retain(|(no, _)| page_count.is_none_or(|count| *no <= count));
+        let page_size = u32::try_from(self.page_size).unwrap_or(0);
+        Record::Database { name, page_size, page_count }.encode(out);
+    }
+
+    /// Appends one record with the next pages that `bytes` has.
+    fn write_pages(&mut self, bytes: &EntryBytes, out: &mut Vec<u8>) {
+        let next = self.pages.iter().skip(self.sent).take(IMAGE_BYTES_MAX / self.page_size);
+        let pages: Vec<_> =
+            next.map_while(|(no, offset)| Some((*no, bytes.page(&self.range(*offset))?))).collect();
+        Record::encode_pages_head(out, pages.iter().map(|(no, _)| *no), self.page_size);
+        pages.iter().for_each(|(_, image)| out.extend_from_slice(image));
+        self.sent += pages.len();
+    }
+}

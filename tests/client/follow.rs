@@ -1,0 +1,92 @@
+//! Refusals of the request FOLLOW. The tests of `dqlite-node` check its streams, with the client of `dqlite-wire`.
+
+use dqlite::codec::client::follow::{Record, Subscription, TOO_OLD, TYPE};
+use dqlite::codec::client::{Position, Request, extension};
+use dqlite::node::snapshots::policy::SnapshotPolicy;
+
+use crate::connect;
+use crate::support::client::Client;
+use crate::support::cluster::wait_for;
+use crate::support::node::TestNode;
+
+/// The type and the body of the next message.
+fn message(client: &mut Client) -> (u8, Vec<u8>) {
+    let mut read = |length: usize| {
+        let (mut bytes, mut filled) = (vec![0; length], 0);
+        while filled < length {
+            let count = client.read(&mut bytes[filled..]).unwrap();
+            assert!(count > 0, "the node has closed the connection");
+            filled += count;
+        }
+        bytes
+    };
+    let header = read(8);
+    (header[4], read(u32::from_le_bytes(header[..4].try_into().unwrap()) as usize * 8))
+}
+
+fn subscribe(node: &TestNode, request: &Subscription) -> Client {
+    let mut client = Client::connect(node.address()).unwrap();
+    client.request(&Request::Client { id: extension::ASK }).unwrap();
+    message(&mut client);
+    client.send(&request.encode()).unwrap();
+    client
+}
+
+/// The failure's code, unless the first message is a record.
+fn refusal(node: &TestNode, request: &Subscription) -> Option<u64> {
+    let (kind, body) = message(&mut subscribe(node, request));
+    (kind != TYPE).then(|| u64::from_le_bytes(body[..8].try_into().unwrap()))
+}
+
+fn present(node: &TestNode) -> Position {
+    let mut client = subscribe(node, &Subscription::default());
+    loop {
+        if let Record::CopyEnd { position, .. } = Record::decode(&message(&mut client).1).unwrap() {
+            return position;
+        }
+    }
+}
+
+#[test]
+fn a_client_that_does_not_read_loses_its_entries_and_is_told_of_the_gap() {
+    let policy = SnapshotPolicy::Given { threshold: 16, trailing: 16, dynamic: false };
+    let node = TestNode::start_with(|options| options.snapshots = policy);
+    let mut writer = connect(&node);
+    writer.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();
+    let old = Subscription { after: Some(present(&node)), ..Subscription::default() };
+    assert_eq!(refusal(&node, &old), None);
+    let mut stuck = subscribe(&node, &old);
+    // More than the sockets hold.
+    writer.exec("INSERT INTO t VALUES(zeroblob(14000000))", &[]).ok();
+    wait_for("a compacted log", || {
+        for _ in 0..20 {
+            writer.exec("UPDATE t SET a = a + 1 WHERE rowid = 1", &[]).ok();
+        }
+        refusal(&node, &old)
+    });
+    assert_eq!(refusal(&node, &old), Some(TOO_OLD));
+    let (_, failure) =
+        std::iter::repeat_with(|| message(&mut stuck)).find(|(kind, _)| *kind != TYPE).unwrap();
+    assert_eq!(failure[..8], TOO_OLD.to_le_bytes());
+}
+
+#[test]
+fn requests_beyond_the_limits_are_refused() {
+    let node = TestNode::start();
+    for request in [
+        Subscription { pace_ms: 1001, ..Subscription::default() },
+        Subscription { databases: vec![b"a".to_vec(); 257], ..Subscription::default() },
+        Subscription { databases: vec![vec![b'a'; 505]], ..Subscription::default() },
+    ] {
+        assert_eq!(refusal(&node, &request), Some(1005));
+    }
+    let accepted = |_| {
+        let mut client = subscribe(&node, &Subscription::default());
+        assert_eq!(message(&mut client).0, TYPE);
+        client
+    };
+    let mut followers: Vec<Client> = (0..128).map(accepted).collect();
+    assert_eq!(refusal(&node, &Subscription::default()), Some(5));
+    followers.pop();
+    wait_for("a free place", || refusal(&node, &Subscription::default()).is_none().then_some(()));
+}
