@@ -34,7 +34,7 @@ check: deps
 		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
 		'deny lint go-test interop-test operator-test'
 
-PROGRAM_CRATES := -p dqlite-cluster -p dqlite-node -p dqlite-protocol -p dqlite-resolver -p dqlite-wire
+PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster node protocol replica resolver wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
 TEST := test --locked $(PLATFORM_FEATURES)
 
@@ -126,6 +126,8 @@ program-test: shared vfs
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
 	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/changes/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
 	$(VFS_CARGO) $(TEST)
@@ -245,7 +247,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-containers soak-manual earlier-tls-test
+	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-archive soak-containers soak-manual earlier-tls-test
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 .PHONY: soak-file-systems
@@ -266,6 +268,14 @@ soak-identity: shared
 soak-containers: shared vfs
 	$(BUILD_NODE)
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node kubernetes_runbook kubernetes_growth
+
+# Archives under many random faults, and in a real S3 server.
+.PHONY: soak-archive
+soak-archive: shared
+	$(BUILD_NODE)
+	DQLITE_TEST_ARCHIVE_SEEDS=300 $(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib every_commit_in_the_window
+	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --seeds 20 --faults 20
+	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --s3 --seeds 3 --faults 9
 
 # The packages as they are given out, in three releases of Debian.
 soak-packages: deb

@@ -17,6 +17,7 @@ RUN make install DESTDIR=/out && rm /out/usr/local/lib/*.a
 
 FROM scratch AS minimal
 COPY --from=static /out /
+COPY --from=source /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER 9001:9001
 # A subdirectory, since the root of a volume may belong to another user or have other files.
 ENV DQLITE_NODE_DATA=/var/lib/dqlite/node
@@ -27,8 +28,8 @@ EXPOSE 9001 9100
 ENTRYPOINT ["dqlite-node"]
 
 FROM debian:trixie-slim
-# curl is for health checks.
-RUN apt-get update && apt-get install -y --no-install-recommends curl libsqlite3-0 && rm -rf /var/lib/apt/lists/*
+# curl is for health checks, and the CAs for an archive in S3.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl libsqlite3-0 && rm -rf /var/lib/apt/lists/*
 COPY --from=static /out/usr/local/bin /usr/local/bin
 COPY --from=libraries /out/usr/local/bin /usr/local/bin
 COPY --from=libraries /out/usr/local/lib /usr/local/lib

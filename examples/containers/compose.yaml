@@ -5,6 +5,8 @@ x-environment: &environment
   DQLITE_NODE_PEERS: db1:9001,db2:9001,db3:9001
   DQLITE_NODE_CERT: /etc/dqlite/1.crt
   DQLITE_NODE_KEY: /etc/dqlite/1.key
+  # Continuous backup, which also needs AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION:
+  # DQLITE_NODE_ARCHIVE: s3://BUCKET/PREFIX
   # For commands in the container, such as `dqlite-node status`.
   DQLITE_SERVERS: db1:9001,db2:9001,db3:9001
   DQLITE_CERT: /etc/dqlite/1.crt

@@ -61,6 +61,8 @@ spec:
               value: dqlite-0.$(DOMAIN):9001,dqlite-1.$(DOMAIN):9001,dqlite-2.$(DOMAIN):9001
             - {name: DQLITE_NODE_CERT, value: /etc/dqlite/tls.crt}
             - {name: DQLITE_NODE_KEY, value: /etc/dqlite/tls.key}
+            # Continuous backup, which also needs AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION:
+            # - {name: DQLITE_NODE_ARCHIVE, value: "s3://BUCKET/PREFIX"}
             # For commands in the container, such as `dqlite-node status`.
             - {name: DQLITE_SERVERS, value: $(DQLITE_NODE_PEERS)}
             - {name: DQLITE_CERT, value: /etc/dqlite/tls.crt}

@@ -117,7 +117,7 @@ pub struct NodeStats {
     pub entries: u64,
     pub entry_bytes: u64,
     pub snapshots: Snapshots,
-    pub expiry: crate::codec::client::front_end::Expiry,
+    pub dates: ReportedDates,
     /// Messages received from other members.
     pub received: BTreeMap<NodeId, MessageCounts>,
     /// The databases, each as it is after the entry [`Self::applied`].
@@ -138,4 +138,11 @@ mod tests {
         assert_eq!(counters.failures.len(), CODES_MAX + 1);
         assert_eq!(counters.failures.values().sum::<u64>(), 5000);
     }
+}
+
+/// What a front end and an archiver have told the node, which only repeats it in reports and metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReportedDates {
+    pub expiry: crate::codec::client::front_end::Expiry,
+    pub archive: crate::codec::client::archived::Archived,
 }

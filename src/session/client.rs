@@ -126,6 +126,7 @@ impl Client {
             Request::Load { .. } if !self.extensions => Err(REQUEST_TYPE),
             Request::Load { body } => leader_only.and_then(|()| self.pages(body, decode_load)),
             Request::Restrict { body } => self.restrict(body),
+            Request::Archived(archived) => Next::other(SessionEvent::Archived(archived)),
             Request::Expiry(expiry) => Next::other(SessionEvent::Expiry(expiry)),
             // As a request, an interrupt has nothing to stop: no statement runs.
             Request::Interrupt { .. } => Ok(Next::Answer(Response::Empty.encode())),

@@ -21,6 +21,7 @@ pub const MAP_ENTRY_BYTES: usize = 5;
 /// The least room that a cell takes.
 pub const CELL_BYTES_MIN: usize = 4;
 
+/// Where the pages of one database have what.
 #[derive(Clone, Copy)]
 pub struct Layout {
     /// Bytes of a page without the reserved ones at its end.

@@ -1,7 +1,8 @@
-//! The b-trees of SQLite's file format: a check of their structure, and a copy with another page size.
+//! The b-trees of SQLite's file format: a check of their structure, a copy with another page size, and the parser of
+//! single pages that both use.
 //!
-//! Neither parses SQL, evaluates an expression or compares keys. So both work with any schema, collation and function,
-//! in time linear in the size of the database. There is no I/O here: the caller reads and writes pages.
+//! Nothing parses SQL, evaluates an expression or compares keys. So check and copy work with any schema, collation and
+//! function, in time linear in the size of the database. There is no I/O here: the caller reads and writes pages.
 
 #![forbid(unsafe_code)]
 
@@ -9,6 +10,7 @@ mod build;
 mod check;
 pub mod header;
 mod layout;
+mod node;
 mod page;
 mod record;
 mod repack;
@@ -17,6 +19,10 @@ mod walk;
 use std::sync::Arc;
 
 pub use check::{check, has_wrong_root};
+pub use layout::Layout;
+pub use node::{Cell, DEPTH_MAX, Node, Payload};
+pub use page::next_varint;
+pub use record::value_bytes;
 pub use repack::repack;
 
 /// A result, or the first damage: the page, what was expected there, and what was found.
@@ -35,6 +41,7 @@ pub struct Pages<'a> {
     pub read: &'a dyn Fn(u32) -> Checked<Arc<[u8]>>,
 }
 
-fn unlike(page: u32, expected: &str, found: impl std::fmt::Display) -> String {
+/// The text for damage.
+pub fn unlike(page: u32, expected: &str, found: impl std::fmt::Display) -> String {
     format!("page {page}: {expected} expected, found {found}")
 }

@@ -57,14 +57,7 @@ impl Record {
         while read < header {
             let (kind_at, value_at) = (read, end);
             let kind = next_varint(&mut bytes, &mut read)?;
-            let len = match kind {
-                0 | 8..=11 => 0,
-                1..=4 => kind,
-                5 => 6,
-                6 | 7 => 8,
-                _ => (kind - 12) / 2,
-            };
-            end = end.saturating_add(usize::try_from(len).unwrap_or(usize::MAX));
+            end = end.saturating_add(value_bytes(kind));
             if column == wanted {
                 found = Some(Column { kind, in_header: kind_at..read, value: value_at..end });
             }
@@ -103,6 +96,19 @@ impl Record {
         let (before, after) = (part(0..column.in_header.start), part(column.value.end..bytes.len()));
         Ok([before, &padding, &kind, between, &u64::from(root).to_be_bytes(), after].concat())
     }
+}
+
+/// The length of a value with this serial type.
+#[must_use]
+pub fn value_bytes(kind: u64) -> usize {
+    let len = match kind {
+        0 | 8..=11 => 0,
+        1..=4 => kind,
+        5 => 6,
+        6 | 7 => 8,
+        _ => (kind - 12) / 2,
+    };
+    usize::try_from(len).unwrap_or(usize::MAX)
 }
 
 /// The root page in a row of the schema table.

@@ -3,19 +3,11 @@
 //! No page has two uses. Within a page, cells, free blocks and fragments cover the content once. Rowids grow, and
 //! leaves are at one depth. The values of rows, and so the order of indexes, are not checked.
 
-use crate::layout::{
-    CELL_BYTES_MIN, FREE, INDEX_INTERIOR, INDEX_LEAF, Layout, MAP_ENTRY_BYTES, NODE, OVERFLOW,
-    OVERFLOW_FIRST, ROOT, TABLE_INTERIOR, TABLE_LEAF,
-};
+use crate::layout::{FREE, Layout, MAP_ENTRY_BYTES, NODE, OVERFLOW, OVERFLOW_FIRST, ROOT};
+use crate::node::{Cell, DEPTH_MAX, Node};
 use crate::page::Page;
 use crate::record::Record;
 use crate::{Checked, Pages, header, unlike};
-
-/// Depth limit of SQLite's cursors.
-const DEPTH_MAX: usize = 20;
-
-/// SQLite's limit for a row, whatever its settings.
-const RECORD_BYTES_MAX: usize = (1 << 31) - 1;
 
 /// Gets each row of a table with its rowid, or each entry of an index.
 pub type Visit<'a> = dyn FnMut(Option<i64>, &Record) -> Checked<()> + 'a;
@@ -35,22 +27,6 @@ struct Tree {
     is_table: Option<bool>,
     leaf_depth: Option<usize>,
     last_rowid: Option<i64>,
-}
-
-/// The content of a b-tree page.
-struct Node {
-    is_table: bool,
-    cells: Vec<Cell>,
-    /// The last child; `None` in a leaf.
-    right: Option<u32>,
-}
-
-struct Cell {
-    child: Option<u32>,
-    /// In tables: the rowid in a leaf, else the largest one allowed in the child.
-    rowid: Option<i64>,
-    /// Offset and whole length of the record.
-    record: Option<(usize, usize)>,
 }
 
 impl<'a> Walk<'a> {
@@ -140,7 +116,7 @@ impl<'a> Walk<'a> {
         visit: &mut Visit<'_>,
     ) -> Checked<()> {
         let page = self.take(no, parent, if depth == 0 { ROOT } else { NODE })?;
-        let Node { is_table, cells, right } = self.node(&page)?;
+        let Node { is_table, cells, right, .. } = Node::parse(self.layout, no, page.bytes.clone())?;
         if *tree.is_table.get_or_insert(is_table) != is_table {
             return Err(unlike(no, "a page of the same kind as its parent", "another"));
         }
@@ -166,85 +142,6 @@ impl<'a> Walk<'a> {
             }
         }
         right.map_or(Ok(()), |right| self.subtree(tree, (right, no), depth + 1, visit))
-    }
-
-    /// Reads a page of a tree.
-    fn node(&self, page: &Page) -> Checked<Node> {
-        let no = page.no;
-        let begin = if no == 1 { header::BYTES } else { 0 };
-        let (is_leaf, is_table) = match page.byte(begin)? {
-            INDEX_INTERIOR if no > 1 => (false, false),
-            TABLE_INTERIOR => (false, true),
-            INDEX_LEAF if no > 1 => (true, false),
-            TABLE_LEAF => (true, true),
-            other => return Err(unlike(no, "a b-tree page", format_args!("one of kind {other}"))),
-        };
-        let count = page.size(begin + 3)?;
-        let content = match page.size(begin + 5)? {
-            0 => 1 << 16,
-            start => start,
-        };
-        let pointers = begin + if is_leaf { 8 } else { 12 };
-        if pointers + 2 * count > content {
-            return Err(unlike(no, "cells after their pointers", format_args!("{count} cells at {content}")));
-        }
-        let (mut cells, mut spans) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        for number in 0..count {
-            let start = page.size(pointers + 2 * number)?;
-            let (cell, end) = self.cell(page, start, is_leaf, is_table)?;
-            cells.push(cell);
-            spans.push((start, end.max(start + CELL_BYTES_MIN)));
-        }
-        let mut free = page.size(begin + 1)?;
-        while free != 0 {
-            let next = page.size(free)?;
-            spans.push((free, free + page.size(free + 2)?.max(CELL_BYTES_MIN)));
-            if next != 0 && next <= free {
-                return Err(unlike(no, "free blocks in order", next));
-            }
-            free = next;
-        }
-        self.covered_once(no, content, spans, page.byte(begin + 7)?.into())?;
-        let right = (!is_leaf).then(|| page.u32(begin + 8)).transpose()?;
-        Ok(Node { is_table, cells, right })
-    }
-
-    /// Reads the cell at an offset; returns it with its end.
-    fn cell(&self, page: &Page, mut at: usize, is_leaf: bool, is_table: bool) -> Checked<(Cell, usize)> {
-        let child = (!is_leaf).then(|| page.u32(at)).transpose()?;
-        at += if is_leaf { 0 } else { 4 };
-        let len = (is_leaf || !is_table).then(|| page.varint(&mut at)).transpose()?;
-        let rowid = is_table.then(|| page.varint(&mut at)).transpose()?.map(u64::cast_signed);
-        let Some(found) = len else { return Ok((Cell { child, rowid, record: None }, at)) };
-        let len = usize::try_from(found).ok().filter(|len| *len <= RECORD_BYTES_MAX);
-        let len =
-            len.ok_or_else(|| unlike(page.no, "a record below 2 GiB", format_args!("{found} bytes")))?;
-        let local = self.layout.local_bytes(len, is_table);
-        Ok((Cell { child, rowid, record: Some((at, len)) }, at + local + if local < len { 4 } else { 0 }))
-    }
-
-    /// Cells and free blocks do not overlap, and the bytes between them are the counted fragments.
-    fn covered_once(
-        &self,
-        no: u32,
-        content: usize,
-        mut spans: Vec<(usize, usize)>,
-        expected: usize,
-    ) -> Checked<()> {
-        spans.sort_unstable();
-        spans.push((self.layout.usable, self.layout.usable));
-        let (mut end, mut fragments) = (content, 0);
-        for (from, to) in spans {
-            if from < end {
-                return Err(unlike(no, "one use of each byte", format_args!("two of byte {from}")));
-            }
-            fragments += from - end;
-            end = to;
-        }
-        if fragments == expected {
-            return Ok(());
-        }
-        Err(unlike(no, &format!("{expected} bytes in fragments"), fragments))
     }
 
     /// The record of a cell; its overflow pages are marked as used.

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::{
-    backup, certificate, export, library, load, manual, members, offline, restore, serve, sql, status,
+    archive, backup, certificate, changes, export, library, load, manual, members, offline, restore, serve,
+    sql, status,
 };
 
 /// A dqlite cluster without writing a program
@@ -26,12 +27,18 @@ enum Command {
     Status(status::Options),
     /// Write a database of the running cluster to an SQLite file, or all to a directory
     Backup(backup::Options),
-    /// Create a new cluster from a backup, or from SQLite files
+    /// Store every commit of the running cluster in a directory or S3, until stopped
+    Archive(archive::Options),
+    /// List what an archive can restore; exit status 1 if it is damaged
+    History(archive::history::Options),
+    /// Create a new cluster from a backup, an archive, or SQLite files
     Restore(restore::Options),
     /// Create or replace a database of the running cluster with an SQLite file, in one transaction
     Load(load::Options),
-    /// Write a database of a stopped node as an SQLite file, without a cluster; exit status 1 if the directory is damaged
+    /// Write a database of a stopped node or an archive as an SQLite file, without a cluster; exit status 1 if it is damaged
     Export(export::Options),
+    /// Print the rows that each commit changes, as JSON lines; exit status 3 if the feed cannot resume from --after
+    Changes(changes::Options),
     /// Inspect the directory of a stopped node: its contents, any damage, and what would be lost; exit status 1 if
     /// repairs are needed, 2 if the node cannot start
     Check(offline::Check),
@@ -69,9 +76,12 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Sql(options) => sql::run(&options),
             Command::Status(options) => status::run(&options),
             Command::Backup(options) => backup::run(&options),
+            Command::Archive(options) => archive::run(&options),
+            Command::History(options) => archive::history::run(&options),
             Command::Restore(options) => restore::run(&options),
             Command::Load(options) => load::run(&options),
             Command::Export(options) => export::run(&options),
+            Command::Changes(options) => changes::run(&options),
             Command::Check(options) => offline::check(&options),
             Command::Recover(options) => offline::recover(&options),
             Command::Renumber(options) => offline::renumber(&options),

@@ -49,6 +49,15 @@ impl Options {
         Ok(Cluster::new(tls::connector(tls.identity()?), &servers))
     }
 
+    /// Whether the certificate is that of a client, which may use only some databases.
+    pub fn is_limited(&self) -> anyhow::Result<bool> {
+        let identity = match self.config.as_ref().filter(|_| self.tls.is_empty()) {
+            Some(path) => Settings::read(path, false)?.tls.identity()?,
+            None => self.tls.identity()?,
+        };
+        Ok(identity.is_some_and(|identity| identity.current().is_limited))
+    }
+
     /// How long to look for the leader.
     pub fn patience(&self) -> Duration {
         Duration::from_secs(self.timeout)

@@ -1,4 +1,4 @@
-//! Writes one database of a stopped node as an ordinary SQLite file. It needs no cluster, and only reads its source.
+//! Writes one database of a stopped node or an archive as an ordinary SQLite file. It needs no cluster, and only reads its source.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
-use clap::{Args, value_parser};
+use clap::Args;
+use dqlite_archive::{Place, Target};
 use dqlite_btree::header;
 
+use crate::archive::source::{self, Access, Choice};
 use crate::backup::{Unfinished, check_replaceable, damage};
 use crate::cancel::until_signal;
 use crate::files::{parent, sync_names};
@@ -21,12 +23,13 @@ use crate::{platform, sqlite};
 #[derive(Args, Clone)]
 #[group(skip)]
 pub struct Options {
-    /// The data directory of a stopped node, of this library or of the C library; nothing is changed there
-    #[arg(long, value_name = "DIR")]
+    /// The data directory of a stopped node, of this library or of the C library, or an archive; nothing is changed there
+    #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
     from: PathBuf,
-    /// Stop after this log entry instead of the last one
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
-    position: Option<u64>,
+    #[command(flatten)]
+    choice: Choice,
+    #[command(flatten)]
+    access: Access,
     /// The database to write
     database: OsString,
     /// The SQLite file to write it to; an existing one is replaced once the export is complete
@@ -35,27 +38,31 @@ pub struct Options {
 
 /// What a source tells of the file that it has written.
 struct Written {
-    /// The last entry that the file has.
-    position: u64,
+    /// The state that the file has, in words.
+    state: String,
     is_damaged: bool,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let target = &options.file;
     dqlite_wire::check_name(options.database.as_bytes())?;
-    let from = options.from.canonicalize().with_context(|| options.from.display().to_string())?;
-    ensure!(
-        parent(target).canonicalize().ok() != Some(from),
-        "{}: a file outside the data directory expected",
-        target.display()
-    );
+    let is_archive = source::is_archive(&options.from);
+    if !is_archive {
+        let from = options.from.canonicalize().with_context(|| options.from.display().to_string())?;
+        ensure!(
+            parent(target).canonicalize().ok() != Some(from),
+            "{}: a file outside the data directory expected",
+            target.display()
+        );
+    }
     check_replaceable(target)?;
     let partial = Unfinished::beside(target)?;
     let file = partial.path().join("database");
-    let Written { position, is_damaged } = Progress::during("exporting", |progress| {
+    let Written { state, is_damaged } = Progress::during("exporting", |progress| {
         let (options, file, progress) = (options.clone(), file.clone(), progress.clone());
         until_signal(move || {
-            let written = from_directory(&options, &file, &progress)?;
+            let write = if is_archive { from_archive } else { from_directory };
+            let written = write(&options, &file, &progress)?;
             Ok(Written { is_damaged: !finish(&file, &progress)? || written.is_damaged, ..written })
         })
     })?;
@@ -63,19 +70,42 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_replaceable(target)?;
     fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
     sync_names(parent(target))?;
-    let (bytes, note) =
-        (fs::metadata(target)?.len(), if is_damaged { ", from a damaged directory" } else { "" });
-    print(format_args!("{}: {bytes} bytes at position {position}{note}", target.display()))?;
+    let (bytes, note) = (
+        fs::metadata(target)?.len(),
+        if is_damaged && !is_archive { ", from a damaged directory" } else { "" },
+    );
+    print(format_args!("{}: {bytes} bytes {state}{note}", target.display()))?;
     Ok(ExitCode::from(u8::from(is_damaged)))
 }
 
+fn from_archive(options: &Options, file: &Path, progress: &Progress) -> anyhow::Result<Written> {
+    let (archive, database) = (options.access.open(&options.from)?, options.database.as_bytes());
+    let wanted = (options.choice.target(), Some(database));
+    let (files, moment) = source::replay(&archive, wanted, &file.with_extension("replay"), progress)?;
+    let Some((_, path)) = files.paths().next() else {
+        bail!("the cluster had no database '{}' as of {moment}", visible(database));
+    };
+    fs::rename(path, file)?;
+    Ok(Written { state: format!("as of {moment}"), is_damaged: false })
+}
+
 fn from_directory(options: &Options, file: &Path, progress: &Progress) -> anyhow::Result<Written> {
-    let (position, database) = (options.position.unwrap_or(0), options.database.as_bytes());
+    let (place, database) = (options.from.display(), options.database.as_bytes());
+    ensure!(!options.access.is_given(), "{place} is no archive: give neither --identity nor --timeline");
+    let position = match options.choice.target() {
+        Target::Newest => 0,
+        Target::At(Place::Index(index)) => index,
+        Target::Before(Place::Index(index @ 2..)) => index - 1,
+        Target::Time(_) => bail!("--at needs an archive, and {place} is none: give --position"),
+        Target::At(_) | Target::Before(_) => {
+            bail!("{place} is no archive: give only the index of an entry, from 2 on")
+        }
+    };
     let (has_file, found) = offline::export(&options.from, database, position, file)?;
-    let mut written = Written { position, is_damaged: false };
+    let mut written = Written { state: format!("at position {position}"), is_damaged: false };
     for (kind, text) in found {
         match kind.as_str() {
-            "position" => written.position = text.parse()?,
+            "position" => written.state = format!("at position {}", text.parse::<u64>()?),
             "error" => bail!("{}; nothing was written", visible(text)),
             _ => progress.note(format_args!("{kind}: {}", visible(text))),
         }

@@ -9,9 +9,11 @@
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
 mod addresses;
+mod archive;
 mod backup;
 mod cancel;
 mod certificate;
+mod changes;
 mod cli;
 mod connect;
 mod database_name;

@@ -1,4 +1,4 @@
-//! Makes the first node of a new cluster from a backup, or from SQLite files of any origin.
+//! Makes the first node of a new cluster from a backup, an archive, or SQLite files of any origin.
 
 mod restoration;
 mod sources;
@@ -10,10 +10,12 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::Args;
+use dqlite_archive::{Archive, Moment, Target};
 
 use self::restoration::Restoration;
 pub use self::restoration::check_finished;
 use self::sources::{Source, databases};
+use crate::archive::source::{self, Access, Choice};
 use crate::cancel::until_signal;
 use crate::import::{AS_IT_IS, Flaw, Import};
 use crate::library;
@@ -37,15 +39,35 @@ pub struct Options {
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     /// A directory that `dqlite-node backup --all` made (after --keep, the newest backup in it), or databases with their SQLite files: app=app.db
-    #[arg(value_name = "DIR|NAME=FILE", required = true)]
-    from: Vec<String>,
+    #[arg(value_name = "DIR|NAME=FILE", required_unless_present = "from")]
+    #[arg(conflicts_with_all = ["from", "at", "position", "before", "identity", "timeline"])]
+    files: Vec<String>,
+    /// An archive, in place of those: a directory, or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "LOCATION")]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    choice: Choice,
+    #[command(flatten)]
+    access: Access,
 }
+
+/// Where the databases come from.
+enum Origin {
+    Files(Vec<Source>),
+    Archive(Archive, Target),
+}
+
+/// The names and the files of databases that are ready for a node.
+type Prepared = Vec<(Vec<u8>, PathBuf)>;
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
     crate::environment::check_data_directory(&options.new)?;
     options.memory.map(library::set_memory).transpose()?;
-    let databases = databases(&options.from)?;
+    let origin = match &options.from {
+        Some(location) => Origin::Archive(options.access.open(location)?, options.choice.target()),
+        None => Origin::Files(databases(&options.files)?),
+    };
     let (target, place) = (&options.new, options.new.display());
     let made = Restoration::begin(target)?;
     if let Err(error) = OfflineNode::with_new_id(&options.address, made.unfinished()) {
@@ -56,11 +78,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if std::fs::metadata(target)?.permissions().mode() & 0o200 == 0 {
         OfflineNode::with_new_id(&options.address, target)?;
     }
-    let (directory, address, count) =
-        (made.unfinished().to_owned(), options.address.clone(), databases.len());
-    Progress::during("copying", |progress| {
+    let (directory, address) = (made.unfinished().to_owned(), options.address.clone());
+    let (count, moment) = Progress::during("copying", |progress| {
         let progress = progress.clone();
-        until_signal(move || restore(&directory, &address, &databases, &progress))
+        until_signal(move || restore(&directory, &address, &origin, &progress))
     })?;
     if let Some(mib) = options.memory {
         let mut settings = Settings::default();
@@ -68,21 +89,56 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         settings.keep(made.unfinished())?;
     }
     made.finish()?;
+    let state = moment.map(|moment| format!(" as of {moment}")).unwrap_or_default();
     print(format_args!(
-        "{count} databases; start the node with --data {place}, and --cert and --key if it uses TLS"
+        "{count} databases{state}; start the node with --data {place}, and --cert and --key if it uses TLS"
     ))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn restore(target: &Path, address: &str, databases: &[Source], progress: &Progress) -> anyhow::Result<()> {
+/// Returns the number of databases, and their moment if they come from an archive.
+fn restore(
+    target: &Path,
+    address: &str,
+    origin: &Origin,
+    progress: &Progress,
+) -> anyhow::Result<(usize, Option<Moment>)> {
     let mut node = OfflineNode::with_new_id(address, target)?;
     // On the disk that needs room for the databases anyway.
     let mode = Permissions::from_mode(0o700);
     let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
+    let (databases, moment) = match origin {
+        Origin::Files(databases) => (import(databases, copies.path(), progress)?, None),
+        Origin::Archive(archive, target) => {
+            let (databases, moment) = replay(archive, *target, copies.path(), progress)?;
+            (databases, Some(moment))
+        }
+    };
+    progress.stage("writing the node's data", None);
+    node.restore(&databases)?;
+    copies.close()?;
+    keep_only_member(target, node.id(), address)?;
+    Ok((databases.len(), moment))
+}
+
+/// The databases are not checked: they are what the old cluster had.
+fn replay(
+    archive: &Archive,
+    target: Target,
+    copies: &Path,
+    progress: &Progress,
+) -> anyhow::Result<(Prepared, Moment)> {
+    let (files, moment) = source::replay(archive, (target, None), &copies.join("replay"), progress)?;
+    let databases: Prepared = files.paths().map(|(name, path)| (name.to_vec(), path)).collect();
+    ensure!(!databases.is_empty(), "the cluster had no databases as of {moment}");
+    Ok((databases, moment))
+}
+
+fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::Result<Prepared> {
     let bytes = databases.iter().map(|source| source.bytes).sum();
     progress.stage("copying", Some(bytes));
     let copy = |(number, source): (usize, &Source)| {
-        Import::copy(&source.path, copies.path().join(number.to_string()), progress)
+        Import::copy(&source.path, copies.join(number.to_string()), progress)
     };
     let imports = databases.iter().enumerate().map(copy).collect::<anyhow::Result<Vec<_>>>()?;
     progress.stage("checking", Some(bytes));
@@ -95,8 +151,5 @@ fn restore(target: &Path, address: &str, databases: &[Source], progress: &Progre
         }
         closed.push((source.name.clone(), import.path().to_owned()));
     }
-    progress.stage("writing the node's data", None);
-    node.restore(&closed)?;
-    copies.close()?;
-    keep_only_member(target, node.id(), address)
+    Ok(closed)
 }

@@ -28,6 +28,7 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
+use crate::archive::hosted::ArchivePlan;
 use crate::{addresses, environment};
 use directory::{Content, FirstStart, Removed};
 use network::{Inside, Network};
@@ -70,6 +71,7 @@ struct Plan {
     start: Start,
     settings: Settings,
     identity: Option<Arc<Identity>>,
+    archive: Option<ArchivePlan>,
     /// Lines for the log, about kept options.
     notes: Vec<String>,
 }
@@ -156,8 +158,9 @@ impl Plan {
                  them), or --insecure"
             );
         }
+        let archive = ArchivePlan::new(&mut settings, &directory)?;
         let settings = Settings { address: Some(address.clone()), ..settings };
-        Ok(Self { directory, address, bind, start, settings, identity, notes })
+        Ok(Self { directory, address, bind, start, settings, identity, archive, notes })
     }
 }
 

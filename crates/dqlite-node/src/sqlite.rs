@@ -77,7 +77,7 @@ pub fn schema_error(path: &Path) -> anyhow::Result<Option<String>> {
 }
 
 /// Runs `work` on a thread with a large stack: SQLite expands a schema recursively, without a limit.
-fn with_deep_stack<T: Send>(work: &(impl Fn() -> anyhow::Result<T> + Sync)) -> anyhow::Result<T> {
+pub fn with_deep_stack<T: Send>(work: &(impl Fn() -> anyhow::Result<T> + Sync)) -> anyhow::Result<T> {
     thread::scope(|scope| {
         for bytes in STACK_BYTES {
             if let Ok(thread) = thread::Builder::new().stack_size(bytes).spawn_scoped(scope, work) {

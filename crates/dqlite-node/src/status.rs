@@ -1,6 +1,7 @@
 //! Shows how the cluster is: its members, who leads, who lags, and whose disk is nearly full.
 
 mod agreement;
+mod archive;
 mod expiry;
 mod member;
 
@@ -15,6 +16,7 @@ use serde_json::json;
 
 use crate::stdio::{print, print_lines, visible};
 use crate::{connect, identity};
+use archive::ArchiveState;
 use member::Member;
 
 /// Entries that a member may lack before that is a problem: more than are on their way under load.
@@ -49,6 +51,7 @@ struct Status {
     cluster: Option<String>,
     leader: Option<String>,
     members: Vec<Member>,
+    archive: Option<ArchiveState>,
     problems: Vec<String>,
     /// All problems are differences between members.
     may_pass: bool,
@@ -63,6 +66,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
             cluster: None,
             leader: None,
             members: Vec::new(),
+            archive: None,
             problems: vec![format!("{error:#}")],
             may_pass: false,
         },
@@ -136,6 +140,8 @@ impl Status {
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
         problems.extend(expiry::problems(&members));
+        let archive = ArchiveState::of(&members, dqlite_wire::tls::now().try_into().unwrap_or(0));
+        problems.extend(archive.as_ref().and_then(ArchiveState::problem));
         if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
@@ -153,7 +159,7 @@ impl Status {
             (false, false) => State::Degraded,
             (false, true) => State::Healthy,
         };
-        Self { state, cluster: cluster_id, leader: address, members, problems, may_pass }
+        Self { state, cluster: cluster_id, leader: address, members, archive, problems, may_pass }
     }
 
     fn print(&self) -> io::Result<()> {
@@ -175,6 +181,7 @@ impl Status {
             print(cells.collect::<Vec<_>>().join("  ").trim_end())?;
         }
         print("")?;
+        self.archive.iter().try_for_each(|archive| print(archive.line()))?;
         let problems: Vec<String> = self.problems.iter().map(visible).collect();
         match self.state {
             State::Healthy => print("healthy"),
@@ -190,7 +197,8 @@ impl Status {
             State::Down => "down",
         };
         let members: Vec<_> = self.members.iter().map(Member::json).collect();
-        let status = json!({ "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "members": members });
+        let archive = self.archive.as_ref().map(ArchiveState::json);
+        let status = json!({ "archive": archive, "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "members": members });
         print_lines(format_args!("{status:#}"))
     }
 }

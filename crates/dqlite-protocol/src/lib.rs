@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod archived;
 pub mod bytes;
 pub mod delta;
 pub mod extension;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::{DecodeError, NodeId, Reader, Role, Writer};
 
+use crate::archived::Archived;
 use crate::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
 use crate::frame::{begin, finish};
 use crate::front_end::Expiry;
@@ -38,6 +39,7 @@ pub const PAGES: u8 = 66;
 pub const RESTRICT: u8 = 67;
 pub const EXPIRY: u8 = 72;
 pub const FOLLOW: u8 = 73;
+pub const ARCHIVED: u8 = 74;
 pub const LOAD: u8 = 69;
 
 /// The longest name of a database, in bytes. A longer one closes the connection, as in C.
@@ -204,6 +206,8 @@ pub enum Request<'a> {
     },
     /// Tells this node when its certificates expire.
     Expiry(Expiry),
+    /// Tells this node how current the archive is.
+    Archived(Archived),
 }
 
 /// The reason why a message is not a request.
@@ -282,6 +286,7 @@ impl<'a> Request<'a> {
             LOAD => Self::Load { body: frame.body },
             FOLLOW => Self::Follow { body: frame.body },
             RESTRICT => Self::Restrict { body: frame.body },
+            ARCHIVED => Self::Archived(Archived::decode(&mut r)?),
             EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
         })
@@ -336,6 +341,7 @@ impl<'a> Request<'a> {
             Self::Pages { body } | Self::Load { body } | Self::Follow { body } | Self::Restrict { body } => {
                 w.bytes(body)
             }
+            Self::Archived(Archived { commit, complete, due }) => w.u64(commit).u64(complete).u64(due),
             Self::Expiry(Expiry { certificate, ca, renew_by }) => w.u64(certificate).u64(ca).u64(renew_by),
         };
     }
@@ -367,6 +373,7 @@ impl<'a> Request<'a> {
             Self::Load { .. } => LOAD,
             Self::Follow { .. } => FOLLOW,
             Self::Restrict { .. } => RESTRICT,
+            Self::Archived(_) => ARCHIVED,
             Self::Expiry(_) => EXPIRY,
         }
     }
@@ -391,7 +398,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
         PREPARE | EXEC | QUERY | EXEC_SQL | QUERY_SQL => Schema::from_code(schema).ok_or(STATEMENT_SCHEMA),
         CONNECT => Ok(Schema::V0),
         REPORT | DUMP_PARTS if schema == 0 => Ok(Schema::V0),
-        PAGES | LOAD | RESTRICT | EXPIRY | FOLLOW if schema == 0 => Ok(Schema::V0),
+        PAGES | LOAD | RESTRICT | EXPIRY | FOLLOW | ARCHIVED if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),
         _ => Err(REQUEST_SCHEMA),

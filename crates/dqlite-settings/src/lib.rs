@@ -94,6 +94,15 @@ table! {
     EXACT_NULLS = switch().variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
         "Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C \
          library does. Set it on all nodes");
+    ARCHIVE = text().option("archive", "LOCATION", Release4,
+        "Store every commit in this directory or in s3://BUCKET/PREFIX, or off. Set it on all nodes: one writes, \
+         and the others stand by");
+    ARCHIVE_INTERVAL = text().option("archive-interval", "DURATION", Release4,
+        "The time within which a commit is in the archive; 1s by default");
+    ARCHIVE_KEEP_FOR = text().option("archive-keep-for", "DURATION", Release4,
+        "How far back the archive can restore every moment; 7d by default");
+    ARCHIVE_RECIPIENT = text().option("archive-recipient", "KEY,...", Release4,
+        "Encrypt the archive for these public keys, which age-keygen makes, or off");
     /// A word's position is its number in `LIBDQLITE_TRACE`, which the library reads once for the whole process.
     LOG_LEVEL = words(&["trace", "debug", "info", "warn", "error"]).synonym("warning", "warn").default(2)
         .option("log-level", "LEVEL", Release3, "The least severe messages to log; info by default");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
+use dqlite_protocol::archived::Archived;
 use dqlite_protocol::{
     Context, DecodeError, Frame, Header, NodeId, Params, Request, Response, Schema, ServerEntry, VERSION,
     extension, open,
@@ -252,6 +253,14 @@ impl Connection {
     /// The report, or nothing from a server of the C library, which has no such request.
     pub fn report_if_offered(&mut self) -> Result<Vec<(String, String)>, Error> {
         if self.has_extensions()? { self.report() } else { Ok(Vec::new()) }
+    }
+
+    /// Tells the server how current the archive is. Releases before 4 refuse that, and the C library is not asked.
+    pub fn tell_archived(&mut self, archived: Archived) -> Result<(), Error> {
+        if self.has_extensions()? {
+            self.ask_shortly(Request::Archived(archived), answer::EMPTY)?;
+        }
+        Ok(())
     }
 
     fn changes(&self, answer: &Message) -> Result<Changes, Error> {

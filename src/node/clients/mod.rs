@@ -27,12 +27,12 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::base::Time;
 use crate::codec::client::Failure;
 use crate::codec::client::failure::{LOCKED, STALLED};
-use crate::codec::client::front_end::Expiry;
 use crate::consensus::ReadIndexId;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 use crate::engine::{ConnectionId, DatabaseId, Databases, QueueEffect};
 use crate::node::stats::ClientCounters;
+use crate::node::stats::ReportedDates;
 use crate::pages::WriterId;
 use crate::session::{Reply, Session, SessionEvent};
 use client::{ActiveClient, Client};
@@ -58,8 +58,7 @@ pub(in crate::node) struct Clients {
     /// Interrupts that arrived together with their statements, in the order of the times when they take effect.
     early_interrupts: VecDeque<(Time, ConnectionId, u64)>,
     pages_access: PagesAccess,
-    /// The dates that a front end has sent, for reports and metrics.
-    expiry: Expiry,
+    dates: ReportedDates,
     counters: ClientCounters,
     events: VecDeque<ClientEvent>,
 }
@@ -125,8 +124,8 @@ impl Clients {
         self.reads.counts()
     }
 
-    pub fn expiry(&self) -> Expiry {
-        self.expiry
+    pub fn dates(&self) -> ReportedDates {
+        self.dates
     }
 
     /// The session of a client that has not left.

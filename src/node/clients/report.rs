@@ -92,8 +92,16 @@ impl NodeReport<'_> {
         }
         items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
         items.extend(space.free.map(|free| ("free_bytes", free.to_string())));
-        let Expiry { certificate, ca, renew_by } = stats.expiry;
-        let dates = [("certificate_expires", certificate), ("ca_expires", ca), ("renew_by", renew_by)];
+        let Expiry { certificate, ca, renew_by } = stats.dates.expiry;
+        let archive = stats.dates.archive;
+        let dates = [
+            ("certificate_expires", certificate),
+            ("ca_expires", ca),
+            ("renew_by", renew_by),
+            ("archive_commit", archive.commit),
+            ("archive_complete", archive.complete),
+            ("archive_due", archive.due),
+        ];
         items.extend(dates.into_iter().filter(|(_, at)| *at > 0).map(|(name, at)| (name, at.to_string())));
         items
     }

@@ -50,7 +50,11 @@ impl Clients {
             // Another thread looks at the disk, which may hang.
             SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
             SessionEvent::Expiry(expiry) => {
-                self.expiry = expiry;
+                self.dates.expiry = expiry;
+                self.reply(conn, Reply::Empty, node);
+            }
+            SessionEvent::Archived(archive) => {
+                self.dates.archive = archive;
                 self.reply(conn, Reply::Empty, node);
             }
             SessionEvent::Interrupt => _ = self.with(conn, node, |client| client.interrupt()),

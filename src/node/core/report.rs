@@ -135,7 +135,7 @@ impl Core {
             entries,
             entry_bytes,
             snapshots: self.snapshots.counts(),
-            expiry: self.clients.expiry(),
+            dates: self.clients.dates(),
             received: self.peers.received().clone(),
             databases: pinned.collect(),
         }

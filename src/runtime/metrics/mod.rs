@@ -168,7 +168,13 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
     ] {
         page.add(name, node, value);
     }
-    for (which, at) in [("node", stats.expiry.certificate), ("ca", stats.expiry.ca)] {
+    let (expiry, archive) = (stats.dates.expiry, stats.dates.archive);
+    if archive.due > 0 {
+        page.add("dqlite_archive_commit_timestamp_seconds", node, archive.commit);
+        page.add("dqlite_archive_complete_timestamp_seconds", node, archive.complete);
+        page.add("dqlite_archive_due_timestamp_seconds", node, archive.due);
+    }
+    for (which, at) in [("node", expiry.certificate), ("ca", expiry.ca)] {
         if at > 0 {
             page.add(
                 "dqlite_certificate_expiry_timestamp_seconds",

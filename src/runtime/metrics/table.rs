@@ -40,6 +40,17 @@ pub const METRICS: &[Metric] = &[
         Gauge,
         "When the TLS certificate or its CA expires.",
     ),
+    metric(
+        "dqlite_archive_commit_timestamp_seconds",
+        Gauge,
+        "When the newest commit in the archive was made.",
+    ),
+    metric(
+        "dqlite_archive_complete_timestamp_seconds",
+        Gauge,
+        "The archive has every commit up to this time.",
+    ),
+    metric("dqlite_archive_due_timestamp_seconds", Gauge, "The archive is stuck once this time has passed."),
     metric("dqlite_clients", Gauge, "Clients that are connected."),
     metric("dqlite_sql_connections", Gauge, "Open SQLite connections."),
     metric("dqlite_prepared_statements", Gauge, "Prepared statements held by clients."),

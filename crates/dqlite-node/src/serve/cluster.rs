@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dqlite_wire::{Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
+use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
 
 use super::Plan;
 use super::log;
@@ -117,6 +117,11 @@ impl Connector for Inward {
         stream.set_nonblocking(false)?;
         Ok(Box::new(Socket::from(stream)))
     }
+}
+
+/// The cluster as this process's own node reaches it, beginning with that node.
+pub fn through_own_network(network: &Arc<Network>, own: &str) -> Cluster {
+    Cluster::new(Arc::new(Inward(Arc::clone(network))), &[own.to_owned()])
 }
 
 /// What this process's own node knows of its cluster; `None` if it does not answer.

@@ -105,6 +105,8 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     });
     let signals = signals(&runtime)?;
     super::network::renewal::watch(&network)?;
+    let own = || cluster::through_own_network(&network, &plan.address);
+    let archiver = plan.archive.as_ref().map(|archive| archive.start(own())).transpose()?;
     super::early_exit::cancel();
     // Not before: whoever waits for this may send a signal at once.
     log::notice(format_args!("node {id} serves at {}", plan.address));
@@ -112,6 +114,9 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     let ended = serve(&plan, &network, &mut server, &signals, kept.is_ok());
     notify(STOPPING);
     log::info("the node stops");
+    if let Some(archiver) = archiver {
+        archiver.stop();
+    }
     // Before the end, which may not come: the process then ends with this status, too.
     let status = ended.as_ref().map_or_else(report, |()| 0);
     end(&plan, server, &network, &runtime, &signals, status);

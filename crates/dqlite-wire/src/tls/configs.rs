@@ -37,6 +37,8 @@ pub struct Configs {
     pub expiry: Expiry,
     /// The certificate is that of a client that may only read.
     pub is_read_only: bool,
+    /// The certificate is that of a client, which may use only the databases that it names.
+    pub is_limited: bool,
     pub revoked: Arc<Revoked>,
     /// What a server may have against the certificate, beside its CA.
     pub(super) hint: Option<&'static str>,
@@ -90,7 +92,18 @@ impl Configs {
         let expires = expiry.ca.map_or(expiry.certificate, |ca| ca.min(expiry.certificate));
         let is_read_only = own.limits.as_ref().is_some_and(Limits::is_read_only);
         let (server, client) = (Arc::new(server), Arc::new(client));
-        Ok(Self { server, client, name, expires, expiry, is_read_only, revoked, hint, warnings })
+        Ok(Self {
+            server,
+            client,
+            name,
+            expires,
+            expiry,
+            is_read_only,
+            is_limited: own.limits.is_some(),
+            revoked,
+            hint,
+            warnings,
+        })
     }
 }
 

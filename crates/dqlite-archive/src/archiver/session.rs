@@ -1,0 +1,128 @@
+//! A session: one unbroken stream of entries that this archiver stores. A slow store does not hold up the stream.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use dqlite_wire::follow::{FollowEvent, Follower};
+
+use super::pipeline::Pipeline;
+use super::status::Activity;
+use super::{Context, POLL, RETRY, history_of, upkeep};
+use crate::log::Log;
+use crate::write::{Appender, Chunk, Overtaken, PageCache};
+
+/// How often a busy writer checks that its last record still exists.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Stores the stream, of which the first event has come. Returns the timeline of the next session.
+pub fn run(
+    context: &Arc<Context>,
+    log: Log,
+    appender: Appender,
+    (mut follower, first): (Follower, FollowEvent),
+) -> anyhow::Result<u64> {
+    let (timeline, pipeline) = (log.timeline, Arc::new(Pipeline::new(cache(context))));
+    thread::scope(|scope| {
+        let storing = thread::Builder::new().name("archive-store".to_owned()).spawn_scoped(scope, || {
+            let _closing = Closing(&pipeline);
+            store(context, &log, appender, &pipeline)
+        })?;
+        let closing = Closing(&pipeline);
+        // It is not joined: it may be in the middle of a long deletion, which is safe at any time.
+        let shared = (Arc::clone(context), log.clone(), Arc::clone(&pipeline));
+        thread::Builder::new()
+            .name("archive-upkeep".to_owned())
+            .spawn(move || upkeep::run(&shared.0, &shared.1, &shared.2))?;
+        pipeline.push(&first);
+        let next = receive(context, timeline, &mut follower, &pipeline);
+        drop((closing, follower));
+        storing.join().map_err(|_| anyhow!("the thread that stores has failed"))?.and(next)
+    })
+}
+
+/// Ends the session when a thread leaves it, for whatever reason.
+struct Closing<'a>(&'a Pipeline);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+fn cache(context: &Context) -> PageCache {
+    let directory = &context.options.cache_directory;
+    match tempfile::tempfile_in(directory) {
+        Ok(file) => PageCache::new(file, context.options.cache_bytes),
+        Err(error) => {
+            let place = directory.display();
+            context
+                .status
+                .warn(format_args!("the archive grows faster without a page cache in {place}: {error}"));
+            PageCache::default()
+        }
+    }
+}
+
+/// Passes events on until the stream breaks or the session ends. Returns the timeline that the cluster has then.
+fn receive(
+    context: &Context,
+    timeline: u64,
+    follower: &mut Follower,
+    pipeline: &Pipeline,
+) -> anyhow::Result<u64> {
+    // What was committed just before a stop is still on its way.
+    let mut stopped: Option<Instant> = None;
+    while !pipeline.is_closed() && stopped.is_none_or(|since| since.elapsed() < POLL) {
+        stopped = stopped.or_else(|| context.status.is_stopped().then(Instant::now));
+        let Some(event) = context.poll(follower)? else { continue };
+        match (history_of(&event), &event) {
+            (Some(other), _) if other != timeline => return Ok(other),
+            (_, FollowEvent::CopyBegin { .. } | FollowEvent::Abandoned) => break,
+            (_, FollowEvent::Heartbeat { now_us, is_newest: true, .. }) if pipeline.is_stored() => {
+                context.status.note_complete(*now_us);
+            }
+            _ => {}
+        }
+        pipeline.push(&event);
+    }
+    Ok(timeline)
+}
+
+/// Stores all chunks, however long the store is down.
+fn store(context: &Context, log: &Log, mut appender: Appender, pipeline: &Pipeline) -> anyhow::Result<()> {
+    let (options, status) = (&context.options, &context.status);
+    let (mut due, mut checked, mut is_first) = (Instant::now(), None::<Instant>, true);
+    while let Some((chunk, keep_from)) = pipeline.take(due) {
+        // The rest of the interval is for the way here and to the store.
+        due = Instant::now() + options.interval * 4 / 5;
+        appender.keep_from(keep_from);
+        let mut attempt = || {
+            if checked.is_none_or(|checked| checked.elapsed() >= CHECK_INTERVAL.min(options.keep_for)) {
+                appender.check_end()?;
+                checked = Some(Instant::now());
+            }
+            appender.write(&chunk)
+        };
+        while let Err(error) = attempt() {
+            if error.is::<Overtaken>() || status.is_stopped() {
+                return Err(error);
+            }
+            status.fail(Activity::Store, format_args!("{error:#}"));
+            status.pause(RETRY);
+        }
+        status.succeed(Activity::Store);
+        let record = appender.last().filter(|_| !matches!(chunk, Chunk::Part(_)));
+        if let Some(record) = record {
+            status.note_stored(Some(record.to));
+            if std::mem::take(&mut is_first) {
+                let place = log.store.describe("");
+                status.inform(format_args!("archiving to {place}, which has reached {}", record.to));
+            }
+        }
+        pipeline.note_stored(record);
+    }
+    appender.discard_parts();
+    Ok(())
+}

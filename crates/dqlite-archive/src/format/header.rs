@@ -1,0 +1,157 @@
+//! The headers of records and parts. They are never encrypted, and name no database.
+//!
+//! A record's header has all that the next writer needs, so archivers keep no state of their own.
+
+use dqlite_wire::follow::Position;
+
+use super::body::checksum;
+use super::{Cursor, Flaw, Moment, TRUNCATED};
+
+const VERSION: u32 = 1;
+const RECORD: [u8; 8] = *b"dqlite-r";
+const PART: [u8; 8] = *b"dqlite-p";
+
+/// Limit for the numbers of records and parts, far from an overflow.
+const NUMBER_MAX: u64 = 1 << 48;
+
+/// A base: a copy of all databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Base {
+    /// The record that has it.
+    pub number: u64,
+    /// The first record after the last gap. That is a base too.
+    pub span: u64,
+    /// The first record that may have later entries. Records are written while a base is uploaded.
+    pub replay_from: u64,
+    pub moment: Moment,
+    /// What it takes in the store.
+    pub bytes: u64,
+    /// The fingerprint of the keys that can read it, or 0.
+    pub keys: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordHeader {
+    pub timeline: u64,
+    pub number: u64,
+    /// Random. It tells a writer its own record, and names the folder of the parts.
+    pub upload: u64,
+    pub parts: u64,
+    /// Records before this one have expired.
+    pub keep_from: u64,
+    /// The bytes of all entries since the base.
+    pub entry_bytes: u64,
+    /// Where the record before ends.
+    pub from: Position,
+    /// The newest state up to here.
+    pub to: Moment,
+    /// The newest base up to here.
+    pub base: Base,
+}
+
+impl RecordHeader {
+    pub const BYTES: usize = 16 + 6 * 8 + Position::BYTES + 2 * (Position::BYTES + 8) + 5 * 8 + 8;
+
+    pub fn is_base(&self) -> bool {
+        self.base.number == self.number
+    }
+
+    /// The upload that has the record's parts.
+    pub fn upload_id(&self) -> UploadId {
+        UploadId {
+            begun: if self.is_base() { self.base.replay_from } else { self.number },
+            random: self.upload,
+        }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let (mut out, base) = (begin(RECORD), &self.base);
+        words(
+            &mut out,
+            &[self.timeline, self.number, self.upload, self.parts, self.keep_from, self.entry_bytes],
+        );
+        out.extend(self.from.to_bytes());
+        for moment in [self.to, base.moment] {
+            out.extend(moment.position.to_bytes());
+            words(&mut out, &[moment.time_us]);
+        }
+        words(&mut out, &[base.number, base.span, base.replay_from, base.bytes, base.keys]);
+        out.extend(checksum(&out).to_le_bytes());
+        out
+    }
+
+    /// Decodes the start of an object.
+    pub fn decode(object: &[u8]) -> Result<Self, Flaw> {
+        let mut fields = after_version(object, RECORD)?;
+        let (checked, stated) =
+            object.get(..Self::BYTES).and_then(<[u8]>::split_last_chunk).ok_or(TRUNCATED)?;
+        if checksum(checked) != u64::from_le_bytes(*stated) {
+            return Err(Flaw::Damaged("its header has the wrong checksum"));
+        }
+        let (timeline, number, upload) = (fields.u64()?, fields.u64()?, fields.u64()?);
+        let (parts, keep_from, entry_bytes, from) =
+            (fields.u64()?, fields.u64()?, fields.u64()?, fields.position()?);
+        let to = Moment { position: fields.position()?, time_us: fields.u64()? };
+        let base = Base {
+            moment: Moment { position: fields.position()?, time_us: fields.u64()? },
+            number: fields.u64()?,
+            span: fields.u64()?,
+            replay_from: fields.u64()?,
+            bytes: fields.u64()?,
+            keys: fields.u64()?,
+        };
+        let ascending = [base.span.max(keep_from), base.replay_from, base.number, number, NUMBER_MAX];
+        if !ascending.is_sorted() || parts > NUMBER_MAX {
+            return Err(Flaw::Damaged("its header contradicts itself"));
+        }
+        Ok(Self { timeline, number, upload, parts, keep_from, entry_bytes, from, to, base })
+    }
+}
+
+/// The name of the parts of one record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UploadId {
+    /// The number that the next record had when the upload began.
+    pub begun: u64,
+    pub random: u64,
+}
+
+/// The header of a part. A reader knows what it must be.
+pub fn part_header(timeline: u64, upload: UploadId, index: u64) -> Vec<u8> {
+    let mut out = begin(PART);
+    words(&mut out, &[timeline, upload.random, index]);
+    out
+}
+
+/// Checks that the object begins with the `expected` header of a part.
+pub fn check_part_header(object: &[u8], expected: &[u8]) -> Result<(), Flaw> {
+    after_version(object, PART)?;
+    match object.get(..expected.len()) {
+        None => Err(TRUNCATED),
+        Some(found) if found != expected => Err(Flaw::Damaged("it is a part of something else")),
+        Some(_) => Ok(()),
+    }
+}
+
+/// The version comes twice, once inverted, so that damage is not taken for a later version.
+fn begin(magic: [u8; 8]) -> Vec<u8> {
+    [&magic[..], &VERSION.to_le_bytes(), &(!VERSION).to_le_bytes()].concat()
+}
+
+fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Cursor<'_>, Flaw> {
+    let mut fields = Cursor(object);
+    let (found, version, inverted) = (fields.array::<8>()?, fields.u32()?, fields.u32()?);
+    if found != magic || version != !inverted {
+        return Err(Flaw::Damaged("it does not begin as such an object does"));
+    }
+    if version != VERSION {
+        return Err(Flaw::Unreadable(format!(
+            "format {VERSION} expected, found {version}: use a later release"
+        )));
+    }
+    Ok(fields)
+}
+
+fn words(out: &mut Vec<u8>, words: &[u64]) {
+    out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+}

@@ -1,0 +1,217 @@
+//! The names of an archive's objects, and the records of one timeline.
+//!
+//! Records have consecutive numbers, and each is created only if its number is free. So writers need no election: of two
+//! that append after the same record, one fails. A folder has 1,000 records, so two lists find the newest.
+
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::{anyhow, ensure};
+
+use crate::Store;
+use crate::format::Flaw;
+use crate::format::body::{self, Decrypt, OBJECT_BYTES_MAX};
+use crate::format::header::{RecordHeader, UploadId, check_part_header, part_header};
+
+/// An empty object that tells an archive from other directories.
+const MARKER: &str = "dqlite-archive";
+
+const FOLDER_RECORDS: u64 = 1000;
+
+/// An object that is missing, corrupt, or not what its name says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    pub object: String,
+    pub reason: &'static str,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.object, self.reason)
+    }
+}
+
+impl std::error::Error for Damage {}
+
+/// Whether an archiver has used the store.
+pub fn is_archive(store: &dyn Store) -> anyhow::Result<bool> {
+    Ok(store.list("")?.iter().any(|name| name == MARKER) || !timelines(store)?.is_empty())
+}
+
+/// The error for a store without conditional writes.
+#[derive(Debug)]
+pub struct Overwrites(String);
+
+impl fmt::Display for Overwrites {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: a store with conditional writes (If-None-Match) expected, found one that overwrites",
+            self.0
+        )
+    }
+}
+
+/// Marks the store as an archive, and checks that it refuses to overwrite.
+pub fn mark(store: &dyn Store) -> anyhow::Result<()> {
+    ensure!(!store.create(MARKER, &[])? || !store.create(MARKER, &[])?, Overwrites(store.describe("")));
+    Ok(())
+}
+
+/// The timelines that have a folder.
+pub fn timelines(store: &dyn Store) -> anyhow::Result<Vec<u64>> {
+    let parse = |name: &String| u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:016x}") == *name);
+    Ok(store.list("")?.iter().filter_map(parse).collect())
+}
+
+/// The objects of one timeline.
+#[derive(Clone)]
+pub struct Log {
+    pub store: Arc<dyn Store>,
+    pub timeline: u64,
+}
+
+impl Log {
+    pub fn record_name(&self, number: u64) -> String {
+        format!("{:016x}/log/{:09}/{:03}", self.timeline, number / FOLDER_RECORDS, number % FOLDER_RECORDS)
+    }
+
+    pub fn part_name(&self, upload: UploadId, index: u64) -> String {
+        format!("{}/{index:06}", self.upload_folder(upload))
+    }
+
+    fn upload_folder(&self, upload: UploadId) -> String {
+        format!("{:016x}/parts/{:012}-{:016x}", self.timeline, upload.begun, upload.random)
+    }
+
+    /// The error for an object: a [`Damage`], unless the object is intact.
+    pub fn error(&self, name: &str, flaw: Flaw) -> anyhow::Error {
+        let object = self.store.describe(name);
+        match flaw {
+            Flaw::Damaged(reason) => Damage { object, reason }.into(),
+            Flaw::Unreadable(reason) => anyhow!("{object}: {reason}"),
+        }
+    }
+
+    pub fn header(&self, number: u64) -> anyhow::Result<RecordHeader> {
+        self.decode(&self.record_name(number), RecordHeader::BYTES, |object| self.header_of(number, object))
+    }
+
+    /// As [`Self::header`], but it checks the whole object.
+    pub fn checked_header(&self, number: u64) -> anyhow::Result<RecordHeader> {
+        self.decode(&self.record_name(number), OBJECT_BYTES_MAX, |object| {
+            self.header_of(number, object).and_then(|header| body::check(object).map(|_| header))
+        })
+    }
+
+    /// The header and the payload of a record.
+    pub fn record(&self, number: u64, keys: Option<&dyn Decrypt>) -> anyhow::Result<(RecordHeader, Vec<u8>)> {
+        self.decode(&self.record_name(number), OBJECT_BYTES_MAX, |object| {
+            Ok((self.header_of(number, object)?, body::open(object, RecordHeader::BYTES, keys)?))
+        })
+    }
+
+    /// The stored length and the payload of a part.
+    pub fn part(
+        &self,
+        upload: UploadId,
+        index: u64,
+        keys: Option<&dyn Decrypt>,
+    ) -> anyhow::Result<(usize, Vec<u8>)> {
+        let header = part_header(self.timeline, upload, index);
+        self.decode(&self.part_name(upload, index), OBJECT_BYTES_MAX, |object| {
+            check_part_header(object, &header)?;
+            Ok((object.len(), body::open(object, header.len(), keys)?))
+        })
+    }
+
+    /// The highest number of a record below `limit`.
+    pub fn newest_below(&self, limit: u64) -> anyhow::Result<Option<u64>> {
+        for folder in self.folders()?.into_iter().rev().filter(|first| *first < limit) {
+            if let Some(number) = self.numbers_in(folder)?.into_iter().filter(|it| *it < limit).max() {
+                return Ok(Some(number));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The newest header from `number` down to `floor` that can be read. The damage on the way is added to `damage`.
+    pub fn newest_header(
+        &self,
+        mut number: u64,
+        floor: u64,
+        damage: &mut Vec<Damage>,
+    ) -> anyhow::Result<Option<RecordHeader>> {
+        loop {
+            match self.header(number) {
+                Ok(header) => return Ok(Some(header)),
+                Err(error) => damage.push(error.downcast()?),
+            }
+            let Some(below) = self.newest_below(number)?.filter(|below| *below >= floor) else {
+                return Ok(None);
+            };
+            number = below;
+        }
+    }
+
+    /// Deletes the records below `limit`.
+    pub fn delete_below(&self, limit: u64) -> anyhow::Result<()> {
+        for folder in self.folders()?.into_iter().filter(|first| *first < limit) {
+            let numbers = self.numbers_in(folder)?.into_iter().filter(|number| *number < limit);
+            self.store.delete(&numbers.map(|number| self.record_name(number)).collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    /// The uploads that have parts.
+    pub fn uploads(&self) -> anyhow::Result<Vec<UploadId>> {
+        let parse = |name: &String| {
+            let (begun, random) = name.split_once('-')?;
+            Some(UploadId { begun: begun.parse().ok()?, random: u64::from_str_radix(random, 16).ok()? })
+        };
+        Ok(self.store.list(&format!("{:016x}/parts", self.timeline))?.iter().filter_map(parse).collect())
+    }
+
+    pub fn delete_upload(&self, upload: UploadId) -> anyhow::Result<()> {
+        let indexes =
+            self.store.list(&self.upload_folder(upload))?.into_iter().filter_map(|name| name.parse().ok());
+        self.store.delete(&indexes.map(|index| self.part_name(upload, index)).collect::<Vec<_>>())
+    }
+
+    /// The first number of each folder of records, ascending.
+    fn folders(&self) -> anyhow::Result<Vec<u64>> {
+        let names = self.store.list(&format!("{:016x}/log", self.timeline))?;
+        let mut folders: Vec<u64> = numbered(&names, 9).map(|folder| folder * FOLDER_RECORDS).collect();
+        folders.sort_unstable();
+        Ok(folders)
+    }
+
+    fn numbers_in(&self, first: u64) -> anyhow::Result<Vec<u64>> {
+        let names = self.store.list(&format!("{:016x}/log/{:09}", self.timeline, first / FOLDER_RECORDS))?;
+        Ok(numbered(&names, 3).map(|number| first + number).collect())
+    }
+
+    fn header_of(&self, number: u64, object: &[u8]) -> Result<RecordHeader, Flaw> {
+        match RecordHeader::decode(object)? {
+            header if header.timeline != self.timeline => Err(Flaw::Damaged("it belongs to another cluster")),
+            header if header.number != number => Err(Flaw::Damaged("it is another record")),
+            header => Ok(header),
+        }
+    }
+
+    fn decode<T>(
+        &self,
+        name: &str,
+        limit: usize,
+        decode: impl FnOnce(&[u8]) -> Result<T, Flaw>,
+    ) -> anyhow::Result<T> {
+        let object = self.store.read(name, limit)?.ok_or(Flaw::Damaged("it is missing"));
+        object.and_then(|object| decode(&object)).map_err(|flaw| self.error(name, flaw))
+    }
+}
+
+/// The names that are numbers of so many digits.
+fn numbered(names: &[String], digits: usize) -> impl Iterator<Item = u64> {
+    let is_number = move |name: &&String| name.len() == digits && name.bytes().all(|it| it.is_ascii_digit());
+    names.iter().filter(is_number).filter_map(|name| name.parse().ok())
+}

@@ -1,0 +1,274 @@
+//! An archive as a whole, and the choice of the timeline, the span and the base for a target.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail, ensure};
+use dqlite_replica::DatabaseFiles;
+use dqlite_wire::follow::Position;
+
+use super::replay::{Explained, Plan};
+use super::{Replay, Span, Timeline};
+use crate::format::header::Base;
+use crate::log::{self, Log};
+use crate::{Decrypt, Moment, Store, time};
+
+/// A position, or only its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    Index(u64),
+    Position(Position),
+}
+
+impl Place {
+    #[must_use]
+    pub fn index(self) -> u64 {
+        match self {
+            Self::Index(index) | Self::Position(Position { index, .. }) => index,
+        }
+    }
+}
+
+impl FromStr for Place {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        match (text.parse(), text.parse()) {
+            (Ok(index @ 1..), _) => Ok(Self::Index(index)),
+            (_, Ok(position)) => Ok(Self::Position(position)),
+            (_, Err(error)) => bail!("{error}, or an index from 1 on"),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Index(index) => index.fmt(f),
+            Self::Position(position) => position.fmt(f),
+        }
+    }
+}
+
+/// The state to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    Newest,
+    /// That of the last entry that is known to be committed by this time, in microseconds since 1970.
+    Time(u64),
+    /// That after an entry.
+    At(Place),
+    /// That before an entry.
+    Before(Place),
+}
+
+impl Target {
+    /// Whether this moment is not after the target.
+    pub(super) fn includes(self, moment: Moment) -> bool {
+        match self {
+            Self::Newest => true,
+            Self::Time(time_us) => moment.time_us <= time_us,
+            Self::At(place) => moment.position.index <= place.index(),
+            Self::Before(place) => moment.position.index < place.index(),
+        }
+    }
+
+    /// Whether no entry after this moment is needed.
+    pub(super) fn ends_at(self, moment: Moment) -> bool {
+        match self {
+            Self::Newest => false,
+            Self::Time(time_us) => moment.time_us >= time_us,
+            Self::At(place) => moment.position.index >= place.index(),
+            Self::Before(place) => moment.position.index.saturating_add(1) >= place.index(),
+        }
+    }
+
+    /// Fails if the archive's entry has the index of the target and is another one.
+    pub(super) fn check(self, found: Position) -> anyhow::Result<()> {
+        if let Some(wanted) = self.position().filter(|wanted| wanted.index == found.index) {
+            let is_same = wanted.term == found.term
+                && (wanted.check == found.check || wanted.check.min(found.check) == 0);
+            ensure!(is_same, "the position {wanted} is from another history: the archive has {found}");
+        }
+        Ok(())
+    }
+
+    fn position(self) -> Option<Position> {
+        match self {
+            Self::At(Place::Position(position)) | Self::Before(Place::Position(position)) => Some(position),
+            _ => None,
+        }
+    }
+
+    fn is_in(self, span: &Span) -> bool {
+        self.includes(span.start()) && self.ends_at(span.end())
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Newest => f.write_str("the newest state"),
+            Self::Time(time_us) => write!(f, "the state at {}", time::show(*time_us)),
+            Self::At(place) => write!(f, "the state at position {place}"),
+            Self::Before(place) => write!(f, "the state before position {place}"),
+        }
+    }
+}
+
+/// An archive, as it was when it was opened.
+pub struct Archive {
+    place: String,
+    keys: Option<Arc<dyn Decrypt>>,
+    timelines: Vec<Timeline>,
+}
+
+impl Archive {
+    /// Reads what the store has: all timelines, or `only` one. That needs no keys.
+    pub fn open(
+        store: Arc<dyn Store>,
+        keys: Option<Arc<dyn Decrypt>>,
+        only: Option<u64>,
+    ) -> anyhow::Result<Self> {
+        let (place, mut ids) = (store.describe(""), log::timelines(store.as_ref())?);
+        ensure!(
+            !ids.is_empty() || log::is_archive(store.as_ref())?,
+            "{place}: an archive expected, found none"
+        );
+        if let Some(only) = only {
+            ensure!(
+                ids.contains(&only),
+                "{place} has no timeline {only:016x}: dqlite-node history lists them"
+            );
+            ids = vec![only];
+        }
+        let load = |timeline| Timeline::load(Log { store: Arc::clone(&store), timeline });
+        let mut timelines = ids.into_iter().map(load).collect::<anyhow::Result<Vec<_>>>()?;
+        timelines.retain(|timeline| !timeline.spans().is_empty() || !timeline.damage().is_empty());
+        ensure!(!timelines.is_empty(), "{place} has nothing to restore yet: the first copy is not complete");
+        timelines.sort_by_key(|timeline| timeline.spans().last().map(|span| span.end().time_us));
+        Ok(Self { place, keys, timelines })
+    }
+
+    /// The one with the newest commit comes last.
+    #[must_use]
+    pub fn timelines(&self) -> &[Timeline] {
+        &self.timelines
+    }
+
+    /// The replay that gives the target, for one database or for all.
+    pub fn replay(&self, target: Target, database: Option<&[u8]>) -> anyhow::Result<Replay> {
+        let (timeline, number, span) = self.select(target)?;
+        let mut bases: Vec<Base> = span.bases().take_while(|base| target.includes(base.moment)).collect();
+        let base = bases.pop().ok_or_else(|| self.not_found(target))?;
+        let (database, plan) = (database.map(<[u8]>::to_vec), self.plan(timeline, (number, span), base));
+        Ok(Replay::new(Plan { fallbacks: bases, database, until: target, ..plan }))
+    }
+
+    /// Replays every base and every entry into `files`, and returns the damage. `progress` gets the stored bytes so far.
+    pub fn verify(
+        &self,
+        files: &mut DatabaseFiles,
+        mut progress: impl FnMut(u64),
+    ) -> anyhow::Result<Vec<String>> {
+        let (mut found, mut done) = (Vec::new(), 0u64);
+        for timeline in &self.timelines {
+            for (number, span) in timeline.spans().iter().enumerate() {
+                for last in span.headers() {
+                    let plan = self.plan(timeline, (number, span), last.base);
+                    let mut replay = Replay::new(Plan { last_record: last.number, after: None, ..plan });
+                    loop {
+                        match replay.next_event(files) {
+                            Ok(Some(event)) => files.apply(&event)?,
+                            Ok(None) => break,
+                            Err(error) => found.push(error.downcast::<Explained>()?.0),
+                        }
+                        progress(done.saturating_add(replay.progress().0));
+                    }
+                    done = done.saturating_add(replay.progress().1);
+                }
+            }
+            found.extend(timeline.damage().iter().map(ToString::to_string));
+        }
+        Ok(found)
+    }
+
+    fn plan(&self, timeline: &Timeline, (number, span): (usize, &Span), base: Base) -> Plan {
+        let neighbour = |number: Option<usize>| timeline.spans().get(number?);
+        Plan {
+            log: timeline.log.clone(),
+            keys: self.keys.clone(),
+            span: span.clone(),
+            base,
+            fallbacks: Vec::new(),
+            last_record: span.last().number,
+            database: None,
+            until: Target::Newest,
+            before: neighbour(number.checked_sub(1)).map(Span::end),
+            after: neighbour(Some(number + 1)).map(Span::start),
+        }
+    }
+
+    /// The timelines that may have the target.
+    fn candidates(&self, target: Target) -> impl Iterator<Item = &Timeline> {
+        let history = target.position().map(|position| position.history);
+        self.timelines.iter().filter(move |timeline| history.is_none_or(|history| history == timeline.id()))
+    }
+
+    /// The timeline of the target, and the span with its number.
+    fn select(&self, target: Target) -> anyhow::Result<(&Timeline, usize, &Span)> {
+        let began_us =
+            self.timelines.last().and_then(|it| it.spans().first()).map_or(0, |span| span.start().time_us);
+        let mut found = Vec::new();
+        for timeline in self.candidates(target) {
+            let mut spans =
+                timeline.spans().iter().enumerate().map(|(number, span)| (timeline, number, span));
+            match target {
+                Target::Newest if timeline.damaged_end().is_some() => return Err(self.not_found(target)),
+                // A cluster that wrote while the newest one did is no predecessor of it.
+                Target::Newest => found.extend(spans.next_back().filter(|it| it.2.end().time_us >= began_us)),
+                Target::Time(_) => found.extend(spans.rfind(|it| target.is_in(it.2))),
+                Target::At(_) | Target::Before(_) => found.extend(spans.filter(|it| target.is_in(it.2))),
+            }
+        }
+        match found.as_slice() {
+            [] => Err(self.not_found(target)),
+            [only] => Ok(*only),
+            [first, ..] => {
+                let option =
+                    if found.iter().all(|it| it.0.id() == first.0.id()) { "--at" } else { "--timeline" };
+                let choice = |(timeline, _, span): &(&Timeline, usize, &Span)| {
+                    let (start, end) = (time::show(span.start().time_us), time::show(span.end().time_us));
+                    format!("{:016x} from {start} to {end}", timeline.id())
+                };
+                let choices: Vec<String> = found.iter().map(choice).collect();
+                bail!(
+                    "{} has {target} more than once: choose with {option} among {}",
+                    self.place,
+                    choices.join(" and ")
+                )
+            }
+        }
+    }
+
+    /// The error for a target outside all spans, with the nearest moments.
+    fn not_found(&self, target: Target) -> anyhow::Error {
+        let spans = || self.candidates(target).flat_map(Timeline::spans);
+        let before = spans().map(Span::end).filter(|end| target.includes(*end)).max_by_key(|end| end.time_us);
+        let after = spans()
+            .map(Span::start)
+            .filter(|start| !target.includes(*start))
+            .min_by_key(|start| start.time_us);
+        let nearest = match (before, after) {
+            (Some(before), Some(after)) => format!("that is in a gap from {before} to {after}"),
+            (Some(before), None) => format!("the newest moment that can be restored is {before}"),
+            (None, Some(after)) => format!("the oldest moment that can be restored is {after}"),
+            (None, None) => "nothing of that cluster can be restored".to_owned(),
+        };
+        match self.candidates(target).find_map(|it| it.damaged_end().or(it.damage().first())) {
+            Some(damage) => anyhow!("{damage}; {nearest}"),
+            None => anyhow!("{} does not have {target}: {nearest}", self.place),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! A store in a directory, which several machines may share. Only its owner can read it.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use tempfile::NamedTempFile;
+
+use super::Store;
+
+/// The folder in which objects are written before they get their names.
+const UNFINISHED: &str = ".unfinished";
+
+/// The age from which an unfinished object is what a kill has left.
+const ABANDONED: Duration = Duration::from_secs(3600);
+
+pub struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    /// The store in this directory, which is not touched yet.
+    #[must_use]
+    pub fn open(root: &Path) -> Self {
+        Self { root: root.to_owned() }
+    }
+
+    /// Creates the directory if it is missing, and deletes what killed writers have left in it.
+    pub fn prepare(root: &Path) -> anyhow::Result<()> {
+        let unfinished = std::path::absolute(root)?.join(UNFINISHED);
+        let found = make(&unfinished).and_then(|()| fs::read_dir(&unfinished));
+        for file in found.with_context(|| format!("{}: cannot write there", root.display()))?.flatten() {
+            let age = file.metadata().and_then(|it| it.modified()).ok().and_then(|time| time.elapsed().ok());
+            if age.is_some_and(|age| age > ABANDONED) {
+                // Another archiver may be faster.
+                let _ = fs::remove_file(file.path());
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<bool> {
+        let (unfinished, folder) =
+            (std::path::absolute(self.root.join(UNFINISHED))?, path.parent().unwrap_or(&self.root));
+        make(&unfinished)?;
+        let mut file = NamedTempFile::new_in(unfinished)?;
+        file.write_all(bytes)?;
+        // Before it gets its name: else a crash can leave that with half of it.
+        file.as_file().sync_all()?;
+        make(folder)?;
+        let is_new = match file.persist_noclobber(path) {
+            Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => false,
+            named => named.map(|_| true)?,
+        };
+        // Before the next object is written, which depends on this one.
+        File::open(folder)?.sync_all().map(|()| is_new)
+    }
+}
+
+impl Store for Directory {
+    fn create(&self, name: &str, bytes: &[u8]) -> anyhow::Result<bool> {
+        let path = std::path::absolute(self.root.join(name))?;
+        self.write(&path, bytes).with_context(|| format!("cannot write {}", self.describe(name)))
+    }
+
+    fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
+        let read = |file: File| {
+            let mut bytes = Vec::with_capacity(limit.min(file.metadata()?.len().try_into().unwrap_or(limit)));
+            file.take(limit as u64).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let found = unless_missing(File::open(self.root.join(name)).and_then(read));
+        found.with_context(|| format!("cannot read {}", self.describe(name)))
+    }
+
+    fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        let name = |found: io::Result<fs::DirEntry>| Ok(found?.file_name().to_string_lossy().into_owned());
+        let names = fs::read_dir(self.root.join(folder)).and_then(|found| found.map(name).collect());
+        Ok(unless_missing(names)
+            .with_context(|| format!("cannot list {}", self.describe(folder)))?
+            .unwrap_or_default())
+    }
+
+    fn delete(&self, names: &[String]) -> anyhow::Result<()> {
+        for name in names {
+            let path = self.root.join(name);
+            unless_missing(fs::remove_file(&path))
+                .with_context(|| format!("cannot delete {}", path.display()))?;
+            // This fails while the folder has other objects.
+            let _ = path.parent().map(fs::remove_dir);
+        }
+        Ok(())
+    }
+
+    fn describe(&self, name: &str) -> String {
+        if name.is_empty() { self.root.clone() } else { self.root.join(name) }.display().to_string()
+    }
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Creates a directory and those above it.
+fn make(directory: &Path) -> io::Result<()> {
+    let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };
+    make(parent)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    // Before objects in it count as stored: else a crash can take them with the directory.
+    File::open(parent)?.sync_all()
+}

@@ -1,0 +1,9 @@
+//! Writers and readers together, against a model of the cluster and a store in memory.
+
+#![allow(clippy::cast_possible_truncation, reason = "the numbers are small")]
+
+mod damage;
+mod model;
+#[cfg(feature = "encryption")]
+mod stored;
+mod writers;

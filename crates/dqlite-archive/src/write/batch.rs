@@ -1,0 +1,146 @@
+//! Cuts follow events into chunks, each of which becomes one object.
+//!
+//! A record has whole entries. An entry or a copy that is larger than a chunk becomes parts, and a record of its own.
+
+use std::collections::VecDeque;
+
+use dqlite_wire::follow::FollowEvent;
+
+use super::{PageCache, UploadedBase};
+use crate::format::Moment;
+use crate::format::payload::{self, END_BYTES, EntryEnd};
+
+/// The size from which a chunk is full. One more event stays below the limit of a payload.
+const CHUNK_BYTES: usize = if cfg!(test) { 32 << 10 } else { 2 << 20 };
+
+pub enum Chunk {
+    /// Items that precede those of the next record.
+    Part(Vec<u8>),
+    /// The payload of a record, and its last entry.
+    Entries(Vec<u8>, Moment),
+    /// The same for a copy that begins the stream.
+    Copy(Vec<u8>, Moment),
+    /// A copy that was made beside the stream. All entries up to its position come before this.
+    Base(Box<UploadedBase>),
+}
+
+#[derive(Default)]
+pub struct Batcher {
+    cache: PageCache,
+    chunks: VecDeque<Chunk>,
+    items: Vec<u8>,
+    /// The entries in `items` that are complete, and where the last of them ends.
+    ends: Vec<EntryEnd>,
+    complete_bytes: usize,
+    is_copying: bool,
+    /// Some of the entry that is arriving has become a part.
+    has_parts: bool,
+    /// The index of the last entry, copy or heartbeat.
+    index: u64,
+    /// A base that waits for the stream to reach its position.
+    early_base: Option<Box<UploadedBase>>,
+}
+
+impl Batcher {
+    pub fn new(cache: PageCache) -> Self {
+        Self { cache, ..Self::default() }
+    }
+
+    /// Takes the next event. A copy must be the first, and nothing may follow [`FollowEvent::Abandoned`].
+    pub fn handle_event(&mut self, event: &FollowEvent) {
+        match event {
+            FollowEvent::CopyBegin { .. } => self.is_copying = true,
+            FollowEvent::Database { name, page_size, page_count } => {
+                self.cache.select(name, *page_count);
+                payload::push_database(&mut self.items, name, *page_size, *page_count);
+            }
+            FollowEvent::Deleted { name } => {
+                self.cache.forget_database(name);
+                payload::push_deleted(&mut self.items, name);
+            }
+            FollowEvent::Pages(pages) => {
+                payload::push_pages(&mut self.items, pages.numbers.len());
+                for (page, image) in pages.iter() {
+                    payload::push_page(
+                        &mut self.items,
+                        page,
+                        image,
+                        self.cache.replace(page, image, self.is_copying),
+                    );
+                }
+            }
+            FollowEvent::CopyEnd { position, time } | FollowEvent::EntryEnd { position, time } => {
+                payload::push_end(&mut self.items);
+                self.ends.push((*position, *time));
+                self.complete_bytes = self.items.len();
+                if self.is_copying || self.has_parts {
+                    self.flush();
+                }
+                self.reach(position.index);
+            }
+            FollowEvent::Heartbeat { position, .. } => self.reach(position.index),
+            FollowEvent::Abandoned => {}
+        }
+        if self.is_chunk_full() {
+            self.flush();
+        }
+        if self.is_chunk_full() {
+            self.chunks.push_back(Chunk::Part(std::mem::take(&mut self.items)));
+            self.has_parts = true;
+        }
+    }
+
+    /// Prepares for a base that is made beside the stream. Returns the index that its position must have at least.
+    pub fn begin_base(&mut self) -> u64 {
+        self.cache.forget_copied();
+        self.index
+    }
+
+    pub fn handle_base(&mut self, base: UploadedBase) {
+        self.early_base = Some(Box::new(base));
+        // Otherwise it would come between the parts of an entry and their record.
+        if !self.has_parts {
+            self.reach(self.index);
+        }
+    }
+
+    /// Makes a chunk of the complete entries, if there are any.
+    pub fn flush(&mut self) {
+        let Some(&(position, time)) = self.ends.last() else { return };
+        let payload = payload::encode_record(&self.ends, self.items.drain(..self.complete_bytes).as_slice());
+        let last = Moment { position, time_us: time.latest_us };
+        self.chunks.push_back(if self.is_copying {
+            Chunk::Copy(payload, last)
+        } else {
+            Chunk::Entries(payload, last)
+        });
+        self.ends.clear();
+        (self.complete_bytes, self.is_copying, self.has_parts) = (0, false, false);
+    }
+
+    pub fn poll_chunk(&mut self) -> Option<Chunk> {
+        self.chunks.pop_front()
+    }
+
+    /// How many chunks wait to be polled.
+    pub fn chunks(&self) -> usize {
+        self.chunks.len()
+    }
+
+    /// Whether [`Self::flush`] would make a chunk.
+    pub fn has_entries(&self) -> bool {
+        !self.ends.is_empty()
+    }
+
+    fn is_chunk_full(&self) -> bool {
+        self.items.len() + self.ends.len() * END_BYTES >= CHUNK_BYTES
+    }
+
+    fn reach(&mut self, index: u64) {
+        self.index = index;
+        if let Some(base) = self.early_base.take_if(|base| base.moment.position.index <= index) {
+            self.flush();
+            self.chunks.push_back(Chunk::Base(base));
+        }
+    }
+}

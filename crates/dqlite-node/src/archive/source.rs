@@ -1,0 +1,104 @@
+//! An archive as the source of a command: how to open it, and which moment to take.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use clap::Args;
+use dqlite_archive::keys::Identities;
+use dqlite_archive::{Archive, Decrypt, Moment, Place, Target};
+use dqlite_replica::DatabaseFiles;
+
+use super::Location;
+use crate::progress::Progress;
+
+#[derive(Args, Clone)]
+#[group(skip)]
+pub struct Access {
+    /// The file with the secret key of an encrypted archive, as age-keygen writes it
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// The cluster to take, if the archive has several; dqlite-node history lists them
+    #[arg(long, value_name = "ID", value_parser = parse_timeline)]
+    timeline: Option<u64>,
+}
+
+impl Access {
+    pub fn open(&self, location: impl AsRef<Path>) -> anyhow::Result<Archive> {
+        let keys = self.identity.as_deref().map(Identities::read).transpose()?;
+        let keys = keys.map(|keys| Arc::new(keys) as Arc<dyn Decrypt>);
+        Archive::open(Location::parse(location.as_ref())?.store()?, keys, self.timeline)
+    }
+
+    /// Whether any of the options is given.
+    pub fn is_given(&self) -> bool {
+        self.identity.is_some() || self.timeline.is_some()
+    }
+}
+
+/// The moment to restore; without any option, the newest.
+#[derive(Args, Clone)]
+#[group(id = "moment", multiple = false, requires = "from")]
+pub struct Choice {
+    /// Take the archive's state at this time: RFC 3339, "2026-01-31 14:02", 14:02 or "10 minutes ago"
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Stop after this log entry instead of the last one
+    #[arg(long, value_name = "POSITION")]
+    position: Option<Place>,
+    /// Stop before this log entry, such as a mistake that dqlite-node changes shows
+    #[arg(long, value_name = "POSITION")]
+    before: Option<Place>,
+}
+
+impl Choice {
+    pub fn target(&self) -> Target {
+        let given = self.at.map(Target::Time).or(self.position.map(Target::At));
+        given.or(self.before.map(Target::Before)).unwrap_or(Target::Newest)
+    }
+}
+
+/// Whether the location is an archive, rather than the directory of a node.
+pub fn is_archive(location: &Path) -> bool {
+    match Location::parse(location) {
+        Ok(directory @ Location::Directory(_)) => {
+            directory.store().and_then(|store| dqlite_archive::is_archive(store.as_ref())).unwrap_or(false)
+        }
+        _ => true,
+    }
+}
+
+/// Microseconds since 1970.
+pub fn parse_time(text: &str) -> anyhow::Result<u64> {
+    dqlite_archive::time::parse(text, &jiff::ZonedDateTime::now())
+}
+
+fn parse_timeline(text: &str) -> anyhow::Result<u64> {
+    u64::from_str_radix(text, 16).ok().context("16 hexadecimal digits expected")
+}
+
+/// Writes one database or all into `directory`, as they were at the target.
+pub fn replay(
+    archive: &Archive,
+    (target, database): (Target, Option<&[u8]>),
+    directory: &Path,
+    progress: &Progress,
+) -> anyhow::Result<(DatabaseFiles, Moment)> {
+    let mut replay = archive.replay(target, database)?;
+    let cannot_write = || format!("{}: cannot write there", directory.display());
+    let mut files = DatabaseFiles::open(directory).with_context(cannot_write)?;
+    progress.stage("replaying", Some(replay.progress().1));
+    let mut shown = 0;
+    while let Some(event) = replay.next_event(&files)? {
+        files.apply(&event).with_context(cannot_write)?;
+        let done = replay.progress().0;
+        if done > shown {
+            progress.add(done - std::mem::replace(&mut shown, done));
+        }
+    }
+    replay
+        .bypassed()
+        .iter()
+        .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
+    Ok((files, replay.moment().context("the archive has no copy")?))
+}

@@ -1,0 +1,124 @@
+"""What the manual promises of an archive."""
+
+import re
+import time
+import urllib.request
+
+from harness import ROOT, free_address, until
+from scene import check, now
+
+ALL_ROWS = "SELECT * FROM t"
+FILL = "WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n WHERE i < ?) INSERT INTO t(a) SELECT hex(randomblob(?)) FROM n"
+# A key for tests, and its public half.
+KEY_FILE = ROOT / "crates/dqlite-archive/recorded/key"
+
+
+def a_mistake_is_undone_and_a_lost_site_restored(scene):
+    location, hosted = scene.store.location, ("--archive", scene.store.location, "--archive-interval", "100ms")
+    node, db = scene.first_node(*hosted)
+    scene.wait_for_rows([])
+    # More than one object holds.
+    db.execute(FILL, [300, 4000])
+    node.open("other").execute("CREATE TABLE u AS SELECT 7 AS a")
+    rows = db.query(ALL_ROWS)
+    before = scene.wait_for_rows(rows)
+    moment = now()
+    db.execute("DELETE FROM t")
+    mistake = scene.wait_for_rows([])
+    for options in ("--at", moment), ("--before", mistake), ("--position", before.split("-")[2]):
+        check(scene.export(*options)[1] == rows, f"{options}: other rows")
+    scene.refused("the oldest moment", "export", "--from", location, "--at", "1 day ago", "app", "x.db")
+    scene.refused("no database", "export", "--from", location, "none", "x.db")
+    scene.run("load", "--servers", node.address, "--replace", "app", "out.db")
+    db.execute("INSERT INTO t VALUES(-1, 'last')")
+    rows = db.query(ALL_ROWS)
+    # A node that stops has stored all.
+    node.stop()
+
+    address = free_address()
+    output = scene.run("restore", "--new", "restored", "--address", address, "--from", location)
+    check("2 databases" in output and "position" in output, output)
+    restored = scene.serve("restored", address, *hosted)
+    check(until("the rows", lambda: restored.open("app").query(ALL_ROWS)) == rows, "the restored node has other rows")
+    check(restored.open("other").query("SELECT a FROM u") == [[7]], "the second database differs")
+    restored.open("app").execute("DELETE FROM t WHERE id > 0")
+    scene.wait_for_rows([[-1, "last"]])
+    check(scene.export("--position", mistake)[1] == [], "the old timeline has changed")
+    history = scene.run("history", "--verify", location)
+    check(history.count("timeline") == 2 and "gap" not in history, history)
+
+
+def old_objects_expire_and_an_idle_cluster_adds_none(scene):
+    public = re.search(r"age1\w+", KEY_FILE.read_text())[0]
+    location, key = scene.store.location, ("--identity", KEY_FILE)
+    node, db = scene.first_node()
+    archiver = scene.archiver(node.address, "--keep-for", "1s", "--recipient", public)
+    first = scene.wait_for_rows([], *key)
+    scene.refused("give --identity", "export", "--from", location, "app", "x.db")
+    oldest = [name for name in scene.store.objects() if "/log/" in name][0]
+
+    def has_expired():
+        db.execute("REPLACE INTO t VALUES(1, random())")
+        time.sleep(0.1)
+        return oldest not in scene.store.objects()
+
+    until("the end of the first record", has_expired)
+    scene.wait_for_rows(db.query(ALL_ROWS), *key)
+    scene.refused("the oldest moment", "export", "--from", location, *key, "--position", first, "app", "x.db")
+
+    def stays_the_same():
+        objects = scene.store.objects()
+        # Heartbeats come each second.
+        time.sleep(2.5)
+        return scene.store.objects() == objects
+
+    until("a time without writes", stays_the_same)
+    archiver.stop()
+    scene.run("history", "--verify", *key, location)
+    check("archive" not in scene.run("status", "--servers", node.address), "status shows an archiver that was stopped")
+
+
+def a_store_that_is_down_shows_in_status_and_loses_nothing(scene):
+    metrics = free_address()
+    node, db = scene.first_node("--metrics", metrics)
+    scene.archiver(node.address)
+    status = "status", "--servers", node.address
+    until("the archive in status", lambda: "archive: the newest stored commit" in scene.run(*status))
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{metrics}/metrics") as page:
+        stored = re.search(r"^dqlite_archive_commit_timestamp_seconds\S* (\d+)", page.read().decode(), re.MULTILINE)
+    check(stored and 0 <= time.time() - int(stored[1]) < 600, "the metric is wrong")
+    scene.store.kill()
+    db.execute("INSERT INTO t VALUES(1, 'meanwhile')")
+    until("a degraded cluster", lambda: time.sleep(0.2) or scene.attempt(*status)[0] == 1)
+    scene.refused("the archive is stuck", *status)
+    scene.store.start()
+    scene.wait_for_rows([[1, "meanwhile"]])
+    until("a healthy cluster", lambda: time.sleep(0.2) or scene.attempt(*status)[0] == 0)
+
+
+def bad_input_is_refused(scene):
+    node, _ = scene.first_node()
+    archive, location = ("archive", "--servers", node.address, "--to"), scene.store.location
+    scene.refused("s3://BUCKET/PREFIX expected", *archive, "gs://bucket")
+    scene.refused("without a node's data", *archive, "node")
+    scene.refused("public key expected", *archive, location, "--recipient", "age1x")
+    scene.refused("with a unit", *archive, location, "--keep-for", "7")
+    new = "--data", "new", "--address", free_address(), "--new-cluster"
+    scene.refused("outside the data directory", *new, "--archive", "new/archive")
+    scene.refused("--archive-keep-for", *new, "--archive", location, "--archive-keep-for", "soon")
+    scene.refused("an archive expected", "history", "node")
+    scene.refused("an archive expected", "restore", "--new", "new", "--address", "127.0.0.1:1", "--from", "missing")
+    scene.refused("needs an archive", "export", "--from", "node", "--at", "1 minute ago", "app", "x.db")
+    scene.refused("cannot be used with", "export", "--from", location, "--at", "14:02", "--position", "3", "app", "x.db")
+    check(not (scene.folder / "new").exists(), "a refused command has left a directory")
+    scene.run("certificate", "--dir", "tls", "--client", "reader", "--database", "app")
+    limited = "--cert", "tls/reader.crt", "--key", "tls/reader.key"
+    scene.refused("for all databases", *archive, location, *limited)
+
+
+ALL = [
+    a_store_that_is_down_shows_in_status_and_loses_nothing,
+    old_objects_expire_and_an_idle_cluster_adds_none,
+    a_mistake_is_undone_and_a_lost_site_restored,
+    bad_input_is_refused,
+]
