@@ -45,6 +45,16 @@ class Client:
             response = self._checked(sql, self._connection.query(sql))
         return [[value for _, value in row] for row in response["rows"]]
 
+    def begin_query(self, sql: str) -> None:
+        """Sends a query without waiting. `first_rows` reads the response."""
+        with self._transport():
+            self._connection.send(wire_client.encode_request("query_sql", db=0, sql=sql, params=None))
+
+    def first_rows(self) -> list[list[Value]]:
+        with self._transport():
+            response = self._checked("a query", self._connection.recv())
+        return [[value for _, value in row] for row in response["rows"]]
+
     @contextmanager
     def _transport(self) -> Iterator[None]:
         try:
