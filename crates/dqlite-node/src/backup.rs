@@ -35,9 +35,6 @@ const BROKE_OFF: &str = "the backup was interrupted; nothing was kept";
 /// Files of a backup that are open at a time: half of the usual limit for descriptors.
 const OPEN_FILES_MAX: usize = 512;
 
-/// How much a node on this machine is preferred by the processor.
-const NICENESS: i32 = 10;
-
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
@@ -57,8 +54,6 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    // If the system refuses, the backup is only less considerate.
-    let _ = rustix::process::nice(NICENESS);
     let leader = options.cluster.leader()?;
     match (&options.all, &options.database, &options.file) {
         (Some(directory), ..) => match options.keep {
