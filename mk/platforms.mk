@@ -39,8 +39,9 @@ shipped-library-test:
 	@$(SHIPPED) ffi-test crash-test
 
 short-platforms-test:
-	@if tools/deps aarch64-apple-darwin i686-unknown-linux-gnu $(MUSL_TARGET); then \
-		tools/deps check llvm i386 musl && $(SUBMAKE) static-test clippy-macos-arm64 i386-test arm64-test; \
+	@tools/deps musl $(MUSL_TARGET) && $(SUBMAKE) static-test
+	@if tools/deps aarch64-apple-darwin i686-unknown-linux-gnu; then \
+		tools/deps check llvm i386 && $(SUBMAKE) clippy-macos-arm64 i386-test arm64-test; \
 	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
 
 # The program of the container image, in an empty root.
