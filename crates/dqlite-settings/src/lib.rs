@@ -72,7 +72,7 @@ table! {
     /// The defaults for voters and stand-bys are those of go-dqlite's `app` package.
     VOTERS = odd(ROLES_MAX as u64).default(3).option("voters", "COUNT", Release3,
         "How many nodes vote, an odd number: 3 survive one failure, 5 survive two. The default is 3, or the \
-         number of the cluster that the node joins. Change it on all nodes: the leader's counts");
+         number of the cluster that the node joins. Change it on all nodes: the leader's value applies");
     STANDBYS = number(0, ROLES_MAX as u64).default(3).option("standbys", "COUNT", Release3,
         "How many further nodes keep the data, ready to replace a voter. The default and changes are as for \
          --voters");
