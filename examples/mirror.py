@@ -5,7 +5,8 @@ usage: mirror.py FILE ARGUMENT...      The arguments are those of `dqlite-node c
        mirror.py copy.db --servers 127.0.0.1:9001 --state state app
 
 Each commit is applied in one transaction together with its position, so none is lost or applied twice. The copy has the
-tables' columns and keys. It has no types, constraints or triggers: the cluster has applied those already.
+tables' columns and keys. It has no types, constraints or triggers: the cluster has applied those already. The
+table names mirror_position and mirror_new are taken.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import json
 import sqlite3
 import subprocess
 import sys
+from collections.abc import Iterable
 from typing import Any
 
 POSITION_LOST = 3
@@ -34,8 +36,14 @@ def bind(value: Any) -> tuple[str, Any]:
     return ("?", bytes.fromhex(value["blob"])) if "blob" in value else ("CAST(? AS TEXT)", bytes.fromhex(value["text"]))
 
 
+def rowid_name(columns: Iterable[str]) -> str:
+    """A name of the rowid that no column hides."""
+    return min({"_rowid_", "oid", "rowid"} - {name.lower() for name in columns})
+
+
 def apply_row(db: sqlite3.Connection, event: Json) -> None:
-    table, rowid = quote(event["table"]), {"_rowid_": event["rowid"]} if "rowid" in event else {}
+    table = quote(event["table"])
+    rowid = {rowid_name(event.get("new") or event["old"]): event["rowid"]} if "rowid" in event else {}
     if "old" in event:
         key = rowid or {name: event["old"][name] for (name,) in db.execute("SELECT name FROM pragma_table_info(?) WHERE pk", [event["table"]])}
         marks, values = zip(*map(bind, key.values()))
@@ -56,7 +64,9 @@ def apply_schema(db: sqlite3.Connection, old: Json | None, new: Json | None) -> 
         if old:
             sources = ", ".join(quote(column["from"]) if "from" in column else bind(column["default"])[0] for column in columns)
             defaults = [bind(column["default"])[1] for column in columns if "default" in column]
-            db.execute(f"INSERT INTO mirror_new(_rowid_, {names}) SELECT _rowid_, {sources} FROM {quote(old['name'])}", defaults)
+            before = [name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", [old["name"]])]
+            rowid = rowid_name(before + [column["name"] for column in columns])
+            db.execute(f"INSERT INTO mirror_new({rowid}, {names}) SELECT {rowid}, {sources} FROM {quote(old['name'])}", defaults)
     if old:
         db.execute(f"DROP TABLE IF EXISTS {quote(old['name'])}")
     if new and columns:

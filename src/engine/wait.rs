@@ -25,8 +25,7 @@ impl WaitPragma {
         let statement: Vec<Token<'_>> =
             tokens.by_ref().take_while(|token| *token != Token::Symbol(b';')).take(8).collect();
         let (name, rest) = match statement.as_slice() {
-            [schema, Token::Symbol(b'.'), name, rest @ ..] if schema.unquoted().is(&["main"]) => (name, rest),
-            [name, rest @ ..] => (name, rest),
+            [_, Token::Symbol(b'.'), name, rest @ ..] | [name, rest @ ..] => (name, rest),
             [] => return None,
         };
         let argument = match rest {
@@ -74,15 +73,14 @@ mod tests {
         let valid = WaitPragma::Valid { position: 7, timeout_ms: 500 };
         for sql in [
             "PRAGMA dqlite_wait('7 500')",
+            "PRAGMA temp.dqlite_wait('7 500')",
             "/* c */ pragma DQLITE_WAIT = \" 7  500 \";; -- end",
             "PRAGMA \"main\".[dqlite_wait]('7 500');",
         ] {
             assert_eq!(parse(sql), Some((valid, false)), "{sql}");
         }
         assert_eq!(parse("PRAGMA dqlite_wait('7 500'); SELECT 1"), Some((valid, true)));
-        for sql in
-            ["", "PRAGMA", "PRAGMA user_version", "SELECT 'PRAGMA dqlite_wait'", "PRAGMA temp.dqlite_wait"]
-        {
+        for sql in ["", "PRAGMA", "PRAGMA user_version", "SELECT 'PRAGMA dqlite_wait'"] {
             assert_eq!(parse(sql), None, "{sql}");
         }
     }

@@ -95,3 +95,18 @@ fn a_handover_ends_the_leaders_waits_and_no_commit_is_missed_on_the_next() {
     assert_eq!(reader.answer().unwrap().integer(), position(&mut writer));
     assert_ne!(position(&mut writer), known);
 }
+
+#[test]
+fn a_wait_on_a_follower_that_has_lost_its_leader_fails() {
+    let mut cluster = Cluster::of(2);
+    let (leader, mut writer) = cluster.leader_client(NAME);
+    writer.exec("CREATE TABLE t(a)", &[]).ok();
+    cluster.equal_dumps(NAME);
+    let mut reader = wait_for("follower reads", || {
+        let mut reader = cluster.connect(3 - leader);
+        matches!(reader.open_anywhere(NAME), Answer::Db { .. }).then_some(reader)
+    });
+    begin_wait(&mut reader, position(&mut writer));
+    cluster.node(leader).stop();
+    assert_eq!(reader.answer().unwrap().code(), 10250);
+}

@@ -118,10 +118,11 @@ fn figures_move_with_what_a_node_does_as_they_must() {
     ] {
         assert_eq!(after[name], value, "{name}");
     }
-    // Every metric is exposed, but for those that a single node does not have.
+    // Every metric is exposed, but for those that need peers, a budget, TLS or an archiver.
     for Metric { name, .. } in METRICS.iter().filter(|metric| !metric.name.starts_with("dqlite_peer_")) {
-        let (needs_budget, needs_tls) = (name.starts_with("dqlite_page"), name.contains("certificate"));
-        assert_eq!(after.keys().any(|key| key.starts_with(name)), !needs_budget && !needs_tls, "{name}");
+        let needs_more =
+            ["dqlite_page", "dqlite_certificate", "dqlite_archive"].iter().any(|it| name.starts_with(it));
+        assert_eq!(after.keys().any(|key| key.starts_with(name)), !needs_more, "{name}");
     }
 }
 

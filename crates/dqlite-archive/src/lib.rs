@@ -21,7 +21,7 @@ mod write;
 pub use archiver::{Archiver, ArchiverOptions, Health, Notice};
 pub use format::{Decrypt, Encrypt, Moment};
 pub use log::{Damage, is_archive};
-pub use read::{Archive, Place, Replay, Span, Target, Timeline};
+pub use read::{Archive, NotKept, Place, Replay, Span, Target, Timeline};
 pub use store::Store;
 
 /// For the fuzz target: decodes any bytes as each kind of object and of payload.

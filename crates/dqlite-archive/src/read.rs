@@ -10,5 +10,5 @@ mod select;
 mod timeline;
 
 pub use replay::Replay;
-pub use select::{Archive, Place, Target};
+pub use select::{Archive, NotKept, Place, Target};
 pub use timeline::{Span, Timeline};

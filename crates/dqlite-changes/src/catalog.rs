@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::cursor::{Cursor, Item};
+use crate::escape::escape;
 use crate::owners::Owners;
 use crate::record::Value;
 use crate::scratch::Definition;
@@ -11,7 +12,7 @@ use crate::state::{State, Tree};
 use crate::table::{Table, decode_text};
 use crate::{Result, damaged};
 
-/// A table, index, view or trigger. Bytes of its texts that are not UTF-8 are replaced.
+/// A table, index, view or trigger. In its texts, a byte that is not UTF-8 is U+FFFD and two hexadecimal digits.
 #[derive(Debug)]
 pub struct SchemaObject {
     kind: String,
@@ -98,7 +99,9 @@ impl Catalog {
             if object.kind == "table"
                 && let Some(root) = root_page(fields.get(3), &object.name)?
             {
-                let table = before.parse(&object, state)?;
+                let is_escaped =
+                    matches!(fields.get(4), Some(Value::Text(sql)) if sql != object.sql.as_bytes());
+                let table = before.parse(&object, is_escaped, state)?;
                 let has_rowids = table.sortings().is_empty();
                 object.rows = Some((table, Tree { id: 0, root, has_rowids }));
             }
@@ -123,9 +126,13 @@ impl Catalog {
         self.by_name.get(&(like.kind.clone(), like.name.clone())).copied()
     }
 
-    fn parse(&self, object: &SchemaObject, state: &State<'_>) -> Result<Rc<Table>> {
-        let definition =
-            Definition { name: object.name.clone(), sql: object.sql.clone(), encoding: state.encoding() };
+    fn parse(&self, object: &SchemaObject, is_escaped: bool, state: &State<'_>) -> Result<Rc<Table>> {
+        let definition = Definition {
+            name: object.name.clone(),
+            sql: object.sql.clone(),
+            is_escaped,
+            encoding: state.encoding(),
+        };
         match self.find(object).and_then(|index| self.objects.get(index)?.rows.as_ref()) {
             Some((table, _)) if *table.definition() == definition => Ok(Rc::clone(table)),
             _ => Table::parse(definition).map(Rc::new),
@@ -135,7 +142,7 @@ impl Catalog {
 
 fn text(field: Option<&Value>) -> String {
     match field {
-        Some(Value::Text(bytes) | Value::Blob(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
+        Some(Value::Text(bytes) | Value::Blob(bytes)) => escape(bytes),
         _ => String::new(),
     }
 }

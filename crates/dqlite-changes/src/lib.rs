@@ -26,6 +26,7 @@ mod catalog;
 mod cursor;
 mod decoder;
 mod diff;
+mod escape;
 mod order;
 mod owners;
 mod pairing;

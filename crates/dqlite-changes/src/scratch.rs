@@ -10,6 +10,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, Result, Statement, params_from_iter};
 
+use crate::escape::unescape;
 use crate::record::{Encoding, Value};
 
 /// The root pages of the two empty trees in a scratch database.
@@ -21,6 +22,8 @@ const WITHOUT_ROWID_ROOT: u32 = 3;
 pub struct Definition {
     pub name: String,
     pub sql: String,
+    /// The stored statement is not UTF-8: see [`crate::escape`].
+    pub is_escaped: bool,
     pub encoding: Encoding,
 }
 
@@ -79,6 +82,20 @@ impl Definition {
             Ok(())
         })?;
         if found.columns.is_empty() { Err(rusqlite::Error::QueryReturnedNoRows) } else { Ok(found) }
+    }
+
+    /// Runs a query of [`Probe::select`].
+    pub fn fetch(&self, query: &mut Statement<'_>) -> Result<Value> {
+        let value = query.query_row([], |row| {
+            Ok(match row.get_ref(0)? {
+                ValueRef::Null => Value::Null,
+                ValueRef::Integer(integer) => Value::Integer(integer),
+                ValueRef::Real(real) => Value::Real(real),
+                ValueRef::Text(text) => Value::Text(text.to_vec()),
+                ValueRef::Blob(blob) => Value::Blob(blob.to_vec()),
+            })
+        })?;
+        Ok(if self.is_escaped { unescape(value) } else { value })
     }
 
     /// A database with this table, and plain ones with these names and columns, all at one root page.
@@ -173,19 +190,6 @@ impl Writer<'_> {
         self.delete.execute([])?;
         self.insert.execute(params_from_iter(values)).map(drop)
     }
-}
-
-/// Runs a query of [`Probe::select`].
-pub fn fetch(query: &mut Statement<'_>) -> Result<Value> {
-    query.query_row([], |row| {
-        Ok(match row.get_ref(0)? {
-            ValueRef::Null => Value::Null,
-            ValueRef::Integer(integer) => Value::Integer(integer),
-            ValueRef::Real(real) => Value::Real(real),
-            ValueRef::Text(text) => Value::Text(text.to_vec()),
-            ValueRef::Blob(blob) => Value::Blob(blob.to_vec()),
-        })
-    })
 }
 
 fn quote(name: &str) -> String {

@@ -151,7 +151,7 @@ impl Table {
                 && field >= self.sortings.len().max(1)
                 && let Some(default) = self.defaults.get_mut(field)
             {
-                column.default = scratch::fetch(&mut probe.select(&column.name)?)?;
+                column.default = self.definition.fetch(&mut probe.select(&column.name)?)?;
                 default.clone_from(&column.default);
             }
         }
@@ -206,7 +206,7 @@ impl RowReader<'_> {
         if let Some((writer, queries)) = &mut self.computed {
             writer.write(entry.rowid(), &fields).map_err(|error| unreadable(&definition.name, &error))?;
             // A column that was added later may fail for an old row, as `json_extract` does. The row still counts.
-            let values = queries.iter_mut().map(|query| scratch::fetch(query).unwrap_or(Value::Null));
+            let values = queries.iter_mut().map(|query| definition.fetch(query).unwrap_or(Value::Null));
             computed = values.collect::<Vec<_>>().into_iter();
         }
         let mut take =

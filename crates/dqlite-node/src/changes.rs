@@ -78,7 +78,7 @@ struct PositionLost(String);
 
 impl fmt::Display for PositionLost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; start again with --initial, or catch up from an archive", self.0)
+        write!(f, "{}; start again with --initial, unless an archive has the position", self.0)
     }
 }
 

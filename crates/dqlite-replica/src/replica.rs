@@ -133,6 +133,11 @@ impl Replica {
         Some(self.heartbeat.filter(|(known, _)| is_same(*known, entry)).map_or(entry, |(_, later)| later))
     }
 
+    /// The commit time of the entry or copy that has led to the present state.
+    pub fn time(&self) -> io::Result<Option<CommitTime>> {
+        self.cursor().map(|cursor| Ok(self.journal.end_before(cursor.offset)?.time)).transpose()
+    }
+
     #[must_use]
     pub fn files(&self) -> &DatabaseFiles {
         &self.files

@@ -4,6 +4,7 @@
 //! its own database. Replies need no confirmed leadership: a position that is too old only ends the next wait at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::context::Context;
 use crate::base::{Entry, EntryKind, Time};
@@ -16,6 +17,8 @@ use crate::session::Reply;
 /// SQLite's code for a statement that is wrong.
 const ERROR: u64 = 1;
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// All waits of the node. One whose request has failed meanwhile may stay until it is due.
 #[derive(Default)]
 pub(super) struct Waits {
@@ -24,11 +27,31 @@ pub(super) struct Waits {
     by_time: BTreeSet<(Time, ConnectionId)>,
     /// Databases that have changed, and still have waits to end.
     changed: BTreeSet<DatabaseId>,
+    /// When a follower checks next that it still receives commits. A leader's waits end with its leadership.
+    check_at: Option<Time>,
 }
 
 impl Waits {
     pub fn poll_timeout(&self) -> Option<Time> {
-        if self.changed.is_empty() { self.by_time.first().map(|(until, _)| *until) } else { Some(Time(0)) }
+        let changed = (!self.changed.is_empty()).then_some(Time(0));
+        Time::earliest([changed, self.by_time.first().map(|(until, _)| *until), self.check_at])
+    }
+
+    /// Has a follower check for its waits that it is up to date, a second from now at the latest.
+    pub fn check_later(&mut self, now: Time) {
+        if !self.by_client.is_empty() {
+            self.check_at.get_or_insert(now.after(CHECK_INTERVAL));
+        }
+    }
+
+    /// Whether that check is due. It then counts as done.
+    pub fn poll_check(&mut self, now: Time) -> bool {
+        self.check_at.take_if(|at| *at <= now).is_some()
+    }
+
+    /// Removes all waits, and returns their clients.
+    pub fn take_all(&mut self) -> Vec<ConnectionId> {
+        std::mem::take(self).by_client.into_keys().collect()
     }
 
     pub fn insert(&mut self, conn: ConnectionId, db: DatabaseId, until: Time) {

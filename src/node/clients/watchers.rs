@@ -2,6 +2,7 @@
 
 use super::client::Queued;
 use super::context::Context;
+use super::follower_reads::check_follower_reads;
 use super::{Clients, waits};
 use crate::base::{Entry, Index, Time, Unread};
 use crate::codec::client::follow::Subscription;
@@ -35,7 +36,7 @@ impl Clients {
 
     /// Ends the waits that are due, and sends the next batch of each stream. Returns whether there were any.
     pub fn serve_watchers(&mut self, wall_us: u64, node: &mut Context<'_>) -> bool {
-        let mut served = false;
+        let mut served = self.waits.poll_check(node.now) && self.fail_waits_if_stale(node);
         for _ in 0..WAKE_UPS_AT_ONCE {
             let Some(conn) = self.waits.poll_ended(node.now) else { break };
             served = true;
@@ -51,6 +52,23 @@ impl Clients {
             }
         }
         served
+    }
+
+    /// A follower that has lost its leader would let its clients sleep through commits. Returns whether it has.
+    fn fail_waits_if_stale(&mut self, node: &mut Context<'_>) -> bool {
+        if node.replica.is_leading() {
+            return false;
+        }
+        let Err(failure) = check_follower_reads(true, node) else {
+            self.waits.check_later(node.now);
+            return false;
+        };
+        for conn in self.waits.take_all() {
+            if self.take_queued(conn, |queued| matches!(queued, Queued::Wait)).is_some() {
+                self.fail(conn, failure.clone(), node);
+            }
+        }
+        true
     }
 
     pub fn handle_log_read(
@@ -96,6 +114,9 @@ impl Clients {
         }
         client.queue(Queued::Wait);
         self.waits.insert(conn, db, node.now.after(timeout));
+        if !node.replica.is_leading() {
+            self.waits.check_later(node.now);
+        }
         Ok(client.session().and_then(|session| session.early_interrupt()))
     }
 

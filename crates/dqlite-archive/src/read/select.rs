@@ -117,6 +117,18 @@ impl fmt::Display for Target {
     }
 }
 
+/// The error for a target that the archive will never have: it is too old, in a gap, or of another cluster.
+#[derive(Debug)]
+pub struct NotKept(pub String);
+
+impl fmt::Display for NotKept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for NotKept {}
+
 /// An archive, as it was when it was opened.
 pub struct Archive {
     place: String,
@@ -266,9 +278,11 @@ impl Archive {
             (None, Some(after)) => format!("the oldest moment that can be restored is {after}"),
             (None, None) => "nothing of that cluster can be restored".to_owned(),
         };
+        let text = format!("{} does not have {target}: {nearest}", self.place);
         match self.candidates(target).find_map(|it| it.damaged_end().or(it.damage().first())) {
             Some(damage) => anyhow!("{damage}; {nearest}"),
-            None => anyhow!("{} does not have {target}: {nearest}", self.place),
+            None if before.is_some() && after.is_none() => anyhow!(text),
+            None => NotKept(text).into(),
         }
     }
 }

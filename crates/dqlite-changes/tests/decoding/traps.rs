@@ -52,6 +52,19 @@ fn an_unpaired_surrogate_is_not_lost() {
 }
 
 #[test]
+fn a_definition_that_is_not_utf_8_keeps_its_columns_and_its_defaults() {
+    let mut followed = Followed::new("", &[]);
+    followed.run("CREATE TABLE t(a); INSERT INTO t VALUES(1)");
+    // CREATE TABLE t(a,"ä","ö"DEFAULT'é'), in Latin-1.
+    followed.run(
+        "PRAGMA writable_schema = ON;
+         UPDATE sqlite_master SET sql = 'CREATE TABLE t(a,' || CAST(x'22e4222c22f622' AS TEXT) || 'DEFAULT' || CAST(x'27e927' AS TEXT) || ')';
+         PRAGMA schema_version = 100; PRAGMA writable_schema = RESET",
+    );
+    assert_eq!(followed.run("UPDATE t SET a = 2"), ["t: (1, NULL, '\\xe9') > (2, NULL, '\\xe9')"]);
+}
+
+#[test]
 fn an_overflow_page_can_change_alone() {
     let mut followed = Followed::new("", &[]);
     followed.run("CREATE TABLE t(a); INSERT INTO t VALUES(printf('%.20000c', 'a'))");

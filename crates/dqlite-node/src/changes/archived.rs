@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_archive::{Archive, Moment, Place, Replay, Target};
+use dqlite_archive::{Archive, Moment, NotKept, Place, Replay, Target};
 use dqlite_replica::{Replica, Rewind};
 use dqlite_wire::follow::{FollowEvent, Position};
 
@@ -56,7 +56,11 @@ fn replay(
         Start::Since(time_us) => Target::Time(time_us),
         Start::After(position) => Target::At(Place::Position(position)),
     };
-    let mut replay = archive.replay(target, Some(name))?.until(until);
+    let replay = archive.replay(target, Some(name)).map_err(|error| match (start, error.downcast_ref()) {
+        (Start::After(_), Some(NotKept(text))) => PositionLost(text.clone()).into(),
+        _ => error,
+    });
+    let mut replay = replay?.until(until);
     let mut replica = state::open(directory, consumer, false)?;
     let (mut first, mut has_more) = (None, true);
     while has_more {
@@ -68,8 +72,12 @@ fn replay(
     }
     let first = first.context("the archive has no complete copy")?;
     let position = if let Start::After(position) = start { position } else { first.position };
-    if replica.rewind_to(position)? != Rewind::Done {
-        bail!(PositionLost(format!("the archive does not have the position {position}")));
+    match replica.rewind_to(position)? {
+        Rewind::Done => {}
+        Rewind::Ahead => bail!("--until: a time after the commit of --after expected"),
+        Rewind::TooOld { .. } | Rewind::Foreign => {
+            bail!(PositionLost(format!("the archive does not have the position {position}")));
+        }
     }
     let mut feed = Feed::start(consumer, replica.state(name), position, first.time_us)?;
     loop {

@@ -44,7 +44,7 @@ pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<
     let (position, time_us) = match consumer.after {
         Some(position) => {
             seek(&mut replica, position, &source, patience).with_context(|| format!("--after {position}"))?;
-            (position, jiff::Timestamp::now().as_microsecond().cast_unsigned())
+            (position, replica.time().with_context(in_state)?.map_or(0, |time| time.latest_us))
         }
         None => loop {
             let event = source.next()?;
