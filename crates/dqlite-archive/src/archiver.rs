@@ -11,12 +11,13 @@ mod session;
 mod status;
 mod upkeep;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use dqlite_wire::Cluster;
 use dqlite_wire::follow::{CopyReason, FollowError, FollowEvent, FollowOptions, Follower, Position};
 
@@ -105,6 +106,16 @@ struct Context {
     status: Status,
 }
 
+/// The reason why this archiver must not add to the timeline, which only an operator can remove.
+#[derive(Debug)]
+struct Conflict(String);
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 /// What the archiver does next.
 #[derive(Clone, Copy)]
 enum Role {
@@ -181,6 +192,11 @@ fn run(context: &Arc<Context>) -> anyhow::Result<()> {
             (Err(error), _) if error.is::<Overwrites>() && context.options.fails_if_refused => {
                 return Err(error);
             }
+            (Err(error), role) if error.is::<Conflict>() => {
+                status.fail(Activity::Resume, error);
+                status.pause(RETRY * 10);
+                role
+            }
             (Err(error), role) => {
                 status.fail(Activity::Store, format_args!("{error:#}"));
                 status.pause(if error.is::<Overwrites>() { RETRY * 60 } else { RETRY });
@@ -204,6 +220,9 @@ fn start(context: &Context) -> anyhow::Result<Role> {
 fn take_turn(context: &Arc<Context>, timeline: u64, is_standing_by: bool) -> anyhow::Result<Role> {
     let (log, status) = (Log { store: Arc::clone(&context.store), timeline }, &context.status);
     let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
+    if context.options.keys.is_none() && appender.last().is_some_and(|last| last.base.keys != 0) {
+        bail!(Conflict("the archive is encrypted: give its recipients, or another location".to_owned()));
+    }
     let last = appender.last().map(|last| last.to);
     status.succeed(Activity::Store);
     status.note_stored(last);
@@ -226,10 +245,14 @@ fn take_turn(context: &Arc<Context>, timeline: u64, is_standing_by: bool) -> any
             ));
         }
         (FollowEvent::CopyBegin { .. }, Some(last), _) => {
-            status.warn(format_args!("the cluster has lost {last}: the archive goes on with a new copy"));
+            bail!(Conflict(format!(
+                "this cluster never had {last}, so it or the archive's writer runs on a copy of the other's files: \
+                 give another location, or a new identity with dqlite-node recover"
+            )));
         }
         _ => {}
     }
+    status.succeed(Activity::Resume);
     session::run(context, log, appender, (follower, first)).map(Role::Write)
 }
 

@@ -13,12 +13,21 @@ use dqlite_wire::follow::Position;
 
 pub use self::body::{Decrypt, Encrypt};
 
+const CLOCK_DIFFERENCE_MAX_US: u64 = 60_000_000;
+
 /// A state of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moment {
     pub position: Position,
     /// The time by which it was committed, in microseconds since 1970.
     pub time_us: u64,
+}
+
+impl Moment {
+    /// Whether its time must be wrong, since this later state has a much earlier one. The nodes' clocks may differ a little.
+    pub(crate) fn is_misdated(self, later: Self) -> bool {
+        self.time_us.saturating_sub(later.time_us) > CLOCK_DIFFERENCE_MAX_US
+    }
 }
 
 impl fmt::Display for Moment {

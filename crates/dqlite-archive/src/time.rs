@@ -18,13 +18,13 @@ pub fn show(microseconds: u64) -> String {
 
 /// Parses a time. Without an offset or `UTC` it is in the time zone of `now`, and without a date it is today's.
 pub fn parse(text: &str, now: &ZonedDateTime) -> anyhow::Result<u64> {
-    let text = text.trim();
+    let text = &text.trim().to_lowercase().replace(" +", "+").replace(" -", "-");
     let time = match text.parse::<Timestamp>() {
         Ok(time) => time,
         Err(_) if text.ends_with(" ago") => {
             now.checked_add(text.parse::<Span>().ok().context(FORMS)?)?.timestamp()
         }
-        Err(_) => match text.strip_suffix(" UTC") {
+        Err(_) => match text.strip_suffix(" utc") {
             Some(text) => local(text, &now.with_time_zone(TimeZone::UTC))?,
             None => local(text, now)?,
         },
@@ -39,7 +39,7 @@ fn local(text: &str, now: &ZonedDateTime) -> anyhow::Result<Timestamp> {
         let is_time = time.contains(':') && time.chars().all(|it| it.is_ascii_digit() || ":.".contains(it));
         time.parse::<Time>().ok().filter(|_| is_time).map(|time| date.to_datetime(time))
     };
-    let civil: Option<DateTime> = match text.split_once([' ', 'T']) {
+    let civil: Option<DateTime> = match text.split_once(' ').or(text.split_once('t')) {
         None => time_on(now.date(), text),
         Some(("today", time)) => time_on(now.date(), time),
         Some(("yesterday", time)) => time_on(now.date().yesterday()?, time),
@@ -80,6 +80,8 @@ mod tests {
             ("2026-01-30 14:02", "2026-01-30T13:02:00Z"),
             ("2026-07-30T14:02:07.5", "2026-07-30T12:02:07.5Z"),
             ("2026-01-30 14:02 UTC", "2026-01-30T14:02:00Z"),
+            ("2026-01-30 14:02 -05:00", "2026-01-30T19:02:00Z"),
+            ("Today 9:30", "2026-01-31T08:30:00Z"),
             (" 9:30 ", "2026-01-31T08:30:00Z"),
             ("yesterday 23:59:59", "2026-01-30T22:59:59Z"),
             ("10 minutes ago", "2026-01-31T11:50:00Z"),

@@ -1,8 +1,9 @@
 //! Writes one database of a stopped node or an archive as an ordinary SQLite file. It needs no cluster, and only reads its source.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -47,10 +48,14 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let target = &options.file;
     dqlite_wire::check_name(options.database.as_bytes())?;
     let is_archive = source::is_archive(&options.from);
-    if !is_archive {
-        let from = options.from.canonicalize().with_context(|| options.from.display().to_string())?;
+    let from = options.from.canonicalize().with_context(|| options.from.display().to_string());
+    if is_archive {
+        let is_inside =
+            from.is_ok_and(|from| parent(target).canonicalize().is_ok_and(|it| it.starts_with(from)));
+        ensure!(!is_inside, "{}: a file outside the archive expected", target.display());
+    } else {
         ensure!(
-            parent(target).canonicalize().ok() != Some(from),
+            parent(target).canonicalize().ok() != Some(from?),
             "{}: a file outside the data directory expected",
             target.display()
         );
@@ -86,6 +91,7 @@ fn from_archive(options: &Options, file: &Path, progress: &Progress) -> anyhow::
         bail!("the cluster had no database '{}' as of {moment}", visible(database));
     };
     fs::rename(path, file)?;
+    fs::set_permissions(file, Permissions::from_mode(0o600))?;
     Ok(Written { state: format!("as of {moment}"), is_damaged: false })
 }
 

@@ -1,6 +1,7 @@
 """What the manual promises of an archive."""
 
 import re
+import shutil
 import time
 import urllib.request
 
@@ -44,6 +45,8 @@ def a_mistake_is_undone_and_a_lost_site_restored(scene):
     restored.open("app").execute("DELETE FROM t WHERE id > 0")
     scene.wait_for_rows([[-1, "last"]])
     check(scene.export("--position", mistake)[1] == [], "the old timeline has changed")
+    check("has 2 clusters" in scene.run("export", "--from", location, "app", "out.db"), "no warning of the other timeline")
+    check((scene.folder / "out.db").stat().st_mode & 0o077 == 0, "others can read the export")
     history = scene.run("history", "--verify", location)
     check(history.count("timeline") == 2 and "gap" not in history, history)
 
@@ -76,6 +79,35 @@ def old_objects_expire_and_an_idle_cluster_adds_none(scene):
     archiver.stop()
     scene.run("history", "--verify", *key, location)
     check("archive" not in scene.run("status", "--servers", node.address), "status shows an archiver that was stopped")
+    db.execute("INSERT INTO t VALUES(2, 'secret')")
+    objects = scene.store.objects()
+    scene.archiver(node.address).wait_for("the archive is encrypted")
+    check(scene.store.objects() == objects, "an archiver without a key has written")
+
+
+def a_restart_loses_times_and_a_copied_directory_adds_nothing(scene):
+    node, db = scene.first_node()
+    archiver = scene.archiver(node.address)
+    scene.wait_for_rows([])
+    archiver.stop()
+    db.execute("INSERT INTO t VALUES(1, 'unarchived')")
+    moment = now()
+    node.stop()
+    shutil.copytree(scene.folder / "node", scene.folder / "copy")
+    node = scene.serve("node", node.address)
+    until("a commit", lambda: node.open("app").execute("REPLACE INTO t VALUES(2, 'original')"))
+    archiver = scene.archiver(node.address)
+    rows = [[1, "unarchived"], [2, "original"]]
+    scene.wait_for_rows(rows)
+    output = scene.run("export", "--from", scene.store.location, "--at", moment, "app", "out.db")
+    check("a restart has lost their times" in output, output)
+
+    archiver.stop()
+    node.stop()
+    copy = scene.serve("copy", node.address)
+    until("a commit", lambda: copy.open("app").execute("REPLACE INTO t VALUES(2, 'copy')"))
+    scene.archiver(copy.address).wait_for("this cluster never had")
+    check(scene.export()[1] == rows, "the copy has written into the archive")
 
 
 def a_store_that_is_down_shows_in_status_and_loses_nothing(scene):
@@ -110,6 +142,9 @@ def bad_input_is_refused(scene):
     scene.refused("an archive expected", "restore", "--new", "new", "--address", "127.0.0.1:1", "--from", "missing")
     scene.refused("needs an archive", "export", "--from", "node", "--at", "1 minute ago", "app", "x.db")
     scene.refused("cannot be used with", "export", "--from", location, "--at", "14:02", "--position", "3", "app", "x.db")
+    (scene.folder / "empty").mkdir()
+    (scene.folder / "empty/dqlite-archive").touch()
+    scene.refused("outside the archive", "export", "--from", "empty", "app", "empty/dqlite-archive")
     check(not (scene.folder / "new").exists(), "a refused command has left a directory")
     scene.run("certificate", "--dir", "tls", "--client", "reader", "--database", "app")
     limited = "--cert", "tls/reader.crt", "--key", "tls/reader.key"
@@ -120,5 +155,6 @@ ALL = [
     a_store_that_is_down_shows_in_status_and_loses_nothing,
     old_objects_expire_and_an_idle_cluster_adds_none,
     a_mistake_is_undone_and_a_lost_site_restored,
+    a_restart_loses_times_and_a_copied_directory_adds_nothing,
     bad_input_is_refused,
 ]

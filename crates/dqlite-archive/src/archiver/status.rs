@@ -37,6 +37,8 @@ pub enum Activity {
     Follow,
     Store,
     Upkeep,
+    /// Continuing what the archive has.
+    Resume,
 }
 
 #[derive(Default)]
@@ -72,13 +74,15 @@ impl Status {
 
     /// Notes the end of the archive.
     pub fn note_stored(&self, end: Option<Moment>) {
-        let (mut state, commit_us) = (self.state(), end.map_or(0, |end| end.time_us));
-        (state.commit_us, state.complete_us) = (commit_us, state.complete_us.max(commit_us));
+        let commit_us = end.map_or(0, |end| end.time_us);
+        self.state().commit_us = commit_us;
+        self.note_complete(commit_us);
     }
 
+    /// A node whose clock is ahead must not postpone the alarm.
     pub fn note_complete(&self, time_us: u64) {
         let mut state = self.state();
-        state.complete_us = state.complete_us.max(time_us);
+        state.complete_us = state.complete_us.max(time_us.min(now_us()));
     }
 
     pub fn inform(&self, text: impl Display) {

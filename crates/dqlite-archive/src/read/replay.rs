@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
@@ -53,11 +53,20 @@ pub struct Replay {
     covered: u64,
     read_bytes: u64,
     bypassed: Vec<Damage>,
+    undated: Option<Moment>,
 }
 
 impl Replay {
     pub(super) fn new(plan: Plan) -> Self {
-        Self { plan, stage: Stage::Start, moment: None, covered: 0, read_bytes: 0, bypassed: Vec::new() }
+        Self {
+            plan,
+            stage: Stage::Start,
+            moment: None,
+            covered: 0,
+            read_bytes: 0,
+            bypassed: Vec::new(),
+            undated: None,
+        }
     }
 
     /// Goes on beyond the target, to a later one. If a gap comes first, the replay ends with an error.
@@ -77,6 +86,13 @@ impl Replay {
     #[must_use]
     pub fn bypassed(&self) -> &[Damage] {
         &self.bypassed
+    }
+
+    /// The first entry that was left out for its time, if it may have been committed in time after all. A node that
+    /// restarts knows only that its entries are older than its start.
+    #[must_use]
+    pub fn undated(&self) -> Option<Moment> {
+        self.undated
     }
 
     /// About how many stored bytes were read, and the most that there are to read.
@@ -153,7 +169,7 @@ impl Replay {
                     until.check(end.0)?;
                     let is_new = self.moment.is_none_or(|moment| end.0.index > moment.position.index);
                     if is_new && !until.includes(moment_of(end)) {
-                        self.stage = Stage::Done;
+                        self.stop_before(end)?;
                     } else if let Some(event) = reader.next_event(files, |name| is_new && wanted(name))? {
                         *is_begun = true;
                         return Ok(Some(event));
@@ -168,6 +184,20 @@ impl Replay {
                 Stage::Done => return Ok(None),
             }
         }
+    }
+
+    /// Ends the replay at the first entry after its target.
+    fn stop_before(&mut self, end: EntryEnd) -> anyhow::Result<()> {
+        self.stage = Stage::Done;
+        if let Target::Time(_) = self.plan.until {
+            let next = moment_of(end);
+            ensure!(
+                !next.is_misdated(self.plan.span.end()),
+                "a wrong clock has dated the commit of {next}: give a position instead of a time"
+            );
+            self.undated = (end.1.earliest_us == 0).then_some(next);
+        }
+        Ok(())
     }
 
     fn reach(&mut self, end: EntryEnd) {

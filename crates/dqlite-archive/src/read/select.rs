@@ -172,7 +172,10 @@ impl Archive {
     /// The replay that gives the target, for one database or for all.
     pub fn replay(&self, target: Target, database: Option<&[u8]>) -> anyhow::Result<Replay> {
         let (timeline, number, span) = self.select(target)?;
-        let mut bases: Vec<Base> = span.bases().take_while(|base| target.includes(base.moment)).collect();
+        let is_usable =
+            |base: &Base| !matches!(target, Target::Time(_)) || !base.moment.is_misdated(span.end());
+        let mut bases: Vec<Base> =
+            span.bases().filter(is_usable).take_while(|base| target.includes(base.moment)).collect();
         let base = bases.pop().ok_or_else(|| self.not_found(target))?;
         let (database, plan) = (database.map(<[u8]>::to_vec), self.plan(timeline, (number, span), base));
         Ok(Replay::new(Plan { fallbacks: bases, database, until: target, ..plan }))
@@ -274,7 +277,11 @@ impl Archive {
             .min_by_key(|start| start.time_us);
         let nearest = match (before, after) {
             (Some(before), Some(after)) => format!("that is in a gap from {before} to {after}"),
-            (Some(before), None) => format!("the newest moment that can be restored is {before}"),
+            (Some(before), None) => {
+                format!(
+                    "the newest moment that can be restored is {before}; on a cluster that has been idle since, that is the present state"
+                )
+            }
             (None, Some(after)) => format!("the oldest moment that can be restored is {after}"),
             (None, None) => "nothing of that cluster can be restored".to_owned(),
         };

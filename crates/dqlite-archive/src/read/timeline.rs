@@ -93,6 +93,12 @@ impl Timeline {
         &self.damage
     }
 
+    /// The bases whose headers are missing or damaged. This takes another request for each.
+    pub fn damaged_bases(&self) -> anyhow::Result<Vec<Damage>> {
+        let bases = self.spans.iter().flat_map(Span::bases);
+        bases.filter_map(|base| self.log.header(base.number).err()).map(anyhow::Error::downcast).collect()
+    }
+
     /// The damage that hides the newest entries.
     pub(crate) fn damaged_end(&self) -> Option<&Damage> {
         self.damage.first().filter(|_| self.is_end_damaged)

@@ -80,8 +80,12 @@ impl Model {
     }
 
     pub fn commit(&mut self) {
+        self.commit_at(self.last().moment.time_us + 1000);
+    }
+
+    pub fn commit_at(&mut self, time_us: u64) {
         let (mut state, mut moment) = (self.last().state.clone(), self.last().moment);
-        (moment.position.index, moment.time_us) = (moment.position.index + 2, moment.time_us + 1000);
+        (moment.position.index, moment.time_us) = (moment.position.index + 2, time_us);
         let random = &mut self.random;
         let name = NAMES[random.usize(..NAMES.len())].to_vec();
         let mut events = Vec::new();

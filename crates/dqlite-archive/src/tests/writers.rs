@@ -7,7 +7,7 @@ use fastrand::Rng;
 use super::model::{Memory, Model, Writer, assert_restores, open, restore, verify};
 use crate::format::header::{Base, RecordHeader};
 use crate::log::{Log, Overwrites, mark};
-use crate::write::is_base_due;
+use crate::write::{Retention, is_base_due};
 use crate::{Moment, Place, Store, Target};
 
 /// The time to keep, in the model's microseconds.
@@ -152,6 +152,44 @@ fn a_writer_whose_last_record_is_gone_does_not_append_to_nothing() {
     model.commit();
     writer.receive(&model, 1);
     assert!(!writer.store(1) && store.objects.lock().unwrap().is_empty());
+}
+
+#[test]
+fn records_whose_base_is_gone_are_reported_and_followed_by_a_copy() {
+    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let mut writer = archive(&store, &mut model, 2);
+    store.objects.lock().unwrap().pop_first();
+    assert_eq!(open(&store).timelines()[0].damaged_bases().unwrap().len(), 1);
+    model.commit();
+    writer.receive(&model, 1);
+    assert!(!writer.store(1));
+    Writer::start(&store, &model, false, None).catch_up(&model);
+    assert_restores(&store, Target::Newest, model.last());
+}
+
+#[test]
+fn a_commit_under_a_clock_that_is_ahead_hides_no_later_ones() {
+    const MONTH_US: u64 = 30 * 86_400_000_000;
+    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let mut writer = archive(&store, &mut model, 2);
+    let mut commit = |writer: &mut Writer, time_us, has_base| {
+        model.commit_at(time_us);
+        writer.catch_up(&model);
+        let is_due = is_base_due(&writer.appender.last().unwrap(), u64::MAX, 0);
+        if has_base {
+            assert!(is_due, "{time_us}");
+            writer.add_base(&model);
+            writer.catch_up(&model);
+        }
+    };
+    for (time_us, has_base) in [(MONTH_US, true), (5000, false), (6000, true), (7000, false), (8000, false)] {
+        commit(&mut writer, time_us, has_base);
+    }
+    assert!(restore(&store, Target::Time(5500)).unwrap_err().contains("a wrong clock"));
+    assert_restores(&store, Target::Time(7500), &model.commits[6]);
+    let last = writer.appender.last().unwrap();
+    let mut retention = Retention::load(Log { store, timeline: 7 }).unwrap();
+    assert_eq!(retention.keep_from(&last, 7500), last.base.replay_from);
 }
 
 #[test]

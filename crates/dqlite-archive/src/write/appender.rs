@@ -79,10 +79,12 @@ pub struct Appender {
 }
 
 impl Appender {
-    /// Finds the end of the log. If the newest record is damaged, it is returned, and a copy must come next.
+    /// Finds the end of the log. If the newest record or its base is damaged, that is returned, and a copy must come next.
     pub fn open(log: Log, keys: Option<Arc<dyn Encrypt>>) -> anyhow::Result<(Self, Option<Damage>)> {
         let newest = log.newest_below(u64::MAX)?;
-        let (last, damage) = match newest.map(|number| log.checked_header(number)).transpose() {
+        let with_base =
+            |number| log.checked_header(number).and_then(|last| log.header(last.base.number).map(|_| last));
+        let (last, damage) = match newest.map(with_base).transpose() {
             Ok(last) => (last, None),
             Err(error) => (None, Some(error.downcast()?)),
         };
@@ -104,10 +106,12 @@ impl Appender {
         self.keep_from = self.keep_from.max(number);
     }
 
-    /// Fails with [`Overtaken`] if the last record is gone. Retention frees numbers, so a writer that has paused for long
-    /// could else append to nothing.
+    /// Fails with [`Overtaken`] if the last record or its base is gone, so that the writer would append to nothing. It
+    /// may have paused while retention freed their numbers, or the store was emptied or unmounted.
     pub fn check_end(&self) -> anyhow::Result<()> {
-        match self.last.map(|last| self.log.header(last.number)).transpose() {
+        let stored =
+            |last: RecordHeader| self.log.header(last.base.number).and_then(|_| self.log.header(last.number));
+        match self.last.map(stored).transpose() {
             Ok(found) if found == self.last => Ok(()),
             Err(error) if !error.is::<Damage>() => Err(error),
             _ => Err(Overtaken.into()),

@@ -17,14 +17,15 @@ const ENTRY_BYTES_MIN: u64 = 64 << 20;
 const REQUEST_BYTES: u64 = 4096;
 
 /// Whether to make a base: the entries since the last one are as large as it, or span a day or the time to keep, or it was
-/// encrypted for other keys.
+/// encrypted for other keys, or a wrong clock has dated it.
 pub fn is_base_due(last: &RecordHeader, keep_us: u64, keys: u64) -> bool {
     let replay_bytes = last.entry_bytes.saturating_add((last.number - last.base.number) * REQUEST_BYTES);
     let age_us = last.to.time_us.saturating_sub(last.base.moment.time_us);
     !last.is_base()
         && (replay_bytes >= last.base.bytes.max(ENTRY_BYTES_MIN)
             || age_us >= keep_us.min(DAY_US)
-            || keys != last.base.keys)
+            || keys != last.base.keys
+            || last.base.moment.is_misdated(last.to))
 }
 
 /// The retention of one appender. Each header that it gets must be that appender's newest, and no base may be under way.
@@ -50,7 +51,8 @@ impl Retention {
     /// The first record that is needed to restore every moment from `since_us` on.
     pub fn keep_from(&mut self, last: &RecordHeader, since_us: u64) -> u64 {
         self.note(last);
-        let own = self.bases.iter().filter(|base| base.number <= last.number);
+        let own =
+            self.bases.iter().filter(|base| base.number <= last.number && !base.moment.is_misdated(last.to));
         own.take_while(|base| base.moment.time_us <= since_us).last().map_or(0, |base| base.replay_from)
     }
 

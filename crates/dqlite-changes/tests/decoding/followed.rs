@@ -110,7 +110,7 @@ impl PageSource for Counted<'_> {
 }
 
 /// As in `t: (1, 'a') > (1, 'b')` and `table: - > t`. Long values show their length.
-fn line(change: Change<'_>) -> String {
+pub fn line(change: Change<'_>) -> String {
     let value = |value: &Value| match value {
         Value::Null => "NULL".to_owned(),
         Value::Integer(integer) => integer.to_string(),

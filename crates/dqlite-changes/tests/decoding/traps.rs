@@ -1,6 +1,8 @@
 //! Single cases in which the pages differ from the rows, with the changes that they must give.
 
-use crate::followed::Followed;
+use dqlite_changes::{Change, Decoder, FileImage};
+
+use crate::followed::{Followed, line};
 
 const NONE: [&str; 0] = [];
 
@@ -55,13 +57,19 @@ fn an_unpaired_surrogate_is_not_lost() {
 fn a_definition_that_is_not_utf_8_keeps_its_columns_and_its_defaults() {
     let mut followed = Followed::new("", &[]);
     followed.run("CREATE TABLE t(a); INSERT INTO t VALUES(1)");
-    // CREATE TABLE t(a,"ä","ö"DEFAULT'é'), in Latin-1.
-    followed.run(
-        "PRAGMA writable_schema = ON;
-         UPDATE sqlite_master SET sql = 'CREATE TABLE t(a,' || CAST(x'22e4222c22f622' AS TEXT) || 'DEFAULT' || CAST(x'27e927' AS TEXT) || ')';
-         PRAGMA schema_version = 100; PRAGMA writable_schema = RESET",
+    // The table (a, "ä", "ö" DEFAULT 'é'), in Latin-1.
+    let columns = "CAST(x'22e4222c22f622' AS TEXT) || 'DEFAULT' || CAST(x'27e927' AS TEXT)";
+    let edit = format!(
+        "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = 'CREATE TABLE t(a,' || {columns} || ')'"
     );
-    assert_eq!(followed.run("UPDATE t SET a = 2"), ["t: (1, NULL, '\\xe9') > (2, NULL, '\\xe9')"]);
+    followed.database.execute_batch(&edit).unwrap();
+    let (image, mut lines) = (std::fs::read(followed.database.path().unwrap()).unwrap(), Vec::new());
+    let mut see = |change: Change<'_>| {
+        lines.push(line(change));
+        Ok(())
+    };
+    Decoder::with_content(&FileImage(&image), &[], &mut see).unwrap();
+    assert_eq!(lines, ["table: - > t", "t: - > (1, NULL, '\\xe9')"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Lists what an archive can restore, and verifies it.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -31,7 +32,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let damage = if options.verify {
         verify(archive)?
     } else {
-        archive.timelines().iter().flat_map(Timeline::damage).map(ToString::to_string).collect()
+        let mut found = BTreeSet::new();
+        for timeline in archive.timelines() {
+            found.extend(timeline.damage().iter().chain(&timeline.damaged_bases()?).map(ToString::to_string));
+        }
+        Vec::from_iter(found)
     };
     damage.iter().try_for_each(|text| print(format_args!("damage: {text}")))?;
     if options.verify && damage.is_empty() {

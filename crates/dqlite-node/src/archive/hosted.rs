@@ -54,7 +54,9 @@ impl ArchivePlan {
             location = path.to_str().context("--archive: a path in UTF-8 expected")?.to_owned();
             settings.options.set(&ARCHIVE, location.as_str());
         }
-        let store = Location::parse(location.as_ref())?.store().context("--archive")?;
+        let store = Location::parse(location.as_ref())?
+            .store()
+            .context("--archive, which `--archive off` takes back")?;
         Ok(Some(Self { location, store, options }))
     }
 

@@ -70,6 +70,12 @@ pub fn is_archive(location: &Path) -> bool {
 
 /// Microseconds since 1970.
 pub fn parse_time(text: &str) -> anyhow::Result<u64> {
+    // Without the check, a misspelt zone would be UTC.
+    if let Some(zone) = std::env::var_os("TZ").filter(|zone| !zone.is_empty()) {
+        jiff::tz::TimeZone::try_system()
+            .ok()
+            .with_context(|| format!("TZ: a time zone expected, found {}", zone.display()))?;
+    }
     dqlite_archive::time::parse(text, &jiff::ZonedDateTime::now())
 }
 
@@ -85,6 +91,12 @@ pub fn replay(
     progress: &Progress,
 ) -> anyhow::Result<(DatabaseFiles, Moment)> {
     let mut replay = archive.replay(target, database)?;
+    if let (Target::Newest, [_, .., newest]) = (target, archive.timelines()) {
+        let (count, id) = (archive.timelines().len(), newest.id());
+        progress.note(format_args!(
+            "warning: the archive has {count} clusters, and {id:016x} is the newest; --timeline takes another"
+        ));
+    }
     let cannot_write = || format!("{}: cannot write there", directory.display());
     let mut files = DatabaseFiles::open(directory).with_context(cannot_write)?;
     progress.stage("replaying", Some(replay.progress().1));
@@ -100,5 +112,11 @@ pub fn replay(
         .bypassed()
         .iter()
         .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
+    if let Some(next) = replay.undated() {
+        progress.note(format_args!(
+            "warning: commits from position {} on are left out, but may be older than that time: a restart has lost their times",
+            next.position
+        ));
+    }
     Ok((files, replay.moment().context("the archive has no copy")?))
 }
