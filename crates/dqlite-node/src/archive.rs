@@ -117,11 +117,14 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let store = location.store()?;
     location.prepare()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let [mut terminate, mut interrupt] = {
+        let _context = runtime.enter();
+        [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]
+    };
+    let archiver = Archiver::start(store, cluster.clone(), archiving, write_log)?;
+    let reporter = Reporter::start(&archiver, cluster, Audience::Members)?;
+    // Only the wait is asynchronous: an S3 store has a runtime of its own, which must not end within another.
     runtime.block_on(async {
-        let [mut terminate, mut interrupt] =
-            [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
-        let archiver = Archiver::start(store, cluster.clone(), archiving, write_log)?;
-        let reporter = Reporter::start(&archiver, cluster, Audience::Members)?;
         loop {
             tokio::select! {
                 _ = terminate.recv() => break,
@@ -129,10 +132,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
                 () = tokio::time::sleep(CHECK) => archiver.wait(Duration::ZERO).transpose()?,
             };
         }
-        stop(&archiver, STOP_TIMEOUT)?;
-        reporter.withdraw();
-        Ok(ExitCode::SUCCESS)
-    })
+        anyhow::Ok(())
+    })?;
+    stop(&archiver, STOP_TIMEOUT)?;
+    reporter.withdraw();
+    Ok(ExitCode::SUCCESS)
 }
 
 fn stop(archiver: &Archiver, limit: Duration) -> anyhow::Result<()> {

@@ -1,12 +1,16 @@
 //! A store in S3, or in a service with its interface and conditional writes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::{StreamExt, stream};
+use http::{HeaderMap, HeaderName};
+use md5::{Digest, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ClientOptions, Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use tokio::runtime::Runtime;
 
 use super::Store;
@@ -17,6 +21,8 @@ const METADATA: &str = "AWS_EC2_METADATA_DISABLED";
 
 pub struct S3 {
     client: AmazonS3,
+    /// What `client` was built from, with its credentials.
+    builder: AmazonS3Builder,
     bucket: String,
     prefix: Path,
     /// Only for the pauses between retries: requests block the calling thread.
@@ -57,10 +63,24 @@ impl S3 {
             ensure!(is_url, "AWS_ENDPOINT_URL: http://HOST or https://HOST expected, found {endpoint}");
         }
         let http = Client::new(value("AWS_CA_BUNDLE").or(value("SSL_CERT_FILE")))?;
-        let client = builder.with_bucket_name(bucket).with_retry(retry).with_http_connector(http).build()?;
+        let builder = builder.with_bucket_name(bucket).with_retry(retry).with_http_connector(http);
+        let client = builder.clone().build()?;
+        let builder = builder.with_credentials(Arc::clone(client.credentials()));
         let prefix = Path::parse(prefix).with_context(|| format!("s3://{place}"))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        Ok(Self { client, bucket: bucket.to_owned(), prefix, runtime })
+        Ok(Self { client, builder, bucket: bucket.to_owned(), prefix, runtime })
+    }
+
+    /// A client that sends the checksum of these bytes. Without it SeaweedFS keeps an empty object if the connection
+    /// breaks before the body, and buckets with Object Lock refuse the write. Only a client's own headers are signed.
+    fn client_for(&self, bytes: &[u8]) -> anyhow::Result<AmazonS3> {
+        let checksum = BASE64_STANDARD.encode(Md5::digest(bytes)).parse()?;
+        let headers = HeaderMap::from_iter([(HeaderName::from_static("content-md5"), checksum)]);
+        Ok(self
+            .builder
+            .clone()
+            .with_client_options(ClientOptions::new().with_default_headers(headers))
+            .build()?)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -75,12 +95,8 @@ impl S3 {
 
 impl Store for S3 {
     fn create(&self, name: &str, bytes: &[u8]) -> anyhow::Result<bool> {
-        let path = self.path(name);
-        match self.runtime.block_on(self.client.put_opts(
-            &path,
-            bytes.to_vec().into(),
-            PutMode::Create.into(),
-        )) {
+        let (client, path) = (self.client_for(bytes)?, self.path(name));
+        match self.runtime.block_on(client.put_opts(&path, bytes.to_vec().into(), PutMode::Create.into())) {
             Ok(_) => Ok(true),
             Err(Error::AlreadyExists { .. }) => Ok(false),
             Err(error) => Err(self.failure("write", name, &error)),
@@ -134,6 +150,9 @@ fn names_credentials(builder: &AmazonS3Builder) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
     use super::{S3, Store};
 
     /// Opening makes no request.
@@ -152,6 +171,29 @@ mod tests {
             "AWS_EC2_METADATA_DISABLED=true",
         ] {
             assert!(open("bucket", variables).unwrap_err().contains("AWS_ACCESS_KEY_ID"), "{variables}");
+        }
+    }
+
+    #[test]
+    fn a_write_is_conditional_and_has_a_signed_checksum() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut connection, mut request) = (listener.accept().unwrap().0, Vec::new());
+            while !request.ends_with(b"\r\n\r\nabc") {
+                assert_eq!((&connection).take(1).read_to_end(&mut request).unwrap(), 1);
+            }
+            connection.write_all(b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 0\r\n\r\n").unwrap();
+            String::from_utf8(request).unwrap()
+        });
+        let variables =
+            [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"), ("AWS_ENDPOINT_URL", &endpoint)];
+        let store =
+            S3::open("bucket", &variables.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
+        assert!(store.create("x", b"abc").unwrap());
+        let request = server.join().unwrap();
+        for part in ["content-md5: kAFQmDzST7DWlj99KOF/cg==", "content-md5;", "if-none-match: *"] {
+            assert!(request.contains(part), "{request}");
         }
     }
 
