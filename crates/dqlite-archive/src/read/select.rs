@@ -22,6 +22,8 @@ pub enum Place {
 }
 
 impl Place {
+    // Inlined into a loop over a `Target::Time`, Rust 1.95 reads out of bounds here: rust-lang/rust#159035.
+    #[inline(never)]
     #[must_use]
     pub fn index(self) -> u64 {
         match self {
