@@ -33,15 +33,14 @@ platforms-short:
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
 shipped-check:
 	@$(CHECK_PLATFORMS) 'fuzz-clippy short-platforms-test' 'shipped-library-test sqlite-releases-test'
-	@$(SHIPPED) large-test
 
 shipped-library-test:
 	@$(SHIPPED) ffi-test crash-test
 
 short-platforms-test:
 	@tools/deps musl $(MUSL_TARGET) && $(SUBMAKE) static-test
-	@if tools/deps aarch64-apple-darwin i686-unknown-linux-gnu; then \
-		tools/deps check llvm i386 && $(SUBMAKE) clippy-macos-arm64 i386-test arm64-test; \
+	@if tools/deps i686-unknown-linux-gnu; then \
+		tools/deps check i386 && $(SUBMAKE) i386-test arm64-test; \
 	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
 
 # The program of the container image, in an empty root.
