@@ -212,7 +212,7 @@ def an_archive_gives_the_same_lines(scene):
         expect(undone.execute("SELECT count(*) FROM t").fetchall(), [(3,)], "the rows before the mistake")
     scene.changes("--from", "archive", "--since", "1 day ago", "app").fails(1, "the oldest moment")
     history, term, index, _ = start.split("-")
-    for lost in f"{history}-{term}-1-00000000", f"{int(history, 16) ^ 1:016x}-{term}-{index}-00000000":
+    for lost in f"{history}-{term}-0-00000000", f"{int(history, 16) ^ 1:016x}-{term}-{index}-00000000":
         scene.changes("--from", "archive", "--after", lost, "app").fails(POSITION_LOST, "does not have")
     scene.changes("--from", "archive", "--after", lines[-1]["position"], "--until", between, "app").fails(1, "--until")
     live.kill()
