@@ -1,7 +1,6 @@
 //! Limit for long reads that run while a client writes. A commit is many short steps of several threads. If
 //! long reads had all processors, each step would wait for the end of a time slice. So one processor is left
-//! free; without writers long reads may use all. That one also sends the rows of the reads, so beside a busy writer
-//! a read that has ended keeps its place for a short pause.
+//! free; without writers long reads may use all.
 //!
 //! Sans-io: work goes in, and comes out when it may begin. Reads that have run for long do not count, and
 //! others begin beside them: no client waits for a query that takes minutes.
@@ -18,38 +17,25 @@ const WRITES_FOR: Duration = Duration::from_millis(10);
 /// Reads that have run for longer do not count.
 const WAITED_FOR: Duration = Duration::from_millis(20);
 
-/// A writer is busy if its last write is younger than this.
-const BUSY_FOR: Duration = Duration::from_millis(2);
-
-/// The pause after a read is half of the read's time, and at most this.
-const PAUSE_MAX: Duration = Duration::from_micros(500);
-
 /// Running long reads, and the queue of those that wait.
 #[derive(Debug)]
 pub struct LongReadQueue<T> {
     processors: usize,
     waiting: VecDeque<(ConnectionId, T)>,
     running: Vec<(ConnectionId, Time)>,
-    /// The end of the last read's pause.
-    pause_until: Time,
-    last_write: Option<Time>,
+    /// Until this time a writer counts as active.
+    writes_until: Time,
 }
 
 impl<T> LongReadQueue<T> {
     /// A limit for a machine with so many processors.
     pub fn new(processors: usize) -> Self {
-        Self {
-            processors,
-            waiting: VecDeque::new(),
-            running: Vec::new(),
-            pause_until: Time(0),
-            last_write: None,
-        }
+        Self { processors, waiting: VecDeque::new(), running: Vec::new(), writes_until: Time(0) }
     }
 
     /// A client writes.
     pub fn handle_write(&mut self, now: Time) {
-        self.last_write = Some(now);
+        self.writes_until = now.after(WRITES_FOR);
     }
 
     /// A client requests a long read.
@@ -58,20 +44,15 @@ impl<T> LongReadQueue<T> {
     }
 
     /// The client's read has ended or pauses.
-    pub fn handle_done(&mut self, conn: ConnectionId, now: Time) {
-        let Some(at) = self.running.iter().position(|(running, _)| *running == conn) else { return };
-        let (_, since) = self.running.swap_remove(at);
-        if self.has_written_within(BUSY_FOR, now) {
-            self.pause_until = now.after(PAUSE_MAX.min(now.since(since) / 2));
-        }
+    pub fn handle_done(&mut self, conn: ConnectionId) {
+        self.running.retain(|(running, _)| *running != conn);
     }
 
     /// The next read that may begin now.
     pub fn poll_work(&mut self, now: Time) -> Option<T> {
         self.waiting.front()?;
         let waited_for = self.running.iter().filter(|(_, since)| now < since.after(WAITED_FOR)).count();
-        let taken = waited_for + usize::from(now < self.pause_until);
-        if self.has_written_within(WRITES_FOR, now) && taken >= self.processors.saturating_sub(1).max(1) {
+        if now < self.writes_until && waited_for >= self.processors.saturating_sub(1).max(1) {
             return None;
         }
         let (conn, work) = self.waiting.pop_front()?;
@@ -85,12 +66,7 @@ impl<T> LongReadQueue<T> {
             return None;
         }
         let old = self.running.iter().map(|(_, since)| since.after(WAITED_FOR));
-        let writes_until = self.last_write.map_or(now, |at| at.after(WRITES_FOR));
-        old.chain([self.pause_until]).filter(|at| *at > now).chain([writes_until]).min()
-    }
-
-    fn has_written_within(&self, time: Duration, now: Time) -> bool {
-        self.last_write.is_some_and(|at| now < at.after(time))
+        old.filter(|at| *at > now).chain([self.writes_until]).min()
     }
 }
 
@@ -120,26 +96,13 @@ mod tests {
     #[test]
     fn one_begins_when_another_ends_in_the_order_of_coming() {
         let (mut long_reads, _) = long_reads(2, true);
-        long_reads.handle_done(ConnectionId(9), Time(5));
+        long_reads.handle_done(ConnectionId(9));
         assert_eq!(long_reads.poll_work(Time(6)), None);
         for next in 2..=4 {
-            long_reads.handle_done(ConnectionId(next - 1), Time(6));
+            long_reads.handle_done(ConnectionId(next - 1));
             assert_eq!(long_reads.poll_work(Time(6)), Some(next));
         }
         assert_eq!(long_reads.poll_timeout(Time(6)), None, "nobody waits");
-    }
-
-    #[test]
-    fn a_pause_follows_a_read_only_beside_a_busy_writer() {
-        for (read_us, pause_us) in [(400, 200), (1500, 500), (5000, 0)] {
-            let (mut long, _) = long_reads(2, true);
-            let (done, next) = (Time(5 + read_us * 1000), Time(5 + (read_us + pause_us) * 1000));
-            long.handle_done(ConnectionId(1), done);
-            if pause_us > 0 {
-                assert_eq!((long.poll_work(done), long.poll_timeout(done)), (None, Some(next)));
-            }
-            assert_eq!(long.poll_work(next), Some(2));
-        }
     }
 
     #[test]

@@ -158,7 +158,7 @@ impl SqlPool {
 
     /// A piece of work is done.
     pub fn handle_done(&mut self, done: &SqlDone, now: Time) {
-        self.long_reads.handle_done(done.conn(), now);
+        self.long_reads.handle_done(done.conn());
         self.start_long_reads(now);
     }
 
