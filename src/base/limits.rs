@@ -173,6 +173,10 @@ pub const SQL_STACK_COMPILING_MAX: usize = 4 << 20;
 /// the statement fails with code 7. SQLite 3.34 to 3.53 uses up to 550 bytes on x86-64.
 pub const SQL_STACK_BYTES_PER_LEVEL: usize = 1 << 10;
 
+/// Common table expressions in one statement. SQLite needs quadratic time for them, and cannot be interrupted meanwhile.
+/// A chain of so many takes about a minute.
+pub const COMMON_TABLES_MAX: usize = 20_000;
+
 /// The largest stack for recursion that is not proportional to the length of a text.
 pub const SQL_STACK_SPARE_MAX: usize = if IS_32_BIT { 64 << 20 } else { 4096_usize.saturating_mul(1 << 20) };
 

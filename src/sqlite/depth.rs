@@ -12,6 +12,8 @@ use std::ops::Add;
 
 use libsqlite3_sys as ffi;
 
+use super::codes::{self, SqlError};
+use crate::base::limits::COMMON_TABLES_MAX;
 use crate::base::sql_tokens::{Token, Tokens};
 
 /// Up to this length the bytes of a statement stand in for its tokens.
@@ -35,18 +37,22 @@ impl Depth {
     }
 
     /// The bound for the first statement of `sql`, without the views and tables that it uses.
-    pub(super) fn of(sql: &[u8]) -> Self {
-        if sql.len() <= SHORT_BYTES { Self::linear(sql.len() as u64) } else { Self::count(sql) }
+    ///
+    /// # Errors
+    /// The statement has more than [`COMMON_TABLES_MAX`] common table expressions.
+    pub(super) fn of(sql: &[u8]) -> Result<Self, SqlError> {
+        let depth = if sql.len() <= SHORT_BYTES { Self::linear(sql.len() as u64) } else { Self::count(sql) };
+        if depth.linear > COMMON_TABLES_MAX as u64 && common_tables(sql) > COMMON_TABLES_MAX {
+            let text = format!("the statement has more than {COMMON_TABLES_MAX} common table expressions");
+            return Err(SqlError::new(codes::TOOBIG, text));
+        }
+        Ok(depth)
     }
 
     fn count(sql: &[u8]) -> Self {
-        let is_trigger = creates(sql, "TRIGGER");
         let (mut linear, mut queries, mut has_with) = (0_u64, 0_u64, false);
-        let mut before = [Token::Symbol(b' '); 2];
-        for token in Tokens::new(sql) {
+        for (before, token) in first_statement(sql) {
             match (before, token) {
-                (_, Token::Symbol(b';')) if !is_trigger => break,
-                ([Token::Symbol(b';'), end], Token::Symbol(b';')) if end.is(&["END"]) => break,
                 // A further row of VALUES is no deeper than the one before.
                 ([Token::Symbol(b')'), Token::Symbol(b',')], Token::Symbol(b'(')) => {}
                 (_, Token::Symbol(b',' | b')' | b'.' | b';')) => {}
@@ -58,7 +64,6 @@ impl Depth {
                 }
                 (_, Token::Word(_)) => {}
             }
-            before = [before[1], token];
         }
         Self { linear, worst: if has_with { linear.saturating_mul(queries.max(1)) } else { linear } }
     }
@@ -134,6 +139,27 @@ impl SchemaDepth {
     }
 }
 
+/// The tokens of the first statement of `sql`, each with the two before it.
+fn first_statement(sql: &[u8]) -> impl Iterator<Item = ([Token<'_>; 2], Token<'_>)> {
+    let is_trigger = creates(sql, "TRIGGER");
+    Tokens::new(sql).scan([Token::Symbol(b' '); 2], move |last, token| {
+        let before = std::mem::replace(last, [last[1], token]);
+        let ends_trigger = || before[0] == Token::Symbol(b';') && before[1].is(&["END"]);
+        let is_end = token == Token::Symbol(b';') && (!is_trigger || ends_trigger());
+        (!is_end).then_some((before, token))
+    })
+}
+
+/// The number of common table expressions that the first statement of `sql` defines.
+fn common_tables(sql: &[u8]) -> usize {
+    let begins_one = |(before, token): &([Token<'_>; 2], Token<'_>)| {
+        before[1] == Token::Symbol(b'(')
+            && before[0].is(&["AS", "MATERIALIZED"])
+            && token.is(&["SELECT", "VALUES", "WITH"])
+    };
+    first_statement(sql).filter(begins_one).count()
+}
+
 /// Whether the first statement of `sql` creates an object of this kind.
 fn creates(sql: &[u8], kind: &str) -> bool {
     let mut tokens = Tokens::new(sql);
@@ -153,7 +179,7 @@ fn is_keyword(word: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Depth, SchemaDepth};
+    use super::{COMMON_TABLES_MAX, Depth, SchemaDepth, common_tables};
 
     fn levels(sql: &str) -> u64 {
         Depth::count(sql.as_bytes()).linear
@@ -174,6 +200,16 @@ mod tests {
         let trigger = "TRIGGER g INSERT ON t BEGIN SELECT CASE WHEN 1 THEN 1 END; SELECT -1; END; SELECT 1";
         assert_eq!(levels(&format!("CREATE {trigger}")), 13);
         assert_eq!(levels(&format!("EXPLAIN CREATE TEMP {trigger}")), 15);
+    }
+
+    #[test]
+    fn only_definitions_of_common_tables_count_towards_their_limit() {
+        let three = "WITH a AS (VALUES(1)), b AS NOT MATERIALIZED (WITH c(x) AS (SELECT (SELECT 1)) SELECT 1) \
+                     SELECT 'AS (SELECT', sum(1) OVER w WINDOW w AS (ORDER BY 1); WITH d AS (SELECT 1) SELECT 1";
+        assert_eq!(common_tables(three.as_bytes()), 3);
+        let with = |count| format!("WITH {} SELECT 1", vec!["a AS (SELECT 1)"; count].join(","));
+        assert!(Depth::of(with(COMMON_TABLES_MAX).as_bytes()).is_ok());
+        assert!(Depth::of(with(COMMON_TABLES_MAX + 1).as_bytes()).is_err());
     }
 
     #[test]

@@ -117,7 +117,7 @@ impl Conn {
         let Ok(length) = c_int::try_from(sql.len()) else {
             return Err(SqlError::new(codes::TOOBIG, "string or blob too big"));
         };
-        let depth = Depth::of(sql);
+        let depth = Depth::of(sql)?;
         let (mut raw, mut end) = (ptr::null_mut(), ptr::null());
         let (start, flags) = (sql.as_ptr().cast::<c_char>(), ffi::SQLITE_PREPARE_PERSISTENT);
         let mut compile = |conn: &Self| {

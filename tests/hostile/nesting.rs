@@ -56,6 +56,19 @@ fn statements_that_need_more_than_a_threads_stack_run() {
 }
 
 #[test]
+fn a_chain_that_would_compile_for_minutes_is_refused() {
+    let mut host = Host::start();
+    let mut client = host.client("test");
+    client.exec("CREATE TABLE t AS SELECT 1 AS a, 1 AS b", &[]).ok();
+    let chain = expressions(30_000, "");
+    for sql in [format!("CREATE VIEW v AS {chain}"), chain] {
+        let answer = format!("{:?}", client.exec(&sql, &[]));
+        assert!(answer.contains("code: 18") && answer.contains("more than 20000 common table"), "{answer}");
+    }
+    host.end();
+}
+
+#[test]
 fn short_statements_run_on_a_schema_that_needs_more_than_a_threads_stack() {
     let mut host = Host::start();
     let (more, mut writer) = (operators("b"), host.client("views"));
