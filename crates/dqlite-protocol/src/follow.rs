@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use crate::request::DATABASE_NAME_BYTES_MAX;
 use crate::{HEADER_BYTES, Header, Position};
 
 /// The type of the request, and of its records.
@@ -30,9 +31,6 @@ pub const IMAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The longest body of a record: the images, and the numbers of the smallest pages.
 pub const BODY_BYTES_MAX: usize = IMAGE_BYTES_MAX + 4096;
-
-/// The longest name of a database.
-const NAME_BYTES_MAX: usize = 504;
 
 const WORD: usize = 8;
 const RESUMES: u64 = 1;
@@ -251,7 +249,7 @@ impl<'a> Fields<'a> {
     }
 
     fn name(&mut self) -> Result<&'a [u8], Unexpected> {
-        let length = self.0.iter().take(NAME_BYTES_MAX + 1).position(|byte| *byte == 0);
+        let length = self.0.iter().take(DATABASE_NAME_BYTES_MAX + 1).position(|byte| *byte == 0);
         let length = length.filter(|length| *length > 0);
         let split =
             |length: usize| Some((self.0.get(..length)?, self.0.get((length + 1).next_multiple_of(WORD)..)?));

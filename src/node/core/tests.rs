@@ -134,6 +134,16 @@ impl World {
         Self::of(Core::new(config(snapshots, wait), fresh(), Time(0)).unwrap())
     }
 
+    /// Client A commits enough for a snapshot to free disk space.
+    fn fill_log(&mut self) {
+        for _ in 0..300 {
+            self.exec(A, "UPDATE t SET a = 1");
+            self.run_write(false);
+            self.sync();
+            self.answers(A);
+        }
+    }
+
     /// Answers all requests for disk space: so much is free.
     fn measure(&mut self, free: u64) {
         while std::mem::take(&mut self.measures) {

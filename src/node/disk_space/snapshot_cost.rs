@@ -39,19 +39,29 @@ impl Holdings {
         } else {
             left.is_none() && table < pages
         };
-        match self.budget {
-            Some(budget) if budget.wants_table(self.data.bytes) || is_too_large => SnapshotForm::Table,
-            _ => SnapshotForm::Pages,
-        }
+        let is_table = self.needs_table() || (self.budget.is_some() && is_too_large);
+        if is_table { SnapshotForm::Table } else { SnapshotForm::Pages }
+    }
+
+    /// Whether the memory budget asks for a page table, however much space is free.
+    fn needs_table(&self) -> bool {
+        self.budget.is_some_and(|budget| budget.wants_table(self.data.bytes))
+    }
+
+    /// The free space for a snapshot in this form, and for the log to go on.
+    fn ample(&self, form: SnapshotForm) -> u64 {
+        self.need(form).saturating_add(SPARE_SEGMENTS * self.files.segment)
     }
 
     /// The form in which to store a leader's snapshot of this data, and the space that it takes.
     pub(super) fn intake(&self) -> (SnapshotForm, u64) {
         let bytes = self.data.bytes;
-        let Some(budget) = self.budget else { return (SnapshotForm::Pages, bytes) };
+        if self.budget.is_none() {
+            return (SnapshotForm::Pages, bytes);
+        }
         // The pages go to the page file in either form.
         let twice = bytes.saturating_mul(2);
-        if budget.wants_table(bytes) || self.usable().saturating_add(self.files.obsolete) < twice {
+        if self.needs_table() || self.usable().saturating_add(self.files.obsolete) < twice {
             (SnapshotForm::Table, bytes)
         } else {
             (SnapshotForm::Pages, twice)
@@ -60,22 +70,20 @@ impl Holdings {
 
     /// The free space below which obsolete files are deleted.
     pub(super) fn wanted(&self) -> u64 {
-        let has_table = self.budget.is_some_and(|budget| budget.wants_table(self.data.bytes));
-        let form = if has_table { SnapshotForm::Table } else { SnapshotForm::Pages };
-        self.need(form).saturating_add(SPARE_SEGMENTS * self.files.segment)
+        self.ample(if self.needs_table() { SnapshotForm::Table } else { SnapshotForm::Pages })
     }
 
     /// Whether a snapshot should begin while space is short: it fits, and frees enough or would not fit much longer.
     pub(super) fn is_due(&self, form: SnapshotForm) -> bool {
         let Some(slack) = self.usable().checked_sub(self.cost(form)) else { return false };
-        let is_short = self.usable() < self.need(form).saturating_add(SPARE_SEGMENTS * self.files.segment);
+        let is_short = self.usable() < self.ample(form);
         is_short && self.gain(form) >= (self.cost(form) / GAIN_DIVISOR).min(slack).max(self.gain_min())
     }
 
     /// The snapshot to try after a write was refused, whether it seems to fit or not. `failed`: the form that was
     /// tried last, in vain. `is_blind`: the refusal may have had another cause.
     pub(super) fn last_resort(&self, failed: Option<SnapshotForm>, is_blind: bool) -> Option<SnapshotForm> {
-        let has_choice = self.budget.is_some_and(|budget| !budget.wants_table(self.data.bytes));
+        let has_choice = self.budget.is_some() && !self.needs_table();
         // An attempt in vain with a page table leaves its pages in the file, and the other form less space.
         let first = if has_choice && !self.fits(self.form()) { SnapshotForm::Pages } else { self.form() };
         let form = match failed.filter(|form| has_choice && *form == first) {

@@ -4,14 +4,12 @@
 //! SEQUENCE OF UTF8String: `read-only` or `read-write`, then the names.
 
 use dqlite_protocol::front_end::DATABASES_MAX;
+use dqlite_protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 use p521::pkcs8::der::{Decode, Encode};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Extension};
 
 const READ_ONLY: &str = "read-only";
 const READ_WRITE: &str = "read-write";
-
-/// The longest name that a node opens.
-const NAME_BYTES_MAX: usize = 504;
 
 /// The bytes of all names. A handshake message has at most 64 KiB, with all certificates of the chain.
 const NAMES_BYTES_MAX: usize = 16 << 10;

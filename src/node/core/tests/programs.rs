@@ -187,12 +187,7 @@ fn a_commit_that_was_made_on_another_log_is_not_called_lost() {
 fn a_pause_of_the_writers_refuses_a_begin_but_no_upgrade() {
     let mut world = World::serving_pages(u64::MAX);
     world.open(A);
-    for _ in 0..300 {
-        world.exec(A, "UPDATE t SET a = 1");
-        world.run_write(false);
-        world.sync();
-        world.answers(A);
-    }
+    world.fill_log();
     // A snapshot needs the disk space.
     world.measure(1 << 20);
     for (access, answers) in [(Access::Write { shows_no_row: false }, 1), (Access::Upgrade, 0)] {

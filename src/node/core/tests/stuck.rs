@@ -356,12 +356,7 @@ fn after_a_panic_over_a_statement_others_are_served() {
 fn a_disk_that_is_nearly_full_is_a_reason_for_a_snapshot_and_a_snapshot_for_writes_to_go_on() {
     let mut world = World::new();
     world.open(A);
-    for _ in 0..300 {
-        world.exec(A, "UPDATE t SET a = 1");
-        world.run_write(false);
-        world.sync();
-        world.answers(A);
-    }
+    world.fill_log();
     world.measure(1 << 30);
     assert_eq!(world.snapshots, [], "there is room");
     world.exec(A, "UPDATE t SET a = 1");
@@ -420,12 +415,7 @@ fn a_reply_that_comes_during_the_rollback_of_an_idle_transaction_leaves_the_data
 fn writers_wait_while_a_snapshot_needs_the_disk_space_but_not_for_ever() {
     let mut world = World::new();
     world.open(A);
-    for _ in 0..300 {
-        world.exec(A, "UPDATE t SET a = 1");
-        world.run_write(false);
-        world.sync();
-        world.answers(A);
-    }
+    world.fill_log();
     world.measure(1 << 20);
     assert_eq!(world.snapshots.len(), 1);
     world.exec(A, "UPDATE t SET a = 1");
