@@ -124,7 +124,8 @@ fn is_zero(bytes: &[u8]) -> bool {
 
 /// Drops a reference to a buffer, which is kept if it was the last one.
 pub fn give_back(buffer: &mut Arc<[u8]>) {
-    if buffer.len() != BUFFER_BYTES || Arc::get_mut(buffer).is_none() {
+    // Most references are not the last one, and reading the count needs no locked instruction.
+    if buffer.len() != BUFFER_BYTES || Arc::strong_count(buffer) > 1 || Arc::get_mut(buffer).is_none() {
         return;
     }
     if !free().keep(buffer) {
