@@ -343,6 +343,9 @@ pub const FREE_PAGES_MAX: usize = 8192;
 /// of it otherwise, for ever.
 pub const RECLAIM_BYTES: usize = 32 << 20;
 
+/// Closed SQLite connections that have freed about as much.
+pub const RECLAIM_CONNECTIONS: usize = 256;
+
 /// The shortest time between two such calls: the allocator walks through all free memory, and threads that
 /// allocate from there wait meanwhile.
 pub const RECLAIM_PAUSE: Duration = Duration::from_secs(3);

@@ -49,6 +49,18 @@ pub enum Progress {
     },
 }
 
+impl Progress {
+    /// The bytes of rows for the client.
+    #[must_use]
+    pub fn rows_bytes(&self) -> usize {
+        match self {
+            Self::Batch { messages, .. }
+            | Self::Done(Outcome { reply: Some(Reply::Message(messages)), .. }) => messages.len(),
+            Self::Done(_) | Self::NeedsLock { .. } => 0,
+        }
+    }
+}
+
 /// How far a connection's transaction in SQLite has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {

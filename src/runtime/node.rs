@@ -244,7 +244,7 @@ impl RunningNode {
         let handle =
             LoopHandle { parked, mailbox, threads: Arc::default(), recorder: core.recorder().clone() };
         let _panics = handle.fail_on_panics();
-        let pool = start_sql_pool(options.settings.sql_workers, &handle)?;
+        let pool = start_sql_pool(options.settings.sql_workers, clock, &handle)?;
         // If a later step fails, these threads have ended when this returns: the directory is free again.
         let report = handle.clone();
         let on_done = move |done| report.deliver(Message::Disk(done));
@@ -425,11 +425,11 @@ fn wait_for_start<T>(started: &crossbeam_channel::Receiver<T>) {
 }
 
 /// Starts the threads that run SQL. They step the event loop with their results; those of long reads only post them.
-fn start_sql_pool(threads: usize, handle: &LoopHandle) -> std::io::Result<SqlPool> {
+fn start_sql_pool(threads: usize, clock: Clock, handle: &LoopHandle) -> std::io::Result<SqlPool> {
     set_progress_hook(super::event_loop::inline::handle_progress);
     let (report, mailbox) = (handle.clone(), handle.mailbox.clone());
     let step = move |done| report.deliver(Message::Sql(done));
-    SqlPool::start(threads, step, move |done| mailbox.post(Message::Sql(done)))
+    SqlPool::start(threads, clock, step, move |done| mailbox.post(Message::Sql(done)))
 }
 
 /// Starts the thread of the page file, which posts its news to the event loop.

@@ -1,4 +1,4 @@
-//! Memory of deleted data is returned to the system.
+//! Memory of deleted data and closed connections is returned to the system.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 #![allow(clippy::disallowed_methods, reason = "waits for a condition, up to a bound")]
@@ -19,15 +19,41 @@ fn resident_mib() -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
 }
 
+#[track_caller]
+fn wait_until_below(mib: u64) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while resident_mib() >= mib {
+        assert!(Instant::now() < deadline, "{} MiB stay, less than {mib} expected", resident_mib());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Every tenth connection stays open, so that no arena of the allocator is free at its end.
+fn close_many_connections(node: &TestNode) {
+    let before = resident_mib();
+    let open = |_| {
+        let mut client = Client::with_database(node.address(), "test");
+        client.exec("SELECT * FROM small", &[]).ok();
+        client
+    };
+    let mut clients: Vec<Client> = (0..400).map(open).collect();
+    let grown = resident_mib() - before;
+    assert!(grown >= 10, "{grown} MiB for 400 connections");
+    clients = clients.into_iter().skip(9).step_by(10).collect();
+    wait_until_below(before + grown / 2);
+    drop(clients);
+}
+
 /// Only one test in this process: the memory of another one would count too.
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-fn a_database_that_was_emptied_leaves_little_memory_behind() {
+fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     const MIB: u64 = 128;
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE small(a)", &[]).ok();
     client.exec("CREATE TABLE large(a)", &[]).ok();
+    close_many_connections(&node);
     for _ in 0..MIB / 8 {
         for (table, rows) in [("small", 512), ("large", 1536)] {
             let rows =
@@ -43,15 +69,7 @@ fn a_database_that_was_emptied_leaves_little_memory_behind() {
         client.exec(statement, &[]).ok();
     }
     // The database has two pages now. The log's cache and the free page buffers stay in memory.
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let left = resident_mib();
-        if left < 64 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{left} MiB stay of {full}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait_until_below(64);
     // The program may go on without the node.
     assert!(dqlite::base::memory::has_reserve());
     drop((client, node));

@@ -219,13 +219,15 @@ impl EventLoop {
         self.sockets.unread.iter().copied().filter(|conn| self.core.wants_bytes(*conn))
     }
 
-    /// Short statements wait for the loop thread, long ones go to SQL threads. Long reads yield to
-    /// writers there, unless other clients wait for their end.
+    /// Short statements wait for the loop thread, long ones go to SQL threads. Long reads have their
+    /// own, unless other clients wait for their end.
     pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
         match kind {
             StatementKind::Short => self.ready.push_back(work),
-            StatementKind::LongRead if !others_wait => self.pool.submit_long_read(work, now),
-            StatementKind::Long | StatementKind::LongRead => self.pool.submit(work, now),
+            StatementKind::LongRead { is_large } if !others_wait => {
+                self.pool.submit_long_read(work, is_large, now)
+            }
+            StatementKind::Long | StatementKind::LongRead { .. } => self.pool.submit(work, now),
         }
     }
 

@@ -10,6 +10,7 @@ use crate::base::Time;
 use crate::runtime::os::clock::Clock;
 use crate::runtime::sql::cost::SHORT;
 use crate::runtime::sql::pool::{self, SqlDone, SqlWork};
+use crate::runtime::sql::yielding;
 use crate::sqlite::threads;
 
 /// The statement that this thread runs while the event loop is parked.
@@ -25,8 +26,9 @@ thread_local! {
     static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
 }
 
-/// SQLite's progress callback: releases the event loop early when the statement is long.
+/// SQLite's progress callback: yields to commits, or releases the event loop early when the statement is long.
 pub fn handle_progress() {
+    yielding::handle_progress();
     RUNNING.with(|running| {
         let Ok(mut running) = running.try_borrow_mut() else { return };
         let given = running

@@ -247,7 +247,7 @@ impl EventLoop {
             Phase::Serving | Phase::Closing | Phase::Done => None,
         };
         let (accept, space) = (self.sockets.accept_again, self.sockets.space_requests.poll_timeout());
-        let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout(self.turn_began));
+        let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout());
         Time::earliest([core, pool, draining, accept, space, self.peers.poll_timeout()])
     }
 
@@ -302,9 +302,6 @@ impl EventLoop {
     }
 
     fn handle_message(&mut self, message: Message, now: Time) {
-        if let Message::Sql(done) = &message {
-            self.pool.handle_done(done, now);
-        }
         match message {
             Message::Sql(SqlDone::Opened { conn, sql }) => {
                 let result = sql.map(|sql| {
@@ -318,7 +315,7 @@ impl EventLoop {
                 }
             }
             Message::Sql(SqlDone::Ran { conn, sql, progress, spent }) => {
-                self.costs.handle_ran(conn, spent);
+                self.costs.handle_ran(conn, spent, progress.rows_bytes());
                 self.sockets.sql.insert(conn, SqlOwner::Here(sql));
                 self.core.handle_sql_ran(conn, progress, now);
             }

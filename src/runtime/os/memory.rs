@@ -1,12 +1,13 @@
-//! Returns the memory of freed pages to the system.
+//! Returns the memory of freed pages and closed connections to the system.
 //!
 //! Many threads allocate pages, each from its own arena of the allocator. The allocator keeps an arena up to
 //! the last block in use. So a few pages at its end hold the memory of a database that was emptied long ago.
 //! Only an explicit call frees it.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::base::limits::{RECLAIM_BYTES, RECLAIM_PAUSE};
+use crate::base::limits::{RECLAIM_BYTES, RECLAIM_CONNECTIONS, RECLAIM_PAUSE};
 use crate::base::{lock, page_pool};
 use crate::sqlite::memory;
 
@@ -17,8 +18,16 @@ static AT_WORK: Mutex<u32> = Mutex::new(0);
 /// Never notified; only its timeout is used.
 static PAUSE: Condvar = Condvar::new();
 
-/// Called by a thread that dropped a large value. If enough pages were freed since the last time, one such
-/// thread returns them to the system. Then it pauses and looks again, for all calls that came meanwhile;
+/// SQLite connections that were closed since memory was last returned.
+static CLOSED: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts a closed SQLite connection. Returns whether [`after_a_drop`] should run.
+pub fn count_closed_connection() -> bool {
+    (CLOSED.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(RECLAIM_CONNECTIONS)
+}
+
+/// Called by a thread that dropped a large value. If enough was freed since the last time, one such
+/// thread returns it to the system. Then it pauses and looks again, for all calls that came meanwhile;
 /// those return at once. A last pass returns what the end of such a burst has freed, however little.
 pub fn after_a_drop() {
     let mut at_work = lock(&AT_WORK);
@@ -28,12 +37,14 @@ pub fn after_a_drop() {
     }
     let mut was_much = false;
     loop {
-        let is_much = page_pool::freed() >= RECLAIM_BYTES;
+        let is_much =
+            page_pool::freed() >= RECLAIM_BYTES || CLOSED.load(Ordering::Relaxed) >= RECLAIM_CONNECTIONS;
         if !std::mem::replace(&mut was_much, is_much) && !is_much {
             break;
         }
         *at_work = process;
         drop(at_work);
+        CLOSED.store(0, Ordering::Relaxed);
         page_pool::empty();
         memory::reclaim();
         at_work = lock(&AT_WORK);

@@ -22,7 +22,11 @@ pub enum StatementKind {
     /// Long or unknown; other clients may wait for its end.
     Long,
     /// Long, and writes nothing.
-    LongRead,
+    LongRead {
+        /// Its last result took more than one message. The C library waits for the network between those, which leaves
+        /// the processors to writers; with smaller results it reads at full speed.
+        is_large: bool,
+    },
 }
 
 /// Duration of a run.
@@ -38,8 +42,8 @@ pub struct Elapsed {
 /// Costs of the statements that ran before.
 #[derive(Debug, Default)]
 pub struct StatementCosts {
-    /// Running statement of each client.
-    running: BTreeMap<ConnectionId, StatementClass>,
+    /// Running statement of each client, and the bytes of its rows so far.
+    running: BTreeMap<ConnectionId, (StatementClass, usize)>,
     known: BTreeMap<u64, Cost>,
 }
 
@@ -48,13 +52,14 @@ struct Cost {
     average: Duration,
     /// Number of runs in a row in which the event loop was taken over.
     taken_over: u32,
+    is_large: bool,
 }
 
 impl StatementCosts {
     /// Expected cost of a request that the client is about to run. One without a `statement` is short.
     pub fn kind(&mut self, conn: ConnectionId, statement: Option<StatementClass>) -> StatementKind {
         match statement {
-            Some(text) => self.running.insert(conn, text),
+            Some(text) => self.running.insert(conn, (text, 0)),
             None => self.running.remove(&conn),
         };
         self.kind_of_rest(conn)
@@ -62,20 +67,21 @@ impl StatementCosts {
 
     /// Expected cost of the rest of a paused request.
     pub fn kind_of_rest(&self, conn: ConnectionId) -> StatementKind {
-        let Some(text) = self.running.get(&conn) else { return StatementKind::Short };
+        let Some((text, _)) = self.running.get(&conn) else { return StatementKind::Short };
         let known = self.known.get(&text.fingerprint.exact()).copied().unwrap_or_default();
         if !text.is_long && known.average <= SHORT && known.taken_over < 2 {
             StatementKind::Short
         } else if text.is_query {
-            StatementKind::LongRead
+            StatementKind::LongRead { is_large: known.is_large }
         } else {
             StatementKind::Long
         }
     }
 
-    /// The client's request ended or paused.
-    pub fn handle_ran(&mut self, conn: ConnectionId, spent: Elapsed) {
-        let Some(text) = self.running.get(&conn) else { return };
+    /// The client's request ended or paused, with so many more bytes of rows.
+    pub fn handle_ran(&mut self, conn: ConnectionId, spent: Elapsed, rows_bytes: usize) {
+        let Some((text, sent)) = self.running.get_mut(&conn) else { return };
+        *sent = sent.saturating_add(rows_bytes);
         if self.known.len() >= limits::STATEMENT_COSTS_MAX
             && !self.known.contains_key(&text.fingerprint.exact())
         {
@@ -83,6 +89,7 @@ impl StatementCosts {
             self.known.clear();
         }
         let known = self.known.entry(text.fingerprint.exact()).or_default();
+        known.is_large = *sent > limits::ROWS_MESSAGE_BYTES;
         if let Some(cpu) = spent.cpu {
             known.average = if known.average.is_zero() { cpu } else { (known.average * 7 + cpu) / 8 };
             if spent.taken_over && cpu > SHORT {
@@ -109,6 +116,7 @@ mod tests {
     use crate::engine::class::StatementClass;
 
     const A: ConnectionId = ConnectionId(1);
+    const SMALL_READ: StatementKind = StatementKind::LongRead { is_large: false };
 
     fn text(sql: &str) -> Option<StatementClass> {
         Some(StatementClass::of_text(sql.as_bytes()))
@@ -134,13 +142,13 @@ mod tests {
         let mut costs = StatementCosts::default();
         let query = text("SELECT slow(?)");
         assert_eq!(costs.kind(A, query), StatementKind::Short);
-        costs.handle_ran(A, spent(5_000, true));
-        assert_eq!(costs.kind_of_rest(A), StatementKind::LongRead);
+        costs.handle_ran(A, spent(5_000, true), 0);
+        assert_eq!(costs.kind_of_rest(A), SMALL_READ);
         let other = ConnectionId(2);
-        assert_eq!(costs.kind(other, query), StatementKind::LongRead);
+        assert_eq!(costs.kind(other, query), SMALL_READ);
         let mut runs = 0;
         while costs.kind(other, query) != StatementKind::Short {
-            costs.handle_ran(other, spent(10, false));
+            costs.handle_ran(other, spent(10, false), 0);
             runs += 1;
             assert!(runs < 100);
         }
@@ -150,13 +158,13 @@ mod tests {
     #[test]
     fn one_that_waits_rather_than_works_is_long_when_overtaken_twice() {
         let mut costs = StatementCosts::default();
-        for expected in [StatementKind::Short, StatementKind::Short, StatementKind::LongRead] {
+        for expected in [StatementKind::Short, StatementKind::Short, SMALL_READ] {
             assert_eq!(costs.kind(A, text("SELECT waits()")), expected);
-            costs.handle_ran(A, spent(20, true));
+            costs.handle_ran(A, spent(20, true), 0);
         }
-        costs.handle_ran(A, spent(20, false));
+        costs.handle_ran(A, spent(20, false), 0);
         assert_eq!(costs.kind(A, text("SELECT waits()")), StatementKind::Short);
-        costs.handle_ran(A, Elapsed { cpu: None, taken_over: false });
+        costs.handle_ran(A, Elapsed { cpu: None, taken_over: false }, 0);
         assert_eq!(
             costs.kind(A, text("SELECT waits()")),
             StatementKind::Short,
@@ -166,11 +174,21 @@ mod tests {
     }
 
     #[test]
+    fn a_read_is_large_if_all_parts_of_its_last_result_exceed_one_message() {
+        let (mut costs, list) = (StatementCosts::default(), text("SELECT * FROM t"));
+        for (parts, is_large) in [([limits::ROWS_BATCH_BYTES, 10], true), ([0, 10], false)] {
+            costs.kind(A, list);
+            parts.into_iter().for_each(|bytes| costs.handle_ran(A, spent(5_000, false), bytes));
+            assert_eq!(costs.kind(A, list), StatementKind::LongRead { is_large });
+        }
+    }
+
+    #[test]
     fn what_is_known_is_bounded() {
         let mut costs = StatementCosts::default();
         for number in 0..limits::STATEMENT_COSTS_MAX + 10 {
             costs.kind(A, text(&format!("SELECT {number}")));
-            costs.handle_ran(A, spent(1, false));
+            costs.handle_ran(A, spent(1, false), 0);
             assert!(costs.known.len() <= limits::STATEMENT_COSTS_MAX);
         }
         costs.forget(A);

@@ -23,7 +23,6 @@ pub use crate::engine::jobs::Progress;
 
 pub mod cost;
 pub mod load;
-mod long_reads;
 mod pages;
 pub mod pool;
 mod query;
@@ -31,6 +30,7 @@ mod reads;
 mod refresh;
 mod statement;
 mod transaction;
+pub mod yielding;
 
 use query::Rows;
 use refresh::Refresh;

@@ -3,9 +3,9 @@
 //! A few threads are enough while statements are short. When work waits and no statement finishes, another
 //! thread starts, so that no client waits for another one's long statement. Idle threads end again.
 //!
-//! Long reads have threads of their own, so that no write is queued behind them, and `long_reads` limits how
-//! many begin while a client writes. All threads keep the priority of the program: with a lower one, reads
-//! would starve beside the program's busy threads, and sandboxes forbid the system call.
+//! Long reads have threads of their own, so that no write is queued behind them, and those with large results yield to
+//! commits. All threads keep the priority of the program: with a lower one, reads would starve beside the program's
+//! busy threads, and sandboxes forbid the system call.
 
 use std::cell::Cell;
 use std::num::NonZero;
@@ -19,14 +19,14 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
 use super::SqlConn;
 use super::cost::{Elapsed, SHORT};
-use super::long_reads::LongReadQueue;
+use super::yielding::{self, WriteActivity};
 use crate::base::Time;
 use crate::codec::client::RowDetail;
 use crate::engine::ConnectionId;
 use crate::engine::jobs::{Progress, SqlRequest};
 use crate::pages::Database;
 use crate::runtime::os::clock::{self, Clock};
-use crate::runtime::os::threads;
+use crate::runtime::os::{memory, threads};
 use crate::session::Access;
 use crate::sqlite::{ConnOptions, SqlError};
 
@@ -100,16 +100,8 @@ pub enum SqlDone {
     Closed { conn: ConnectionId },
 }
 
-impl SqlDone {
-    fn conn(&self) -> ConnectionId {
-        match self {
-            Self::Opened { conn, .. }
-            | Self::Ran { conn, .. }
-            | Self::Broken { conn }
-            | Self::Closed { conn } => *conn,
-        }
-    }
-}
+/// Work in a queue, and the writes to which it yields.
+type Queued = (SqlWork, Option<Arc<WriteActivity>>);
 
 /// Receives the results.
 type Report = Arc<dyn Fn(SqlDone) + Send + Sync>;
@@ -118,7 +110,7 @@ type Report = Arc<dyn Fn(SqlDone) + Send + Sync>;
 pub struct SqlPool {
     normal: ThreadGroup,
     readers: ThreadGroup,
-    long_reads: LongReadQueue<SqlWork>,
+    writes: Arc<WriteActivity>,
 }
 
 impl SqlPool {
@@ -130,6 +122,7 @@ impl SqlPool {
     /// The system has no room for the first threads.
     pub fn start(
         threads: usize,
+        clock: Clock,
         report: impl Fn(SqlDone) + Send + Sync + 'static,
         post: impl Fn(SqlDone) + Send + Sync + 'static,
     ) -> std::io::Result<Self> {
@@ -142,52 +135,37 @@ impl SqlPool {
         for _ in 0..threads {
             normal.add_thread()?;
         }
-        Ok(Self { normal, readers, long_reads: LongReadQueue::new(processors) })
+        Ok(Self { normal, readers, writes: Arc::new(WriteActivity::new(clock)) })
     }
 
     /// Queues work.
     pub fn submit(&mut self, work: SqlWork, now: Time) {
-        self.normal.submit(work, now);
+        self.normal.submit((work, None), now);
     }
 
-    /// Queues a long read for which no other client waits.
-    pub fn submit_long_read(&mut self, work: SqlWork, now: Time) {
-        self.long_reads.handle_read(work.conn(), work);
-        self.start_long_reads(now);
-    }
-
-    /// A piece of work is done.
-    pub fn handle_done(&mut self, done: &SqlDone, now: Time) {
-        self.long_reads.handle_done(done.conn());
-        self.start_long_reads(now);
-    }
-
-    /// A client writes: long reads leave a processor free for it.
-    pub fn handle_write(&mut self, now: Time) {
-        self.long_reads.handle_write(now);
-    }
-
-    fn start_long_reads(&mut self, now: Time) {
-        while let Some(work) = self.long_reads.poll_work(now) {
-            if self.readers.threads() == 0 {
-                self.readers.grow();
-            }
-            // At the limit for threads or memory, long reads share the other threads.
-            let group = if self.readers.threads() == 0 { &mut self.normal } else { &mut self.readers };
-            group.submit(work, now);
+    /// Queues a long read for which no other client waits. With `yields`, commits get its processor first.
+    pub fn submit_long_read(&mut self, work: SqlWork, yields: bool, now: Time) {
+        if self.readers.threads() == 0 {
+            self.readers.grow();
         }
+        // At the limit for threads or memory, long reads share the other threads.
+        let group = if self.readers.threads() == 0 { &mut self.normal } else { &mut self.readers };
+        group.submit((work, yields.then(|| Arc::clone(&self.writes))), now);
+    }
+
+    /// A client writes.
+    pub fn handle_write(&self, now: Time) {
+        self.writes.handle_write(now);
     }
 
     /// When [`Self::handle_timeout`] wants to be called.
     #[must_use]
-    pub fn poll_timeout(&self, now: Time) -> Option<Time> {
-        let check = |group: &ThreadGroup| group.check.map(|(at, _)| at);
-        Time::earliest([check(&self.normal), check(&self.readers), self.long_reads.poll_timeout(now)])
+    pub fn poll_timeout(&self) -> Option<Time> {
+        Time::earliest([&self.normal, &self.readers].map(|group| group.check.map(|(at, _)| at)))
     }
 
     /// Starts another thread when work waits and nothing has finished for a while.
     pub fn handle_timeout(&mut self, now: Time) {
-        self.start_long_reads(now);
         self.normal.handle_timeout(now);
         self.readers.handle_timeout(now);
     }
@@ -196,9 +174,9 @@ impl SqlPool {
 /// Threads that share one queue.
 struct ThreadGroup {
     rules: Rules,
-    work: Sender<SqlWork>,
+    work: Sender<Queued>,
     shared: Arc<Shared>,
-    receiver: Receiver<SqlWork>,
+    receiver: Receiver<Queued>,
     report: Report,
     submitted: u64,
     check: Option<(Time, u64)>,
@@ -238,7 +216,7 @@ impl ThreadGroup {
         }
     }
 
-    fn submit(&mut self, work: SqlWork, now: Time) {
+    fn submit(&mut self, work: Queued, now: Time) {
         self.submitted += 1;
         // This value holds a receiver itself, so the channel cannot be closed.
         if self.work.send(work).is_err() {
@@ -301,11 +279,13 @@ impl ThreadGroup {
     }
 }
 
-fn serve(work: &Receiver<SqlWork>, report: &dyn Fn(SqlDone), shared: &Shared, kept: usize) {
+fn serve(work: &Receiver<Queued>, report: &dyn Fn(SqlDone), shared: &Shared, kept: usize) {
     loop {
         match work.recv_timeout(IDLE) {
-            Ok(work) => {
+            Ok((work, writes)) => {
+                yielding::yield_to(writes);
                 let done = execute(work);
+                yielding::yield_to(None);
                 shared.finished.fetch_add(1, Ordering::AcqRel);
                 report(done);
             }
@@ -396,6 +376,9 @@ fn perform(work: SqlWork) -> SqlDone {
         }
         SqlWork::Close { conn, sql } => {
             drop(sql);
+            if memory::count_closed_connection() {
+                threads::drop_aside(());
+            }
             SqlDone::Closed { conn }
         }
     }
@@ -408,7 +391,7 @@ mod tests {
 
     use crossbeam_channel::unbounded;
 
-    use super::{Rules, SqlConn, SqlDone, SqlPool, SqlWork, THREADS_MAX, ThreadGroup};
+    use super::{Clock, Rules, SqlConn, SqlDone, SqlPool, SqlWork, THREADS_MAX, ThreadGroup};
     use crate::base::Time;
     use crate::codec::client::OwnedParams;
     use crate::engine::ConnectionId;
@@ -433,15 +416,18 @@ mod tests {
     #[test]
     fn the_event_loop_is_woken_for_work_that_waits_and_not_for_statements_that_run() {
         let (report, reported) = unbounded();
-        let done = move |done: SqlDone| report.send(done.conn()).unwrap();
-        let mut pool = SqlPool::start(1, done, |_| {}).unwrap();
+        let done = move |done| match done {
+            SqlDone::Ran { conn, .. } => report.send(conn).unwrap(),
+            _ => panic!("only statements were submitted"),
+        };
+        let mut pool = SqlPool::start(1, Clock::start(), done, |_| {}).unwrap();
         let mut interrupters = Vec::new();
         let mut now = Time(0);
         for who in [1, 2] {
             interrupters.push(submit_endless(&mut pool, who, now));
-            now = pool.poll_timeout(now).expect("it may have to wait");
+            now = pool.poll_timeout().expect("it may have to wait");
             pool.handle_timeout(now);
-            assert_eq!(pool.poll_timeout(now), None, "it has a thread");
+            assert_eq!(pool.poll_timeout(), None, "it has a thread");
         }
         // The second one does not wait for the first one.
         for who in [2, 1] {
@@ -458,7 +444,7 @@ mod tests {
         group.shared.threads.store(THREADS_MAX, Ordering::Release);
         group.submitted = THREADS_MAX as u64;
         let sql = Box::new(SqlConn::open(&Database::new(b"test", 4096, 3_040_001), 1).unwrap());
-        group.submit(SqlWork::Close { conn: ConnectionId(1), sql }, Time(0));
+        group.submit((SqlWork::Close { conn: ConnectionId(1), sql }, None), Time(0));
         assert_eq!(group.threads(), THREADS_MAX);
     }
 }
