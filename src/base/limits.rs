@@ -346,6 +346,9 @@ pub const RECLAIM_BYTES: usize = 32 << 20;
 /// Closed SQLite connections that have freed about as much.
 pub const RECLAIM_CONNECTIONS: usize = 256;
 
+/// Their memory is returned when none has closed for this long.
+pub const RECLAIM_QUIET: Duration = Duration::from_secs(1);
+
 /// The shortest time between two such calls: the allocator walks through all free memory, and threads that
 /// allocate from there wait meanwhile.
 pub const RECLAIM_PAUSE: Duration = Duration::from_secs(3);

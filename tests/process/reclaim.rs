@@ -36,9 +36,9 @@ fn close_many_connections(node: &TestNode) {
         client.exec("SELECT * FROM small", &[]).ok();
         client
     };
-    let mut clients: Vec<Client> = (0..400).map(open).collect();
+    let mut clients: Vec<Client> = (0..350).map(open).collect();
     let grown = resident_mib() - before;
-    assert!(grown >= 10, "{grown} MiB for 400 connections");
+    assert!(grown >= 10, "{grown} MiB for 350 connections");
     clients = clients.into_iter().skip(9).step_by(10).collect();
     wait_until_below(before + grown / 2);
     drop(clients);

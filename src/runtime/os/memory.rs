@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::base::limits::{RECLAIM_BYTES, RECLAIM_CONNECTIONS, RECLAIM_PAUSE};
+use crate::base::limits::{RECLAIM_BYTES, RECLAIM_CONNECTIONS, RECLAIM_PAUSE, RECLAIM_QUIET};
 use crate::base::{lock, page_pool};
 use crate::sqlite::memory;
 
@@ -18,16 +18,32 @@ static AT_WORK: Mutex<u32> = Mutex::new(0);
 /// Never notified; only its timeout is used.
 static PAUSE: Condvar = Condvar::new();
 
-/// SQLite connections that were closed since memory was last returned.
+/// SQLite connections that were closed since their memory was last returned.
 static CLOSED: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts a closed SQLite connection. Returns whether [`after_a_drop`] should run.
-pub fn count_closed_connection() -> bool {
-    (CLOSED.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(RECLAIM_CONNECTIONS)
+/// Counts a closed SQLite connection. At [`RECLAIM_CONNECTIONS`] it calls `start`, which runs a function on a new thread
+/// and returns whether it could.
+pub fn count_closed_connection(start: impl FnOnce(fn()) -> bool) {
+    if CLOSED.fetch_add(1, Ordering::Relaxed) + 1 == RECLAIM_CONNECTIONS && !start(after_many_closes) {
+        CLOSED.store(0, Ordering::Relaxed);
+    }
 }
 
-/// Called by a thread that dropped a large value. If enough was freed since the last time, one such
-/// thread returns it to the system. Then it pauses and looks again, for all calls that came meanwhile;
+/// Returns memory once no more connections close. While clients come and go, they use it again.
+fn after_many_closes() {
+    loop {
+        let closed = CLOSED.load(Ordering::Relaxed);
+        drop(PAUSE.wait_timeout_while(lock(&AT_WORK), RECLAIM_QUIET, |_| true));
+        if CLOSED.compare_exchange(closed, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+            break;
+        }
+    }
+    page_pool::empty();
+    memory::reclaim();
+}
+
+/// Called by a thread that dropped a large value. If enough pages were freed since the last time, one such
+/// thread returns them to the system. Then it pauses and looks again, for all calls that came meanwhile;
 /// those return at once. A last pass returns what the end of such a burst has freed, however little.
 pub fn after_a_drop() {
     let mut at_work = lock(&AT_WORK);
@@ -37,14 +53,12 @@ pub fn after_a_drop() {
     }
     let mut was_much = false;
     loop {
-        let is_much =
-            page_pool::freed() >= RECLAIM_BYTES || CLOSED.load(Ordering::Relaxed) >= RECLAIM_CONNECTIONS;
+        let is_much = page_pool::freed() >= RECLAIM_BYTES;
         if !std::mem::replace(&mut was_much, is_much) && !is_much {
             break;
         }
         *at_work = process;
         drop(at_work);
-        CLOSED.store(0, Ordering::Relaxed);
         page_pool::empty();
         memory::reclaim();
         at_work = lock(&AT_WORK);

@@ -376,9 +376,7 @@ fn perform(work: SqlWork) -> SqlDone {
         }
         SqlWork::Close { conn, sql } => {
             drop(sql);
-            if memory::count_closed_connection() {
-                threads::drop_aside(());
-            }
+            memory::count_closed_connection(|body| threads::start("dqlite-drop", body).is_ok());
             SqlDone::Closed { conn }
         }
     }
