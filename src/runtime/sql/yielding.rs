@@ -65,7 +65,8 @@ impl LossBudget {
 
     /// The thread offered its processor at `began`, and has it back `now`.
     fn handle_yielded(&mut self, began: Time, now: Time) {
-        let lost = now.since(began);
+        // More is a pause of the whole process.
+        let lost = now.since(began).min(LOSS_WINDOW);
         if lost > STEP_MAX {
             self.paid_at = self.paid_at.max(began).after(lost * LOSS_DIVISOR);
         }
@@ -127,6 +128,13 @@ mod tests {
             let (count, lost) = offers(Duration::from_millis(slices));
             assert!(count > 1 && lost <= Duration::from_millis(230), "{count} offers lose {lost:?}");
         }
+    }
+
+    #[test]
+    fn a_pause_of_the_process_is_soon_forgotten() {
+        let (mut budget, resumed) = (LossBudget::FULL, Time(0).after(Duration::from_secs(60)));
+        budget.handle_yielded(Time(0), resumed);
+        assert!(budget.allows(resumed));
     }
 
     #[test]
