@@ -57,7 +57,7 @@ fn statements_that_need_more_than_a_threads_stack_run() {
 
 #[test]
 fn a_chain_that_would_compile_for_minutes_is_refused() {
-    let mut host = Host::start();
+    let host = Host::start();
     let mut client = host.client("test");
     client.exec("CREATE TABLE t AS SELECT 1 AS a, 1 AS b", &[]).ok();
     let chain = expressions(30_000, "");

@@ -217,12 +217,13 @@ fn open(name: &CStr, vfs: *const std::ffi::c_char) -> Result<*mut ffi::sqlite3, 
     let flags = ffi::SQLITE_OPEN_READWRITE
         | ffi::SQLITE_OPEN_CREATE
         | ffi::SQLITE_OPEN_NOMUTEX
-        | ffi::SQLITE_OPEN_PRIVATECACHE
-        | ffi::SQLITE_OPEN_EXRESCODE;
+        | ffi::SQLITE_OPEN_PRIVATECACHE;
     let mut raw = null_mut();
     // SAFETY: both names are C strings, or null for the default VFS.
     let code = unsafe { ffi::sqlite3_open_v2(name.as_ptr(), &mut raw, flags, vfs) };
     if code == ffi::SQLITE_OK {
+        // SAFETY: the connection is open.
+        unsafe { ffi::sqlite3_extended_result_codes(raw, 1) };
         return Ok(raw);
     }
     // SAFETY: a failed open may leave a connection, which must be closed.
