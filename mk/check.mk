@@ -1,8 +1,8 @@
 # Tests, benchmarks and demos. The Makefile includes this file and defines the variables.
 #
-#   make check              everything that has to pass before a change goes in; ends with each part's result and time
-#   make test               of it the Rust tests; newest-sqlite-test, ffi-test, install-test, package-test, program-test, release-test,
-#                           operator-test, go-test, crash-test, interop-test are the rest
+#   make check              the tests for every change; ends with each part's result and time. CI adds `make shipped-check`
+#   make test               of it the Rust tests; ffi-test, install-test, program-test, release-test, operator-test, go-test and
+#                           interop-test are the rest
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
 #   make release            make HEAD a release: record its samples, and raise the number
@@ -17,22 +17,20 @@
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
 
-.PHONY: header check fmt clippy library-clippy program-clippy fuzz-clippy doc library-doc program-doc deny lint \
-	test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test operator-test go-test crash-test \
+.PHONY: header check fmt clippy library-clippy program-clippy fuzz-clippy demo-clippy doc library-doc program-doc deny lint \
+	test locked-test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test operator-test go-test crash-test \
 	interop-test soak-operator \
 	large-test format-test message-test arm64-test soak soak-programs soak-incus soak-go soak-race soak-cluster soak-histories \
-	soak-sessions soak-packages soak-arm64 soak-vfs soak-large bench failover program-crates demo demo-programs
+	soak-sessions soak-packages soak-arm64 soak-vfs soak-large bench failover demo-build demo demo-programs
 
 header:
 	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked --test header
 
 # The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
-# builds in a fifth of the time, and finds overflows. .ci/run repeats what matters most on the library as it is shipped.
+# builds in a fifth of the time, and finds overflows. What does not fit into 20 minutes on two cores is in `make shipped-check`.
 check: deps
-	@PROFILE=dev MAKE='$(MAKE)' tools/check shared vfs \
-		then 'fmt library-clippy library-doc test' \
-		'program-clippy program-test program-doc release-test package-test ffi-test install-test crash-test newest-sqlite-test' \
-		'deny lint go-test interop-test operator-test'
+	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check shared vfs \
+		then 'fmt test' 'program-test release-test ffi-test install-test' 'deny lint go-test interop-test operator-test'
 
 PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster node protocol replica resolver wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
@@ -44,7 +42,7 @@ fmt:
 	cd fuzz && $(CARGO) fmt --check
 
 CLIPPY := clippy --locked --all-targets $(PLATFORM_FEATURES)
-clippy: library-clippy program-clippy fuzz-clippy
+clippy: library-clippy program-clippy fuzz-clippy demo-clippy
 
 library-clippy:
 	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-btree -p dqlite-settings -- -D warnings
@@ -53,9 +51,13 @@ program-clippy:
 	$(PROGRAM_CARGO) $(CLIPPY) $(PROGRAM_CRATES) -- -D warnings
 	$(VFS_CARGO) $(CLIPPY) -- -D warnings
 
-# CI runs this, `make check` does not: it checks all dependencies of the library once more. Nothing is linked, so libFuzzer is not built.
+# Nothing is linked, so libFuzzer is not built.
 fuzz-clippy:
 	CUSTOM_LIBFUZZER_PATH=/libunused.a $(CARGO) clippy --locked --all-targets --manifest-path fuzz/Cargo.toml --target-dir '$(TARGET)' -- -D warnings
+
+# dqlite-node as `make demo` builds it.
+demo-clippy:
+	$(PROGRAM_CARGO) clippy --locked -p dqlite-node --no-default-features -- -D warnings
 
 # For contributors: with private items, and with the library's modules, which `cargo doc` hides.
 DOC := doc --locked --no-deps --lib --document-private-items
@@ -64,7 +66,6 @@ doc: library-doc program-doc
 
 library-doc:
 	$(CARGO) $(DOC) -p dqlite -p dqlite-btree -p dqlite-settings
-	tools/check-links
 
 program-doc:
 	$(PROGRAM_CARGO) $(DOC) $(PROGRAM_CRATES)
@@ -74,20 +75,23 @@ program-doc:
 deny:
 	@tools/deny
 
-# Scripts and Go files, except those in tools/unlinted.txt.
+# Scripts and Go files, except those in tools/unlinted.txt; and the manual's links.
 lint:
 	@tests/system/skip_test.py
 	@tools/lint
+	@tools/check-links
 
-# The second run takes turns in SQLite, as in a Go program that put it into single-thread mode. Last, the checker of histories must
-# find a seeded bug in the library that cargo built for the tests.
+# Last, the checker of histories must find a seeded bug in the library that cargo built for the tests.
 test: shared
 	DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
-	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test client -- --skip latency:: --skip takeover::
-	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test compat transcripts::
 	mkdir -p $(TARGET)/seeded-bugs && cp $(TARGET)/debug/deps/libdqlite.so $(TARGET)/seeded-bugs/
 	ln -sf libdqlite.so $(TARGET)/seeded-bugs/$(SONAME)
 	tests/system/histories/run '$(abspath $(TARGET))/seeded-bugs' --seconds 3 --nodes 3 --unchecked-reads
+
+# Threads take turns in SQLite, as in a Go program that put it into single-thread mode.
+locked-test:
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test client -- --skip latency:: --skip takeover::
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test compat transcripts::
 
 newest-sqlite-test:
 	tests/system/newest-sqlite
@@ -193,9 +197,9 @@ soak-applications: shared vfs
 	$(BUILD_NODE)
 	tests/system/programs/real/run '$(DIST)' '$(DIST)/dqlite-run' $(PROGRAMS_TARGET)/debug/dqlite-node
 
-# Says so where there is no Go toolchain.
+# Says so where there is no Go toolchain. GO=v3 for one release.
 go-test: shared
-	go-dqlite-compat/run '$(abspath $(DIST))'
+	go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
 
 # A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
@@ -335,23 +339,23 @@ FAILOVERS ?= 1000
 failover: deps
 	DQLITE_TEST_FAILOVERS=$(FAILOVERS) $(CARGO) $(TEST) --test cluster -- --nocapture --test-threads 1 liveness links::a_leader
 
-# dqlite-node without the link with the library, for a build beside that one.
-program-crates:
-	$(PROGRAM_CARGO) build --locked -p dqlite-node --lib --profile $(PROGRAMS_PROFILE)
+# One cargo builds both, so that they share their dependencies. The program is linked once the library is there.
+DEMO_BUILT = $(abspath $(TARGET))/demo
+DEMO_CARGO = DQLITE_LIBDIR='$(DEMO_BUILT)' CARGO_TERM_PROGRESS_WHEN=never $(CARGO) build --locked --profile demo --no-default-features \
+	-p dqlite -p dqlite-node
+DEMO_RUN   = PATH='$(DEMO_BUILT):$(abspath dist/dev)':"$$PATH" LD_LIBRARY_PATH='$(DEMO_BUILT)'
+demo-build:
+	@echo 'Building the library and dqlite-node without optimisation. The first time takes two or three minutes.'
+	@$(DEMO_CARGO) --lib
+	@ln -sf libdqlite.$(SO) '$(DEMO_BUILT)/$(SONAME)'
+	@$(DEMO_CARGO) --bin dqlite-node
 
-# Without optimisation, and nothing kept for the next change: enough for a look, and built soonest.
-DEMO_BUILD = CARGO_INCREMENTAL=0 CARGO_TERM_PROGRESS_WHEN=never $(MAKE) --no-print-directory PROFILE=dev DIST=dist/dev
-DEMO_RUN   = PATH='$(abspath dist/dev)':"$$PATH" LD_LIBRARY_PATH='$(abspath dist/dev)'
 demo:
 	@tools/deps demo
-	@echo 'Building the library and dqlite-node without optimisation. The first time takes minutes: their dependencies are built too.'
-	@$(DEMO_BUILD) -j2 shared program-crates
-	@$(DEMO_BUILD) programs
+	@$(MAKE) --no-print-directory demo-build
 	@$(DEMO_RUN) examples/demo
 
 demo-programs:
 	@tools/deps demo demo-programs
-	@echo 'Building the libraries and dqlite-node without optimisation. The first time takes minutes: their dependencies are built too.'
-	@$(DEMO_BUILD) -j2 shared program-crates vfs
-	@$(DEMO_BUILD) programs
+	@$(MAKE) --no-print-directory PROFILE=dev DIST=dist/dev demo-build vfs
 	@$(DEMO_RUN) examples/demo-programs

@@ -2,7 +2,8 @@
 #
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
-#   make shipped-check      what CI runs after `make check`: tests of the release build, and short ones of other platforms and SQLites
+#   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, older go-dqlite, the release build, and short
+#                           tests of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      all of `make check` on the portable platform layer
 
@@ -28,11 +29,15 @@ platforms-short:
 	@tools/deps check $(SYSTEM_TOOLS) i386
 	@$(CHECK_PLATFORMS) 'platform-macos-arm64 clippy-macos-amd64 clippy-freebsd-amd64' 'i386-test platform-portable'
 
-# The first lane mostly compiles, and the second mostly waits. The programs are built without optimisation, which saves ten minutes.
-.PHONY: shipped-check shipped-library-test short-platforms-test static-test
+# The first lane mostly compiles, and the others mostly wait. The programs are built without optimisation, which saves ten minutes.
+.PHONY: shipped-check older-go-test shipped-library-test short-platforms-test static-test
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
 shipped-check:
-	@$(CHECK_PLATFORMS) 'fuzz-clippy short-platforms-test' 'shipped-library-test sqlite-releases-test'
+	@$(CHECK_PLATFORMS) 'clippy doc short-platforms-test' 'package-test shipped-library-test sqlite-releases-test newest-sqlite-test' \
+		'crash-test locked-test older-go-test'
+
+older-go-test:
+	@$(SUBMAKE) go-test GO='v2 v1 v1.20 v1.11'
 
 shipped-library-test:
 	@$(SHIPPED) ffi-test crash-test

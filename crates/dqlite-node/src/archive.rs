@@ -5,6 +5,7 @@
 
 pub mod history;
 pub mod hosted;
+mod optional;
 mod report;
 pub mod source;
 
@@ -15,8 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, value_parser};
-use dqlite_archive::keys::Recipients;
-use dqlite_archive::store::{Directory, S3};
+use dqlite_archive::store::Directory;
 use dqlite_archive::{Archiver, ArchiverOptions, Encrypt, Notice, Store};
 use jiff::{Span, SpanRelativeTo};
 use tokio::signal::unix::{SignalKind, signal};
@@ -75,15 +75,10 @@ impl<'a> Location<'a> {
 
     /// The store, which is not touched yet.
     fn store(&self) -> anyhow::Result<Arc<dyn Store>> {
-        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-            name.into_string().ok().zip(value.into_string().ok())
-        };
-        Ok(match self {
-            Self::Directory(path) => Arc::new(Directory::open(path)),
-            Self::S3(place) => {
-                Arc::new(S3::open(place, &std::env::vars_os().filter_map(text).collect::<Vec<_>>())?)
-            }
-        })
+        match self {
+            Self::Directory(path) => Ok(Arc::new(Directory::open(path))),
+            Self::S3(place) => optional::open_s3(place),
+        }
     }
 
     /// Creates a directory to write to.
@@ -153,7 +148,7 @@ fn write_log(notice: Notice) {
 }
 
 fn parse_recipients(list: Option<&str>) -> anyhow::Result<Option<Arc<dyn Encrypt>>> {
-    list.map(|list| Ok(Arc::new(Recipients::parse(list)?) as Arc<dyn Encrypt>)).transpose()
+    list.map(optional::parse_recipients).transpose()
 }
 
 /// A number alone is seconds.

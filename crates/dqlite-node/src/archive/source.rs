@@ -1,15 +1,13 @@
 //! An archive as the source of a command: how to open it, and which moment to take.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
-use dqlite_archive::keys::Identities;
-use dqlite_archive::{Archive, Decrypt, Moment, Place, Target};
+use dqlite_archive::{Archive, Moment, Place, Target};
 use dqlite_replica::DatabaseFiles;
 
-use super::Location;
+use super::{Location, optional};
 use crate::progress::Progress;
 
 #[derive(Args, Clone)]
@@ -25,8 +23,7 @@ pub struct Access {
 
 impl Access {
     pub fn open(&self, location: impl AsRef<Path>) -> anyhow::Result<Archive> {
-        let keys = self.identity.as_deref().map(Identities::read).transpose()?;
-        let keys = keys.map(|keys| Arc::new(keys) as Arc<dyn Decrypt>);
+        let keys = self.identity.as_deref().map(optional::read_identities).transpose()?;
         Archive::open(Location::parse(location.as_ref())?.store()?, keys, self.timeline)
     }
 
