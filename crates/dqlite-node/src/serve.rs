@@ -6,7 +6,6 @@
 pub mod app_files;
 mod cluster;
 pub mod directory;
-mod early_exit;
 pub mod log;
 mod memory;
 mod names;
@@ -16,6 +15,7 @@ mod peers;
 mod policy;
 mod running;
 pub mod settings;
+mod signals;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -87,7 +87,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let plan = Plan::new(options)?;
     plan.settings.options.apply()?;
     // Not before: variables are set while there is one thread.
-    early_exit::install()?;
+    signals::install()?;
     let listener = listen(&plan)?;
     for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
         log::warn(note);

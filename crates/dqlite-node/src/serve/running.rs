@@ -11,7 +11,6 @@ use anyhow::Context;
 use dqlite_wire::Role;
 use dqlite_wire::tls::now;
 use tokio::runtime::Runtime;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::directory::{Member, REMOVED, Removed};
 use super::network::accept;
@@ -103,11 +102,10 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
             "the options are not saved yet, so the next start needs them again: {error:#}"
         ));
     });
-    let signals = signals(&runtime)?;
     super::network::renewal::watch(&network)?;
     let own = || cluster::through_own_network(&network, &plan.address);
     let archiver = plan.archive.as_ref().map(|archive| archive.start(own())).transpose()?;
-    super::early_exit::cancel();
+    let signals = super::signals::forward();
     // Not before: whoever waits for this may send a signal at once.
     log::notice(format_args!("node {id} serves at {}", plan.address));
     notify(READY);
@@ -208,17 +206,6 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
         }
     };
     Ok((server, id))
-}
-
-/// Reports each SIGTERM and SIGINT.
-fn signals(runtime: &Runtime) -> anyhow::Result<Receiver<()>> {
-    let (report, signals) = channel();
-    let _context = runtime.enter();
-    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        let (mut signal, report) = (signal(kind)?, report.clone());
-        runtime.spawn(async move { while signal.recv().await.is_some() && report.send(()).is_ok() {} });
-    }
-    Ok(signals)
 }
 
 /// Returns at the first signal, or fails when the node cannot go on. `kept`: whether the directory has the options.

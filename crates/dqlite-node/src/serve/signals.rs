@@ -1,0 +1,46 @@
+//! SIGTERM and SIGINT. They end a node at once while it does not serve yet: as the first process of a container it would
+//! ignore both without a handler, and waiting for peers or loading databases may take long.
+//!
+//! One thread takes them before and after that, so none is lost in between.
+
+use std::sync::OnceLock;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use anyhow::Context;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::library;
+
+/// Reports the signals to the node once it serves.
+static REPORT: OnceLock<Sender<()>> = OnceLock::new();
+
+/// From now on a signal ends the process at once, which is as safe as a power cut.
+pub fn install() -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let (mut terminate, mut interrupt) = {
+        let _context = runtime.enter();
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+    };
+    let watch = async move {
+        loop {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            match REPORT.get() {
+                // Without a receiver the node has stopped already.
+                Some(report) => _ = report.send(()),
+                None => library::exit_now(0),
+            }
+        }
+    };
+    let thread = std::thread::Builder::new().name("dqlite-signals".to_owned());
+    thread.spawn(move || runtime.block_on(watch)).map(drop).context("cannot start a thread")
+}
+
+/// From now on each signal is reported instead. A process serves once.
+pub fn forward() -> Receiver<()> {
+    let (report, signals) = channel();
+    REPORT.get_or_init(|| report);
+    signals
+}
