@@ -346,8 +346,8 @@ pub const RECLAIM_BYTES: usize = 32 << 20;
 /// Closed SQLite connections that have freed about as much.
 pub const RECLAIM_CONNECTIONS: usize = 256;
 
-/// Their memory is returned when none has closed for this long.
-pub const RECLAIM_QUIET: Duration = Duration::from_secs(1);
+/// Their memory is returned when at most so many close in a second.
+pub const RECLAIM_CLOSES_PER_SECOND: usize = 16;
 
 /// The shortest time between two such calls: the allocator walks through all free memory, and threads that
 /// allocate from there wait meanwhile.

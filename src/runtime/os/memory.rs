@@ -6,8 +6,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
-use crate::base::limits::{RECLAIM_BYTES, RECLAIM_CONNECTIONS, RECLAIM_PAUSE, RECLAIM_QUIET};
+use crate::base::limits::{RECLAIM_BYTES, RECLAIM_CLOSES_PER_SECOND, RECLAIM_CONNECTIONS, RECLAIM_PAUSE};
 use crate::base::{lock, page_pool};
 use crate::sqlite::memory;
 
@@ -29,15 +30,16 @@ pub fn count_closed_connection(start: impl FnOnce(fn()) -> bool) {
     }
 }
 
-/// Returns memory once no more connections close. While clients come and go, they use it again.
+/// Returns memory once few connections close. While many clients come and go, they use it again.
 fn after_many_closes() {
     loop {
-        let closed = CLOSED.load(Ordering::Relaxed);
-        drop(PAUSE.wait_timeout_while(lock(&AT_WORK), RECLAIM_QUIET, |_| true));
-        if CLOSED.compare_exchange(closed, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        let before = CLOSED.load(Ordering::Relaxed);
+        drop(PAUSE.wait_timeout_while(lock(&AT_WORK), Duration::from_secs(1), |_| true));
+        if CLOSED.load(Ordering::Relaxed).wrapping_sub(before) <= RECLAIM_CLOSES_PER_SECOND {
             break;
         }
     }
+    CLOSED.store(0, Ordering::Relaxed);
     page_pool::empty();
     memory::reclaim();
 }
