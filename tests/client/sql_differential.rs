@@ -212,7 +212,7 @@ fn run_sessions(seed: u64, count: usize) {
             Act::RunKept(number) => sessions[who].kept[*number].as_ref().map(|(_, statement)| statement),
             Act::Run(_) | Act::Prepare(..) => None,
         };
-        log.push(format!("{who}: {act:?} {kept:?}"));
+        log.push(format!("{who}: {act:?} {kept:?} {expected:?}"));
         let recent = log[log.len().saturating_sub(30)..].join("\n");
         assert_eq!(expected, found, "seed {seed}, statement {}:\n{recent}", log.len());
     }
