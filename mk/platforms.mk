@@ -5,7 +5,7 @@
 #   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, older go-dqlite, the release build, and short
 #                           tests of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
-#   make soak-portable      all of `make check` on the portable platform layer
+#   make soak-portable      `make check` and the crash tests on the portable platform layer
 
 SYSTEMS       := macos-arm64 macos-amd64 freebsd-amd64
 ARCHITECTURES := i386 armhf s390x
@@ -33,8 +33,8 @@ platforms-short:
 .PHONY: shipped-check older-go-test shipped-library-test short-platforms-test static-test
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
 shipped-check:
-	@$(CHECK_PLATFORMS) 'clippy doc short-platforms-test' 'package-test shipped-library-test sqlite-releases-test newest-sqlite-test' \
-		'crash-test locked-test older-go-test'
+	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test' \
+		'package-test shipped-library-test sqlite-releases-test newest-sqlite-test' 'crash-test locked-test older-go-test'
 
 older-go-test:
 	@$(SUBMAKE) go-test GO='v2 v1 v1.20 v1.11'
@@ -71,6 +71,7 @@ platform-portable:
 
 soak-portable:
 	@$(SUBMAKE) PLATFORM=portable check
+	@$(SUBMAKE) PLATFORM=portable PROFILE=dev crash-test locked-test older-go-test
 
 # The next ones take SYSTEM, ARCH and PLATFORM as any build does. The tests themselves compile for Linux only.
 system-clippy:
