@@ -24,7 +24,8 @@ const EDITS: [(&str, &str); 10] = [
     ("index", "UPDATE sqlite_master SET rootpage = 3 WHERE name = 't'"),
     ("shared", "UPDATE sqlite_master SET rootpage = 4 WHERE name = 't'"),
     ("inner", "UPDATE sqlite_master SET rootpage = 9 WHERE name = 't'"),
-    ("empty", "DELETE FROM sqlite_master"),
+    // Without a condition, SQLite 3.37 itself fails here with code 11.
+    ("empty", "DELETE FROM sqlite_master WHERE name NOTNULL"),
     ("shadow", "UPDATE s_data SET block = zeroblob(100); UPDATE r_node SET data = x'ffff'; DROP TABLE s_idx"),
 ];
 
