@@ -27,7 +27,7 @@ header:
 	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked --test header
 
 # The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
-# builds in a fifth of the time, and finds overflows. What does not fit into 20 minutes on two cores is in `make shipped-check`.
+# builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
 check: deps
 	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check shared vfs \
 		then 'fmt test' 'program-test release-test ffi-test install-test' 'deny lint go-test interop-test operator-test'
