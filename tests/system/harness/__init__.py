@@ -19,7 +19,7 @@ The same for `dqlite-node`:
 Every wait is for a condition and has a time limit. Whatever goes wrong raises `Failure`.
 """
 
-from .client import Client, Value
+from .client import Busy, Client, Value
 from .cluster import Cluster, make_voter, on_leader
 from .installation import Installation
 from .machine import enter_private_network, free_address, require_free, workspace
@@ -33,6 +33,7 @@ from .waiting import Failure, until
 
 __all__ = [
     "ROOT",
+    "Busy",
     "Client",
     "Cluster",
     "Failure",

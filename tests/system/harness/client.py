@@ -12,6 +12,11 @@ Value = Union[int, float, str, bytes, None]
 
 # SQLITE_IOERR_NOT_LEADER and SQLITE_IOERR_LEADERSHIP_LOST.
 LEADER_CHANGED = (10250, 10506)
+SQLITE_BUSY = 5
+
+
+class Busy(Failure):
+    """The node refused a statement with SQLITE_BUSY, or one of its extended codes."""
 
 
 class Client:
@@ -64,6 +69,7 @@ class Client:
 
     def _checked(self, what: str, response: dict[str, Any]) -> dict[str, Any]:
         if response["response"] == "failure":
-            kind = Unavailable if response["code"] in LEADER_CHANGED else Failure
-            raise kind(f"{self._address}: {what}: {response['message']} (code {response['code']})")
+            code = response["code"]
+            kind = Unavailable if code in LEADER_CHANGED else Busy if code & 0xFF == SQLITE_BUSY else Failure
+            raise kind(f"{self._address}: {what}: {response['message']} (code {code})")
         return response
