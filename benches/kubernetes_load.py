@@ -7,12 +7,14 @@ import os
 import re
 import statistics
 import subprocess
+import sys
 from pathlib import Path
 
-import clusters
 import paired
 
 HERE = Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE.parent / "tests/system"))
+from harness import Cluster, Library, Node, workspace
 
 # The snapshot threshold is that of k8s-dqlite.
 NODE_OPTIONS = ["busy=10000", "snapshot=512,1024"]
@@ -46,16 +48,28 @@ def disk_bytes(pid: int) -> int:
     return int(dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())["write_bytes"])
 
 
-def measure(program: Path, cluster: clusters.Cluster, options: list[str], seconds: float) -> Figures:
-    """One run on a fresh cluster."""
-    follower = (cluster.leader() + 1) % len(cluster.addresses)
-    command = [str(program), "-servers=" + ",".join(cluster.addresses), *options]
+def processor_ms(pid: int) -> float:
+    """Processor time of a process, with that of threads that have ended."""
+    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) * 1000 / os.sysconf("SC_CLK_TCK")
 
+
+def measure(program: Path, library_names: list[str], parent: str, options: list[str], seconds: float) -> Figures:
+    """One run on a fresh cluster below `parent`, with a node on each of these libraries."""
+    with workspace(Path(parent).resolve()) as folder:
+        libraries = {name: Library(name, folder, runtime="sid") for name in set(library_names)}
+        # That release has no busy timeout.
+        node_options = [] if "bookworm" in libraries else NODE_OPTIONS
+        with Cluster(libraries[library_names[0]], None, *node_options) as cluster:
+            nodes = [cluster.add(folder / f"node{at}", library=libraries[name]) for at, name in enumerate(library_names, 1)]
+            follower = cluster.on_leader(lambda leader: next(node for node in nodes if node is not leader), nodes)
+            return run_load([str(program), "-servers=" + ",".join(node.address for node in nodes), *options], nodes, follower, seconds)
+
+
+def run_load(command: list[str], nodes: list[Node], follower: Node, seconds: float) -> Figures:
     def costs() -> Figures:
-        host = cluster.hosts[follower]
-        assert host is not None
-        return {"KB to a follower": received_bytes(cluster.addresses[follower]) / 1000, "KB to its disk": disk_bytes(host.pid) / 1000,
-                "processor ms, all nodes": cluster.processor() * 1000}
+        return {"KB to a follower": received_bytes(follower.address) / 1000, "KB to its disk": disk_bytes(follower.pid) / 1000,
+                "processor ms, all nodes": sum(processor_ms(node.pid) for node in nodes)}
 
     subprocess.run([*command, "-fill"], check=True, timeout=600)
     # The warm-up also lets the snapshots of the filling end.

@@ -1,4 +1,4 @@
-"""Clusters of nodes on the C API. A `Cluster` has voters whose links go through a `Network`. Clients reach the nodes directly."""
+"""Clusters of nodes on the C API. A `Cluster` has voters whose links may go through a `Network`. Clients reach the nodes directly."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ VOTER = 0
 class Cluster:
     """Nodes with the IDs 1, 2, ... and the same options of `tools/host.c`. The end of the `with` block kills them."""
 
-    def __init__(self, library: Library, network: Network, *options: str) -> None:
+    def __init__(self, library: Library, network: Network | None, *options: str) -> None:
         self._library, self._network, self._options = library, network, options
         self._ids: dict[Node, int] = {}
         self._running = ExitStack()
@@ -31,11 +31,14 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self._running.close()
 
-    def add(self, directory: Path, address: str | None = None, wrapper: Sequence[str] = ()) -> Node:
+    def add(self, directory: Path, address: str | None = None, wrapper: Sequence[str] = (), library: Library | None = None) -> Node:
         """Starts the next node and makes it a voter. The first one founds the cluster, unless its directory has one."""
-        node_id, address, bind = len(self._ids) + 1, address or free_address(), free_address()
-        self._network.route(node_id, address, bind)
-        node = self._running.enter_context(self._library.start(directory, address, *self._options, node_id=node_id, bind=bind, wrapper=wrapper))
+        node_id, address, library = len(self._ids) + 1, address or free_address(), library or self._library
+        bind = address
+        if self._network:
+            bind = free_address()
+            self._network.route(node_id, address, bind)
+        node = self._running.enter_context(library.start(directory, address, *self._options, node_id=node_id, bind=bind, wrapper=wrapper))
         self._ids[node] = node_id
         make_voter(node_id, address, {self._ids[it]: it for it in self._ids})
         return node

@@ -1,5 +1,7 @@
 """What a test takes from the machine: a folder, ports, a network namespace."""
 
+from __future__ import annotations
+
 import os
 import shutil
 import signal
@@ -16,11 +18,11 @@ from .waiting import Failure
 
 
 @contextmanager
-def workspace() -> Iterator[Path]:
+def workspace(parent: Path | None = None) -> Iterator[Path]:
     """A temporary folder. After an exception it is kept, with the logs of the nodes."""
     # Leaves the `with` blocks, which end the nodes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    folder = Path(tempfile.mkdtemp(prefix="dqlite-test-"))
+    folder = Path(tempfile.mkdtemp(prefix="dqlite-test-", dir=parent))
     try:
         yield folder
     except BaseException:

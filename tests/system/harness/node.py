@@ -67,9 +67,9 @@ class Node(Process):
 class Library:
     """A libdqlite: a prefix, a folder such as `dist/dev`, or the name of a Debian release for its C library."""
 
-    def __init__(self, name: str, build: Path) -> None:
-        """Compiles `tools/host.c` against the library, in a new folder below `build`."""
-        self._library = library.Library(name)
+    def __init__(self, name: str, build: Path, runtime: str | None = None) -> None:
+        """Compiles `tools/host.c` against the library, in a new folder below `build`. `runtime`: the Debian release of libc and SQLite."""
+        self._library = library.Library(name, runtime)
         folder = build / f"host-{os.urandom(4).hex()}"
         folder.mkdir()
         self._host = self._library.compile(str(ROOT / "tools/host.c"), str(folder / "host"), str(folder))
