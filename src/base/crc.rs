@@ -6,20 +6,26 @@
 
 use crc32fast::Hasher;
 
+use super::page_pool;
+
 /// Bytes that are reversed at a time.
-const CHUNK: usize = 1024;
+const CHUNK: usize = 4096;
 
 /// The checksum of `bytes`, continued from `initial` (0 for a new one).
 #[must_use]
 pub fn checksum(initial: u32, bytes: &[u8]) -> u32 {
     // The common CRC-32 begins and ends with an exclusive-or of all bits.
     let mut hasher = Hasher::new_with_initial(!initial.reverse_bits());
-    let mut turned = [0; CHUNK];
-    for chunk in bytes.chunks(CHUNK) {
-        let turned = turned.get_mut(..chunk.len()).unwrap_or_default();
-        turned.copy_from_slice(chunk);
-        turn_round(turned);
-        hasher.update(turned);
+    if page_pool::is_zero(bytes) {
+        hasher.update(bytes);
+    } else {
+        let mut turned = [0; CHUNK];
+        for chunk in bytes.chunks(CHUNK) {
+            let turned = turned.get_mut(..chunk.len()).unwrap_or_default();
+            turned.copy_from_slice(chunk);
+            turn_round(turned);
+            hasher.update(turned);
+        }
     }
     (!hasher.finalize()).reverse_bits()
 }
@@ -75,6 +81,7 @@ mod tests {
             let initial = u32::try_from(prng.below(1 << 32)).unwrap();
             let (part, start) = (&bytes[..len], bytes.len() - len);
             assert_eq!(checksum(initial, part), slow(initial, part), "{len} bytes");
+            assert_eq!(checksum(initial, &vec![0; len]), slow(initial, &vec![0; len]), "{len} zeros");
             assert_eq!(checksum(0, &bytes[start..]), slow(0, &bytes[start..]), "{len} bytes from {start}");
         }
     }

@@ -145,8 +145,7 @@ pub const WRITER_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Entries of one batch on disk; C takes a larger count for damage.
 pub const BATCH_ENTRIES_MAX: u64 = 262_144;
 
-/// Bytes of entries that share a write. They are in memory once more while they are written. So more entries,
-/// of a node that catches up, are written one part after another.
+/// Bytes of entries that share a sync. More entries, of a node that catches up, are written one part after another.
 pub const WRITE_BYTES_MAX: usize = 4 << 20;
 
 /// The length of an encoded configuration in a snapshot's metadata, in bytes.

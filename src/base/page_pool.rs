@@ -93,7 +93,7 @@ pub fn has_users() -> bool {
 pub fn copy_of(bytes: &[u8]) -> Arc<[u8]> {
     if bytes.len() == BUFFER_BYTES {
         if is_zero(bytes) {
-            return Arc::clone(&ZEROS);
+            return zeros();
         }
         let waiting = free().buffers.pop();
         if let Some(mut buffer) = waiting
@@ -117,9 +117,16 @@ pub fn filled_by<E>(fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc
     filled.map(|()| buffer)
 }
 
-/// A page in use has almost always a non-zero byte in its first bytes.
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.chunks(64).all(|chunk| chunk.iter().fold(0, |all, byte| all | byte) == 0)
+/// The buffer that all pages of zeros share.
+#[must_use]
+pub fn zeros() -> Arc<[u8]> {
+    Arc::clone(&ZEROS)
+}
+
+/// Whether all bytes are zero. Quick for [`zeros`], and for pages in use, which almost always begin with other bytes.
+#[must_use]
+pub fn is_zero(bytes: &[u8]) -> bool {
+    std::ptr::eq(bytes, &**ZEROS) || bytes.chunks(BUFFER_BYTES).all(|chunk| ZEROS.starts_with(chunk))
 }
 
 /// Drops a reference to a buffer, which is kept if it was the last one.

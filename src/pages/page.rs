@@ -43,7 +43,7 @@ impl Page {
     /// Whether all bytes are zero.
     #[must_use]
     pub fn is_zeroed(&self) -> bool {
-        self.0.iter().all(|byte| *byte == 0)
+        page_pool::is_zero(&self.0)
     }
 
     /// Whether both are the same buffer.

@@ -33,11 +33,14 @@ use crate::format::metadata::Metadata;
 use crate::format::names;
 use crate::format::segment::{Before, batch_bytes, batch_data, encode_batch_head, imitates_head};
 
-/// How large the buffer of encoded batches stays between appends.
-const BUFFER_BYTES_KEPT: usize = 1 << 20;
+/// Bytes per write call, unless one part of a payload has more. A buffer of this size stays in the processor's cache.
+const PIECE_BYTES_MAX: usize = 256 << 10;
 
-/// Bytes per write call at most: enough for all batches that usually share a write, with their headers.
-const PIECE_BYTES_MAX: usize = 2 * WRITE_BYTES_MAX;
+/// How large the buffer stays between appends. It grows by doubling.
+const BUFFER_BYTES_KEPT: usize = 2 * PIECE_BYTES_MAX;
+
+/// Payload bytes of a batch with several entries: enough for all that usually share a sync.
+const BATCH_BYTES_MAX: usize = 2 * WRITE_BYTES_MAX;
 
 /// Settings of the writer; none of them changes what can be read back.
 #[derive(Clone, Debug)]
@@ -152,7 +155,7 @@ impl<D: Disk> DirectoryWriter<D> {
         self.io.syncs
     }
 
-    /// Appends batches, each slice as one batch on disk, with one write and one sync for all.
+    /// Appends batches, each slice as one batch on disk, with one sync for all.
     ///
     /// # Errors
     /// [`StorageError::NoSpace`]: none of them is on disk, and the log is as before. After any other error
@@ -301,7 +304,7 @@ fn in_parts(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
             let mut bytes = 0;
             let beyond = rest.iter().position(|entry| {
                 bytes += entry.payload.len();
-                bytes > PIECE_BYTES_MAX
+                bytes > BATCH_BYTES_MAX
             });
             rest.split_off(..beyond.map_or(rest.len(), |count| count.max(1))).filter(|part| !part.is_empty())
         })

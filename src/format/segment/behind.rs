@@ -7,7 +7,7 @@
 use super::{BatchHead, Mark, SEGMENT_HEADER, all_zero, decode_head};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
-use crate::base::{EntryKind, Reader, SLOT_BYTES, Term};
+use crate::base::{EntryKind, Reader, SLOT_BYTES, Term, page_pool};
 use crate::codec::command::Command;
 use crate::codec::membership::Configuration;
 
@@ -92,6 +92,8 @@ pub fn behind(bytes: &[u8], begin: u64) -> Vec<Behind> {
 pub fn imitates_head<'a>(data: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut before = [0u64; 2];
     for part in data {
+        // After two words of zeros, more of them change nothing.
+        let part = part.get(..16).filter(|_| page_pool::is_zero(part)).unwrap_or(part);
         for word in part.as_chunks::<8>().0 {
             let word = u64::from_le_bytes(*word);
             let [count, term] = before;

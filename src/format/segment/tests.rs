@@ -175,6 +175,13 @@ fn heads_in_the_data_hide_no_batch_and_a_flood_of_them_is_checked_once() {
 }
 
 #[test]
+fn a_part_of_zeros_can_be_the_term_of_an_imitated_head_only_if_it_is_one_word() {
+    let head = heads(1, 8);
+    let imitates = |zeros| imitates_head([&head[..16], &vec![0; zeros], &head[24..]].into_iter());
+    assert_eq!([8, 16, 24, 4096].map(imitates), [true, false, false, false]);
+}
+
+#[test]
 fn data_imitates_a_head_wherever_its_parts_end() {
     let data = [&[0xa5; 16], &heads(1, 8)[..], &[0xa5; 16]].concat();
     for at in (0..=data.len()).step_by(8) {

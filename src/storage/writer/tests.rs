@@ -5,6 +5,7 @@ mod copies;
 mod count;
 mod crash;
 mod order;
+mod pieces;
 mod random;
 mod room;
 mod script;
