@@ -13,6 +13,8 @@
 //! | for each page: `u16`, `u32` | its slot, and the CRC-32 of the whole page |
 //! | then `u16`, ... | runs of 8-byte words until the page is full: a [`Run`] in the two high bits, and a count |
 //! | bytes | the rest of the entry |
+//!
+//! A page of zeros is only the `u16` [`ZERO_PAGE`]. A DELETE can erase thousands, which would evict all other images.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,17 +23,23 @@ use super::encode::{EncodeError, encode_delta_head};
 use super::message::AppendEntries;
 use crate::base::page_pool::{self, BUFFER_BYTES as PAGE_BYTES};
 use crate::base::{DecodeError, EntryKind, PageNo, Payload, Reader, Writer, crc};
-use crate::codec::command;
+use crate::codec::command::{self, SharedFrames};
 
 /// Page images that each end of a connection keeps: 4 MiB, mostly shared with the databases.
 const SLOTS: u16 = 1024;
 
-/// Limit for the entries of an append with deltas, in bytes. The event loop encodes and decodes it in one step. Larger
-/// appends are sent as they are; they rarely repeat a page.
-pub(super) const ENTRIES_BYTES_MAX: u64 = 8 << 20;
+/// In place of a slot: the page has only zeros.
+const ZERO_PAGE: u16 = u16::MAX;
+
+/// Limit for the entries of an append with deltas, in bytes, without pages of zeros. The event loop encodes and decodes
+/// the append in one step. Larger appends are sent as they are; they rarely repeat a page.
+const CONTENT_BYTES_MAX: u64 = 8 << 20;
+
+/// The limit with pages of zeros, which cost neither time nor memory.
+pub(super) const ENTRIES_BYTES_MAX: u64 = 32 << 20;
 
 /// Limit for the encoded body. A run or an entry adds less than it holds.
-pub(super) const BODY_BYTES_MAX: u64 = 2 * ENTRIES_BYTES_MAX;
+pub(super) const BODY_BYTES_MAX: u64 = 2 * CONTENT_BYTES_MAX;
 
 const WORD_BYTES: usize = 8;
 
@@ -78,6 +86,7 @@ impl DeltaEncoder {
     pub fn suits(append: &AppendEntries) -> bool {
         let bytes: u64 = append.entries.iter().map(|entry| entry.payload.len() as u64).sum();
         (PAGE_BYTES as u64..=ENTRIES_BYTES_MAX).contains(&bytes)
+            && (bytes <= CONTENT_BYTES_MAX || content_bytes(append) as u64 <= CONTENT_BYTES_MAX)
     }
 
     /// The whole message for an append that [suits](Self::suits). It must be the next one with deltas on its
@@ -94,12 +103,10 @@ impl DeltaEncoder {
     }
 
     fn encode_entry(&mut self, payload: &Payload, out: &mut Writer) {
-        let frames = command::shared_frames(payload)
-            .filter(|frames| frames.pages.first().is_some_and(|(_, image)| image.len() == PAGE_BYTES));
         let mut parts = payload.parts();
         // The head has checked that an entry's length fits.
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        if let Some(frames) = frames {
+        if let Some(frames) = encodable_frames(payload) {
             let (head, database) = (parts.next().unwrap_or_default(), crc::page_checksum(frames.filename));
             out.u32(narrow(head.len())).u32(narrow(frames.pages.len())).bytes(head);
             for ((number, image), _) in frames.pages.into_iter().zip(&mut parts) {
@@ -114,6 +121,10 @@ impl DeltaEncoder {
     }
 
     fn encode_page(&mut self, key: PageKey, image: &Arc<[u8]>, out: &mut Writer) {
+        if page_pool::is_zero(image) {
+            out.u16(ZERO_PAGE);
+            return;
+        }
         let known = self.by_key.get(&key).copied();
         let number = known.unwrap_or_else(|| self.assign_slot(key));
         let slot = Slot { key, image: Arc::clone(image), reused: known.is_some() };
@@ -146,6 +157,20 @@ impl DeltaEncoder {
             return number;
         }
     }
+}
+
+/// The FRAMES command of a payload, if its pages have the size of a slot.
+fn encodable_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
+    command::shared_frames(payload)
+        .filter(|frames| frames.pages.first().is_some_and(|(_, image)| image.len() == PAGE_BYTES))
+}
+
+/// The bytes of all entries, without those that are sent as [`ZERO_PAGE`].
+fn content_bytes(append: &AppendEntries) -> usize {
+    let payloads = || append.entries.iter().map(|entry| &entry.payload);
+    let pages = payloads().filter_map(encodable_frames).flat_map(|frames| frames.pages);
+    let zero_pages = pages.filter(|(_, image)| page_pool::is_zero(image)).count();
+    payloads().map(Payload::len).sum::<usize>() - zero_pages * PAGE_BYTES
 }
 
 fn encode_runs(old: Option<&[u8]>, image: &[u8], out: &mut Writer) {
@@ -231,16 +256,19 @@ impl DeltaDecoder {
     }
 
     fn decode_page(&mut self, body: &mut Reader<'_>) -> Result<Arc<[u8]>, DecodeError> {
+        let slot = body.u16("slot of a page")?;
+        if slot == ZERO_PAGE {
+            return Ok(page_pool::zeros());
+        }
         let last_slot = self.slots.len().min(usize::from(SLOTS - 1));
-        let number = at_most(body.u16("slot of a page")?.into(), last_slot, "slot of a page")?;
+        let number = at_most(slot.into(), last_slot, "slot of a page")?;
         let checksum = body.u32("checksum of a page")?;
-        let mut page = [0; PAGE_BYTES];
-        decode_runs(self.slots.get(number).map_or(&[], |old| old), body, &mut page)?;
-        if crc::page_checksum(&page) != checksum {
+        let old = self.slots.get(number).map_or(&[][..], |old| old);
+        let image = page_pool::filled_by(|page| decode_runs(old, body, page))?;
+        if crc::page_checksum(&image) != checksum {
             let (field, expected) = ("checksum of a page", "that of the decoded page");
             return Err(DecodeError::Value { field, expected, found: checksum.into() });
         }
-        let image = page_pool::copy_of(&page);
         match self.slots.get_mut(number) {
             Some(place) => page_pool::give_back(&mut std::mem::replace(place, Arc::clone(&image))),
             None => self.slots.push(Arc::clone(&image)),
@@ -249,7 +277,7 @@ impl DeltaDecoder {
     }
 }
 
-/// Fills a page of zeros.
+/// Overwrites all of `page`.
 fn decode_runs(old: &[u8], body: &mut Reader<'_>, page: &mut [u8]) -> Result<(), DecodeError> {
     const UNCHANGED: u16 = Run::Unchanged as u16;
     const ZEROS: u16 = Run::Zeros as u16;
@@ -264,7 +292,7 @@ fn decode_runs(old: &[u8], body: &mut Reader<'_>, page: &mut [u8]) -> Result<(),
         at = range.end;
         match run >> COUNT_BITS {
             UNCHANGED => target.copy_from_slice(old.get(range).ok_or_else(|| invalid("a slot in use"))?),
-            ZEROS => {}
+            ZEROS => target.fill(0),
             LITERAL => target.copy_from_slice(body.take("bytes of a page", target.len())?),
             _ => return Err(invalid("a known kind")),
         }

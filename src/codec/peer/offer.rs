@@ -9,7 +9,7 @@ use dqlite_protocol::request;
 use crate::base::Reader;
 use crate::codec::client::Frame;
 
-const OFFER: &[u8; 8] = b"peer-v2\0";
+const OFFER: &[u8; 8] = b"peer-v3\0";
 
 /// The answer to an offer.
 pub const OFFER_ACCEPTED: &[u8] = &[2];
@@ -45,15 +45,15 @@ mod tests {
     fn an_offer_changes_neither_the_request_nor_the_identity_and_no_address_is_taken_for_one() {
         let (id, identity) = (NodeId(2), ClusterIdentity::new(ClusterId(7), Origin::Founded));
         for (bytes, offers, expected) in [
-            (with_offer(identity::encode_connect(&identity, id, "peer-v2")), true, Some(&identity)),
-            (identity::encode_connect(&identity, id, "peer-v2"), false, Some(&identity)),
-            (encode_connect(id, "peer-v2").1, false, None),
+            (with_offer(identity::encode_connect(&identity, id, "peer-v3")), true, Some(&identity)),
+            (identity::encode_connect(&identity, id, "peer-v3"), false, Some(&identity)),
+            (encode_connect(id, "peer-v3").1, false, None),
         ] {
             let mut frames = FrameReader::new(1 << 10);
             frames.feed(&bytes);
             let frame = frames.next_frame().unwrap().unwrap();
             assert_eq!((has_offer(&frame), identity::of_connect(&frame).as_ref()), (offers, expected));
-            assert_eq!(Request::decode(frame).unwrap(), Request::Connect { id, address: b"peer-v2" });
+            assert_eq!(Request::decode(frame).unwrap(), Request::Connect { id, address: b"peer-v3" });
         }
     }
 }

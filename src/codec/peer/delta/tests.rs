@@ -78,13 +78,45 @@ fn a_page_costs_what_has_changed_since_it_was_last_sent() {
 fn pages_that_are_written_often_stay_while_many_others_pass() {
     let (mut line, hot) = (Line::new(), random(&mut Prng::new(1), PAGE_BYTES));
     line.carry(vec![frames(b"a", &[(1, &hot)])]);
-    for round in 0..40 {
-        let mut pages: Vec<(u32, &[u8])> =
-            (0..80).map(|at| (2 + round * 80 + at, &[0; PAGE_BYTES][..])).collect();
+    let mut cold = [0; PAGE_BYTES];
+    cold[0] = 1;
+    for round in 0..160 {
+        let mut pages: Vec<(u32, &[u8])> = (0..20).map(|at| (2 + round * 20 + at, &cold[..])).collect();
         pages.push((1, &hot));
         assert!(line.carry(vec![frames(b"a", &pages)]) < PAGE_BYTES, "round {round}");
     }
     assert_eq!([line.0.slots.len(), line.0.by_key.len()], [usize::from(SLOTS); 2]);
+}
+
+/// A transaction that fills so many pages with one byte.
+fn filled(pages: u32, page_bytes: usize, byte: u8) -> Payload {
+    let page = vec![byte; page_bytes];
+    frames(b"a", &(1..=pages).map(|no| (no, &page[..])).collect::<Vec<_>>())
+}
+
+#[test]
+fn erased_pages_cost_ten_bytes_each_and_evict_no_image() {
+    let (mut line, page) = (Line::new(), random(&mut Prng::new(1), PAGE_BYTES));
+    line.carry(vec![frames(b"a", &[(7, &page)])]);
+    assert_eq!(line.carry(vec![filled(4096, PAGE_BYTES, 0)]), 136 + 4096 * 10);
+    assert_eq!(line.carry(vec![frames(b"a", &[(7, &page)])]), 152);
+}
+
+#[test]
+fn only_erased_pages_of_the_usual_size_let_a_large_append_have_deltas() {
+    let suits = |payloads| DeltaEncoder::suits(&append(payloads));
+    assert!(suits(vec![filled(2000, PAGE_BYTES, 1), filled(4096, PAGE_BYTES, 0)]));
+    assert!(!suits(vec![filled(2048, PAGE_BYTES, 1)]));
+    assert!(!suits(vec![filled(1024, 2 * PAGE_BYTES, 0)]));
+}
+
+#[test]
+fn a_decoded_page_keeps_nothing_of_a_reused_buffer() {
+    let (mut page, mut runs, mut buffer) = ([0; PAGE_BYTES], Writer::new(), [0xff; PAGE_BYTES]);
+    page[2000] = 1;
+    encode_runs(None, &page, &mut runs);
+    decode_runs(&[], &mut Reader::new(runs.as_slice()), &mut buffer).unwrap();
+    assert_eq!(buffer, page);
 }
 
 #[test]
@@ -141,10 +173,8 @@ fn a_message_that_is_missed_or_changed_never_gives_other_pages() {
 
 #[test]
 fn deltas_are_refused_without_an_offer_and_beyond_their_limits() {
-    let zeros = |pages: u32| {
-        append(vec![frames(b"a", &(1..=pages).map(|no| (no, &[0; PAGE_BYTES][..])).collect::<Vec<_>>())])
-    };
-    let (small, large) = (zeros(1), zeros(2048));
+    let zeros = |pages| append(vec![filled(pages, PAGE_BYTES, 0)]);
+    let (small, large) = (zeros(1), zeros(8192));
     assert_eq!([&small, &large, &append(Vec::new())].map(DeltaEncoder::suits), [true, false, false]);
     let mut bytes = DeltaEncoder::default().encode(&small).unwrap();
     let mut plain = PeerReader::new();
@@ -152,7 +182,7 @@ fn deltas_are_refused_without_an_offer_and_beyond_their_limits() {
     assert_eq!(plain.next_incoming().unwrap_err().to_string(), "message type: 1 to 6 expected, found 257");
     let refused = |bytes: &[u8]| Line::new().receive(bytes).unwrap_err().to_string();
     let text = refused(&DeltaEncoder::default().encode(&large).unwrap());
-    assert!(text.starts_with("bytes of entries with deltas: at most 8388608, found "), "{text}");
+    assert!(text.starts_with("bytes of entries with deltas: at most 33554432, found "), "{text}");
     bytes[80..88].copy_from_slice(&(BODY_BYTES_MAX + 1).to_le_bytes());
     assert_eq!(refused(&bytes), "bytes of deltas: at most 16777216, found 16777217");
 }

@@ -17,7 +17,7 @@ LABEL = 1 << 62
 OLD = {"bookworm"}                       # 24 bytes of append_entries_result, barrier without a leader's own
 LONG_SNAPSHOT = {"bookworm", "trixie"}   # 8 bytes behind the last field
 EXACT = int.from_bytes(b"\0\0\0\0XACT", "little")   # the features of our append_entries_result, unless it has an echo, which implies them
-OFFER = b"peer-v2\0"                     # of our extensions, behind the identity
+OFFER = b"peer-v3\0"                     # of our extensions, behind the identity
 ANSWER_SECONDS = 5.0
 
 

@@ -28,7 +28,7 @@ import peer_tap  # noqa: E402
 
 HANDSHAKE, CONNECT = 8, peer_tap.CONNECT
 INSTALL = 5
-OFFER, OFFER_ACCEPTED = b"peer-v2\0", b"\2"
+OFFER, OFFER_ACCEPTED = b"peer-v3\0", b"\2"
 
 
 def address(text):
