@@ -65,12 +65,10 @@ fn shake_hands(
     Ok(Box::new(SecuredStream { stream: StreamOwned::new(tls, tcp), answered: false, hint }))
 }
 
-/// Adds to a refusal of the certificate what is special about that: the server's alert does not tell.
+/// Adds the likely cause to a refusal of the certificate, since the server's alert names none.
 fn hinted(error: io::Error, hint: Option<&str>) -> io::Error {
     match hint {
-        Some(hint) if error.to_string().starts_with(explain::REFUSED) => {
-            io::Error::new(error.kind(), format!("{error}; {hint}"))
-        }
+        Some(hint) if explain::is_refusal(&error) => io::Error::new(error.kind(), format!("{error}; {hint}")),
         _ => error,
     }
 }
@@ -117,10 +115,7 @@ impl SecuredStream {
     fn explained(&self, error: io::Error) -> io::Error {
         let error = match is_reset(&error) {
             true if self.answered => error,
-            true => io::Error::new(
-                error.kind(),
-                "it refuses this certificate, or has just exited: both need a certificate from the same CA",
-            ),
+            true => io::Error::new(error.kind(), explain::Refused::or_exited()),
             false => explained(unwrapped(error)),
         };
         hinted(error, self.hint)

@@ -1,21 +1,61 @@
 //! Failures of TLS in words that say what to do.
 
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerMisbehaved};
 
 use super::authorities::date;
 use crate::transport::is_reset;
 
-/// How the words for a server's refusal of this machine's certificate begin.
-pub(super) const REFUSED: &str = "it refuses this certificate";
-
 const ONLY_CLUSTER_NAME: &str =
     "a node whose --cert is a full chain admits only the cluster's DNS name, unless --ca names the CA";
 
+/// A server's refusal of this machine's certificate, with the rest of the sentence.
+#[derive(Debug)]
+pub(super) struct Refused(String);
+
+impl Refused {
+    /// A reset before the first response may have overtaken the alert.
+    pub(super) fn or_exited() -> Self {
+        Self(", or has just exited: both need a certificate from the same CA".to_owned())
+    }
+
+    fn of(error: &Error) -> Option<Self> {
+        let Error::AlertReceived(alert) = error else { return None };
+        Some(Self(match alert {
+            AlertDescription::CertificateExpired => {
+                ", which has expired, or its CA has: renew it, or check the clocks".to_owned()
+            }
+            AlertDescription::UnknownCA
+            | AlertDescription::BadCertificate
+            | AlertDescription::DecryptError
+            | AlertDescription::CertificateUnknown => ": both need a certificate from the same CA".to_owned(),
+            AlertDescription::UnsupportedCertificate => " for its usage".to_owned(),
+            AlertDescription::AccessDenied => format!(": {ONLY_CLUSTER_NAME}"),
+            _ => return None,
+        }))
+    }
+}
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "it refuses this certificate{}", self.0)
+    }
+}
+
+impl std::error::Error for Refused {}
+
+/// Whether an [`explained`] error is a server's refusal of this machine's certificate.
+pub(super) fn is_refusal(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<Refused>())
+}
+
 /// An error of a connection, in words where it is one of TLS.
 pub fn explained(error: io::Error) -> io::Error {
+    if let Some(refused) = of_tls(&error).and_then(Refused::of) {
+        return io::Error::new(error.kind(), refused);
+    }
     match of_tls(&error).map(explain) {
         Some(text) => io::Error::new(error.kind(), text),
         None if error.kind() == io::ErrorKind::UnexpectedEof || is_reset(&error) => {
@@ -46,18 +86,7 @@ fn explain(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(reason) => format!("its certificate {}", flaw(reason)),
         Error::AlertReceived(alert) => match alert {
-            AlertDescription::CertificateExpired => {
-                format!("{REFUSED}, which has expired, or its CA has: renew it, or check the clocks")
-            }
-            AlertDescription::UnknownCA
-            | AlertDescription::BadCertificate
-            | AlertDescription::DecryptError
-            | AlertDescription::CertificateUnknown => {
-                format!("{REFUSED}: both need a certificate from the same CA")
-            }
             AlertDescription::CertificateRevoked => "it has this certificate on a revocation list".to_owned(),
-            AlertDescription::UnsupportedCertificate => format!("{REFUSED} for its usage"),
-            AlertDescription::AccessDenied => format!("{REFUSED}: {ONLY_CLUSTER_NAME}"),
             AlertDescription::CertificateRequired => "it expects a certificate".to_owned(),
             _ => format!("it refuses the connection: {error}"),
         },
