@@ -8,7 +8,6 @@
 //! Pages of zeros share one buffer. A SQLite that was built to erase deleted data writes them for all pages
 //! of a dropped table.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 
 use super::limits::FREE_PAGES_MAX;
@@ -17,10 +16,7 @@ use super::mutex::lock;
 /// The size of pages. Others are rare, and left to the system.
 pub const BUFFER_BYTES: usize = 4096;
 
-static FREE: Mutex<Free> = Mutex::new(Free { process: 0, users: 0, buffers: Vec::new() });
-
-/// Bytes of buffers that were freed since the last [`empty`].
-static FREED: AtomicUsize = AtomicUsize::new(0);
+static FREE: Mutex<Free> = Mutex::new(Free { process: 0, users: 0, buffers: Vec::new(), freed: 0 });
 
 static ZEROS: LazyLock<Arc<[u8]>> = LazyLock::new(|| Arc::from([0; BUFFER_BYTES].as_slice()));
 
@@ -31,6 +27,8 @@ struct Free {
     /// Nodes of the process.
     users: usize,
     buffers: Vec<Arc<[u8]>>,
+    /// Bytes of buffers that were not kept since the last [`empty`].
+    freed: usize,
 }
 
 impl Free {
@@ -39,6 +37,8 @@ impl Free {
         let keeps = self.users > 0 && self.buffers.len() < FREE_PAGES_MAX;
         if keeps {
             self.buffers.push(std::mem::take(buffer));
+        } else {
+            self.freed = self.freed.saturating_add(BUFFER_BYTES);
         }
         keeps
     }
@@ -131,25 +131,28 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 
 /// Drops a reference to a buffer, which is kept if it was the last one.
 pub fn give_back(buffer: &mut Arc<[u8]>) {
+    if is_reusable(buffer) {
+        free().keep(buffer);
+    }
+}
+
+fn is_reusable(buffer: &mut Arc<[u8]>) -> bool {
     // Most references are not the last one, and reading the count needs no locked instruction.
-    if buffer.len() != BUFFER_BYTES || Arc::strong_count(buffer) > 1 || Arc::get_mut(buffer).is_none() {
-        return;
-    }
-    if !free().keep(buffer) {
-        FREED.fetch_add(BUFFER_BYTES, Ordering::Relaxed);
-    }
+    buffer.len() == BUFFER_BYTES && Arc::strong_count(buffer) == 1 && Arc::get_mut(buffer).is_some()
 }
 
 /// Bytes of buffers that were freed since [`empty`] was called, as the pool was full.
 #[must_use]
 pub fn freed() -> usize {
-    FREED.load(Ordering::Relaxed)
+    free().freed
 }
 
 /// Frees all buffers of the pool too, and counts from zero again.
 pub fn empty() {
-    let waiting = std::mem::take(&mut free().buffers);
-    FREED.store(0, Ordering::Relaxed);
+    let mut pool = free();
+    let waiting = std::mem::take(&mut pool.buffers);
+    pool.freed = 0;
+    drop(pool);
     drop(waiting);
 }
 
@@ -158,7 +161,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::super::limits::FREE_PAGES_MAX;
-    use super::{BUFFER_BYTES, Free, Use, copy_of, free, freed, give_back};
+    use super::{BUFFER_BYTES, Free, Use, copy_of, give_back, is_reusable};
 
     #[test]
     fn nothing_waits_when_the_last_node_of_the_process_has_ended() {
@@ -188,13 +191,14 @@ mod tests {
         give_back(&mut first);
         assert_eq!(first.len(), BUFFER_BYTES, "somebody watches it");
         drop(weak);
-        give_back(&mut first);
-        assert_eq!(first.len(), 0);
+        assert!(is_reusable(&mut first));
+        // Other tests fill and empty the pool of the process.
+        let mut pool = Free { users: 1, ..Free::default() };
         for _ in 0..FREE_PAGES_MAX + 10 {
-            give_back(&mut Arc::from([2; BUFFER_BYTES].as_slice()));
+            pool.keep(&mut Arc::from([2; BUFFER_BYTES].as_slice()));
         }
-        assert!(free().buffers.len() <= FREE_PAGES_MAX);
-        assert!(freed() > 0, "what found no place is counted");
+        assert_eq!((pool.buffers.len(), pool.freed), (FREE_PAGES_MAX, 10 * BUFFER_BYTES));
+        give_back(&mut first);
         let again = copy_of(&[3; BUFFER_BYTES]);
         assert!(again.iter().all(|byte| *byte == 3));
         let (mut zeros, others) = (copy_of(&[0; BUFFER_BYTES]), copy_of(&[0; BUFFER_BYTES]));

@@ -97,10 +97,12 @@ impl Drop for NodeMemory {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use super::{AT_WORK, after_a_drop};
     use crate::base::limits::RECLAIM_BYTES;
     use crate::base::page_pool;
+    use crate::runtime::os::clock::Clock;
     use crate::runtime::os::threads;
 
     #[test]
@@ -111,7 +113,10 @@ mod tests {
         // As if that thread had run in the parent.
         *AT_WORK.lock().unwrap() = std::process::id() + 1;
         threads::start("test-drop", after_a_drop).unwrap();
+        let clock = Clock::start();
+        let deadline = clock.now().after(Duration::from_secs(60));
         while page_pool::freed() >= RECLAIM_BYTES {
+            assert!(clock.now() < deadline, "the freed pages were not returned");
             std::thread::yield_now();
         }
     }
