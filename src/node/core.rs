@@ -258,8 +258,8 @@ impl Core {
             }
             Raft::Connect { to, address } => self.outbox.push(Effect::ConnectPeer { to, address }),
             Raft::ProbeLeader { probe, id, address } => {
-                let patience = self.config.consensus.election_timeout;
-                self.outbox.push(Effect::ProbeLeader { probe, id, address, patience });
+                let timeout = self.config.consensus.election_timeout;
+                self.outbox.push(Effect::ProbeLeader { probe, id, address, timeout });
             }
             Raft::SnapshotWanted { covering } => self.make_snapshot_covering(covering, now),
             Raft::ReadEntries { first, last } => self.read_entries(first, last, now),

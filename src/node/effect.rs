@@ -122,8 +122,8 @@ pub enum Effect {
     Identity(IdentityEffect),
     /// Connect to this peer, unless there is a connection.
     ConnectPeer { to: NodeId, address: String },
-    /// Ask this node on a new connection whether it leads, for at most `patience`. Result: `handle_probed`.
-    ProbeLeader { probe: u64, id: NodeId, address: String, patience: Duration },
+    /// Ask this node on a new connection whether it leads, for at most `timeout`. Result: `handle_probed`.
+    ProbeLeader { probe: u64, id: NodeId, address: String, timeout: Duration },
     /// Send a message to a peer. If it is known to be lost: `handle_send_failed`.
     SendPeer { to: NodeId, address: String, message: Message },
     /// Read entries from the segments that are no longer in memory. Result: `handle_entries_read`.

@@ -34,7 +34,7 @@ pub struct Control {
     only_read: AtomicBool,
     /// The open transaction deletes the database at its commit.
     deletes: AtomicBool,
-    /// Page 1 shows a wrong schema cookie when it is read next.
+    /// Fake the schema cookie on the next read, so SQLite reloads the schema.
     spoils_schema: AtomicBool,
     refusal: Mutex<Option<WriteLockError>>,
     /// The version that is pinned in place of the view's.

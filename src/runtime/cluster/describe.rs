@@ -117,15 +117,15 @@ impl DescribeClient {
 
     /// A deadline for a task, which ends early when the node stops.
     #[must_use]
-    pub fn budget(&self, patience: Duration) -> Budget {
-        Budget::cancellable(patience, &self.cancelled)
+    pub fn budget(&self, timeout: Duration) -> Budget {
+        Budget::cancellable(timeout, &self.cancelled)
     }
 
     /// Metadata of the servers that respond in time. Servers with too many unanswered requests get no further
     /// one. Blocks meanwhile.
     #[must_use]
-    pub fn ask(&self, servers: &[Server], patience: Duration) -> BTreeMap<NodeId, NodeMetadata> {
-        let budget = self.budget(patience);
+    pub fn ask(&self, servers: &[Server], timeout: Duration) -> BTreeMap<NodeId, NodeMetadata> {
+        let budget = self.budget(timeout);
         let begun = servers.iter().filter_map(|server| Some((server.clone(), self.begin(&server.address)?)));
         let queue: VecDeque<_> = begun.collect();
         let mut expected = queue.len();
@@ -212,10 +212,10 @@ impl DescribeClient {
         })
     }
 
-    /// Prevents further requests, and waits up to `patience` for running connect functions.
-    pub fn stop(&self, patience: Duration) {
+    /// Prevents further requests, and waits up to `timeout` for running connect functions.
+    pub fn stop(&self, timeout: Duration) {
         self.cancel();
-        self.calls.stop(patience);
+        self.calls.stop(timeout);
     }
 
     /// Cancels running requests, without waiting for them.

@@ -471,8 +471,8 @@ impl EventLoop {
             Effect::EndMoves => self.end_moves(),
             Effect::Alert(text) => crate::runtime::logging::alert(&text),
             Effect::ConnectPeer { to, address } => self.peers.connect(to, &address),
-            Effect::ProbeLeader { probe, id, address, patience } => {
-                self.probe_leader(probe, (id, address), patience, now);
+            Effect::ProbeLeader { probe, id, address, timeout } => {
+                self.probe_leader(probe, (id, address), timeout, now);
             }
             Effect::Snapshot(job) => self.start_snapshot(job, now),
             Effect::ReadPages { conn, db, version, pages } => {

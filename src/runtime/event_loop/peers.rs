@@ -57,12 +57,12 @@ impl EventLoop {
         &mut self,
         probe: u64,
         leader: (NodeId, String),
-        patience: Duration,
+        timeout: Duration,
         now: Time,
     ) {
         let handle = self.handle.clone();
         let report = move |found| handle.deliver(Message::Probed { probe, found });
-        if let Err(error) = self.describe.probe_leader(leader, patience, report) {
+        if let Err(error) = self.describe.probe_leader(leader, timeout, report) {
             log::debug!("the leader cannot be probed: {error}");
             self.core.handle_probed(probe, Probed::Unknown, now);
         }

@@ -70,7 +70,7 @@ pub fn prepare_requests() -> (PrepareRequester, PrepareRequests) {
 impl PrepareRequester {
     /// Sends a request.
     pub fn give(&self) {
-        // A request that is still queued is as good; and at the end no segment is needed.
+        // Ignore failure: a request is already queued, or the node is stopping.
         let _ = self.sender.try_send(());
     }
 

@@ -12,8 +12,8 @@ use crate::storage::snapshots::{FinishedSnapshot, complete_snapshots};
 const SNAPSHOTS_KEPT: usize = 2;
 
 impl<D: Disk> DirectoryWriter<D> {
-    /// Gives a snapshot of this node's own its final name, then deletes what neither it nor `trailing`
-    /// entries before it nor the snapshot kept beside it need.
+    /// Gives this node's new snapshot its final name, then deletes old files. The `trailing` entries before the
+    /// snapshot stay, and so do the files that the older kept snapshot needs.
     ///
     /// Deletions for which the disk has no room are left to the next snapshot.
     ///

@@ -16,11 +16,11 @@ impl DescribeClient {
     pub fn probe_leader(
         &self,
         (id, address): (NodeId, String),
-        patience: Duration,
+        timeout: Duration,
         report: impl FnOnce(Probed) + Send + 'static,
     ) -> io::Result<()> {
         let request = self.begin(&address).ok_or(io::ErrorKind::ResourceBusy)?;
-        let budget = self.budget(patience);
+        let budget = self.budget(timeout);
         self.ask_node(
             request,
             budget.clone(),
@@ -50,10 +50,10 @@ mod tests {
     use crate::runtime::cluster::client::tests::answering;
     use crate::runtime::net::connector::{Connector, NO_CONNECTION};
 
-    fn probed(connector: Connector, patience: Duration) -> Probed {
+    fn probed(connector: Connector, timeout: Duration) -> Probed {
         let (report, reported) = crossbeam_channel::bounded(1);
         let report = move |found| report.send(found).unwrap();
-        DescribeClient::new(connector).probe_leader((NodeId(1), "a".to_owned()), patience, report).unwrap();
+        DescribeClient::new(connector).probe_leader((NodeId(1), "a".to_owned()), timeout, report).unwrap();
         reported.recv().unwrap()
     }
 
