@@ -198,7 +198,13 @@ mod tests {
             pool.keep(&mut Arc::from([2; BUFFER_BYTES].as_slice()));
         }
         assert_eq!((pool.buffers.len(), pool.freed), (FREE_PAGES_MAX, 10 * BUFFER_BYTES));
-        give_back(&mut first);
+        // A copy frees a place in that pool, unless another test is quicker.
+        let is_taken_back = |_| {
+            let mut page = copy_of(&[2; BUFFER_BYTES]);
+            give_back(&mut page);
+            page.is_empty()
+        };
+        assert!((0..FREE_PAGES_MAX).any(is_taken_back));
         let again = copy_of(&[3; BUFFER_BYTES]);
         assert!(again.iter().all(|byte| *byte == 3));
         let (mut zeros, others) = (copy_of(&[0; BUFFER_BYTES]), copy_of(&[0; BUFFER_BYTES]));

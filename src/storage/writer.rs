@@ -311,8 +311,7 @@ fn in_parts(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
     })
 }
 
-/// Writes the batches behind the last good one: at once as a rule, but a large transaction in chunks, since
-/// it would be in memory twice otherwise.
+/// Writes the batches behind the last good one, in pieces of [`PIECE_BYTES_MAX`].
 fn write_in_pieces<D: Disk>(
     io: &mut Io<D>,
     segment: &mut OpenSegment<D::File>,

@@ -178,7 +178,7 @@ pub struct LogWriter<D: Disk> {
 }
 
 impl<D: Disk> LogWriter<D> {
-    /// Records in `sizes` how many entries share a write.
+    /// Records in `sizes` how many entries share a sync.
     #[must_use]
     pub fn counting(mut self, sizes: &Arc<Sizes>) -> Self {
         self.batch.sizes = Arc::clone(sizes);
@@ -274,7 +274,7 @@ impl<D: Disk> LogWriter<D> {
     }
 }
 
-/// Appends that share one write and one sync.
+/// Appends that share one sync.
 #[derive(Default)]
 struct Batch {
     tickets: Vec<u64>,

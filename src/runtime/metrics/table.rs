@@ -92,7 +92,7 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_loop_turn_seconds", Histogram, "Duration of event loop iterations."),
     metric("dqlite_sync_seconds", Histogram, "Duration of file and directory syncs."),
     metric("dqlite_written_bytes_total", Counter, "Bytes written to the data directory."),
-    metric("dqlite_append_entries", Histogram, "Entries that share one write of the log and its sync."),
+    metric("dqlite_append_entries", Histogram, "Entries that share one sync of the log."),
     metric(
         "dqlite_snapshots_total",
         Counter,
