@@ -356,7 +356,7 @@ fn main_size(database: &impl PageSource) -> u64 {
 impl<S: PageSource, L: Deref<Target = [S]>> Read for PayloadReader<L> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if self.given == self.chunk.len() {
-            if self.databases.iter().any(PageSource::is_cancelled) {
+            if self.databases.get(self.database).is_some_and(PageSource::is_cancelled) {
                 return Err(io::Error::other("it is not needed any more"));
             }
             self.refill()?;
