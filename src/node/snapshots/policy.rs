@@ -18,11 +18,8 @@ const ENTRIES_MIN: u64 = 1024;
 /// Minimum of log bytes between two default snapshots.
 const BYTES_MIN: u64 = 16 << 20;
 
-/// Up to this size a snapshot is due at the program's threshold.
+/// Up to this size a snapshot is due at the program's threshold. A larger one waits for as many bytes of log.
 const SMALL_SNAPSHOT_BYTES: u64 = 16 << 20;
-
-/// A larger snapshot waits until it is at most so many times as large as the log since the last one.
-const SNAPSHOT_TO_LOG_MAX: u64 = 2;
 
 /// Limit for entries kept before a snapshot, by default: C's number.
 const TRAILING_MAX: u64 = 8192;
@@ -153,8 +150,7 @@ impl SnapshotSchedule {
             SnapshotPolicy::Given { threshold, .. } => entries >= u64::from(threshold),
             SnapshotPolicy::AtLeast { threshold, .. } => {
                 let bytes = self.snapshot_bytes(data);
-                let is_cheap =
-                    bytes <= SMALL_SNAPSHOT_BYTES || bytes / SNAPSHOT_TO_LOG_MAX <= self.bytes_since;
+                let is_cheap = bytes <= SMALL_SNAPSHOT_BYTES || bytes <= self.bytes_since;
                 entries >= u64::from(threshold) && is_cheap
             }
             SnapshotPolicy::Default => {
@@ -276,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_threshold_is_exact_for_small_snapshots_and_large_ones_wait_for_half_their_size_in_log() {
+    fn a_threshold_is_exact_for_small_snapshots_and_large_ones_wait_for_their_size_in_log() {
         let given = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
         assert_eq!(given.relaxed(true), given);
         let mut schedule = SnapshotSchedule::new(given.relaxed(false), Index(0), Term(1));
@@ -287,7 +283,7 @@ mod tests {
             [(7, 16), (8, 16), (8, 17)].map(|(at, mib)| is_due(&schedule, at, mib)),
             [false, true, false]
         );
-        schedule.handle_applied(Index(9), 40 << 20);
+        schedule.handle_applied(Index(9), 80 << 20);
         assert_eq!(
             [(7, 80), (9, 80), (9, 81)].map(|(at, mib)| is_due(&schedule, at, mib)),
             [false, true, false]
