@@ -26,6 +26,7 @@ from .machine import enter_private_network, free_address, require_free, workspac
 from .network import Network
 from .node import Library, Node
 from .process import Process
+from .relays import Relays
 from .servers import NodeProgram, Servers
 from .skips import skip
 from .tools import ROOT
@@ -43,6 +44,7 @@ __all__ = [
     "Node",
     "NodeProgram",
     "Process",
+    "Relays",
     "Servers",
     "Value",
     "enter_private_network",

@@ -10,6 +10,7 @@ from typing import TypeVar
 from .machine import free_address
 from .network import Network
 from .node import Library, Node
+from .relays import Relays
 from .waiting import Failure, Unavailable, until
 
 T = TypeVar("T")
@@ -20,7 +21,7 @@ VOTER = 0
 class Cluster:
     """Nodes with the IDs 1, 2, ... and the same options of `tools/host.c`. The end of the `with` block kills them."""
 
-    def __init__(self, library: Library, network: Network | None, *options: str) -> None:
+    def __init__(self, library: Library, network: Network | Relays | None, *options: str) -> None:
         self._library, self._network, self._options = library, network, options
         self._ids: dict[Node, int] = {}
         self._running = ExitStack()
