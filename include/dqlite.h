@@ -312,7 +312,7 @@ DQLITE_API int dqlite_node_set_failure_domain(struct dqlite_node *n, unsigned lo
 /**
  * Set when snapshots are taken: after snapshot_threshold log entries, of which snapshot_trailing stay.
  *
- * A snapshot of more than 16 MiB also waits until the log since the last one is as large, unless the
+ * A snapshot of more than 16 MiB also waits until the log has grown by 50 to 100% of its size, unless the
  * environment has LIBDQLITE_EXACT_SNAPSHOTS=1.
  *
  * snapshot_trailing must be at least 4 and at least snapshot_threshold. Not while the node runs.

@@ -125,7 +125,7 @@ impl Snapshotter {
         let meta = SnapshotMeta { index, term, configuration, configuration_index };
         self.in_flight = Some((meta.clone(), self.schedule.trailing(data.bytes)));
         self.space.handle_snapshot_started(form, data);
-        self.schedule.handle_started();
+        self.schedule.handle_started(data);
         outbox.push(Effect::Snapshot(SnapshotJob { meta, form, databases: versions.collect() }));
     }
 

@@ -18,7 +18,7 @@ const ENTRIES_MIN: u64 = 1024;
 /// Minimum of log bytes between two default snapshots.
 const BYTES_MIN: u64 = 16 << 20;
 
-/// Up to this size a snapshot is due at the program's threshold. A larger one waits for as many bytes of log.
+/// Up to this size a snapshot is due at the program's threshold. A larger one waits for the log to grow.
 const SMALL_SNAPSHOT_BYTES: u64 = 16 << 20;
 
 /// Limit for entries kept before a snapshot, by default: C's number.
@@ -73,6 +73,8 @@ pub struct SnapshotSchedule {
     last: Index,
     term_min: Term,
     bytes_since: u64,
+    /// The size of the last snapshot that was started; 0 before the first.
+    last_bytes: u64,
     sizes: VecDeque<u64>,
     newest: Index,
     running: bool,
@@ -93,6 +95,7 @@ impl SnapshotSchedule {
             last,
             term_min: term,
             bytes_since: 0,
+            last_bytes: 0,
             sizes: VecDeque::new(),
             newest: last,
             running: false,
@@ -150,7 +153,9 @@ impl SnapshotSchedule {
             SnapshotPolicy::Given { threshold, .. } => entries >= u64::from(threshold),
             SnapshotPolicy::AtLeast { threshold, .. } => {
                 let bytes = self.snapshot_bytes(data);
-                let is_cheap = bytes <= SMALL_SNAPSHOT_BYTES || bytes <= self.bytes_since;
+                // The log of a database that only grows never reaches the size of the next snapshot.
+                let log_bytes = self.last_bytes.clamp(bytes / 2, bytes);
+                let is_cheap = bytes <= SMALL_SNAPSHOT_BYTES || log_bytes <= self.bytes_since;
                 entries >= u64::from(threshold) && is_cheap
             }
             SnapshotPolicy::Default => {
@@ -185,7 +190,8 @@ impl SnapshotSchedule {
     }
 
     /// A snapshot has started.
-    pub fn handle_started(&mut self) {
+    pub fn handle_started(&mut self, data: DataSize) {
+        self.last_bytes = self.snapshot_bytes(data);
         self.running = true;
         // Entries applied during the snapshot count for the next one. After a failure, that one is due after
         // the same amount of log again: a full disk must not get constant retries.
@@ -264,7 +270,7 @@ mod tests {
         let mut schedule = SnapshotSchedule::new(given, Index(10), Term(1));
         assert!(!schedule.is_due(Index(17), Term(1), size(0)));
         assert!(schedule.is_due(Index(18), Term(1), size(u64::MAX)));
-        schedule.handle_started();
+        schedule.handle_started(size(0));
         assert!(!schedule.is_due(Index(18), Term(1), size(0)));
         schedule.handle_ended(Some((Index(18), Term(1))), Time(0));
         assert!(!schedule.is_due(Index(25), Term(1), size(0)));
@@ -272,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_threshold_is_exact_for_small_snapshots_and_large_ones_wait_for_their_size_in_log() {
+    fn a_threshold_is_exact_for_small_snapshots_and_large_ones_wait_for_half_their_size_in_log() {
         let given = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
         assert_eq!(given.relaxed(true), given);
         let mut schedule = SnapshotSchedule::new(given.relaxed(false), Index(0), Term(1));
@@ -283,7 +289,7 @@ mod tests {
             [(7, 16), (8, 16), (8, 17)].map(|(at, mib)| is_due(&schedule, at, mib)),
             [false, true, false]
         );
-        schedule.handle_applied(Index(9), 80 << 20);
+        schedule.handle_applied(Index(9), 40 << 20);
         assert_eq!(
             [(7, 80), (9, 80), (9, 81)].map(|(at, mib)| is_due(&schedule, at, mib)),
             [false, true, false]
@@ -291,6 +297,23 @@ mod tests {
         assert_eq!(schedule.trailing(80 << 20), 16);
         schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
         assert!(is_due(&schedule, 9, 1000), "a page table is small");
+    }
+
+    #[test]
+    fn a_large_snapshot_waits_for_the_size_of_the_last_one_also_while_the_data_grows() {
+        let mib_of_log_until_due = |data_mib: fn(u64) -> u64| {
+            let policy = SnapshotPolicy::AtLeast { threshold: 8, trailing: 16, dynamic: false };
+            let mut schedule = SnapshotSchedule::new(policy, Index(0), Term(1));
+            schedule.handle_started(size(80 << 20));
+            schedule.handle_ended(Some((Index(0), Term(1))), Time(0));
+            (1..1000).find(|&entry| {
+                schedule.handle_applied(Index(entry), 1 << 20);
+                schedule.is_due(Index(entry), Term(1), size(data_mib(entry) << 20))
+            })
+        };
+        assert_eq!(mib_of_log_until_due(|_| 80), Some(80));
+        assert_eq!(mib_of_log_until_due(|entry| 80 + entry), Some(80));
+        assert_eq!(mib_of_log_until_due(|_| 20), Some(20));
     }
 
     #[test]
@@ -308,7 +331,7 @@ mod tests {
     fn what_is_applied_while_a_snapshot_is_written_counts_for_the_next_one() {
         let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(0));
         (1..=5000).for_each(|index| schedule.handle_applied(Index(index), 4096));
-        schedule.handle_started();
+        schedule.handle_started(size(0));
         (5001..=10_000).for_each(|index| schedule.handle_applied(Index(index), 4096));
         assert!(!schedule.is_due(Index(10_000), Term(1), size(0)), "one at a time");
         schedule.handle_ended(Some((Index(5000), Term(1))), Time(0));
@@ -343,7 +366,7 @@ mod tests {
         assert!(schedule.is_wanted(Index(11), Term(2), false, start));
         let mut now = start;
         for failures in 1..10 {
-            schedule.handle_started();
+            schedule.handle_started(size(0));
             assert!(!schedule.is_wanted(Index(12), Term(2), true, now), "one at a time");
             schedule.handle_ended(None, now);
             assert!(!schedule.is_wanted(Index(12), Term(2), true, now), "a full disk is not hammered");
@@ -351,7 +374,7 @@ mod tests {
             assert!(schedule.is_wanted(Index(12), Term(2), true, now));
         }
         assert_eq!(snapshot_pause(9), snapshot_pause(u32::MAX));
-        schedule.handle_started();
+        schedule.handle_started(size(0));
         schedule.handle_ended(Some((Index(12), Term(2))), now);
         assert!(!schedule.is_wanted(Index(12), Term(2), false, now));
         assert!(schedule.is_wanted(Index(13), Term(2), false, now));
