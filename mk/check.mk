@@ -1,8 +1,7 @@
 # Tests, benchmarks and demos. The Makefile includes this file and defines the variables.
 #
 #   make check              the tests for every change; ends with each part's result and time. CI adds `make shipped-check`
-#   make test               of it the Rust tests; ffi-test, install-test, program-test, release-test, operator-test, go-test and
-#                           interop-test are the rest
+#   make test               of it the Rust tests; ffi-test, install-test, program-test, release-test and go-test are the rest
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
 #   make release            make HEAD a release: record its samples, and raise the number
@@ -30,7 +29,7 @@ header:
 # builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
 check: deps
 	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check shared vfs \
-		then 'fmt test' 'program-test release-test ffi-test install-test' 'deny lint go-test interop-test operator-test'
+		then 'fmt test' 'program-test release-test ffi-test install-test' 'deny lint go-test'
 
 PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster node protocol replica resolver wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node

@@ -2,8 +2,8 @@
 #
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
-#   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, older go-dqlite, the release build, and short
-#                           tests of other platforms and SQLites
+#   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, older go-dqlite, the release build, mixed
+#                           clusters, operators' procedures, and short tests of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      `make check` and the crash tests on the portable platform layer
 
@@ -34,7 +34,8 @@ platforms-short:
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
 shipped-check:
 	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test' \
-		'package-test shipped-library-test sqlite-releases-test newest-sqlite-test' 'crash-test locked-test older-go-test'
+		'package-test shipped-library-test sqlite-releases-test newest-sqlite-test' 'crash-test locked-test older-go-test' \
+		then 'interop-test operator-test'
 
 older-go-test:
 	@$(SUBMAKE) go-test GO='v2 v1 v1.20 v1.11'
