@@ -165,7 +165,7 @@ operator-test: shared
 	$(COMMAND_FAULTS)
 	$(OPERATOR) --seconds 60
 
-LAST_RELEASE := 38192132
+LAST_RELEASE := ca9bba1d
 soak-operator: shared
 	$(BUILD_NODE)
 	$(COMMAND_FAULTS) --all
