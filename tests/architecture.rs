@@ -161,6 +161,27 @@ const NODE: Layout = &[
 /// The modules whose folders and files have an order of their own.
 const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
 
+const SERVER_SOURCES: &str = "crates/dqlite-node/src";
+
+/// The modules of the server, from the bottom up. Each may import those before it.
+const SERVER: &[&str] = &[
+    "platform",
+    "files",
+    "library",
+    "terminal",
+    "sqlite",
+    "settings",
+    "directory",
+    "archive",
+    "sources",
+    "connect",
+    "server",
+    "commands",
+    "cli",
+    "lib",
+    "main",
+];
+
 /// The state machines, in which each type owns a piece of state that a reader can keep in mind.
 const STATE_MACHINES: &[&str] = &["consensus", "node"];
 const FIELDS_MAX: usize = 12;
@@ -400,6 +421,27 @@ fn wrong_inner_imports(source: &Source) -> Vec<String> {
         })
         .map(|name| format!("{}: '{own}' must not import '{name}'", source.path.display()))
         .collect()
+}
+
+/// Imports in the server that point upwards, or from one command to another.
+fn wrong_server_imports(source: &Source) -> Vec<String> {
+    let (place, inside) = (source.path.display(), source.path.strip_prefix(SERVER_SOURCES).unwrap());
+    let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
+    let Some(layer) = SERVER.iter().position(|name| *name == parts[0]) else {
+        return vec![format!("{place}: module '{}' is not in the layout", parts[0])];
+    };
+    let imports = |absolute: &str, levels: usize| {
+        [absolute, &"super::".repeat(levels)].map(|prefix| imports_after(&source.code, prefix)).concat()
+    };
+    let mut wrong = imports("crate::", parts.len());
+    wrong.retain(|name| !SERVER[..=layer].contains(name));
+    if let [module, own, ..] = &parts[..]
+        && module == "commands"
+    {
+        wrong.extend(imports("crate::commands::", parts.len() - 1).into_iter().filter(|name| name != own));
+        wrong.extend(imports_after(&source.code, "commands::"));
+    }
+    wrong.iter().map(|name| format!("{place}: must not import '{name}'")).collect()
 }
 
 /// The entries of a layout that may import one that does not stand before them. Without any there is no circle.
@@ -659,6 +701,24 @@ fn runtime_and_node_import_downwards() {
 
     assert_none(&forward_imports(NODE));
     assert_none(&sources().iter().flat_map(wrong_inner_imports).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_server_imports_downwards_and_no_command_imports_another() {
+    let sample = |path: &str, text: &str| {
+        wrong_server_imports(&Source::new(&Path::new(SERVER_SOURCES).join(path), text)).len()
+    };
+    assert_eq!(sample("commands/sql/dump.rs", "use super::literal;\nuse crate::{connect, files};"), 0);
+    assert_eq!(sample("commands/sql/dump.rs", "use crate::commands::sql::literal;"), 0);
+    assert_eq!(sample("commands/export.rs", "use crate::commands::backup::damage;"), 1);
+    assert_eq!(sample("commands/export.rs", "use crate::{commands::backup, files};"), 1);
+    assert_eq!(sample("commands/export.rs", "use super::backup;"), 1);
+    assert_eq!(sample("directory.rs", "use crate::server::Plan;"), 1);
+    assert_eq!(sample("directory/journal.rs", "use super::super::server::Plan;"), 1);
+    assert_eq!(sample("elsewhere.rs", ""), 1);
+
+    let sources = sources_in(Path::new(SERVER_SOURCES));
+    assert_none(&sources.iter().flat_map(wrong_server_imports).collect::<Vec<_>>());
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! The command line. Without a subcommand the program serves.
 
+pub mod environment;
+
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::{
-    archive, backup, certificate, changes, export, library, load, manual, members, offline, restore, serve,
-    sql, status,
+use crate::commands::{
+    archive, backup, certificate, changes, check, export, history, load, manual, members, recover, renumber,
+    restore, sql, status,
 };
+use crate::{library, server};
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
@@ -16,7 +19,7 @@ pub struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    serve: serve::Options,
+    serve: server::Options,
 }
 
 #[derive(Subcommand)]
@@ -30,7 +33,7 @@ enum Command {
     /// Store every commit of the running cluster in a directory or S3, until stopped
     Archive(archive::Options),
     /// List what an archive can restore; exit status 1 if it is damaged
-    History(archive::history::Options),
+    History(history::Options),
     /// Create a new cluster from a backup, an archive, or SQLite files
     Restore(restore::Options),
     /// Create or replace a database of the running cluster with an SQLite file, in one transaction
@@ -41,11 +44,11 @@ enum Command {
     Changes(changes::Options),
     /// Inspect the directory of a stopped node: its contents, any damage, and what would be lost; exit status 1 if
     /// repairs are needed, 2 if the node cannot start
-    Check(offline::Check),
+    Check(check::Options),
     /// Make a node the only member of its cluster, when a majority is permanently lost. Stop all nodes first
-    Recover(offline::Recover),
+    Recover(recover::Options),
     /// Give the members of a stopped cluster new addresses. Run it on every node
-    Renumber(offline::Renumber),
+    Renumber(renumber::Options),
     /// Remove a node from the cluster
     Remove(members::Remove),
     /// Make another node the leader
@@ -71,27 +74,25 @@ fn version(library: &str) -> String {
 /// Runs what the command line asks for. An error is one sentence for the user.
 pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
-        None => serve::run(&cli.serve),
+        None => server::run(&cli.serve),
         Some(command) => match command {
             Command::Sql(options) => sql::run(&options),
             Command::Status(options) => status::run(&options),
             Command::Backup(options) => backup::run(&options),
             Command::Archive(options) => archive::run(&options),
-            Command::History(options) => archive::history::run(&options),
+            Command::History(options) => history::run(&options),
             Command::Restore(options) => restore::run(&options),
             Command::Load(options) => load::run(&options),
             Command::Export(options) => export::run(&options),
             Command::Changes(options) => changes::run(&options),
-            Command::Check(options) => offline::check(&options),
-            Command::Recover(options) => offline::recover(&options),
-            Command::Renumber(options) => offline::renumber(&options),
+            Command::Check(options) => check::run(&options),
+            Command::Recover(options) => recover::run(&options),
+            Command::Renumber(options) => renumber::run(&options),
             Command::Remove(options) => members::remove(&options),
             Command::Transfer(options) => members::transfer(&options),
             Command::Certificate(options) => certificate::run(&options),
             Command::Completion(options) => manual::complete(&options, Cli::command()),
-            Command::Manual(options) => {
-                manual::write(&options, crate::environment::documented(Cli::command()))
-            }
+            Command::Manual(options) => manual::write(&options, environment::documented(Cli::command())),
         },
     }
 }

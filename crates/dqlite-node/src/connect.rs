@@ -1,5 +1,7 @@
 //! How the subcommands reach a cluster.
 
+pub mod identity;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,9 +9,9 @@ use anyhow::{anyhow, ensure};
 use clap::Args;
 use dqlite_wire::{Cluster, Connection, Error};
 
-use crate::serve::directory;
-use crate::serve::settings::Settings;
-use crate::{addresses, tls};
+use crate::directory;
+use crate::settings::Settings;
+use crate::settings::{addresses, tls};
 
 #[derive(Args)]
 #[group(skip)]
@@ -72,7 +74,7 @@ impl Options {
 /// Connects to the leader; the error says what a cluster needs to have one.
 pub fn leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connection> {
     let leader = any_leader(cluster, patience)?;
-    crate::identity::check_leader(cluster, leader.address())?;
+    identity::check_leader(cluster, leader.address())?;
     Ok(leader)
 }
 
@@ -95,4 +97,18 @@ pub fn changed<T>(result: Result<T, Error>, what: &str) -> anyhow::Result<T> {
             if error.is_in_doubt() { " for certain; dqlite-node status shows the outcome" } else { "" };
         anyhow::Error::from(error).context(format!("cannot {what}{hint}"))
     })
+}
+
+/// The item of a leader's report with the nodes that it promotes, or sends a snapshot.
+pub const CATCHING_UP: &str = "catching_up";
+
+/// The ids in such an item.
+pub fn ids(text: &str) -> Vec<u64> {
+    text.split(',').filter_map(|id| id.parse().ok()).collect()
+}
+
+/// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.
+pub fn catching_up(leader: &mut Connection) -> Result<Vec<u64>, Error> {
+    let report = leader.report_if_offered()?;
+    Ok(report.iter().find(|(name, _)| name == CATCHING_UP).map(|(_, text)| ids(text)).unwrap_or_default())
 }

@@ -1,5 +1,7 @@
 //! Files that are replaced at once, so that neither a crash nor a reader finds half of one.
 
+pub mod text_file;
+
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};

@@ -6,7 +6,6 @@ mod server;
 
 use std::ffi::c_int;
 
-use dqlite_settings::MEMORY_MIB;
 pub use server::{ErrorKind, Server};
 
 #[link(name = "dqlite")]
@@ -29,20 +28,6 @@ pub fn version() -> String {
 pub fn set_variable(name: &str, value: &str) {
     // SAFETY: the caller has no second thread that could read the environment meanwhile.
     unsafe { std::env::set_var(name, value) };
-}
-
-/// Sets the memory budget of nodes, in MiB. As [`set_variable`].
-pub fn set_memory(mib: impl Into<u64>) -> anyhow::Result<()> {
-    let mib = mib.into();
-    MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
-    let (name, value) = (MEMORY_MIB.variable, mib.to_string());
-    if std::env::var(name).is_ok_and(|other| other != value) {
-        crate::stdio::print_error(format_args!(
-            "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"
-        ));
-    }
-    set_variable(name, &value);
-    Ok(())
 }
 
 /// As [`set_variable`], unless the user has set it.

@@ -1,0 +1,200 @@
+//! Options from environment variables. They are added to the command line before it is parsed, so every option of a node
+//! has a variable without further code, and the same checks.
+//!
+//! A node's variables have a prefix of their own: `DQLITE_CERT` is a client's certificate, also for `dqlite-run`.
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+
+use clap::error::ErrorKind;
+use clap::{Arg, Command, CommandFactory, FromArgMatches};
+
+use crate::cli::Cli;
+use crate::settings::variables::{NODE_PREFIX, value_of, variable};
+use crate::terminal::print_error;
+
+const CLIENT_PREFIX: &str = "DQLITE_";
+
+/// The options that have variables in the commands for a running cluster. Those commands have the first one.
+const CLIENT_OPTIONS: [&str; 4] = ["servers", "cert", "key", "ca"];
+
+/// Adds the name of its variable to the help of each option.
+pub fn documented(program: Command) -> Command {
+    let document = |command: Command, is_node| {
+        let variables = variables(&command, is_node);
+        command.mut_args(|option| match variables.iter().find(|(it, _)| it.get_id() == option.get_id()) {
+            Some((_, name)) => {
+                let help = option.get_help().map(ToString::to_string).unwrap_or_default();
+                let is_conditional = !is_node && option.get_long() != Some(CLIENT_OPTIONS[0]);
+                let condition = if is_conditional { ", without --servers and --config" } else { "" };
+                option.help(format!("{help}\n[env: {name}{condition}]"))
+            }
+            None => option,
+        })
+    };
+    document(program, true).mut_subcommands(|command| document(command, false))
+}
+
+/// Parses the arguments of this process, and those from its environment. Exits if they are not valid.
+pub fn parse() -> Cli {
+    let (program, given) = (documented(Cli::command()), env::args_os().collect::<Vec<_>>());
+    if is_node(&given) {
+        warn_of_unknown(&program);
+    }
+    let parsed = extended(&program, given, value_of)
+        .and_then(|arguments| Cli::from_arg_matches(&program.try_get_matches_from(arguments)?));
+    parsed.unwrap_or_else(|error| error.exit())
+}
+
+/// The options of a command that have a variable, each with its name.
+fn variables(command: &Command, is_node: bool) -> Vec<(Arg, String)> {
+    let is_client = command.get_arguments().any(|option| option.get_long() == Some(CLIENT_OPTIONS[0]));
+    let named = |option: &Arg| {
+        let long = option.get_long()?;
+        let client = (is_client && CLIENT_OPTIONS.contains(&long)).then_some(CLIENT_PREFIX);
+        Some((option.clone(), variable(if is_node { NODE_PREFIX } else { client? }, long)))
+    };
+    command.get_arguments().filter_map(named).collect()
+}
+
+/// Whether the command line has no subcommand, which would come first.
+fn is_node(arguments: &[OsString]) -> bool {
+    arguments.get(1).is_none_or(|first| first.as_encoded_bytes().starts_with(b"-"))
+}
+
+fn extended(
+    program: &Command,
+    mut arguments: Vec<OsString>,
+    value_of: impl Fn(&str) -> Option<OsString>,
+) -> Result<Vec<OsString>, clap::Error> {
+    let is_node = is_node(&arguments);
+    let subcommand = arguments.get(1).and_then(|name| program.find_subcommand(name));
+    let Some(command) = subcommand.or(is_node.then_some(program)) else { return Ok(arguments) };
+    let words = arguments.iter().map(|word| word.to_string_lossy()).take_while(|word| word != "--");
+    let words: Vec<String> = words.filter_map(|word| word.split('=').next().map(str::to_owned)).collect();
+    let has = |word: &str| words.iter().any(|given| given == word);
+    // The variables may be those of another cluster, or be meant for dqlite-run alone.
+    let names_cluster = !is_node && (has("--config") || has("--servers"));
+    if names_cluster || ["-h", "--help", "-V", "--version"].into_iter().any(has) {
+        return Ok(arguments);
+    }
+    let is_given = |option: &&Arg| option.get_long().is_some_and(|long| has(&format!("--{long}")));
+    let excludes = |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
+    let mut added = Vec::new();
+    for (option, name) in variables(command, is_node) {
+        let overrides =
+            |given: &Arg| *given == option || excludes(given, &option) || excludes(&option, given);
+        if let Some(value) = value_of(&name)
+            && !command.get_arguments().filter(is_given).any(overrides)
+        {
+            added.extend(argument(&option, &name, &value)?);
+        }
+    }
+    let at = arguments.len().min(if is_node { 1 } else { 2 });
+    arguments.splice(at..at, added);
+    Ok(arguments)
+}
+
+/// The argument that a variable stands for; none for a flag that is off.
+fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>, clap::Error> {
+    let invalid = |reason: &str| clap::Error::raw(ErrorKind::InvalidValue, format!("{name}: {reason}\n"));
+    let long = option.get_long().unwrap_or_default();
+    let (takes_value, parser) = (option.get_action().takes_values(), option.get_value_parser());
+    if !takes_value || parser.type_id() == clap::value_parser!(bool).type_id() {
+        let is_on = match value.to_string_lossy().trim().to_lowercase().as_str() {
+            "true" | "1" | "yes" | "on" => true,
+            "false" | "0" | "no" | "off" => false,
+            other => return Err(invalid(&format!("true or false expected, found {other:?}"))),
+        };
+        let flag =
+            if takes_value { Some(format!("--{long}={is_on}")) } else { is_on.then(|| format!("--{long}")) };
+        return Ok(flag.map(OsString::from));
+    }
+    let mut argument = OsString::from(format!("--{long}="));
+    // Values from files and YAML blocks end with a line break.
+    argument.push(value.to_str().map_or(value, |text| text.trim().as_ref()));
+    // On its own, so that the error can name the variable.
+    let alone = Command::new("").no_binary_name(true).arg(
+        Arg::new("option")
+            .long(long.to_owned())
+            .value_name("VALUE")
+            .value_parser(parser.clone())
+            .value_delimiter(option.get_value_delimiter()),
+    );
+    match alone.try_get_matches_from([&argument]) {
+        Ok(_) => Ok(Some(argument)),
+        Err(error) => {
+            let text = error.to_string();
+            Err(invalid(text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default()))
+        }
+    }
+}
+
+/// A misspelt variable would be ignored silently otherwise.
+fn warn_of_unknown(program: &Command) {
+    let known = variables(program, true);
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        // Kubernetes sets these for a Service whose name begins with dqlite-node.
+        let is_service = name.contains("_PORT") || name.contains("_SERVICE_");
+        if name.starts_with(NODE_PREFIX) && !is_service && !known.iter().any(|(_, known)| *known == name) {
+            print_error(format_args!("dqlite-node: {} is ignored: no such option", name.escape_debug()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn extend(line: &str, variables: &[(&str, &str)]) -> Result<String, String> {
+        let value_of =
+            |name: &str| variables.iter().find(|(it, _)| *it == name).map(|(_, value)| value.into());
+        let arguments = ["dqlite-node"].into_iter().chain(line.split_whitespace()).map(OsString::from);
+        let extended =
+            extended(&Cli::command(), arguments.collect(), value_of).map_err(|it| it.to_string())?;
+        Ok(extended[1..].join(" ".as_ref()).into_string().unwrap())
+    }
+
+    #[test]
+    fn every_option_of_a_node_has_a_variable_in_its_help() {
+        for option in documented(Cli::command()).get_arguments() {
+            let name = variable("DQLITE_NODE_", option.get_long().unwrap());
+            assert!(option.get_help().unwrap().to_string().ends_with(&format!("\n[env: {name}]")), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_command_line_goes_before_the_variables() {
+        let set = [("DQLITE_NODE_DATA", "a b\n"), ("DQLITE_NODE_JOIN", "a,b"), ("DQLITE_CERT", "c")];
+        assert_eq!(extend("", &set).unwrap(), "--data=a b --join=a,b");
+        assert_eq!(extend("--data=x --new-cluster", &set).unwrap(), "--data=x --new-cluster");
+        assert_eq!(extend("--peers p --data x", &set).unwrap(), "--peers p --data x");
+    }
+
+    #[test]
+    fn flags_take_the_usual_words() {
+        let set = |value| [("DQLITE_NODE_NEW_CLUSTER", value), ("DQLITE_NODE_INSECURE", value)];
+        assert_eq!(extend("", &set("1")).unwrap(), "--new-cluster --insecure=true");
+        assert_eq!(extend("", &set("False")).unwrap(), "--insecure=false");
+    }
+
+    #[test]
+    fn commands_take_only_the_variables_of_clients() {
+        let set = [("DQLITE_SERVERS", "a"), ("DQLITE_KEY", "k"), ("DQLITE_NODE_MEMORY", "x")];
+        assert_eq!(extend("sql app -- --key", &set).unwrap(), "sql --servers=a --key=k app -- --key");
+        assert_eq!(extend("status --key b", &set).unwrap(), "status --servers=a --key b");
+        for line in
+            ["status --servers b", "status --servers=b", "status --config f", "check d", "stauts", "--help"]
+        {
+            assert_eq!(extend(line, &set).unwrap(), line);
+        }
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_with_its_variable() {
+        for name in ["DQLITE_NODE_MEMORY", "DQLITE_NODE_PAGES", "DQLITE_NODE_INSECURE"] {
+            let error = extend("", &[(name, "much")]).unwrap_err();
+            assert!(error.contains(name) && error.contains("much"), "{error}");
+        }
+    }
+}

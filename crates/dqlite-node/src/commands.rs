@@ -1,0 +1,17 @@
+//! The subcommands. None imports another: what they share is in the modules below.
+
+pub mod archive;
+pub mod backup;
+pub mod certificate;
+pub mod changes;
+pub mod check;
+pub mod export;
+pub mod history;
+pub mod load;
+pub mod manual;
+pub mod members;
+pub mod recover;
+pub mod renumber;
+pub mod restore;
+pub mod sql;
+pub mod status;

@@ -1,0 +1,174 @@
+//! Backups of a running cluster: one database as a file, or all of them as of one moment.
+//!
+//! A backup has its name only when it is whole and durable. Nobody but its owner can read it. `partial` writes a file.
+
+mod partial;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, bail, ensure};
+use clap::{Args, value_parser};
+use dqlite_btree::header;
+use dqlite_wire::{Connection, Error, Parts, code};
+
+use self::partial::Partial;
+use crate::files::{parent, sync_names};
+use crate::sources::backup::{Unfinished, check_replaceable, collection, damage, database_name};
+use crate::sources::import::{AS_IT_IS, Flaw};
+use crate::terminal::cancel::until_signal;
+use crate::terminal::progress::Progress;
+use crate::terminal::{print, warn};
+use crate::{connect, sqlite};
+
+const BROKE_OFF: &str = "the backup was interrupted; nothing was kept";
+
+/// Files of a backup that are open at a time: half of the usual limit for descriptors.
+const OPEN_FILES_MAX: usize = 512;
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    #[command(flatten)]
+    cluster: connect::Options,
+    /// Write all databases, as of one point in time, to this new or empty directory
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["database", "file"])]
+    all: Option<PathBuf>,
+    /// Write them to a new directory in DIR, named after the time, and keep only this many backups
+    #[arg(long, value_name = "COUNT", requires = "all", value_parser = value_parser!(u16).range(1..))]
+    keep: Option<u16>,
+    /// The database to write
+    #[arg(required_unless_present = "all", requires = "file")]
+    database: Option<String>,
+    /// The SQLite file to write it to; an existing one is replaced once the backup is complete
+    file: Option<PathBuf>,
+}
+
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let leader = options.cluster.leader()?;
+    match (&options.all, &options.database, &options.file) {
+        (Some(directory), ..) => match options.keep {
+            Some(keep) => collection::add(directory, keep, |new| write_all(leader, new))?,
+            None => write_all(leader, directory)?,
+        },
+        (None, Some(database), Some(file)) => write_one(leader, database, file)?,
+        (None, ..) => bail!("a database and a file expected, or --all DIR"),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Result<()> {
+    // Without a name a server sends all databases.
+    ensure!(!database.is_empty(), "the name of a database expected, or --all DIR");
+    dqlite_wire::check_name(database.as_bytes())?;
+    check_replaceable(target)?;
+    let partial = Unfinished::beside(target)?;
+    let (database, file) = (database.to_owned(), partial.path().join("database"));
+    let whole = file.clone();
+    let damage = with_progress(move |progress| {
+        fill_one(leader, &database, &whole, progress)?;
+        // A program has only opened it, or it was deleted: an older backup is worth more.
+        let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
+        ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
+        progress.stage("checking", Some(fs::metadata(&whole)?.len()));
+        damage(&whole, progress)
+    })?;
+    // A program may have opened the old one meanwhile.
+    check_replaceable(target)?;
+    fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
+    sync_names(parent(target))?;
+    if let Some(text) = damage {
+        warn(format_args!("{}: {}; {AS_IT_IS}", target.display(), Flaw::Damage(text)));
+    }
+    Ok(())
+}
+
+fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Progress) -> anyhow::Result<()> {
+    let missing = || format!("the cluster has no database '{database}'");
+    if leader.has_extensions()? {
+        let mut parts = leader.dump_parts(database)?;
+        return match parts.next_part_exactly() {
+            Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
+            first => write_database(&mut parts, &mut first?, file, progress)?.finish(),
+        };
+    }
+    let mut files = match leader.dump(database) {
+        Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
+        files => files?,
+    };
+    let mut partial = Partial::new(file, progress)?;
+    let (_, length) = files.next_file()?.with_context(missing)?;
+    // Servers of 1.11 send an empty file for a database that they do not have.
+    ensure!(length > 0, missing());
+    files.copy_to(&mut partial).context(BROKE_OFF)?;
+    // They also send the log beside the file.
+    if let Some((_, 1..)) = files.next_file()? {
+        partial.fill_log(&mut files)?;
+    }
+    ensure!(files.next_file()?.is_none(), "one database expected, found more files");
+    partial.finish()
+}
+
+fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<()> {
+    if !leader.has_extensions()? {
+        bail!(
+            "{}: this server cannot back up all databases at one point in time: back up each by name",
+            leader.address()
+        );
+    }
+    let partial = Unfinished::for_directory(target)?;
+    let directory = partial.path().to_owned();
+    let count = with_progress(move |progress| fill_all(leader, &directory, progress))?;
+    partial.finish(target)?;
+    Ok(print(format_args!("{count} databases"))?)
+}
+
+/// Runs `work` until a signal cancels it.
+fn with_progress<T: Send + 'static>(
+    work: impl FnOnce(&Progress) -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    Progress::during("backing up", |progress| {
+        let progress = progress.clone();
+        until_signal(move || work(&progress))
+    })
+}
+
+fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> anyhow::Result<usize> {
+    if progress.is_shown() {
+        let total = leader.report()?.into_iter().find(|(name, _)| name == "database_bytes");
+        progress.expect(total.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(0));
+    }
+    let (mut parts, mut count, mut large) = (leader.dump_parts("")?, 0, Vec::new());
+    let mut next = parts.next_part_exactly().context(BROKE_OFF)?;
+    while let Some((database, _)) = &next {
+        let file = database_name::to_path(directory, database, count)?;
+        match write_database(&mut parts, &mut next, &file, progress)? {
+            // The server ends a backup of which nothing is read for long.
+            partial if partial.is_large() && large.len() < OPEN_FILES_MAX => large.push(partial),
+            partial => partial.finish()?,
+        }
+        count += 1;
+    }
+    large.into_iter().try_for_each(Partial::finish)?;
+    // Else it would count as a backup, for which an older one is deleted.
+    ensure!(count > 0, "the cluster has no databases: nothing was written");
+    Ok(count)
+}
+
+/// Writes the database whose first part is `next`, which is then the first part of another one.
+fn write_database(
+    parts: &mut Parts,
+    next: &mut Option<(Vec<u8>, u64)>,
+    target: &Path,
+    progress: &Progress,
+) -> anyhow::Result<Partial> {
+    let mut partial = Partial::new(target, progress)?;
+    let database = next.as_ref().map(|(name, _)| name.clone());
+    while let Some((_, offset)) = next.take_if(|(name, _)| Some(&*name) == database.as_ref()) {
+        partial.go_to(offset);
+        parts.copy_to(&mut partial).context(BROKE_OFF)?;
+        *next = parts.next_part_exactly().context(BROKE_OFF)?;
+    }
+    Ok(partial)
+}

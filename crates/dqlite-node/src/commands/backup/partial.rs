@@ -1,0 +1,157 @@
+//! A database file that is being written, at a pace and in an order that spare a node on the same disk.
+//!
+//! Pages that the node's writers replace come first, scattered all over the file. Written to the disk like that, or all at
+//! once at the end, they would hold up the node's syncs. So they stay in the system's memory until the file has no gap
+//! before them, and go to the disk from its beginning on, a piece at a time.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::num::NonZeroU64;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use dqlite_btree::header;
+use dqlite_wire::Files;
+
+use super::BROKE_OFF;
+use crate::files::{parent, sync_names};
+use crate::terminal::progress::Progress;
+use crate::{platform, sqlite};
+
+/// Bytes that are received in a step, and that go to the disk in one.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The least time for a step, which makes 32 MiB a second. Faster costs the node's writers more than a tenth; slower lets
+/// replaced pages pile up in its memory.
+const STEP_TIME: Duration = Duration::from_millis(31);
+
+pub struct Partial {
+    path: PathBuf,
+    file: File,
+    position: u64,
+    received: Received,
+    /// The disk was given the file up to here.
+    written_back: u64,
+    /// Bytes of this step, and when it began.
+    step: (u64, Instant),
+    progress: Progress,
+}
+
+impl Partial {
+    pub fn new(path: &Path, progress: &Progress) -> anyhow::Result<Self> {
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+        let file = file.with_context(|| format!("{}: cannot write there", path.display()))?;
+        let (path, step, progress) = (path.to_owned(), (0, Instant::now()), progress.clone());
+        Ok(Self { path, file, position: 0, received: Received::default(), written_back: 0, step, progress })
+    }
+
+    /// The next bytes belong at this offset.
+    pub fn go_to(&mut self, offset: u64) {
+        self.position = offset;
+    }
+
+    /// Adds the log to the database.
+    pub fn fill_log(&self, files: &mut Files) -> anyhow::Result<()> {
+        let path = sqlite::beside(&self.path, "-wal");
+        let mut log = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        let copied = files.copy_to(&mut log).context(BROKE_OFF);
+        let copied = copied.and_then(|()| sqlite::recover(&self.path));
+        match fs::remove_file(&path) {
+            // SQLite has deleted it.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+        copied
+    }
+
+    /// Whether [`Self::finish`] may take more than a second.
+    pub fn is_large(&self) -> bool {
+        self.received.whole_to > 32 * STEP_BYTES
+    }
+
+    /// Makes the file an ordinary database, and durable.
+    pub fn finish(mut self) -> anyhow::Result<()> {
+        while self.received.whole_to - self.written_back > STEP_BYTES {
+            self.end_step();
+        }
+        let (first, found) = (sqlite::read_header(&self.path)?, self.file.metadata()?.len());
+        let size = header::page_size(&first).context("the server sent no database")?;
+        let expected = u64::from(size) * u64::from(header::page_count(&first).unwrap_or(1));
+        ensure!(found >= expected, "the server sent no database: {expected} bytes expected, found {found}");
+        sqlite::leave_wal_mode(&self.path)?;
+        // Before the backup gets its name: else a crash can leave that with half of it.
+        platform::sync(&self.file)?;
+        Ok(sync_names(parent(&self.path))?)
+    }
+
+    /// Starts to write the next piece to the disk, and waits for the rest of the step's time.
+    fn end_step(&mut self) {
+        if let Some(length) = NonZeroU64::new((self.received.whole_to - self.written_back).min(STEP_BYTES)) {
+            // Where the system ignores this, the last sync has more to do.
+            let _ = platform::write_back(&self.file, self.written_back, length);
+            self.written_back += length.get();
+        }
+        std::thread::park_timeout(STEP_TIME.saturating_sub(self.step.1.elapsed()));
+        self.step = (0, Instant::now());
+    }
+}
+
+impl Write for Partial {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.file.write_at(bytes, self.position)?;
+        let start = self.position;
+        if start == 0
+            && let Some((size, pages)) = header::page_size(bytes).zip(header::page_count(bytes))
+        {
+            self.progress.expect(u64::from(size) * u64::from(pages));
+        }
+        self.progress.add(count as u64);
+        self.position += count as u64;
+        self.received.add(start, self.position);
+        self.step.0 += count as u64;
+        if self.step.0 >= STEP_BYTES {
+            self.end_step();
+        }
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Which bytes of a file have come.
+#[derive(Default)]
+struct Received {
+    /// All before this offset.
+    whole_to: u64,
+    /// Those behind a gap: their ends by their starts.
+    ahead: BTreeMap<u64, u64>,
+}
+
+impl Received {
+    fn add(&mut self, start: u64, end: u64) {
+        self.ahead.insert(start, end);
+        while let Some(first) = self.ahead.first_entry().filter(|first| *first.key() <= self.whole_to) {
+            self.whole_to = self.whole_to.max(first.remove());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Received;
+
+    #[test]
+    fn parts_behind_a_gap_count_once_it_is_closed() {
+        let mut received = Received::default();
+        for (start, end, whole_to) in [(4, 5, 0), (0, 1, 1), (2, 4, 1), (7, 8, 1), (1, 2, 5)] {
+            received.add(start, end);
+            assert_eq!(received.whole_to, whole_to);
+        }
+        assert_eq!(received.ahead.len(), 1);
+    }
+}

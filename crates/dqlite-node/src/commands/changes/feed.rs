@@ -1,0 +1,109 @@
+//! From the states of a replica to lines on the standard output.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Stdout, Write};
+use std::sync::Arc;
+
+use anyhow::Context;
+use dqlite_changes::{Change, Decoder, PageSource};
+use dqlite_replica::{Snapshot, Step};
+use dqlite_wire::follow::Position;
+
+use super::json::{self, Counts};
+use super::{Consumer, OutputFailed};
+use crate::terminal::warn;
+
+/// The usual capacity of a pipe.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A feed that has printed its starting position.
+pub struct Feed {
+    decoder: Decoder,
+    printer: Printer,
+}
+
+impl Feed {
+    /// Reads the state at the starting position, and prints the first commit.
+    pub fn start(
+        consumer: &Consumer,
+        state: Snapshot<'_>,
+        position: Position,
+        time_us: u64,
+    ) -> anyhow::Result<Self> {
+        let out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
+        let mut printer = Printer { out, summary: consumer.summary.then(BTreeMap::new) };
+        let decoder = if consumer.initial {
+            Decoder::with_content(&Pages(state), &consumer.tables, &mut |change| printer.change(change))
+        } else {
+            Decoder::new(&Pages(state), &consumer.tables)
+        };
+        let decoder = explain(decoder, position)?;
+        warn_of_silence(consumer, state, &decoder);
+        printer.commit(position, time_us).map_err(OutputFailed)?;
+        Ok(Self { decoder, printer })
+    }
+
+    /// Prints one commit. A commit without changes moves the consumer's position too, except in a summary.
+    pub fn print(&mut self, step: Step<'_>) -> anyhow::Result<()> {
+        let (before, after) = (Pages(step.before()), Pages(step.after()));
+        let decoded =
+            self.decoder.decode(&before, &after, step.written(), &mut |change| self.printer.change(change));
+        explain(decoded, step.position())?;
+        if !self.printer.summary.as_ref().is_some_and(BTreeMap::is_empty) {
+            self.printer.commit(step.position(), step.time().latest_us).map_err(OutputFailed)?;
+        }
+        Ok(())
+    }
+}
+
+fn explain<T>(decoded: Result<T, dqlite_changes::Error>, position: Position) -> anyhow::Result<T> {
+    match decoded {
+        Err(dqlite_changes::Error::Sink(error)) => Err(OutputFailed(error).into()),
+        other => other.with_context(|| format!("at position {position}")),
+    }
+}
+
+/// A misspelt name would otherwise look like a quiet database.
+fn warn_of_silence(consumer: &Consumer, state: Snapshot<'_>, decoder: &Decoder) {
+    if state.page_count() == 0 {
+        return warn(format_args!("the database '{}' is empty or does not exist yet", consumer.database));
+    }
+    for name in &consumer.tables {
+        let mut tables = decoder.schema().iter().filter_map(|object| object.table());
+        if !tables.any(|table| table.name().eq_ignore_ascii_case(name)) {
+            warn(format_args!("no table '{name}' stores rows yet; views and virtual tables never do"));
+        }
+    }
+}
+
+struct Printer {
+    /// JSON has no control characters, so a terminal needs no protection.
+    out: BufWriter<Stdout>,
+    /// With `--summary`: the changes of the current commit, by table.
+    summary: Option<BTreeMap<String, Counts>>,
+}
+
+impl Printer {
+    fn change(&mut self, change: Change<'_>) -> io::Result<()> {
+        let Some(summary) = &mut self.summary else { return json::change(&mut self.out, change) };
+        summary.entry(json::table_of(change).to_owned()).or_default().add(change);
+        Ok(())
+    }
+
+    fn commit(&mut self, position: Position, time_us: u64) -> io::Result<()> {
+        json::commit(&mut self.out, position, time_us, self.summary.as_mut().map(std::mem::take))?;
+        self.out.flush()
+    }
+}
+
+struct Pages<'a>(Snapshot<'a>);
+
+impl PageSource for Pages<'_> {
+    fn page_count(&self) -> u32 {
+        self.0.page_count()
+    }
+
+    fn read(&self, number: u32) -> io::Result<Arc<[u8]>> {
+        self.0.read(number)
+    }
+}

@@ -1,0 +1,74 @@
+//! Lists what an archive can restore, and verifies it.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use dqlite_archive::{Archive, Timeline};
+use dqlite_replica::DatabaseFiles;
+use indicatif::HumanBytes;
+
+use crate::sources::archive::Access;
+use crate::terminal::cancel::until_signal;
+use crate::terminal::print;
+use crate::terminal::progress::Progress;
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    /// Read and replay everything; TMPDIR needs disk space for the databases
+    #[arg(long)]
+    verify: bool,
+    #[command(flatten)]
+    access: Access,
+    /// The archive: a directory, or s3://BUCKET/PREFIX
+    location: PathBuf,
+}
+
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let archive = options.access.open(&options.location)?;
+    archive.timelines().iter().try_for_each(list)?;
+    let damage = if options.verify {
+        verify(archive)?
+    } else {
+        let mut found = BTreeSet::new();
+        for timeline in archive.timelines() {
+            found.extend(timeline.damage().iter().chain(&timeline.damaged_bases()?).map(ToString::to_string));
+        }
+        Vec::from_iter(found)
+    };
+    damage.iter().try_for_each(|text| print(format_args!("damage: {text}")))?;
+    if options.verify && damage.is_empty() {
+        print("verified: all of it can be restored")?;
+    }
+    Ok(ExitCode::from(u8::from(!damage.is_empty())))
+}
+
+fn list(timeline: &Timeline) -> std::io::Result<()> {
+    print(format_args!("timeline {:016x}, {}", timeline.id(), HumanBytes(timeline.bytes())))?;
+    for (number, span) in timeline.spans().iter().enumerate() {
+        if number > 0 {
+            print("  gap")?;
+        }
+        print(format_args!("  from {}", span.start()))?;
+        print(format_args!("  to   {}", span.end()))?;
+    }
+    Ok(())
+}
+
+fn verify(archive: Archive) -> anyhow::Result<Vec<String>> {
+    let scratch = tempfile::Builder::new().prefix("dqlite-verify.").tempdir()?;
+    let directory = scratch.path().join("databases");
+    Progress::during("verifying", |progress| {
+        progress.expect(archive.timelines().iter().map(Timeline::bytes).fold(0, u64::saturating_add));
+        let (progress, mut shown) = (progress.clone(), 0);
+        until_signal(move || {
+            archive.verify(&mut DatabaseFiles::open(&directory)?, |done| {
+                if done > shown {
+                    progress.add(done - std::mem::replace(&mut shown, done));
+                }
+            })
+        })
+    })
+}

@@ -1,0 +1,95 @@
+//! Changes of the cluster: which servers belong to it, and who leads.
+
+mod quorum;
+
+use std::process::ExitCode;
+
+use anyhow::{anyhow, bail};
+use clap::Args;
+use dqlite_wire::{Error, Role, Server, code};
+
+use crate::connect::{self, catching_up, changed};
+use crate::terminal::print;
+
+#[derive(Args)]
+pub struct Remove {
+    #[command(flatten)]
+    cluster: connect::Options,
+    /// The address of the node, as dqlite-node status shows it
+    node: String,
+}
+
+#[derive(Args)]
+pub struct Transfer {
+    #[command(flatten)]
+    cluster: connect::Options,
+    /// The address of the voter to make leader; any voter if omitted
+    node: Option<String>,
+}
+
+/// Removes a node from the cluster. It ends by itself if it runs, and does not come back.
+pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
+    let mut leader = options.cluster.leader()?;
+    let servers = leader.servers()?;
+    let node = find(&servers, &options.node)?;
+    let others = servers.iter().filter(|server| server.id != node.id);
+    let voters = others.filter(|server| server.role == Role::Voter).count();
+    if voters == 0 {
+        bail!(
+            "{} is the only voter: a cluster needs one; stop the node to shut the cluster down",
+            node.address
+        );
+    }
+    quorum::check_removal(&options.cluster.cluster()?, &servers, node)?;
+    if leader.address() == node.address {
+        // Its clients would wait for an election otherwise.
+        changed(leader.transfer(0), "let another node lead first")?;
+        leader = options.cluster.leader()?;
+    }
+    let mut removed = leader.remove(node.id);
+    if matches!(removed, Err(Error::Refused { code: code::BUSY, .. })) && voters > 1 {
+        let awaited = catching_up(&mut leader)?;
+        let cluster = options.cluster.cluster()?;
+        let mut others = servers.iter().filter(|it| it.id != node.id && awaited.contains(&it.id));
+        if let Some(other) = others.find(|it| cluster.connect(&it.address).is_ok()) {
+            // With another leader it would begin anew.
+            bail!("{} is getting the databases: remove {} when it has them", other.address, node.address);
+        }
+        // The node was lost while it was to get a vote, and this leader waits for it. Another one does not.
+        changed(leader.transfer(0), "let another node lead first")?;
+        removed = options.cluster.leader()?.remove(node.id);
+    }
+    changed(removed, &format!("remove {}", node.address))?;
+    print(format_args!("removed {}; {voters} voters are left", node.address))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Makes another node the leader.
+pub fn transfer(options: &Transfer) -> anyhow::Result<ExitCode> {
+    let mut leader = options.cluster.leader()?;
+    let id = match &options.node {
+        None => 0,
+        Some(address) => {
+            let servers = leader.servers()?;
+            let node = find(&servers, address)?;
+            if node.role != Role::Voter {
+                bail!("{address} is a {}: only a voter can lead", node.role.name());
+            }
+            if node.address == leader.address() {
+                print(format_args!("{address} is already the leader"))?;
+                return Ok(ExitCode::SUCCESS);
+            }
+            node.id
+        }
+    };
+    changed(leader.transfer(id), "transfer the leadership")?;
+    print(format_args!("{} leads", options.cluster.leader()?.address()))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn find<'a>(servers: &'a [Server], address: &str) -> anyhow::Result<&'a Server> {
+    servers.iter().find(|server| server.address == address).ok_or_else(|| {
+        let known: Vec<&str> = servers.iter().map(|server| server.address.as_str()).collect();
+        anyhow!("no node has the address {address}; the cluster has {}", known.join(", "))
+    })
+}

@@ -1,0 +1,152 @@
+//! Makes the first node of a new cluster from a backup, an archive, or SQLite files of any origin.
+
+mod sources;
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use clap::Args;
+use dqlite_archive::{Archive, Moment, Target};
+
+use self::sources::{Source, databases};
+use crate::directory::keep_only_member;
+use crate::directory::restoration::Restoration;
+use crate::library::offline::OfflineNode;
+use crate::settings::Settings;
+use crate::settings::addresses::check_address;
+use crate::sources::archive::{self, Access, Choice};
+use crate::sources::import::{AS_IT_IS, Flaw, Import};
+use crate::terminal::cancel::until_signal;
+use crate::terminal::print;
+use crate::terminal::progress::Progress;
+
+#[derive(Args)]
+pub struct Options {
+    /// The directory for the new cluster's first node; it must be empty, and is created if missing
+    #[arg(long, value_name = "DIR", required = true)]
+    new: PathBuf,
+    /// The address at which other nodes and clients reach the node
+    #[arg(long, value_name = "HOST:PORT")]
+    address: String,
+    /// For databases larger than memory: the memory budget for their pages in MiB, during the restore and when the node
+    /// runs
+    #[arg(long, value_name = "MIB")]
+    memory: Option<u32>,
+    /// A directory that `dqlite-node backup --all` made (after --keep, the newest backup in it), or databases with their SQLite files: app=app.db
+    #[arg(value_name = "DIR|NAME=FILE", required_unless_present = "from")]
+    #[arg(conflicts_with_all = ["from", "at", "position", "before", "identity", "timeline"])]
+    files: Vec<String>,
+    /// An archive, in place of those: a directory, or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "LOCATION")]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    choice: Choice,
+    #[command(flatten)]
+    access: Access,
+}
+
+/// Where the databases come from.
+enum Origin {
+    Files(Vec<Source>),
+    Archive(Archive, Target),
+}
+
+/// The names and the files of databases that are ready for a node.
+type Prepared = Vec<(Vec<u8>, PathBuf)>;
+
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    check_address(&options.address)?;
+    crate::settings::variables::check_data_directory(&options.new)?;
+    options.memory.map(crate::settings::variables::set_memory).transpose()?;
+    let origin = match &options.from {
+        Some(location) => Origin::Archive(options.access.open(location)?, options.choice.target()),
+        None => Origin::Files(databases(&options.files)?),
+    };
+    let (target, place) = (&options.new, options.new.display());
+    let made = Restoration::begin(target)?;
+    if let Err(error) = OfflineNode::with_new_id(&options.address, made.unfinished()) {
+        // The same error is clearer with the user's directory in it. The probe could leave a file there, so not before.
+        return Err(OfflineNode::with_new_id(&options.address, target).err().unwrap_or(error));
+    }
+    // Root can write there, but a node would not start. The library says why.
+    if std::fs::metadata(target)?.permissions().mode() & 0o200 == 0 {
+        OfflineNode::with_new_id(&options.address, target)?;
+    }
+    let (directory, address) = (made.unfinished().to_owned(), options.address.clone());
+    let (count, moment) = Progress::during("copying", |progress| {
+        let progress = progress.clone();
+        until_signal(move || restore(&directory, &address, &origin, &progress))
+    })?;
+    if let Some(mib) = options.memory {
+        let mut settings = Settings::default();
+        settings.options.set(&dqlite_settings::MEMORY_MIB, mib);
+        settings.keep(made.unfinished())?;
+    }
+    made.finish()?;
+    let state = moment.map(|moment| format!(" as of {moment}")).unwrap_or_default();
+    print(format_args!(
+        "{count} databases{state}; start the node with --data {place}, and --cert and --key if it uses TLS"
+    ))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the number of databases, and their moment if they come from an archive.
+fn restore(
+    target: &Path,
+    address: &str,
+    origin: &Origin,
+    progress: &Progress,
+) -> anyhow::Result<(usize, Option<Moment>)> {
+    let mut node = OfflineNode::with_new_id(address, target)?;
+    // On the disk that needs room for the databases anyway.
+    let mode = Permissions::from_mode(0o700);
+    let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
+    let (databases, moment) = match origin {
+        Origin::Files(databases) => (import(databases, copies.path(), progress)?, None),
+        Origin::Archive(archive, target) => {
+            let (databases, moment) = replay(archive, *target, copies.path(), progress)?;
+            (databases, Some(moment))
+        }
+    };
+    progress.stage("writing the node's data", None);
+    node.restore(&databases)?;
+    copies.close()?;
+    keep_only_member(target, node.id(), address)?;
+    Ok((databases.len(), moment))
+}
+
+/// The databases are not checked: they are what the old cluster had.
+fn replay(
+    archive: &Archive,
+    target: Target,
+    copies: &Path,
+    progress: &Progress,
+) -> anyhow::Result<(Prepared, Moment)> {
+    let (files, moment) = archive::replay(archive, (target, None), &copies.join("replay"), progress)?;
+    let databases: Prepared = files.paths().map(|(name, path)| (name.to_vec(), path)).collect();
+    ensure!(!databases.is_empty(), "the cluster had no databases as of {moment}");
+    Ok((databases, moment))
+}
+
+fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::Result<Prepared> {
+    let bytes = databases.iter().map(|source| source.bytes).sum();
+    progress.stage("copying", Some(bytes));
+    let copy = |(number, source): (usize, &Source)| {
+        Import::copy(&source.path, copies.join(number.to_string()), progress)
+    };
+    let imports = databases.iter().enumerate().map(copy).collect::<anyhow::Result<Vec<_>>>()?;
+    progress.stage("checking", Some(bytes));
+    let mut closed = Vec::new();
+    for (source, import) in databases.iter().zip(imports) {
+        if let Some(flaw) = import.prepare(progress)? {
+            let place = source.path.display();
+            ensure!(source.is_of_backup || !matches!(flaw, Flaw::Damage(_)), "{place}: {flaw}; {AS_IT_IS}");
+            progress.note(format_args!("{place}: {flaw}; it is restored as it is"));
+        }
+        closed.push((source.name.clone(), import.path().to_owned()));
+    }
+    Ok(closed)
+}

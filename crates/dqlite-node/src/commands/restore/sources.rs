@@ -1,0 +1,84 @@
+//! Which databases the arguments of `restore` name.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use crate::sources::backup::{UNFINISHED, database_name, newest_backup};
+use crate::sources::import;
+use crate::sqlite;
+use crate::terminal::print_error;
+
+/// A database to restore.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct Source {
+    pub name: Vec<u8>,
+    pub path: PathBuf,
+    pub bytes: u64,
+    /// It is part of a backup of all databases. A client may have damaged it in the old cluster, which must not keep the
+    /// others from being restored.
+    pub is_of_backup: bool,
+}
+
+impl Source {
+    fn new(name: Vec<u8>, path: PathBuf, is_of_backup: bool) -> anyhow::Result<Self> {
+        dqlite_wire::check_name(&name).with_context(|| path.display().to_string())?;
+        Ok(Self { name, bytes: import::source_bytes(&path)?, path, is_of_backup })
+    }
+}
+
+/// The names of the databases, and their files.
+pub fn databases(from: &[String]) -> anyhow::Result<Vec<Source>> {
+    let mut databases = Vec::new();
+    for source in from {
+        let path = Path::new(source);
+        if path.is_dir() {
+            let newest = newest_backup(path).with_context(|| source.clone())?;
+            if let Some(newest) = &newest {
+                print_error(format_args!("dqlite-node: restoring the newest backup, {}", newest.display()));
+            }
+            databases.extend(of_backup(newest.as_deref().unwrap_or(path))?);
+        } else if let Some((name, path)) = source.split_once('=') {
+            databases.push(Source::new(name.into(), path.into(), false)?);
+        } else {
+            bail!(
+                "{source}: a directory with a backup expected, or the name of a database and its file: app={source}"
+            );
+        }
+    }
+    databases.sort();
+    for (a, b) in databases.iter().zip(databases.iter().skip(1)) {
+        let (name, first, second) = (String::from_utf8_lossy(&a.name), a.path.display(), b.path.display());
+        ensure!(a.name != b.name, "each database once expected, found '{name}' twice: {first} and {second}");
+    }
+    Ok(databases)
+}
+
+fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
+    let (place, mut databases) = (directory.display(), Vec::new());
+    ensure!(
+        !directory.join(UNFINISHED).exists(),
+        "{place}: a complete backup expected, found {UNFINISHED} in it"
+    );
+    for file in fs::read_dir(directory).with_context(|| place.to_string())? {
+        let path = file.with_context(|| place.to_string())?.path();
+        if !is_foreign(&path) {
+            let (name, path) = database_name::from_path(path).with_context(|| place.to_string())?;
+            databases.push(Source::new(name, path, true)?);
+        }
+    }
+    ensure!(!databases.is_empty(), "{place}: a backup expected, found an empty directory");
+    Ok(databases)
+}
+
+/// Whether a file system, a file manager or SQLite has put this beside the databases. `backup` uses no such name.
+fn is_foreign(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let belongs_to_other =
+        |ending| name.strip_suffix(ending).is_some_and(|it| path.with_file_name(it).is_file());
+    let is_usual = name.starts_with('.')
+        || name == "lost+found"
+        || ["-wal", "-shm", "-journal"].into_iter().any(belongs_to_other);
+    is_usual && !sqlite::is_database(path)
+}

@@ -1,0 +1,220 @@
+//! `.import`: adds the rows of a CSV file to a table, all or none. What is ambiguous is refused with its line.
+
+mod column;
+mod csv;
+mod date;
+mod layout;
+mod outliers;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+
+use super::literal::{self, sql};
+use super::session::{RolledBack, Session, refusal};
+use super::source::{Encoding, Source};
+use crate::terminal::warn;
+use column::{Column, is_number};
+use csv::{Reader, Row};
+use date::Dates;
+use layout::Layout;
+use outliers::Outliers;
+
+/// One statement inserts rows up to this size, to save round trips.
+const BATCH_BYTES: usize = 1 << 16;
+
+/// SQLite's codes for what one row can cause: an error of a function, a constraint, a wrong type.
+const ROW_FAILURES: [u64; 3] = [1, 19, 20];
+
+/// See `command::HELP`.
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    /// SQLite's shell needs this.
+    #[arg(long = "csv")]
+    _csv: bool,
+    #[arg(long)]
+    encoding: Option<Encoding>,
+    #[arg(long, value_parser = separator)]
+    separator: Option<u8>,
+    #[arg(long, default_value_t = 0)]
+    skip: u64,
+    #[arg(long)]
+    no_header: bool,
+    #[arg(long, allow_hyphen_values = true)]
+    null: Option<String>,
+    #[arg(long, value_parser = decimal_mark)]
+    decimal: Option<char>,
+    #[arg(long)]
+    as_is: bool,
+    file: PathBuf,
+    table: String,
+}
+
+fn separator(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !byte.is_ascii_alphanumeric() && !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("one sign expected, or tab"),
+    }
+}
+
+fn decimal_mark(text: &str) -> Result<char, &'static str> {
+    text.parse().ok().filter(|mark| ['.', ','].contains(mark)).ok_or("a point or a comma expected")
+}
+
+pub fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
+    let mut reader = Reader::new(Source::open(&options.file, options.encoding)?, options.separator);
+    let (file, mut warnings) = (options.file.display(), Vec::new());
+    let import = |session: &mut Session| import(session, &mut reader, options, &mut warnings);
+    session.atomically("BEGIN IMMEDIATE", import).with_context(|| file.to_string())?;
+    for warning in warnings {
+        warn(format_args!("{file}: {warning}"));
+    }
+    Ok(())
+}
+
+fn import(
+    session: &mut Session,
+    reader: &mut Reader,
+    options: &Options,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<()> {
+    let Some(first) = first_row(reader, options)? else {
+        let may_be_empty = options.no_header || options.skip > 0;
+        ensure!(
+            may_be_empty && !columns(session, options)?.is_empty(),
+            "a header expected, but there is no row"
+        );
+        return Ok(());
+    };
+    // An error in this row comes after those of the header.
+    let second = reader.next_row();
+    let has_labels = !layout::starts_with_value(&first)
+        && matches!(&second, Ok(Some(row)) if layout::starts_with_value(row));
+    let layout = prepare(session, &first, has_labels, options, warnings)
+        .with_context(|| format!("line {}", first.line))?;
+    let mut batch = Batch { insert: layout.insert(&options.table), rows: Vec::new(), bytes: 0 };
+    let (mut empty_line, mut skipped, mut ambiguous, mut labelled) = (None, None, None, None);
+    let (mut outliers, sqlite) = (Outliers::default(), rusqlite::Connection::open_in_memory()?);
+    let mut dates = Dates::new(&sqlite)?;
+    let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
+    while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {
+        let line = row.line;
+        if row.is_empty() {
+            if row.fields.len() > 1 {
+                skipped.get_or_insert(line);
+            }
+            empty_line.get_or_insert(line);
+            continue;
+        }
+        // With one column, an empty line between others may have been meant as a row.
+        skipped = skipped.or(empty_line.filter(|_| layout.has_one_field()));
+        ambiguous =
+            ambiguous.or_else(|| (options.null.is_none() && layout.is_ambiguous(&row)).then_some(line));
+        labelled = labelled.or_else(|| layout.drops_label(&row).then_some(line));
+        outliers.handle_row(&row, options.null.as_deref());
+        let values = layout
+            .values(row, options, reader.separator(), &mut dates)
+            .with_context(|| format!("line {line}"))?;
+        batch.push(session, line, values)?;
+    }
+    warnings
+        .extend(skipped.map(|line| format!("line {line} and any later rows without values are left out")));
+    warnings.extend(ambiguous.map(|line| {
+        format!(
+            "line {line}: all fields are quoted, and \"\" is taken for an empty text; --null '' makes it NULL"
+        )
+    }));
+    warnings.extend(labelled.map(|line| {
+        format!(
+            "line {line}: the first field has no name, and is left out as a row label; name it to import it"
+        )
+    }));
+    warnings.extend(outliers.warning().filter(|_| !options.as_is));
+    batch.flush(session)
+}
+
+fn first_row(reader: &mut Reader, options: &Options) -> anyhow::Result<Option<Row>> {
+    reader.skip_lines(options.skip)?;
+    while let Some(row) = reader.next_row()? {
+        // Excel's way to name the separator, which the reader has learnt from it.
+        let is_hint =
+            matches!(row.fields.as_slice(), [sep, end] if sep.text == b"sep=" && end.text.is_empty());
+        if !row.is_empty() && !is_hint {
+            return Ok(Some(row));
+        }
+    }
+    Ok(None)
+}
+
+/// Creates the table if there is none, and finds its columns in the first row.
+fn prepare(
+    session: &mut Session,
+    first: &Row,
+    has_labels: bool,
+    options: &Options,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<Layout> {
+    let mut table = columns(session, options)?;
+    let is_new = table.is_empty();
+    if is_new {
+        if options.no_header {
+            bail!("no such table: {}; without a header, create it first", options.table);
+        }
+        let labels = has_labels.then(|| layout::label_column(first));
+        session.execute(layout::create_table(first, labels.as_deref(), &options.table)?)?;
+        warnings.extend(
+            labels.map(|name| format!("the first field has no name, so its column is called {name}")),
+        );
+        table = columns(session, options)?;
+    }
+    let (layout, line) = (Layout::new(first, table, options)?, first.line);
+    if is_new && first.fields.iter().any(|field| is_number(&field.text)) {
+        warnings.push(format!("line {line} has a number, but is taken for the names of the columns"));
+    } else if !layout.has_header() && !options.no_header && options.skip == 0 {
+        warnings
+            .push(format!("line {line} names no column, and is taken for values; --no-header confirms that"));
+    }
+    Ok(layout)
+}
+
+fn columns(session: &mut Session, options: &Options) -> anyhow::Result<Vec<Column>> {
+    let rows = session.select(sql!("PRAGMA table_info(", literal::name(options.table.as_bytes()), ")"))?;
+    rows.iter().map(|row| Column::of(row)).collect()
+}
+
+/// Rows that wait for their statement, each with its line.
+struct Batch {
+    insert: Vec<u8>,
+    rows: Vec<(u64, Vec<u8>)>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn push(&mut self, session: &mut Session, line: u64, values: Vec<u8>) -> anyhow::Result<()> {
+        self.bytes += values.len();
+        self.rows.push((line, values));
+        if self.bytes < BATCH_BYTES { Ok(()) } else { self.flush(session) }
+    }
+
+    fn flush(&mut self, session: &mut Session) -> anyhow::Result<()> {
+        let rows = std::mem::take(&mut self.rows);
+        self.bytes = 0;
+        let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { return Ok(()) };
+        let values: Vec<&[u8]> = rows.iter().map(|(_, values)| values.as_slice()).collect();
+        let all = sql!(self.insert, values.join(&b','));
+        let Err(error) = session.atomically("BEGIN", |session| session.execute(all)) else { return Ok(()) };
+        let is_of_a_row = refusal(&error).is_some_and(|(code, _)| ROW_FAILURES.contains(&(code & 0xff)));
+        // Without the transaction, each row would commit by itself.
+        if !is_of_a_row || error.is::<RolledBack>() || !session.in_transaction() {
+            return Err(error.context(format!("lines {first} to {last}")));
+        }
+        // The error does not say which row it is.
+        for (line, values) in &rows {
+            session.execute(sql!(self.insert, values)).with_context(|| format!("line {line}"))?;
+        }
+        Ok(())
+    }
+}

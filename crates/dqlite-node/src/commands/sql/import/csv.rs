@@ -1,0 +1,167 @@
+//! Reads the rows of a CSV file (RFC 4180), with any line ends and the separator that its first row has.
+//!
+//! The `csv` crate accepts every input: it takes the rest of a file for one field if a quote is missing, has no limit
+//! for a row, and does not tell `""` from an empty field.
+
+use anyhow::{Context, bail, ensure};
+
+use crate::commands::sql::source::{HAS_NUL, Source, append};
+
+/// Far above real rows. One takes several times its size on the way into a statement.
+const ROW_BYTES_MAX: usize = 16 << 20;
+
+/// SQLite can be built with as many columns.
+const FIELDS_MAX: usize = 32_767;
+
+/// What may separate fields, until it is known.
+const SEPARATORS: &[u8] = b",;\t|";
+
+/// DOS programs end a file with it.
+const END_OF_FILE: &[u8] = b"\x1a";
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Field {
+    pub text: Vec<u8>,
+    pub is_quoted: bool,
+}
+
+#[derive(Debug)]
+pub struct Row {
+    /// Where it begins.
+    pub line: u64,
+    pub fields: Vec<Field>,
+}
+
+impl Row {
+    /// Whether it is an empty line, or an empty row of a spreadsheet.
+    pub fn is_empty(&self) -> bool {
+        match self.fields.as_slice() {
+            [only] => !only.is_quoted && matches!(only.text.trim_ascii(), b"" | END_OF_FILE),
+            // Quotes around some fields only are those of empty texts.
+            all @ [first, ..] => {
+                all.iter().all(|it| it.text.trim_ascii().is_empty() && it.is_quoted == first.is_quoted)
+            }
+            [] => true,
+        }
+    }
+}
+
+pub struct Reader {
+    source: Source,
+    separator: Option<u8>,
+    line: u64,
+    /// What was read of the current row.
+    row_bytes: usize,
+}
+
+impl Reader {
+    pub fn new(source: Source, separator: Option<u8>) -> Self {
+        Self { source, separator, line: 1, row_bytes: 0 }
+    }
+
+    /// `None` as long as no row has had two fields.
+    pub fn separator(&self) -> Option<u8> {
+        self.separator
+    }
+
+    pub fn skip_lines(&mut self, count: u64) -> anyhow::Result<()> {
+        while self.line <= count {
+            let line = self.line;
+            if self.next_byte().with_context(|| format!("line {line}"))?.is_none() {
+                break;
+            }
+            if self.line > line {
+                self.row_bytes = 0;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn next_row(&mut self) -> anyhow::Result<Option<Row>> {
+        let line = self.line;
+        let Some(fields) = self.fields().with_context(|| format!("line {line}"))? else { return Ok(None) };
+        for field in &fields {
+            self.source.check(&field.text).map_err(|(_, error)| error.context(format!("line {line}")))?;
+        }
+        Ok(Some(Row { line, fields }))
+    }
+
+    fn fields(&mut self) -> anyhow::Result<Option<Vec<Field>>> {
+        self.row_bytes = 0;
+        if self.source.peek()?.is_empty() {
+            return Ok(None);
+        }
+        let (mut fields, mut field, mut separator) = (Vec::new(), Field::default(), self.separator);
+        let mut is_blank = true;
+        loop {
+            match self.next_byte()? {
+                // The line feed follows.
+                Some(b'\r') if self.source.peek()?.starts_with(b"\n") => {}
+                None | Some(b'\r' | b'\n') => break,
+                Some(byte) if self.separator.map_or(SEPARATORS.contains(&byte), |known| known == byte) => {
+                    let first = *separator.get_or_insert(byte);
+                    ensure!(
+                        first == byte,
+                        "both {:?} and {:?} may separate the fields: choose with --separator",
+                        char::from(first),
+                        char::from(byte)
+                    );
+                    ensure!(fields.len() + 1 < FIELDS_MAX, "at most {FIELDS_MAX} fields expected");
+                    fields.push(std::mem::take(&mut field));
+                    is_blank = true;
+                }
+                Some(b' ' | b'\t') if field.is_quoted => {}
+                Some(_) if field.is_quoted => bail!(
+                    "a separator expected after the closing quote in line {}: a quote within a field is written twice",
+                    self.line
+                ),
+                Some(b'"') if is_blank => field = Field { text: self.quoted()?, is_quoted: true },
+                Some(byte) => {
+                    is_blank &= byte == b' ';
+                    push(&mut field.text, byte)?;
+                }
+            }
+        }
+        fields.push(field);
+        self.separator = separator;
+        Ok(Some(fields))
+    }
+
+    /// The text up to the closing quote.
+    fn quoted(&mut self) -> anyhow::Result<Vec<u8>> {
+        let mut text = Vec::new();
+        loop {
+            let byte = self.next_byte()?.context("a closing quote expected before the end of the file")?;
+            if byte == b'"' {
+                if !self.source.peek()?.starts_with(b"\"") {
+                    return Ok(text);
+                }
+                self.next_byte()?;
+            }
+            push(&mut text, byte)?;
+        }
+    }
+
+    fn next_byte(&mut self) -> anyhow::Result<Option<u8>> {
+        let Some(&byte) = self.source.peek()?.first() else { return Ok(None) };
+        self.source.consume(1);
+        self.row_bytes += 1;
+        ensure!(byte != 0, HAS_NUL);
+        ensure!(
+            self.row_bytes <= ROW_BYTES_MAX,
+            "a row of at most {ROW_BYTES_MAX} bytes expected: is a quote or its end missing?"
+        );
+        if byte == b'\n' || byte == b'\r' && !self.source.peek()?.starts_with(b"\n") {
+            self.line += 1;
+        }
+        Ok(Some(byte))
+    }
+}
+
+fn push(text: &mut Vec<u8>, byte: u8) -> anyhow::Result<()> {
+    if text.len() == text.capacity() {
+        return append(text, &[byte], "a row", ROW_BYTES_MAX);
+    }
+    text.push(byte);
+    Ok(())
+}

@@ -1,0 +1,172 @@
+//! Which field of a row goes into which column. The first row decides, and all others must fit it.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail, ensure};
+
+use super::Options;
+use super::column::{Column, excerpt, is_number};
+use super::csv::{Field, Row};
+use super::date::Dates;
+use crate::commands::sql::literal::{self, sql};
+
+pub struct Layout {
+    /// `None` for a field without a name. Only the first may have values, which are row labels: spreadsheets write
+    /// unused columns.
+    columns: Vec<Option<Column>>,
+    first_line: u64,
+    /// The names; empty if the first row has values.
+    header: Vec<Vec<u8>>,
+    /// The header has blanks around a name, so those around values are not meant either.
+    is_padded: bool,
+    quotes_all: bool,
+}
+
+/// The column for row labels, which pandas and R write as a first field without a name.
+pub fn label_column(header: &Row) -> String {
+    let mut name = "row_label".to_owned();
+    while header.fields.iter().any(|field| field.text.trim_ascii().eq_ignore_ascii_case(name.as_bytes())) {
+        name.push('_');
+    }
+    name
+}
+
+/// Whether the first field of the row has a value.
+pub fn starts_with_value(row: &Row) -> bool {
+    row.fields.first().is_some_and(|field| !field.text.trim_ascii().is_empty())
+}
+
+/// The statement that creates a table for this header, with a first column for `labels` if that is given.
+pub fn create_table(header: &Row, labels: Option<&str>, table: &str) -> anyhow::Result<Vec<u8>> {
+    let names: Vec<Vec<u8>> = labels.map(Vec::from).into_iter().chain(names(header)?).collect();
+    let columns = names.iter().filter(|name| !name.is_empty()).map(|name| sql!(literal::name(name), " TEXT"));
+    let columns = columns.collect::<Vec<_>>().join(&b", "[..]);
+    Ok(sql!("CREATE TABLE ", literal::name(table.as_bytes()), "(", columns, ")"))
+}
+
+impl Layout {
+    pub fn new(first: &Row, table: Vec<Column>, options: &Options) -> anyhow::Result<Self> {
+        let find = |name: &[u8]| {
+            table.iter().find(|it| it.name().trim_ascii().eq_ignore_ascii_case(name.trim_ascii()))
+        };
+        let has_name = first.fields.iter().any(|field| find(&field.text).is_some());
+        let has_number = first.fields.iter().any(|field| is_number(&field.text));
+        let (header, columns) = if options.no_header || !has_name && (options.skip > 0 || has_number) {
+            ensure!(
+                first.fields.len() == table.len(),
+                "{} fields expected, as the table has columns, found {}",
+                table.len(),
+                first.fields.len()
+            );
+            (Vec::new(), table.into_iter().map(Some).collect())
+        } else {
+            let column = |name: &Vec<u8>| match find(name) {
+                None if !name.is_empty() && has_name => {
+                    bail!("the table has no column {}: add it, or import into a new table", excerpt(name))
+                }
+                None if !name.is_empty() => bail!(
+                    "the table has no column {}: use --skip to leave out a title or header, or --no-header if these are values",
+                    excerpt(name)
+                ),
+                found => Ok(found.cloned()),
+            };
+            let names = names(first)?;
+            let mut columns = names.iter().map(column).collect::<anyhow::Result<Vec<_>>>()?;
+            if let Some(unnamed @ None) = columns.first_mut() {
+                *unnamed = find(label_column(first).as_bytes()).cloned();
+            }
+            (names, columns)
+        };
+        let is_padded = |field: &Field| !field.is_quoted && field.text.trim_ascii() != field.text;
+        Ok(Self {
+            columns,
+            first_line: first.line,
+            is_padded: !header.is_empty() && first.fields.iter().any(is_padded),
+            quotes_all: first.fields.iter().all(|field| field.is_quoted),
+            header,
+        })
+    }
+
+    pub fn has_header(&self) -> bool {
+        !self.header.is_empty()
+    }
+
+    pub fn has_one_field(&self) -> bool {
+        self.columns.len() == 1
+    }
+
+    /// The beginning of a statement for rows of [`Self::values`].
+    pub fn insert(&self, table: &str) -> Vec<u8> {
+        let names: Vec<Vec<u8>> = self.columns.iter().flatten().map(|it| literal::name(it.name())).collect();
+        sql!("INSERT INTO ", literal::name(table.as_bytes()), "(", names.join(&b','), ") VALUES")
+    }
+
+    /// Whether the row has a `""` that may stand for NULL, because the file has quotes around everything.
+    pub fn is_ambiguous(&self, row: &Row) -> bool {
+        let is_either = |(column, field): (&Option<Column>, &Field)| {
+            field.text.is_empty() && column.as_ref().is_some_and(Column::has_two_empty_values)
+        };
+        self.quotes_all
+            && row.fields.iter().all(|field| field.is_quoted)
+            && self.columns.iter().zip(&row.fields).any(is_either)
+    }
+
+    /// Whether the row has a label for which the table has no column.
+    pub fn drops_label(&self, row: &Row) -> bool {
+        matches!(self.columns.first(), Some(None)) && starts_with_value(row)
+    }
+
+    /// The row as SQL.
+    pub fn values(
+        &self,
+        mut row: Row,
+        options: &Options,
+        separator: Option<u8>,
+        dates: &mut Dates<'_>,
+    ) -> anyhow::Result<Vec<u8>> {
+        let (expected, found, first) = (self.columns.len(), row.fields.len(), self.first_line);
+        ensure!(
+            found == expected,
+            "{expected} field(s) expected, as in line {first}, found {found}: check the quotes, or see --skip and --separator"
+        );
+        let repeats = |(name, field): (&Vec<u8>, &Field)| name == without_mark(&field.text);
+        ensure!(
+            self.header.len() < 2 || !self.header.iter().zip(&row.fields).all(repeats),
+            "values expected, found the header again: remove it"
+        );
+        let mut values = Vec::new();
+        for (number, (column, field)) in (1..).zip(self.columns.iter().zip(&mut row.fields)) {
+            if self.is_padded && !field.is_quoted {
+                field.text = field.text.trim_ascii().to_vec();
+            }
+            match column {
+                Some(column) => values.push(column.literal(field, options, separator, dates)?),
+                None => ensure!(
+                    number == 1 || field.text.trim_ascii().is_empty(),
+                    "field {number} has a value, but no name in line {first}: name it, or leave out a title with --skip"
+                ),
+            }
+        }
+        Ok(sql!("(", values.join(&b','), ")"))
+    }
+}
+
+/// The names in a header, which must differ.
+fn names(header: &Row) -> anyhow::Result<Vec<Vec<u8>>> {
+    let names: Vec<Vec<u8>> = header.fields.iter().map(|field| field.text.trim_ascii().to_vec()).collect();
+    let mut seen = BTreeSet::new();
+    for name in names.iter().filter(|name| !name.is_empty()) {
+        ensure!(
+            seen.insert(name.to_ascii_lowercase()),
+            "two columns are named {}: rename one",
+            excerpt(name)
+        );
+    }
+    seen.first().context("the names of columns expected")?;
+    Ok(names)
+}
+
+/// A field without blanks, and without the byte-order mark of a file that was appended to another.
+fn without_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii()
+}

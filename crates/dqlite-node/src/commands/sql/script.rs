@@ -1,0 +1,243 @@
+//! Runs statements and dot commands as they are read, so that a script may be longer than the memory. The first failure
+//! ends it.
+
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, ensure};
+
+use super::command::{self, Command};
+use super::inserts::{Inserts, NO_UNISTR};
+use super::output::{self, Format};
+use super::session::{Session, refusal};
+use super::source::Source;
+use super::split::{Piece, Splitter};
+use super::{dump, import, literal};
+use crate::terminal::warn;
+
+/// Files that may read each other with `.read`, as in SQLite's shell.
+const DEPTH_MAX: usize = 25;
+
+/// Whether more input is wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Flow {
+    Continue,
+    Quit,
+}
+
+pub struct Interpreter {
+    session: Session,
+    format: Format,
+    out: Box<dyn Write>,
+    depth: usize,
+    /// The open transaction is that of a dump.
+    loads_dump: bool,
+}
+
+impl Interpreter {
+    pub fn new(session: Session, format: Format, out: Box<dyn Write>) -> Self {
+        Self { session, format, out, depth: 0, loads_dump: false }
+    }
+
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Runs what was typed, or given as an argument.
+    pub fn run_text(&mut self, text: &str) -> anyhow::Result<Flow> {
+        let (mut splitter, mut rest) = (Splitter::verbatim(), text.as_bytes());
+        while let Some(piece) = splitter.feed(&mut rest)?.or_else(|| splitter.take()) {
+            if self.run_piece(&piece)? == Flow::Quit {
+                return Ok(Flow::Quit);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Whether the input may not end here: it has uncommitted writes, or is a dump that was cut off.
+    pub fn is_unfinished(&self) -> bool {
+        self.session.state().has_uncommitted_writes() || self.loads_dump
+    }
+
+    /// Runs a script. Without a path it is the standard input.
+    pub fn run_file(&mut self, source: Source, path: Option<&Path>) -> anyhow::Result<Flow> {
+        let name = path.map(|path| path.display().to_string());
+        let mut inserts = Inserts::default();
+        let read = self.run_pieces(source, name.as_deref(), &mut inserts);
+        // The waiting statements precede whatever has ended the script.
+        let ran = self.flush(&mut inserts).and(read);
+        ran.map_err(|error| name.into_iter().fold(error, anyhow::Error::context))
+    }
+
+    fn run_pieces(
+        &mut self,
+        mut source: Source,
+        name: Option<&str>,
+        inserts: &mut Inserts,
+    ) -> anyhow::Result<Flow> {
+        let (mut splitter, mut kind) = (Splitter::for_file(), Kind::Unknown);
+        loop {
+            // No statement waits for input that may be slow to come.
+            if source.is_drained() || inserts.is_full() {
+                self.flush(inserts)?;
+            }
+            let piece =
+                match next_piece(&mut source, &mut splitter).with_context(|| place(splitter.line()))? {
+                    Next::Piece(piece) => piece,
+                    Next::Incomplete => continue,
+                    Next::End => return Ok(Flow::Continue),
+                };
+            let before = kind;
+            kind = kind.after(&piece.text).check_encoding(&source, &piece, name)?;
+            // The last piece of a file may lack its semicolon, or end inside a comment.
+            if kind.is_dump() && !source.is_drained() && self.is_plain_insert(&piece.text) {
+                inserts.push(piece);
+                continue;
+            }
+            self.flush(inserts)?;
+            if self.run_piece(&piece).with_context(|| place(piece.line))? == Flow::Quit {
+                return Ok(Flow::Quit);
+            }
+            self.loads_dump |= before == Kind::MaybeDump && kind.is_dump();
+        }
+    }
+
+    fn flush(&mut self, inserts: &mut Inserts) -> anyhow::Result<()> {
+        for piece in inserts.send(&mut self.session)? {
+            self.run_piece(&piece).with_context(|| place(piece.line))?;
+        }
+        Ok(())
+    }
+
+    fn is_plain_insert(&self, sql: &[u8]) -> bool {
+        self.session.state().is_plain_insert(&String::from_utf8_lossy(sql))
+    }
+
+    fn run_piece(&mut self, piece: &Piece) -> anyhow::Result<Flow> {
+        if piece.is_command() {
+            return self.run_command(command::parse(str::from_utf8(&piece.text)?)?);
+        }
+        let ran = self.print(&piece.text);
+        self.loads_dump &= self.session.in_transaction();
+        let Err(error) = ran else { return Ok(Flow::Continue) };
+        // A dump may come from another build of SQLite than the leader's.
+        match refusal(&error).map(|(_, text)| text) {
+            Some(NO_UNISTR) => self.print(&literal::without_unistr(&piece.text).ok_or(error)?)?,
+            // Samples for the query planner, which the leader's would not use.
+            Some("no such table: sqlite_stat4")
+                if piece.text.starts_with(b"INSERT INTO sqlite_stat4 VALUES(") => {}
+            _ => return Err(error),
+        }
+        Ok(Flow::Continue)
+    }
+
+    fn run_command(&mut self, command: Command) -> anyhow::Result<Flow> {
+        match command {
+            Command::Databases => self.print_databases()?,
+            Command::Dump { patterns } => dump::write_dump(&mut self.session, &patterns, &mut self.out)?,
+            Command::Format { format } => self.format = format,
+            Command::Help => writeln!(self.out, "{}", command::HELP)?,
+            Command::Import(options) => import::run(&mut self.session, &options)?,
+            Command::Quit => return Ok(Flow::Quit),
+            Command::Read { encoding, file } => {
+                ensure!(self.depth < DEPTH_MAX, "at most {DEPTH_MAX} nested .read commands expected");
+                let source = Source::open(&file, encoding)?;
+                self.depth += 1;
+                let flow = self.run_file(source, Some(&file));
+                self.depth -= 1;
+                return flow;
+            }
+            Command::Schema { patterns } => dump::write_schema(&mut self.session, &patterns, &mut self.out)?,
+            Command::Tables { patterns } => self.print(&dump::tables_query(&patterns))?,
+            Command::Unchanged { .. } => {}
+        }
+        Ok(Flow::Continue)
+    }
+
+    fn print(&mut self, sql: &[u8]) -> anyhow::Result<()> {
+        if self.is_plain_insert(sql) {
+            return self.session.execute_all(sql, "INSERT");
+        }
+        self.session.run(sql, &mut |rows| output::print(rows, self.format, &mut self.out))
+    }
+
+    fn print_databases(&mut self) -> anyhow::Result<()> {
+        let report = self.session.report()?;
+        let (_, names) = report.iter().find(|(name, _)| name == "databases").ok_or_else(|| {
+            anyhow!("the leader does not list its databases: it runs the C library or an earlier release")
+        })?;
+        let names = names.split_terminator(',').map(|name| name.replace("%2C", ",").replace("%25", "%"));
+        let mut names: Vec<String> = names.collect();
+        names.sort();
+        output::print_names(&names, self.format, &mut self.out)
+    }
+}
+
+/// What a script is, by its first statements. Bytes that are not UTF-8 are a mistake in a script that somebody has
+/// saved, but in a dump they are what the database had.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Unknown,
+    MaybeDump,
+    Dump,
+    DumpWithBytes,
+    Script,
+}
+
+impl Kind {
+    fn after(self, statement: &[u8]) -> Self {
+        match self {
+            Self::Unknown if statement == dump::FOREIGN_KEYS_OFF.as_bytes() => Self::MaybeDump,
+            Self::MaybeDump if statement == dump::BEGIN.as_bytes() => Self::Dump,
+            Self::Unknown | Self::MaybeDump => Self::Script,
+            Self::Dump | Self::DumpWithBytes | Self::Script => self,
+        }
+    }
+
+    fn is_dump(self) -> bool {
+        matches!(self, Self::Dump | Self::DumpWithBytes)
+    }
+
+    /// Refuses a piece of a script that is not UTF-8, and warns of the first in a dump. `name` is that of the file.
+    fn check_encoding(self, source: &Source, piece: &Piece, name: Option<&str>) -> anyhow::Result<Self> {
+        let Err((lines, error)) = source.check(&piece.text) else { return Ok(self) };
+        let (name, place) =
+            (name.map(|name| format!("{name}: ")).unwrap_or_default(), place(piece.line + lines));
+        match self {
+            Self::Dump => {
+                warn(format_args!(
+                    "{name}{place}: the dump has text that is not UTF-8; it is loaded as it is"
+                ));
+            }
+            Self::DumpWithBytes => {}
+            Self::Unknown | Self::MaybeDump | Self::Script => return Err(error.context(place)),
+        }
+        Ok(Self::DumpWithBytes)
+    }
+}
+
+fn place(line: u64) -> String {
+    format!("line {line}")
+}
+
+enum Next {
+    Piece(Piece),
+    /// The text that was read ends before the next piece does.
+    Incomplete,
+    End,
+}
+
+fn next_piece(source: &mut Source, splitter: &mut Splitter) -> anyhow::Result<Next> {
+    let mut bytes = source.peek()?;
+    let length = bytes.len();
+    if length == 0 {
+        if splitter.in_block_comment() {
+            warn("the script ends inside a comment: is */ missing?");
+        }
+        return Ok(splitter.take().map_or(Next::End, Next::Piece));
+    }
+    let piece = splitter.feed(&mut bytes)?;
+    let consumed = length - bytes.len();
+    source.consume(consumed);
+    Ok(piece.map_or(Next::Incomplete, Next::Piece))
+}

@@ -1,0 +1,63 @@
+//! New addresses for a stopped node: what a start and `renumber` share.
+
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
+use dqlite_wire::with_port;
+
+use super::journal::Journal;
+use super::{Content, Member};
+use crate::library::offline::inspect;
+use crate::settings::addresses::check_address;
+
+/// The longest address that nodes accept from each other.
+pub const ADDRESS_BYTES_MAX: usize = 4096;
+
+/// The content of the directory for a start at `address`: an only member moves there. Fails after an unfinished
+/// `renumber`.
+pub fn moved(directory: &Path, content: Content, address: Option<&str>) -> anyhow::Result<Content> {
+    Journal::close(directory)?;
+    let Some(((id, known), address)) = content.identity().zip(address) else { return Ok(content) };
+    // Only the log is sure: the list of members beside it may be some seconds old.
+    let is_alone = || {
+        let members = findings(directory, id).and_then(|found| logged_members(&found));
+        members.is_ok_and(|found| matches!(found[..], [(only, _)] if only == id))
+    };
+    if known == address || !is_alone() {
+        return Ok(content);
+    }
+    check_new(address)?;
+    let own = Member { id, address: address.to_owned(), role: 0 };
+    Ok(Content::App { own: own.clone(), members: vec![own] })
+}
+
+pub fn check_new(address: &str) -> anyhow::Result<()> {
+    ensure!(address.len() <= ADDRESS_BYTES_MAX, "an address of at most {ADDRESS_BYTES_MAX} bytes expected");
+    let complete = with_port(address);
+    let has_port =
+        complete.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0));
+    let is_one_word = address.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '=' | ','));
+    ensure!(has_port && is_one_word, "HOST:PORT expected as the new address, found {address:?}");
+    check_address(address)
+}
+
+/// What the library finds in the directory of a stopped node that can start.
+pub fn findings(directory: &Path, id: u64) -> anyhow::Result<Vec<(String, String)>> {
+    let (_, found) = inspect(directory, id)?;
+    if let Some((_, text)) = found.iter().find(|(kind, _)| kind == "error") {
+        bail!("{text}");
+    }
+    Ok(found)
+}
+
+/// The ids and addresses of the members in the log.
+pub fn logged_members(found: &[(String, String)]) -> anyhow::Result<Vec<(u64, String)>> {
+    let member = |text: &str| {
+        let member = dqlite_cluster::Member::decode_finding(text)?;
+        Some((member.id.0, String::from_utf8(member.address).ok()?))
+    };
+    let members = found.iter().filter(|(kind, _)| kind == "member");
+    members
+        .map(|(_, text)| member(text).with_context(|| format!("a member expected, found {text:?}")))
+        .collect()
+}

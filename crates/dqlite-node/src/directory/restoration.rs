@@ -1,0 +1,114 @@
+//! The directory of a node that is being restored: it gets the whole node, or the restore can be run again.
+//!
+//! The node is made in a subdirectory. Its files then move up one by one, and `info.yaml` last. A list of their names
+//! tells the next run which files an interrupted one has moved, and no node starts before that last rename.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use crate::directory::{APP, check_owner, make, names};
+use crate::files;
+use crate::terminal::print_error;
+
+/// The subdirectory in which a restore makes its node.
+const UNFINISHED: &str = ".restore";
+
+/// The file in the subdirectory with the names of the files that move, one in each line.
+const MOVING: &str = ".moving";
+
+/// The file that moves last: without it there is no node.
+const LAST: &str = APP[0];
+
+/// Fails if a restore may have moved only some of its files into the directory.
+pub fn check_finished(directory: &Path) -> anyhow::Result<()> {
+    let is_moving = [MOVING, LAST].iter().all(|name| directory.join(UNFINISHED).join(name).exists());
+    ensure!(!is_moving, "{}: a restore has not finished: run it again", directory.display());
+    Ok(())
+}
+
+/// A restore in progress. Dropping this removes its files, unless it has finished.
+pub struct Restoration {
+    directory: PathBuf,
+    unfinished: PathBuf,
+    made: bool,
+    /// The library locks the directories of its nodes, too.
+    _lock: File,
+}
+
+impl Restoration {
+    /// Takes an empty directory, or makes one. Removes what an interrupted restore has left.
+    pub fn begin(directory: &Path) -> anyhow::Result<Self> {
+        let (made, place) = (make(directory)?, directory.display());
+        let lock = File::open(directory).with_context(|| format!("cannot use the directory {place}"))?;
+        // Some file systems lock no directories.
+        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+            bail!("{place}: an empty directory expected, found one that is in use");
+        }
+        check_owner(directory)?;
+        let (directory, unfinished) = (directory.to_owned(), directory.join(UNFINISHED));
+        let restoration = Self { directory, unfinished, made, _lock: lock };
+        restoration.remove().with_context(|| format!("cannot delete an unfinished restore in {place}"))?;
+        if !names(&restoration.directory)?.is_empty() {
+            bail!("{place}: an empty directory expected, found files");
+        }
+        let made = DirBuilder::new().mode(0o700).create(&restoration.unfinished);
+        made.with_context(|| format!("cannot write to {place}"))?;
+        Ok(restoration)
+    }
+
+    /// Where to make the node.
+    pub fn unfinished(&self) -> &Path {
+        &self.unfinished
+    }
+
+    /// Moves the node into its directory.
+    pub fn finish(self) -> anyhow::Result<()> {
+        let names = names(&self.unfinished)?;
+        let names: Vec<_> =
+            names.iter().map(|name| name.to_string_lossy()).filter(|name| name != LAST).collect();
+        files::replace(&self.unfinished.join(MOVING), names.join("\n").as_bytes(), 0o600)?;
+        let (place, move_up) = (self.directory.display(), |name: &str| {
+            fs::rename(self.unfinished.join(name), self.directory.join(name))
+        });
+        let moved = names.iter().try_for_each(|name| move_up(name));
+        // Before the last file: else a power cut can leave a node without its data.
+        let moved = moved.and_then(|()| files::sync_names(&self.directory)).and_then(|()| move_up(LAST));
+        moved.with_context(|| format!("cannot write to {place}"))?;
+        // Before this is reported: else a power cut can take the node.
+        files::sync_names(&self.directory).with_context(|| {
+            format!("{place} has the restored node, but it is not on the disk yet: run sync")
+        })
+    }
+
+    /// Removes the subdirectory, and the files that have moved out of it, unless all have.
+    fn remove(&self) -> io::Result<()> {
+        if self.unfinished.join(LAST).try_exists()? && self.unfinished.join(MOVING).try_exists()? {
+            let moving = fs::read_to_string(self.unfinished.join(MOVING))?;
+            for name in moving.lines().filter(|name| !name.contains('/')) {
+                match fs::remove_file(self.directory.join(name)) {
+                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                }
+            }
+            // Before the list is deleted: else a power cut can bring back files that nothing names.
+            files::sync_names(&self.directory)?;
+        }
+        files::remove(&self.unfinished)
+    }
+}
+
+impl Drop for Restoration {
+    fn drop(&mut self) {
+        if let Err(error) = self.remove() {
+            print_error(format_args!("dqlite-node: cannot delete {}: {error}", self.unfinished.display()));
+        }
+        if self.made {
+            // Fails where it has a node now.
+            let _ = fs::remove_dir(&self.directory);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Runs a node until a signal ends it.
+//!
+//! `cluster` has the questions to other nodes, `network` the connections, `peers` the wait of an empty node with `--peers`,
+//! `running` the time from the start to the end.
+
+mod archiver;
+mod cluster;
+mod identity;
+mod memory;
+mod names;
+mod network;
+mod notify;
+mod peers;
+mod policy;
+mod running;
+mod signals;
+
+use std::fs;
+use std::net::{IpAddr, TcpListener, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use dqlite_wire::tls::Identity;
+use dqlite_wire::with_port;
+
+use crate::directory::{self, Content, FirstStart, Removed};
+use crate::settings::addresses::{self, check_address};
+use crate::settings::{KEPT, Settings, Sources, variables};
+use crate::terminal::log;
+use archiver::ArchivePlan;
+use network::{Inside, Network};
+
+/// The exit status of a node that was removed: the service manager must not start it again.
+const NOT_AGAIN: u8 = 3;
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    /// Create a new cluster with this node as its first member. Only for an empty directory, and once in the life of a
+    /// cluster
+    #[arg(long, conflicts_with_all = ["join", "peers"])]
+    new_cluster: bool,
+    /// A file with any of the other options: `address = "10.0.0.1:9001"`
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+/// How the node comes to its cluster.
+#[derive(Debug)]
+enum Start {
+    NewCluster,
+    /// With `--peers`, the wait for them may make it `NewCluster`.
+    Join,
+    /// The directory has a node that a program with go-dqlite's `app` package ran.
+    TakeOver(directory::Member, Vec<directory::Member>),
+    Again,
+}
+
+/// All that a start needs, checked as far as that is possible without a change.
+struct Plan {
+    directory: PathBuf,
+    address: String,
+    /// The address to listen on.
+    bind: String,
+    start: Start,
+    settings: Settings,
+    identity: Option<Arc<Identity>>,
+    archive: Option<ArchivePlan>,
+    /// Lines for the log, about kept options.
+    notes: Vec<String>,
+}
+
+/// Says why the program fails, and returns its exit status.
+pub fn report(error: &anyhow::Error) -> u8 {
+    log::error(format_args!("{error:#}"));
+    if error.is::<Removed>() { NOT_AGAIN } else { 1 }
+}
+
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    network::renewal::survive_hangups()?;
+    let plan = Plan::new(options)?;
+    plan.settings.options.apply()?;
+    // Not before: variables are set while there is one thread.
+    signals::install()?;
+    let listener = listen(&plan)?;
+    for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
+        log::warn(note);
+    }
+    if !plan.settings.peers.is_empty() {
+        return peers::run(options, plan, listener);
+    }
+    let join = plan.cluster_to_join();
+    identity::check_join(&plan.directory, &join)?;
+    if matches!(plan.start, Start::Join) {
+        cluster::check_join(&plan)?;
+    }
+    running::run(plan, listener)
+}
+
+fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(with_port(&plan.bind))
+        .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))
+}
+
+impl Plan {
+    /// The servers of `--join`, reached with this node's certificate.
+    fn cluster_to_join(&self) -> dqlite_wire::Cluster {
+        dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), &self.settings.join)
+    }
+
+    fn new(options: &Options) -> anyhow::Result<Self> {
+        let file = options.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
+        let command_line = &options.settings.clone().checked()?;
+        let sources = Sources { command_line, file: file.as_ref(), in_environment: &variables::sets };
+        let directory = sources.given().data;
+        if let (None, Some(config)) = (&directory, &options.config) {
+            bail!("{}: data = \"DIR\" expected, or --data DIR", config.display());
+        }
+        let directory = directory
+            .context("a directory for the node's data expected (--data DIR), or a subcommand: see --help")?;
+        if let Some(config) = &options.config
+            && fs::canonicalize(config)
+                .is_ok_and(|it| fs::canonicalize(directory.join(KEPT)).is_ok_and(|kept| kept == it))
+        {
+            bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
+        }
+        let content = Content::of(&directory)?;
+        if content != Content::Nothing && rustix::process::geteuid().is_root() {
+            directory::check_owner(&directory)?;
+        }
+        let (mut settings, notes) = sources.merge(&Settings::read(&directory.join(KEPT), true)?)?;
+        if !settings.peers.is_empty() {
+            settings.join.clone_from(&settings.peers);
+        }
+        let content = directory::renumbering::moved(&directory, content, settings.address.as_deref())?;
+        let start = start(options.new_cluster, &settings, &directory, &content)?;
+        let address = address(&settings, &directory, &content)?;
+        if !settings.peers.is_empty() && content == Content::Nothing {
+            peers::check(options, &settings.peers, &address)?;
+            peers::refuse_node_above(&directory, &address)?;
+        }
+        // The same list may stand in the files of all nodes.
+        settings.join.retain(|other| addresses::canonical(other) != addresses::canonical(&address));
+        if settings.join.is_empty() && settings.peers.is_empty() && matches!(start, Start::Join) {
+            bail!("--join: the address of another node expected, found {address}, this one's own");
+        }
+        let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
+        let identity = settings.tls.node_identity()?;
+        if identity.is_none() && !settings.options.is_on(&dqlite_settings::INSECURE) && !is_local(&bind) {
+            bail!(
+                "{bind} can be reached from other machines: give --cert and --key (dqlite-node certificate makes \
+                 them), or --insecure"
+            );
+        }
+        let archive = ArchivePlan::new(&mut settings, &directory)?;
+        let settings = Settings { address: Some(address.clone()), ..settings };
+        Ok(Self { directory, address, bind, start, settings, identity, archive, notes })
+    }
+}
+
+fn start(
+    new_cluster: bool,
+    settings: &Settings,
+    directory: &Path,
+    content: &Content,
+) -> anyhow::Result<Start> {
+    let place = directory.display();
+    Ok(match content {
+        Content::Nothing if new_cluster => Start::NewCluster,
+        Content::Nothing if settings.join.is_empty() => bail!(
+            "{place} has no node: give --join HOST:PORT to join a cluster, or --new-cluster to create one"
+        ),
+        Content::Nothing => Start::Join,
+        _ if new_cluster => bail!("{place} has a node already: start it without --new-cluster"),
+        Content::Node { .. } => Start::Again,
+        Content::App { own, members } => Start::TakeOver(own.clone(), members.clone()),
+    })
+}
+
+/// The address by which others know the node.
+fn address(settings: &Settings, directory: &Path, content: &Content) -> anyhow::Result<String> {
+    let known = match content {
+        Content::Nothing => None,
+        Content::Node { address, .. } => Some(address),
+        Content::App { own, .. } => Some(&own.address),
+    };
+    match (known, &settings.address) {
+        (Some(known), Some(given)) if known != given => bail!(
+            "{} has the node {known}, not {given}: to move it, remove it from the cluster (dqlite-node remove {known}) \
+             and join again with an empty directory and --address {given}; to move a stopped cluster, use dqlite-node renumber",
+            directory.display()
+        ),
+        (Some(known), _) => Ok(known.clone()),
+        (None, Some(given)) => {
+            check_address(given)?;
+            Ok(given.clone())
+        }
+        (None, None) => {
+            bail!("the address by which other nodes reach this one expected (--address HOST:PORT)")
+        }
+    }
+}
+
+/// Whether only this machine can connect to the address. A name that is not found is not local.
+fn is_local(address: &str) -> bool {
+    // On this thread: variables are still to be set.
+    let found = with_port(address)
+        .to_socket_addrs()
+        .map(|found| found.map(|place| place.ip()).collect::<Vec<IpAddr>>());
+    found.is_ok_and(|found| !found.is_empty() && found.iter().all(IpAddr::is_loopback))
+}

@@ -1,0 +1,152 @@
+//! Questions of a node to its cluster, asked as a client.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
+
+use super::Plan;
+use super::network::{Network, connect_tcp};
+use crate::connect::catching_up;
+use crate::terminal::log;
+
+/// How long a new node looks for the leader of the cluster that it is to join.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long another node may take to accept a connection before this one counts it as down: time for two addresses.
+const REACH_TIMEOUT: Duration = Duration::from_millis(600);
+
+/// How often a node that waits for its turn to join asks the leader.
+const CATCH_UP_POLL: Duration = Duration::from_secs(1);
+
+/// Checks, before anything is changed, that the node can join: the cluster has a leader, and the address is free.
+pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
+    let end = Instant::now() + LEADER_TIMEOUT;
+    loop {
+        match members(plan) {
+            Ok(Some(members)) => {
+                if members.iter().any(|member| member.address == plan.address) {
+                    bail!(
+                        "the cluster has a node at {0} already: if that one is lost, remove it first \
+                         (dqlite-node remove --servers ... {0}); otherwise use another --address",
+                        plan.address
+                    );
+                }
+                return Ok(());
+            }
+            Ok(None) if Instant::now() > end => bail!(
+                "--join: the nodes answer, but none knows a leader: start more nodes of the cluster, or name another one"
+            ),
+            Err(errors) if Instant::now() > end || !errors.iter().any(does_not_listen) => {
+                let reasons: Vec<String> = errors.iter().map(Error::to_string).collect();
+                bail!("--join: no node of the cluster can be used: {}", reasons.join("; "));
+            }
+            // Nodes are often started together.
+            Ok(None) | Err(_) => std::thread::park_timeout(Duration::from_millis(100)),
+        }
+    }
+}
+
+/// A node that starts first checks its address with a socket of its own, and resets the connections that arrive there.
+fn does_not_listen(error: &Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset};
+    matches!(error, Error::Io { error, .. } if matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe))
+}
+
+/// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
+pub fn wait_for_catch_up(plan: &Plan) -> bool {
+    let cluster = plan.cluster_to_join();
+    let busy = || {
+        let mut leader = cluster.leader(LEADER_TIMEOUT).ok()?;
+        let ids = catching_up(&mut leader).ok()?;
+        leader.servers().ok()?.into_iter().find(|it| ids.contains(&it.id) && it.address != plan.address)
+    };
+    let Some(other) = busy() else { return false };
+    log::info(format_args!("{} is getting the databases: this node joins after it", other.address));
+    while busy().is_some() {
+        std::thread::park_timeout(CATCH_UP_POLL);
+    }
+    true
+}
+
+/// Whether the cluster has a member with this node's address; `None` if it does not answer.
+pub fn knows(plan: &Plan) -> Option<bool> {
+    let members = members(plan).ok().flatten()?;
+    Some(members.iter().any(|member| member.address == plan.address))
+}
+
+/// The members as the leader lists them; `None` where no node knows a leader. An error has the reasons of all nodes.
+fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
+    let cluster = plan.cluster_to_join();
+    let mut reasons = Vec::new();
+    let mut answered = false;
+    let (mut queue, mut asked) = (VecDeque::from(plan.settings.join.clone()), BTreeSet::new());
+    while let Some(address) = queue.pop_front() {
+        if !asked.insert(address.clone()) {
+            continue;
+        }
+        match cluster.connect(&address).and_then(ask) {
+            Ok((Some(leader), members)) if leader == address => return Ok(Some(members)),
+            Ok((leader, members)) => {
+                answered = true;
+                // Stand-bys and spares name no leader.
+                queue.extend(members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address));
+                leader.into_iter().for_each(|leader| queue.push_front(leader));
+            }
+            Err(error) => reasons.push(error),
+        }
+    }
+    if answered { Ok(None) } else { Err(reasons) }
+}
+
+/// The leader and the members, as the node of this connection knows them.
+fn ask(mut connection: Connection) -> Result<(Option<String>, Vec<Server>), Error> {
+    Ok((connection.leader()?.map(|(_, address)| address), connection.servers()?))
+}
+
+/// Connects to this process's own node.
+struct Inward(Arc<Network>);
+
+impl Connector for Inward {
+    fn connect(&self, address: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+        let stream = TcpStream::from(self.0.connect(address)?);
+        stream.set_nonblocking(false)?;
+        Ok(Box::new(Socket::from(stream)))
+    }
+}
+
+/// The cluster as this process's own node reaches it, beginning with that node.
+pub fn through_own_network(network: &Arc<Network>, own: &str) -> Cluster {
+    Cluster::new(Arc::new(Inward(Arc::clone(network))), &[own.to_owned()])
+}
+
+/// What this process's own node knows of its cluster; `None` if it does not answer.
+pub fn own_view(network: &Arc<Network>, own: &str) -> Option<NodeView> {
+    let inward: Arc<dyn Connector> = Arc::new(Inward(Arc::clone(network)));
+    let mut connection = Connection::connect(&inward, own, Instant::now() + LEADER_TIMEOUT).ok()?;
+    NodeView::ask(&mut connection).ok()?
+}
+
+/// Whether another member accepts connections: only then can one take over.
+pub async fn others_answer(network: &Arc<Network>, own: &str) -> bool {
+    let (inward, own): (Arc<dyn Connector>, _) = (Arc::new(Inward(Arc::clone(network))), own.to_owned());
+    let known = tokio::task::spawn_blocking(move || {
+        let connection = Connection::connect(&inward, &own, Instant::now() + REACH_TIMEOUT);
+        connection.and_then(ask).map(|(_, members)| (own, members))
+    });
+    let Ok(Ok((own, members))) = known.await else { return false };
+    let mut others = tokio::task::JoinSet::new();
+    for member in members.into_iter().filter(|member| member.address != own) {
+        others.spawn(tokio::time::timeout(REACH_TIMEOUT, connect_tcp(with_port(&member.address))));
+    }
+    while let Some(reached) = others.join_next().await {
+        if matches!(reached, Ok(Ok(Ok(_)))) {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,44 @@
+//! The node's memory budget. Under a cgroup's limit no allocation fails: the kernel kills the process. So that limit
+//! gives the default.
+
+use dqlite_settings::{MEMORY_MIB, MEMORY_MIB_MIN};
+
+use crate::terminal::log;
+use crate::{library, platform};
+
+/// What a node needs beside its budget, without transactions.
+const FIXED_MIB: u64 = 64;
+
+/// The largest default; on 32 bits that of the library.
+const MOST_MIB: u64 = if usize::BITS == 32 { 256 } else { 1 << 20 };
+
+/// Passes `--memory` or the default to the library. Call this before there are threads.
+pub fn apply(given: Option<u64>) -> anyhow::Result<()> {
+    if let Some(mib) = given {
+        return crate::settings::variables::set_memory(mib);
+    }
+    if let Some(limit) = platform::memory_limit().filter(|_| std::env::var_os(MEMORY_MIB.variable).is_none())
+    {
+        let (limit, budget) = (limit >> 20, budget_within(limit >> 20));
+        log::info(format_args!(
+            "the cgroup limits memory to {limit} MiB, so the memory budget is {budget} MiB; --memory sets another"
+        ));
+        library::set_variable(MEMORY_MIB.variable, &budget.to_string());
+    }
+    Ok(())
+}
+
+/// Half is left to transactions, connections, and the system's cache of the page file.
+fn budget_within(limit_mib: u64) -> u64 {
+    (limit_mib.saturating_sub(FIXED_MIB) / 2).clamp(MEMORY_MIB_MIN, MOST_MIB)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MOST_MIB, budget_within};
+
+    #[test]
+    fn the_default_is_within_the_limit_and_one_that_the_library_takes() {
+        assert_eq!([0, 64, 128, 512, u64::MAX].map(budget_within), [16, 16, 32, 224, MOST_MIB]);
+    }
+}

@@ -1,0 +1,431 @@
+//! The node's connections to other machines. The library listens on a private Unix socket, which only this process may
+//! use; this module listens on the address that others know, and copies bytes between the two. Likewise it connects the
+//! library to other nodes. Both with TLS, or, where there is no certificate, without this detour.
+
+mod front_end;
+pub mod renewal;
+mod revocation;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream as StdUnixStream;
+use std::pin::pin;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use dqlite_wire::tls::{Identity, explained, refusal_of_client};
+use dqlite_wire::{limit_silence, prepare, with_port};
+use rustix::process::{Resource, getrlimit};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, copy, sink, split};
+use tokio::net::unix::OwnedReadHalf;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::platform;
+use crate::terminal::log;
+pub use front_end::Refusals;
+use revocation::Revocations;
+
+/// How long a connection to another node may take, TLS included.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long one address of a name is tried alone, as RFC 8305 has it.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+
+/// How long a client may take for its part of the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Clients in their handshake. One more replaces the oldest: a real one needs milliseconds.
+const HANDSHAKES_MAX: usize = 512;
+
+/// The file descriptors below the limit of the process that the library reserves for its log and for other nodes.
+const RESERVED_DESCRIPTORS: u64 = 128;
+
+/// Clients in their handshake once new ones get such descriptors.
+const RESERVED_HANDSHAKES_MAX: usize = 16;
+
+/// How long the other side may take to receive the rest of a connection that the library has closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Bytes that are copied at a time, as by `tokio`.
+const COPY_BYTES: usize = 8 << 10;
+
+/// Delay before the next attempt after the system had no descriptor, or the library's socket no room.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// Limit for addresses whose last failure is kept: any client may name some.
+const FAILURES_MAX: usize = 64;
+
+/// How long bytes for another node may stay unacknowledged, as with the library's own connections.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The same while all buffers are full, as when the other node writes a snapshot to a slow disk.
+const BACKLOG_SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Where the library listens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Inside {
+    /// The Unix socket `@NAME` with this name.
+    Private(String),
+    /// The address of a TCP socket.
+    Tcp(String),
+}
+
+/// Makes the library's connections to other nodes, and to itself.
+#[derive(Debug)]
+pub struct Network {
+    runtime: Handle,
+    identity: Option<Arc<Identity>>,
+    /// The address that the cluster has for this node. From here it need not be reachable.
+    own: String,
+    inside: Inside,
+    closing: watch::Sender<bool>,
+    /// The last failure for each address that cannot be reached.
+    failures: Mutex<BTreeMap<String, String>>,
+}
+
+impl Network {
+    pub fn new(runtime: Handle, identity: Option<Arc<Identity>>, own: String, inside: Inside) -> Self {
+        let (closing, failures) = (watch::Sender::new(false), Mutex::default());
+        Self { runtime, identity, own, inside, closing, failures }
+    }
+
+    /// Where the library listens.
+    pub fn inside(&self) -> &Inside {
+        &self.inside
+    }
+
+    /// Connects to the node at `address`. Blocks; it is called on threads of the library.
+    ///
+    /// A failure is told when it is another one than the last.
+    pub fn connect(self: &Arc<Self>, address: &str) -> io::Result<OwnedFd> {
+        let (report, result) = sync_channel(1);
+        let (network, target) = (Arc::clone(self), address.to_owned());
+        self.runtime.spawn(async move {
+            let mut closing = network.closing.subscribe();
+            let dialed = tokio::select! {
+                dialed = network.dial(&target) => dialed,
+                _ = closing.wait_for(|closing| *closing) => Err(io::ErrorKind::Interrupted.into()),
+            };
+            // The receiver waits for this.
+            let _ = report.send(dialed);
+        });
+        let dialed = result.recv().unwrap_or_else(|_| Err(io::ErrorKind::Interrupted.into()));
+        self.note(address, dialed.as_ref().err());
+        dialed
+    }
+
+    /// Ends all attempts to connect, now and later.
+    pub fn close(&self) {
+        self.closing.send_replace(true);
+    }
+
+    fn note(&self, address: &str, failure: Option<&io::Error>) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(failure) = failure else {
+            if failures.remove(address).is_some() {
+                log::info(format_args!("{address} can be reached again"));
+            }
+            return;
+        };
+        let text = failure.to_string();
+        if failure.kind() != io::ErrorKind::Interrupted && failures.get(address) != Some(&text) {
+            log::warn(format_args!("{address} cannot be reached: {text}"));
+            if failures.len() >= FAILURES_MAX {
+                // Some are addresses of nodes that were removed. The others are told once more.
+                failures.clear();
+            }
+            failures.insert(address.to_owned(), text);
+        }
+    }
+
+    async fn dial(&self, address: &str) -> io::Result<OwnedFd> {
+        let place = match &self.inside {
+            Inside::Private(name) if address == self.own => {
+                return Ok(connect_private(name).await?.into_std()?.into());
+            }
+            Inside::Tcp(inside) if address == self.own => inside.clone(),
+            _ => with_port(address),
+        };
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 seconds");
+        let addresses = super::names::resolve(place).await?;
+        let tcp = timeout(CONNECT_TIMEOUT, connect_any(addresses)).await.map_err(late)??;
+        prepare(&tcp)?;
+        limit_silence(&SockRef::from(&tcp), SILENCE_MAX)?;
+        let Some(identity) = &self.identity else { return Ok(tcp.into_std()?.into()) };
+        let socket = SockRef::from(&tcp).try_clone()?;
+        let handle_backlog = move |has_backlog| {
+            // Else the other limit stays.
+            let _ = limit_silence(
+                &SockRef::from(&socket),
+                if has_backlog { BACKLOG_SILENCE_MAX } else { SILENCE_MAX },
+            );
+        };
+        let configs = identity.current();
+        let connector = TlsConnector::from(Arc::clone(&configs.client));
+        let handshake = connector.connect(configs.name.clone(), tcp);
+        let tls = timeout(CONNECT_TIMEOUT, handshake).await.map_err(late)?.map_err(explained)?;
+        let (near, far) = StdUnixStream::pair()?;
+        [&near, &far].into_iter().for_each(platform::enlarge_buffers);
+        far.set_nonblocking(true)?;
+        let far = UnixStream::from_std(far)?;
+        tokio::spawn(relay(tls, far, CLOSE_TIMEOUT, handle_backlog));
+        Ok(near.into())
+    }
+}
+
+/// Connects to any of the addresses that `HOST:PORT` stands for.
+pub async fn connect_tcp(place: String) -> io::Result<TcpStream> {
+    connect_any(super::names::resolve(place).await?).await
+}
+
+/// The next address is tried too when one has been silent for a moment.
+async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+    let mut addresses = addresses.peekable();
+    let (mut tries, mut failure) =
+        (JoinSet::new(), io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    loop {
+        if let Some(address) = addresses.next() {
+            tries.spawn(TcpStream::connect(address));
+        }
+        let patience = if addresses.peek().is_some() { NEXT_ADDRESS_DELAY } else { CONNECT_TIMEOUT };
+        match timeout(patience, tries.join_next()).await {
+            Ok(Some(tried)) => match tried? {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = error,
+            },
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Accepts clients and other nodes with TLS, and connects them to the library's private socket. Never ends.
+pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: String) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
+    let (refusals, revocations) = (Arc::new(Refusals::default()), Revocations::watch(Arc::clone(&identity)));
+    loop {
+        let accepted = listener.accept().await;
+        handshakes.retain(|handshake| !handshake.is_finished());
+        let most = |tcp: &TcpStream| handshakes_max(tcp.as_raw_fd(), getrlimit(Resource::Nofile).current);
+        if !accepted.as_ref().is_ok_and(|(tcp, _)| handshakes.len() < most(tcp))
+            && let Some(oldest) = handshakes.pop_front()
+        {
+            oldest.abort();
+        }
+        let Ok((tcp, _)) = accepted else {
+            // No descriptor is free, or the client has gone already.
+            sleep(RETRY).await;
+            continue;
+        };
+        let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
+        let (inside, refusals, revocations) = (inside.clone(), Arc::clone(&refusals), revocations.clone());
+        let handshake = tokio::spawn(async move {
+            if prepare(&tcp).is_err() {
+                return;
+            }
+            let shaken = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp, &refusals)).await;
+            let Ok(Some(mut tls)) = shaken else { return };
+            // A task of its own: the handshake may be aborted, the connection not.
+            let revoked = revocations.of(&tls);
+            let served = async move {
+                if let Some(library) = front_end::admit(&mut tls, &inside, &refusals).await {
+                    relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
+                }
+            };
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = revoked => {}
+                    () = served => {}
+                }
+            });
+        });
+        handshakes.push_back(handshake.abort_handle());
+    }
+}
+
+/// The server's side of a handshake; `None` for noise, or a client without a certificate or with a wrong one.
+///
+/// rustls sends such a client an alert. The socket then stays open until the client closes it: closing it with unread
+/// bytes would reset the connection, and the client could see the reset in place of the alert.
+pub async fn shake_hands(
+    acceptor: TlsAcceptor,
+    tcp: TcpStream,
+    refusals: &Refusals,
+) -> Option<TlsStream<TcpStream>> {
+    match acceptor.accept(tcp).into_fallible().await {
+        Ok(tls) => Some(tls),
+        Err((error, mut tcp)) => {
+            if let Some(reason) = refusal_of_client(&error) {
+                refusals.log(&tcp, &reason);
+            }
+            tcp.shutdown().await.ok()?;
+            copy(&mut tcp, &mut sink()).await.ok()?;
+            None
+        }
+    }
+}
+
+/// How many handshakes may be under way when a client has got this descriptor, which was the lowest free one.
+fn handshakes_max(descriptor: i32, limit: Option<u64>) -> usize {
+    let first_reserved = limit.map_or(u64::MAX, |limit| limit - RESERVED_DESCRIPTORS.min(limit / 4));
+    if u64::from(descriptor.unsigned_abs()) < first_reserved {
+        HANDSHAKES_MAX
+    } else {
+        RESERVED_HANDSHAKES_MAX
+    }
+}
+
+/// Connects to the library's `@NAME`.
+async fn connect_private(name: &str) -> io::Result<UnixStream> {
+    UnixStream::connect(platform::private_path(name)).await.inspect(platform::enlarge_buffers)
+}
+
+/// Connects to the library, which may have more clients than it can accept at once.
+async fn reach(inside: &str) -> io::Result<UnixStream> {
+    let patient = async {
+        loop {
+            match connect_private(inside).await {
+                Err(error) if error.kind() == platform::BACKLOG_FULL => sleep(RETRY).await,
+                found => return found,
+            }
+        }
+    };
+    timeout(CONNECT_TIMEOUT, patient).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// Copies in both directions until the library closes the connection; it does so when the other side has closed it.
+/// `patience`: how long the other side may take to receive the rest. `handle_backlog` is told when that side has taken
+/// nothing for a fifth of it, and when it goes on.
+async fn relay(
+    outside: impl AsyncRead + AsyncWrite,
+    library: UnixStream,
+    patience: Duration,
+    handle_backlog: impl Fn(bool),
+) {
+    let (mut from_outside, mut to_outside) = split(outside);
+    let (mut from_library, mut to_library) = library.into_split();
+    let inward = async {
+        // The end of either side ends the copy; then the library gets the end of the stream.
+        let _ = copy(&mut from_outside, &mut to_library).await;
+        let _ = to_library.shutdown().await;
+        std::future::pending::<()>().await;
+    };
+    let outward = async {
+        if copy_outward(&mut from_library, &mut to_outside, patience, handle_backlog).await.is_ok() {
+            let _ = timeout(patience, to_outside.shutdown()).await;
+        }
+    };
+    tokio::select! {
+        () = inward => {}
+        () = outward => {}
+    }
+}
+
+/// Copies what the library sends. A client may pause for as long as the library keeps its connection.
+async fn copy_outward(
+    library: &mut OwnedReadHalf,
+    outside: &mut (impl AsyncWrite + Unpin),
+    patience: Duration,
+    handle_backlog: impl Fn(bool),
+) -> io::Result<()> {
+    let mut buffer = vec![0; COPY_BYTES];
+    loop {
+        let count = library.read(&mut buffer).await?;
+        if count == 0 {
+            return Ok(());
+        }
+        let mut sent = pin!(async {
+            outside.write_all(buffer.get(..count).unwrap_or_default()).await?;
+            outside.flush().await
+        });
+        if let Ok(sent) = timeout(patience / 5, &mut sent).await {
+            sent?;
+            continue;
+        }
+        handle_backlog(true);
+        loop {
+            match timeout(patience, &mut sent).await {
+                Ok(sent) => break sent?,
+                Err(_) if is_closed(library).await => return Err(io::ErrorKind::TimedOut.into()),
+                Err(_) => {}
+            }
+        }
+        handle_backlog(false);
+    }
+}
+
+/// Whether the library has closed the connection, though not all that it sent before was read.
+async fn is_closed(library: &OwnedReadHalf) -> bool {
+    let ready = timeout(Duration::ZERO, library.ready(Interest::WRITABLE)).await;
+    matches!(ready, Ok(Ok(ready)) if ready.is_write_closed())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use tokio::io::{AsyncWriteExt, duplex};
+    use tokio::net::UnixStream;
+    use tokio::runtime::Builder;
+    use tokio::time::timeout;
+
+    use super::{CONNECT_TIMEOUT, FAILURES_MAX, Inside, Network, SockRef, TcpListener, connect_any, relay};
+
+    #[test]
+    fn silent_clients_do_not_take_the_descriptors_that_the_library_reserves() {
+        let most = |descriptor, limit| super::handshakes_max(descriptor, limit);
+        assert_eq!([most(895, Some(1024)), most(896, Some(1024)), most(896, None)], [512, 16, 512]);
+    }
+
+    #[test]
+    fn a_silent_address_does_not_hide_the_next_one() {
+        let [silent, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = [&silent, &live].map(|listener| listener.local_addr().unwrap());
+        // With a full backlog the system answers no more.
+        SockRef::from(&silent).listen(0).unwrap();
+        let _waiting = std::net::TcpStream::connect(addresses[0]).unwrap();
+        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let stream = timeout(CONNECT_TIMEOUT, connect_any(addresses.into_iter())).await.unwrap().unwrap();
+            assert_eq!(stream.peer_addr().unwrap(), addresses[1]);
+        });
+    }
+
+    #[test]
+    fn a_client_that_reads_nothing_is_given_up_when_the_library_closes_its_connection() {
+        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let ((mut library, near), (outside, _client)) = (UnixStream::pair().unwrap(), duplex(1));
+            library.write_all(&[7; 100_000]).await.unwrap();
+            let has_backlog = std::cell::Cell::new(false);
+            let mut relayed =
+                pin!(relay(outside, near, Duration::from_millis(1), |has| has_backlog.set(has)));
+            assert!(timeout(Duration::from_millis(20), &mut relayed).await.is_err(), "it may pause");
+            drop(library);
+            timeout(Duration::from_secs(60), relayed).await.unwrap();
+            assert!(has_backlog.get());
+        });
+    }
+
+    #[test]
+    fn addresses_that_nobody_needs_any_more_do_not_fill_the_memory() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let inside = Inside::Tcp("127.0.0.1:1".to_owned());
+        let network = Network::new(runtime.handle().clone(), None, "own:1".to_owned(), inside);
+        for number in 0..1000 {
+            network.note(&format!("node{number}:1"), Some(&std::io::ErrorKind::ConnectionRefused.into()));
+        }
+        assert!(network.failures.lock().unwrap().len() <= FAILURES_MAX);
+    }
+}

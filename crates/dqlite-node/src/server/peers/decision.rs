@@ -1,0 +1,207 @@
+//! Decides whether an empty node founds a cluster, joins one, or waits. No I/O: answers and time come in as arguments.
+//!
+//! Invariant: a cluster is founded only after a moment at which no peer had data or was about to get any.
+//!
+//! - Only the first of the sorted list founds, and only if all peers have that list. So there is one founder.
+//! - A node answers as empty under a random token, and stops doing so before it writes anything. A later wait has
+//!   another token.
+//! - Each node publishes the tokens of its last round. The founder needs all of these views to equal its own. Then every
+//!   node has seen every other one's wait while its own lasted, so the waits have a moment in common. That also shows
+//!   that all can reach each other, so the founder will not stay alone.
+//!
+//! Nothing is written down before the start, so a crash at any point only repeats the wait.
+
+use std::time::Duration;
+
+use dqlite_wire::{Role, Server};
+
+use crate::settings::addresses::canonical;
+
+/// How long one leader must be seen without contact to a member before that is replaced. A new leader has not heard from
+/// all yet.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// What an empty node tells about itself. Addresses are canonical.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub address: String,
+    /// Sorted, each once.
+    pub peers: Vec<String>,
+    token: String,
+    /// The tokens of all peers in its last round; empty unless all were empty.
+    view: Vec<String>,
+}
+
+impl Candidate {
+    /// The items of its answer to REPORT.
+    pub fn report(&self) -> [(&'static str, String); 4] {
+        [
+            ("address", self.address.clone()),
+            ("peers", self.peers.join(",")),
+            ("token", self.token.clone()),
+            ("view", self.view.join(",")),
+        ]
+    }
+
+    pub fn from_report(items: &[(String, String)]) -> Option<Self> {
+        let item = |name| items.iter().find(|(it, _)| it == name).map(|(_, value)| value.clone());
+        let list = |name| Some(item(name)?.split_terminator(',').map(str::to_owned).collect());
+        Some(Self {
+            address: item("address")?,
+            peers: list("peers")?,
+            token: item("token")?,
+            view: list("view")?,
+        })
+    }
+}
+
+/// What was found at a peer's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Empty(Candidate),
+    /// A node with a directory, whether or not its cluster works.
+    Node {
+        leads: bool,
+    },
+    /// Nothing answers, for this reason.
+    Silent(String),
+    /// Something answers, but not as expected: with another certificate, for example.
+    Unusable(String),
+}
+
+/// What follows from a round.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    Found,
+    /// These nodes have a cluster: [`Survey::handle_leader`] goes on.
+    AskLeader(Vec<String>),
+    Wait(String),
+}
+
+/// What a leader says about its cluster.
+pub struct Leader {
+    pub address: String,
+    pub term: Option<u64>,
+    pub members: Vec<Server>,
+    /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not tell.
+    pub in_contact: Option<Vec<u64>>,
+}
+
+/// The state of one wait.
+pub struct Survey {
+    own: Candidate,
+    /// The member with this node's address, and since when it has been seen silent.
+    silent: Option<(LostContact, Duration)>,
+}
+
+/// A member that does not answer the leader of a term.
+#[derive(PartialEq, Eq)]
+struct LostContact {
+    member: u64,
+    leader: String,
+    term: Option<u64>,
+}
+
+impl Survey {
+    pub fn new(address: &str, peers: &[String], token: String) -> Self {
+        let mut peers: Vec<_> = peers.iter().map(|peer| canonical(peer)).collect();
+        peers.sort();
+        peers.dedup();
+        Self { own: Candidate { address: canonical(address), peers, token, view: Vec::new() }, silent: None }
+    }
+
+    /// What to tell other nodes.
+    pub fn own(&self) -> &Candidate {
+        &self.own
+    }
+
+    /// Takes the answers of a round, one for each of [`Candidate::peers`].
+    pub fn handle_answers(&mut self, answers: &[Answer]) -> Step {
+        self.own.view.clear();
+        let (mut view, mut views, mut nodes, mut leaders, mut reasons) =
+            (vec![], vec![], vec![], vec![], vec![]);
+        for (peer, answer) in self.own.peers.iter().zip(answers) {
+            if *peer == self.own.address {
+                // Behind a NAT a node may not reach itself.
+                if !matches!(answer, Answer::Silent(_))
+                    && !matches!(answer, Answer::Empty(it) if it.token == self.own.token)
+                {
+                    self.silent = None;
+                    return Step::Wait(format!("another process answers at {peer}, this node's address"));
+                }
+                view.push(self.own.token.clone());
+                continue;
+            }
+            match answer {
+                Answer::Node { leads } => {
+                    nodes.push(peer.clone());
+                    leaders.extend(leads.then_some(peer.as_str()));
+                }
+                Answer::Silent(reason) | Answer::Unusable(reason) => reasons.push(reason.clone()),
+                Answer::Empty(other) if other.address != *peer => {
+                    reasons.push(format!("{peer} leads to the node with the address {}", other.address));
+                }
+                Answer::Empty(other) if other.peers != self.own.peers => {
+                    reasons.push(format!("{peer} has other peers: {}", other.peers.join(",")));
+                }
+                Answer::Empty(other) => {
+                    view.push(other.token.clone());
+                    views.push((peer, &other.view));
+                }
+            }
+        }
+        if leaders.len() > 1 {
+            return Step::Wait(format!("one cluster expected, found the leaders {}", leaders.join(" and ")));
+        }
+        if !nodes.is_empty() {
+            return Step::AskLeader(nodes);
+        }
+        if view.len() < self.own.peers.len() {
+            return Step::Wait(format!(
+                "no peer has a cluster, and founding one needs all: {}",
+                reasons.join("; ")
+            ));
+        }
+        let behind = views.iter().find(|(_, other)| **other != view).map(|(peer, _)| *peer);
+        let step = match (self.own.peers.first(), behind) {
+            (Some(founder), _) if *founder != self.own.address => {
+                Step::Wait(format!("{founder} is to found the cluster"))
+            }
+            (_, Some(peer)) => Step::Wait(format!("{peer} has not reached all peers yet")),
+            (_, None) => Step::Found,
+        };
+        self.own.view = view;
+        step
+    }
+
+    /// Returns the member to remove before this node joins, if one has its address.
+    ///
+    /// # Errors
+    /// The reason to wait.
+    pub fn handle_leader(&mut self, leader: &Leader, now: Duration) -> Result<Option<u64>, String> {
+        let before = self.silent.take();
+        let old = leader.members.iter().find(|member| canonical(&member.address) == self.own.address);
+        let Some(old) = old.map(|member| member.id) else { return Ok(None) };
+        let waits = format!("node {old} has this address, and is replaced");
+        if let Some(in_contact) = &leader.in_contact {
+            if in_contact.contains(&old) {
+                return Err(format!("{waits} only when it no longer answers the leader"));
+            }
+            let voters = || leader.members.iter().filter(|member| member.role == Role::Voter);
+            if voters().filter(|voter| in_contact.contains(&voter.id)).count() <= voters().count() / 2 {
+                return Err(format!("{waits} only when a majority of the voters runs"));
+            }
+        }
+        let seen = LostContact { member: old, leader: leader.address.clone(), term: leader.term };
+        let since = before.filter(|(before, _)| *before == seen).map_or(now, |(_, since)| since);
+        self.silent = Some((seen, since));
+        if now.saturating_sub(since) < SILENCE {
+            Err(format!("{waits} if it stays silent"))
+        } else {
+            Ok(Some(old))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

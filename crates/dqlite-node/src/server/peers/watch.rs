@@ -1,0 +1,86 @@
+//! Notices that the `--peers` of a running node are several clusters, as after a restore on each of them.
+//!
+//! Only peers that are no members are asked, so a complete cluster asks nobody. A cluster that has most of the peers as
+//! members stays ready: one stray machine must not take it out of service. No two such clusters can have a leader.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dqlite_wire::{Cluster, NodeView};
+
+use crate::connect::identity::ask_all;
+use crate::directory::Content;
+use crate::library::Server;
+use crate::server::{Plan, Start};
+use crate::settings::addresses::canonical;
+use crate::settings::tls;
+use crate::terminal::log;
+
+/// How long a round waits for answers. A signal waits as long.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The peers that were foreign when they last answered. Stopping them does not show that this node has the right data.
+#[derive(Default)]
+pub struct PeerWatch {
+    foreign: BTreeSet<String>,
+}
+
+impl PeerWatch {
+    /// Keeps a node from being ready before its first round, if that round could find it in the minority.
+    pub fn prepare(plan: &Plan, server: &mut Server) -> anyhow::Result<()> {
+        let has_cluster = matches!(plan.start, Start::Again | Start::TakeOver(..));
+        let waits = has_cluster && is_minority(plan, &strangers(plan));
+        server.set_not_ready(waits.then_some("it has not asked its peers for their cluster yet"))
+    }
+
+    /// Asks the peers that are no members, logs the newly foreign ones, and sets the readiness.
+    pub fn check(
+        &mut self,
+        plan: &Plan,
+        server: &mut Server,
+        own: impl FnOnce() -> Option<NodeView>,
+    ) -> anyhow::Result<()> {
+        let strangers = strangers(plan);
+        let cluster = Cluster::new(tls::connector(plan.identity.clone()), &strangers);
+        let mut views = ask_all(&cluster, &strangers, ANSWER_TIMEOUT);
+        // After the peers: one of them may have joined meanwhile.
+        let own = if views.is_empty() { None } else { own() };
+        let is_silent = |peer: &String| own.is_none() || views.iter().all(|view| view.place != *peer);
+        let silent: Vec<String> = strangers
+            .iter()
+            .filter(|peer| self.foreign.contains(*peer) && is_silent(peer))
+            .cloned()
+            .collect();
+        views.retain(|view| own.as_ref().is_some_and(|own| own.is_foreign_to(view)));
+        for (view, own) in
+            views.iter().filter(|view| !self.foreign.contains(&view.place)).zip(own.iter().cycle())
+        {
+            log::warn(format_args!(
+                "--peers: {view} belongs to another cluster than {own}. Keep the cluster with the right data; stop the \
+                 nodes of the other, move their directories away, and start them again to join"
+            ));
+        }
+        self.foreign = views.into_iter().map(|view| view.place).chain(silent).collect();
+        let reason = self.foreign.first().filter(|_| is_minority(plan, &strangers));
+        let reason =
+            reason.map(|peer| format!("its peer {} belongs to another cluster", peer.escape_debug()));
+        server.set_not_ready(reason.as_deref())
+    }
+}
+
+/// The other peers that are no members, by the node's directory.
+fn strangers(plan: &Plan) -> Vec<String> {
+    if plan.settings.peers.is_empty() {
+        return Vec::new();
+    }
+    let members = Content::of(&plan.directory).map(|it| it.members(&plan.directory)).unwrap_or_default();
+    let mut seen: BTreeSet<String> = members.iter().map(|member| canonical(&member.address)).collect();
+    seen.insert(canonical(&plan.address));
+    plan.settings.peers.iter().filter(|peer| seen.insert(canonical(peer))).cloned().collect()
+}
+
+/// Whether no more than half of the peers are members.
+fn is_minority(plan: &Plan, strangers: &[String]) -> bool {
+    let peers: BTreeSet<String> = plan.settings.peers.iter().map(|peer| canonical(peer)).collect();
+    !strangers.is_empty() && 2 * strangers.len() >= peers.len()
+}

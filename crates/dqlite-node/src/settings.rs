@@ -1,0 +1,228 @@
+//! The settings of a node: from the command line, a configuration file, and the node's directory, which keeps them. An
+//! option that one source lacks is taken from the next.
+
+pub mod addresses;
+mod options;
+mod origins;
+pub mod tls;
+pub mod variables;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use clap::{Args, Command};
+use serde::{Deserialize, Serialize};
+use toml::{Spanned, Table, Value};
+
+use crate::files;
+use crate::files::text_file;
+pub use options::Options;
+use origins::Origins;
+pub use origins::Sources;
+
+/// The file in the node's directory.
+pub const KEPT: &str = "dqlite-node.toml";
+
+/// The first line of that file.
+const HEAD: &str = "# Kept by dqlite-node: the options of its last start.\n";
+
+// The options that locate a node, and those of the table. Each may stand in a configuration file, under its long name.
+#[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Settings {
+    /// The directory with the node's data. These options are saved there, so a restart needs no others
+    #[arg(long, value_name = "DIR")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<PathBuf>,
+    /// Nodes of the cluster to join; one voter or stand-by that answers is enough. Used only when the data directory is
+    /// empty
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
+    pub join: Vec<String>,
+    /// All nodes, this one included, the same on each. An empty node joins their cluster, in place of a lost member with
+    /// its address; if all are empty, one of them creates it
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', conflicts_with = "join")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
+    pub peers: Vec<String>,
+    #[arg(skip)]
+    #[serde(skip)]
+    pub origins: Origins,
+    /// The address at which other nodes and clients reach this node
+    #[arg(long, value_name = "HOST:PORT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The address to listen on, if it differs, as in a container
+    #[arg(long, value_name = "HOST:PORT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bind: Option<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub tls: tls::Options,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub options: Options,
+}
+
+impl Settings {
+    /// Reads a file; an empty result where there is none and `optional`.
+    pub fn read(path: &Path, optional: bool) -> anyhow::Result<Self> {
+        let text = match text_file::read(path) {
+            Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            text => text.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        let text = if text.starts_with(HEAD) { options::uncomment(&text) } else { text };
+        Self::parse(&text).with_context(|| path.display().to_string())
+    }
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let entries: BTreeMap<Spanned<String>, Value> =
+            toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
+        let known = Self::keys();
+        // One at a time: an error of the whole does not tell the key.
+        for (key, value) in &entries {
+            let line = text_file::line_after(text.get(..key.span().start).unwrap_or_default());
+            let key = key.get_ref();
+            ensure!(
+                known.contains(key),
+                "line {line}: one of {} expected, found '{:.80}'",
+                known.join(", "),
+                key.escape_debug().to_string()
+            );
+            // That would be the current directory.
+            ensure!(
+                key != "data" || value.as_str() != Some(""),
+                "line {line}: data: a value expected, found none"
+            );
+            Table::from_iter([(key.clone(), value.clone())])
+                .try_into::<Self>()
+                .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
+        }
+        let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
+        Self { origins: Origins::parse(text), ..settings }.checked()
+    }
+
+    /// The keys of a configuration file.
+    fn keys() -> Vec<String> {
+        let options = Self::augment_args(Command::new("dqlite-node"));
+        options.get_arguments().filter_map(|argument| argument.get_long()).map(str::to_owned).collect()
+    }
+
+    /// The settings of one source, without spaces around addresses.
+    pub fn checked(mut self) -> anyhow::Result<Self> {
+        (self.join, self.peers) = (addresses::split(&self.join), addresses::split(&self.peers));
+        ensure!(self.join.is_empty() || self.peers.is_empty(), "join or peers expected, found both");
+        for address in [&mut self.address, &mut self.bind].into_iter().flatten() {
+            *address = address.trim().to_owned();
+        }
+        Ok(self)
+    }
+
+    /// These settings, and those of `other` where these say nothing.
+    pub fn or(self, other: Self) -> Self {
+        let names_nodes = !self.join.is_empty() || !self.peers.is_empty();
+        let (join, peers) = if names_nodes { (self.join, self.peers) } else { (other.join, other.peers) };
+        Self {
+            data: self.data.or(other.data),
+            join,
+            peers,
+            origins: self.origins,
+            address: self.address.or(other.address),
+            bind: self.bind.or(other.bind),
+            tls: if self.tls.is_empty() { other.tls } else { self.tls },
+            options: self.options.or(other.options),
+        }
+    }
+
+    /// Whether a start has kept settings in this directory. The user may have a file of the same name there.
+    pub fn are_kept(directory: &Path) -> bool {
+        text_file::read(&directory.join(KEPT)).is_ok_and(|text| text.starts_with(HEAD))
+    }
+
+    /// Writes the settings into the node's directory.
+    pub fn keep(&self, directory: &Path) -> anyhow::Result<()> {
+        // A member needs `peers` no more, since `join` has the addresses, and release 2 refuses the key.
+        let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
+        kept.tls.make_absolute()?;
+        let options = self.options.stored_lines()?;
+        let text = format!("{HEAD}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
+        let path = directory.join(KEPT);
+        if text_file::read(&path).is_ok_and(|before| before == text) {
+            return Ok(());
+        }
+        files::replace(&path, text.as_bytes(), 0o600)
+    }
+}
+
+/// The message with its line; the library's own text has several lines.
+fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let (line, message) = (text_file::line_after(before), error.message().replace('\n', ", "));
+    // Typographic quotes and spaces look like plain ones.
+    match text.lines().nth(line - 1).and_then(|line| line.chars().find(|c| !c.is_ascii())) {
+        Some(other) => {
+            anyhow!("line {line}: {message}; the line has the character {}", other.escape_unicode())
+        }
+        None => anyhow!("line {line}: {message}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_goes_before_the_file_and_the_file_before_the_directory() {
+        let parse = |text| Settings::parse(text).unwrap();
+        let (line, file) = (parse("address = 'a:1'"), parse("address = 'b:1'\nbind = 'c:1'\njoin = ['d:1']"));
+        let kept = parse("cert = 'x'\nkey = 'y'\nbind = 'z:1'\ninsecure = true");
+        let merged = line.or(file).or(kept);
+        let expected =
+            parse("address = 'a:1'\nbind = 'c:1'\njoin = ['d:1']\ncert = 'x'\nkey = 'y'\ninsecure = true");
+        assert_eq!(merged, expected);
+    }
+
+    #[test]
+    fn a_file_that_is_not_understood_is_refused_with_the_line() {
+        let refused = |text: &str| Settings::parse(text).unwrap_err().to_string();
+        assert!(refused("adress = 'a'").ends_with("found 'adress'"), "{}", refused("adress = 'a'"));
+        assert!(refused("\naddress = 7").starts_with("line 2: "), "{}", refused("\naddress = 7"));
+        assert!(refused("\n\ncert = 7").starts_with("line 3: cert: "), "{}", refused("\n\ncert = 7"));
+        assert!(refused("join = 'a'\npeers = 'b'").starts_with("join or peers expected"));
+        assert!(refused("\ndata = ''").starts_with("line 2: data: a value expected"));
+        assert!(refused(&format!("a = {}", "[".repeat(100_000))).starts_with("line 1: "));
+        assert!(refused("a\n").starts_with("line 1: "));
+        assert!(refused("pages = 'all'").contains("`off`, `read`"), "{}", refused("pages = 'all'"));
+        // No file makes a second cluster where a disk was lost.
+        assert!(refused("new-cluster = true").ends_with("found 'new-cluster'"));
+    }
+
+    #[test]
+    fn a_list_may_be_written_as_on_the_command_line() {
+        for text in ["peers = 'a:1, b:1,'", "peers = [' a:1', 'b:1 ', '']", "peers = ['a:1,b:1']"] {
+            assert_eq!(Settings::parse(text).unwrap().peers, ["a:1", "b:1"], "{text}");
+        }
+    }
+
+    #[test]
+    fn quorum_reads_are_kept_until_a_start_asks_for_the_lease() {
+        let place = tempfile::tempdir().unwrap();
+        for (given, kept) in [("quorum", Some("quorum")), ("lease", None)] {
+            Settings::parse(&format!("reads = '{given}'")).unwrap().keep(place.path()).unwrap();
+            let stored = Settings::read(&place.path().join(KEPT), false).unwrap();
+            assert_eq!(stored.options.text(&dqlite_settings::READS), kept);
+        }
+    }
+
+    #[test]
+    fn what_is_kept_is_read_again() {
+        let place = tempfile::tempdir().unwrap();
+        let settings =
+            Settings::parse("address = 'a:1'\njoin = ['b:1']\ncert = '/c'\nkey = '/k'\npages = 'write'")
+                .unwrap();
+        settings.keep(place.path()).unwrap();
+        assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap(), settings);
+        assert_eq!(Settings::read(&place.path().join("none"), true).unwrap(), Settings::default());
+    }
+}

@@ -1,0 +1,178 @@
+//! Where the kept options came from, so that an option that is taken out of the configuration file or the environment
+//! does not live on in the data directory.
+//!
+//! The origins are comments in the kept file, since earlier releases refuse unknown keys.
+
+use std::collections::BTreeMap;
+
+use toml::Table;
+
+use super::Settings;
+
+/// Keys that are no choice of a restart: the directory has the address, and a member does not join.
+const NOT_TOLD: [&str; 3] = ["address", "join", "peers"];
+
+/// A source that states all its options anew at each start, unlike the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    File,
+    Environment,
+}
+
+impl Origin {
+    fn name(self) -> &'static str {
+        match self {
+            Self::File => "the configuration file",
+            Self::Environment => "the environment",
+        }
+    }
+
+    fn comment(self) -> String {
+        format!("# From {}:", self.name())
+    }
+}
+
+/// The origin of each option that is not from the command line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origins(BTreeMap<String, Origin>);
+
+impl Origins {
+    /// From the text of a kept file.
+    pub fn parse(text: &str) -> Self {
+        let mut origins = BTreeMap::new();
+        for origin in [Origin::File, Origin::Environment] {
+            let comment = origin.comment();
+            let keys =
+                text.lines().filter_map(|line| line.strip_prefix(&comment)).flat_map(str::split_whitespace);
+            origins.extend(keys.map(|key| (key.to_owned(), origin)));
+        }
+        Self(origins)
+    }
+
+    /// The lines for a kept file.
+    pub fn comments(&self) -> String {
+        let line = |origin: Origin| {
+            let keys = self.0.iter().filter(|(_, it)| **it == origin).map(|(key, _)| key.as_str());
+            let keys: Vec<_> = keys.collect();
+            (!keys.is_empty()).then(|| format!("{} {}\n", origin.comment(), keys.join(" ")))
+        };
+        [Origin::File, Origin::Environment].into_iter().filter_map(line).collect()
+    }
+}
+
+/// What one start was given.
+pub struct Sources<'a> {
+    /// With the options from the environment.
+    pub command_line: &'a Settings,
+    pub file: Option<&'a Settings>,
+    /// Whether the environment sets this option.
+    pub in_environment: &'a dyn Fn(&str) -> bool,
+}
+
+impl Sources<'_> {
+    /// The options of this start: the command line goes before the file.
+    pub fn given(&self) -> Settings {
+        self.command_line.clone().or(self.file.cloned().unwrap_or_default())
+    }
+
+    /// Completes the given options with the kept ones, except those that their source has dropped. Also returns lines
+    /// for the log, about each option that ends, or stays although this start's sources lack it.
+    pub fn merge(&self, kept: &Settings) -> anyhow::Result<(Settings, Vec<String>)> {
+        let (line, given) = (Table::try_from(self.command_line)?, Table::try_from(self.given())?);
+        let has_environment =
+            Settings::keys().iter().any(|key| (self.in_environment)(key)) || (self.in_environment)("config");
+        let is_read = |origin| match origin {
+            Origin::File => self.file.is_some(),
+            Origin::Environment => has_environment,
+        };
+        let (mut inherited, mut notes) = (Table::new(), Vec::new());
+        for (key, value) in Table::try_from(kept)?.into_iter().filter(|(key, _)| !given.contains_key(key)) {
+            match kept.origins.0.get(&key) {
+                Some(origin) if is_read(*origin) => {
+                    let note = format!("{key} is no longer in {}, so {key} = {value} ends", origin.name());
+                    notes.extend((!NOT_TOLD.contains(&key.as_str())).then_some(note));
+                }
+                _ => drop(inherited.insert(key, value)),
+            }
+        }
+        let mut settings = self.given().or(inherited.try_into()?);
+        if self.given().options.is_on(&dqlite_settings::INSECURE) && self.given().tls.is_empty() {
+            settings.tls = crate::settings::tls::Options::default();
+        }
+        for (key, value) in Table::try_from(&settings)? {
+            let origin = if !given.contains_key(&key) {
+                let origin = kept.origins.0.get(&key).copied();
+                if (origin.is_some() || self.file.is_some() || has_environment)
+                    && !NOT_TOLD.contains(&key.as_str())
+                {
+                    notes.push(format!("{key} = {value} is kept from an earlier start"));
+                }
+                origin
+            } else if (self.in_environment)(&key) {
+                Some(Origin::Environment)
+            } else {
+                (!line.contains_key(&key)).then_some(Origin::File)
+            };
+            settings.origins.0.extend(origin.map(|origin| (key, origin)));
+        }
+        Ok((settings, notes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::KEPT;
+    use super::*;
+
+    /// Starts with these sources, each as TOML. Returns the options without their origins, and the notes.
+    fn start(
+        place: &tempfile::TempDir,
+        line: &str,
+        file: Option<&str>,
+        variables: &str,
+    ) -> (Settings, String) {
+        let command_line = Settings::parse(&format!("{line}\n{variables}")).unwrap();
+        let file = file.map(|text| Settings::parse(text).unwrap());
+        let in_environment = |key: &str| variables.lines().any(|line| line.starts_with(key));
+        let sources =
+            Sources { command_line: &command_line, file: file.as_ref(), in_environment: &in_environment };
+        let (settings, notes) =
+            sources.merge(&Settings::read(&place.path().join(KEPT), true).unwrap()).unwrap();
+        settings.keep(place.path()).unwrap();
+        (Settings { origins: Origins::default(), ..settings }, notes.join("; "))
+    }
+
+    fn expect(settings: &str, notes: &str) -> (Settings, String) {
+        (Settings::parse(settings).unwrap(), notes.to_owned())
+    }
+
+    #[test]
+    fn an_option_that_is_taken_out_of_the_file_ends_even_after_a_start_without_the_file() {
+        let (place, pages) = (tempfile::tempdir().unwrap(), "pages = 'write'");
+        assert_eq!(start(&place, "", Some(pages), ""), expect(pages, ""));
+        assert_eq!(
+            start(&place, "", None, ""),
+            expect(pages, "pages = \"write\" is kept from an earlier start")
+        );
+        let ended = "pages is no longer in the configuration file, so pages = \"write\" ends";
+        assert_eq!(start(&place, "", Some(""), ""), expect("", ended));
+        assert_eq!(start(&place, "", None, ""), expect("", ""));
+    }
+
+    #[test]
+    fn an_option_whose_variable_is_gone_ends() {
+        let place = tempfile::tempdir().unwrap();
+        start(&place, "", None, "insecure = true\nmemory = 16");
+        let ended = "insecure is no longer in the environment, so insecure = true ends";
+        assert_eq!(start(&place, "", None, "memory = 16"), expect("memory = 16", ended));
+    }
+
+    #[test]
+    fn an_option_of_the_command_line_or_an_earlier_release_stays_and_a_start_with_a_file_says_so() {
+        let (place, insecure) = (tempfile::tempdir().unwrap(), "insecure = true");
+        start(&place, insecure, None, "");
+        assert_eq!(start(&place, "", None, ""), expect(insecure, ""));
+        let kept = "insecure = true is kept from an earlier start";
+        assert_eq!(start(&place, "", Some(""), ""), expect(insecure, kept));
+    }
+}

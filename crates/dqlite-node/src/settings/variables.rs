@@ -1,0 +1,56 @@
+//! The environment variables for the options of a node.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::Path;
+
+pub const NODE_PREFIX: &str = "DQLITE_NODE_";
+
+/// Whether the environment sets this option of a node.
+pub fn sets(option: &str) -> bool {
+    value_of(&variable(NODE_PREFIX, option)).is_some()
+}
+
+/// Refuses to make a node in a directory that contains the one which the environment names for nodes, as the volume of
+/// a container does: a node would start there, empty. Any other difference gets a warning.
+pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
+    let name = variable(NODE_PREFIX, "data");
+    let Some(data) = value_of(&name) else { return Ok(()) };
+    let resolved = |path: &Path| {
+        let path = std::path::absolute(path)?;
+        let known =
+            path.ancestors().find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)));
+        std::io::Result::Ok(known.unwrap_or(path))
+    };
+    let (data, new) = (resolved(Path::new(&data))?, resolved(target)?);
+    if data != new {
+        let text =
+            format!("{name} is {}, so a node would not start with {}", data.display(), target.display());
+        anyhow::ensure!(!data.starts_with(&new), "{text}: use --new {}; nothing was changed", data.display());
+        crate::terminal::warn(format_args!("{text} unless it gets --data"));
+    }
+    Ok(())
+}
+
+/// An empty variable counts as unset, as templates leave them.
+pub fn value_of(name: &str) -> Option<OsString> {
+    env::var_os(name).filter(|value| !value.is_empty())
+}
+
+pub fn variable(prefix: &str, option: &str) -> String {
+    format!("{prefix}{}", option.to_uppercase().replace('-', "_"))
+}
+
+/// Sets the memory budget of nodes, in MiB. Call this before there are threads.
+pub fn set_memory(mib: impl Into<u64>) -> anyhow::Result<()> {
+    let mib = mib.into();
+    dqlite_settings::MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
+    let (name, value) = (dqlite_settings::MEMORY_MIB.variable, mib.to_string());
+    if std::env::var(name).is_ok_and(|other| other != value) {
+        crate::terminal::print_error(format_args!(
+            "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"
+        ));
+    }
+    crate::library::set_variable(name, &value);
+    Ok(())
+}

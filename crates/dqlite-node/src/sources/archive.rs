@@ -1,0 +1,119 @@
+//! An archive as the source of a command: how to open it, and which moment to take.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::Args;
+use dqlite_archive::{Archive, Moment, Place, Target};
+use dqlite_replica::DatabaseFiles;
+
+use crate::archive::{Location, optional};
+use crate::terminal::progress::Progress;
+
+#[derive(Args, Clone)]
+#[group(skip)]
+pub struct Access {
+    /// The file with the secret key of an encrypted archive, as age-keygen writes it
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// The cluster to take, if the archive has several; dqlite-node history lists them
+    #[arg(long, value_name = "ID", value_parser = parse_timeline)]
+    timeline: Option<u64>,
+}
+
+impl Access {
+    pub fn open(&self, location: impl AsRef<Path>) -> anyhow::Result<Archive> {
+        let keys = self.identity.as_deref().map(optional::read_identities).transpose()?;
+        Archive::open(Location::parse(location.as_ref())?.store()?, keys, self.timeline)
+    }
+
+    /// Whether any of the options is given.
+    pub fn is_given(&self) -> bool {
+        self.identity.is_some() || self.timeline.is_some()
+    }
+}
+
+/// The moment to restore; without any option, the newest.
+#[derive(Args, Clone)]
+#[group(id = "moment", multiple = false, requires = "from")]
+pub struct Choice {
+    /// Take the archive's state at this time: RFC 3339, "2026-01-31 14:02", 14:02 or "10 minutes ago"
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Stop after this log entry instead of the last one
+    #[arg(long, value_name = "POSITION")]
+    position: Option<Place>,
+    /// Stop before this log entry, such as a mistake that dqlite-node changes shows
+    #[arg(long, value_name = "POSITION")]
+    before: Option<Place>,
+}
+
+impl Choice {
+    pub fn target(&self) -> Target {
+        let given = self.at.map(Target::Time).or(self.position.map(Target::At));
+        given.or(self.before.map(Target::Before)).unwrap_or(Target::Newest)
+    }
+}
+
+/// Whether the location is an archive, rather than the directory of a node.
+pub fn is_archive(location: &Path) -> bool {
+    match Location::parse(location) {
+        Ok(directory @ Location::Directory(_)) => {
+            directory.store().and_then(|store| dqlite_archive::is_archive(store.as_ref())).unwrap_or(false)
+        }
+        _ => true,
+    }
+}
+
+/// Microseconds since 1970.
+pub fn parse_time(text: &str) -> anyhow::Result<u64> {
+    // Without the check, a misspelt zone would be UTC.
+    if let Some(zone) = std::env::var_os("TZ").filter(|zone| !zone.is_empty()) {
+        jiff::tz::TimeZone::try_system()
+            .ok()
+            .with_context(|| format!("TZ: a time zone expected, found {}", zone.display()))?;
+    }
+    dqlite_archive::time::parse(text, &jiff::ZonedDateTime::now())
+}
+
+fn parse_timeline(text: &str) -> anyhow::Result<u64> {
+    u64::from_str_radix(text, 16).ok().context("16 hexadecimal digits expected")
+}
+
+/// Writes one database or all into `directory`, as they were at the target.
+pub fn replay(
+    archive: &Archive,
+    (target, database): (Target, Option<&[u8]>),
+    directory: &Path,
+    progress: &Progress,
+) -> anyhow::Result<(DatabaseFiles, Moment)> {
+    let mut replay = archive.replay(target, database)?;
+    if let (Target::Newest, [_, .., newest]) = (target, archive.timelines()) {
+        let (count, id) = (archive.timelines().len(), newest.id());
+        progress.note(format_args!(
+            "warning: the archive has {count} clusters, and {id:016x} is the newest; --timeline takes another"
+        ));
+    }
+    let cannot_write = || format!("{}: cannot write there", directory.display());
+    let mut files = DatabaseFiles::open(directory).with_context(cannot_write)?;
+    progress.stage("replaying", Some(replay.progress().1));
+    let mut shown = 0;
+    while let Some(event) = replay.next_event(&files)? {
+        files.apply(&event).with_context(cannot_write)?;
+        let done = replay.progress().0;
+        if done > shown {
+            progress.add(done - std::mem::replace(&mut shown, done));
+        }
+    }
+    replay
+        .bypassed()
+        .iter()
+        .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
+    if let Some(next) = replay.undated() {
+        progress.note(format_args!(
+            "warning: commits from position {} on are left out, but may be older than that time: a restart has lost their times",
+            next.position
+        ));
+    }
+    Ok((files, replay.moment().context("the archive has no copy")?))
+}

@@ -1,0 +1,54 @@
+//! The files and directories of backups.
+
+pub mod collection;
+pub mod database_name;
+mod unfinished;
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use dqlite_btree::{Pages, header};
+
+pub use self::collection::newest_backup;
+pub use self::unfinished::Unfinished;
+use crate::sqlite;
+use crate::terminal::progress::Progress;
+
+/// The subdirectory for what has no name yet, or none any more. What a run that was killed has left goes with the next.
+pub const UNFINISHED: &str = ".unfinished";
+
+/// What `restore` and `load` would refuse the file for. The cluster may have no better state, so it is kept.
+pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
+    let (first, file) = (sqlite::read_header(path)?, fs::File::open(path)?);
+    let size = header::page_size(&first).context("the server sent no database")?;
+    let found = u32::try_from(file.metadata()?.len() / u64::from(size))?;
+    let read = |no: u32| {
+        let mut image = vec![0; size as usize];
+        let read = file.read_exact_at(&mut image, u64::from(no - 1) * u64::from(size));
+        read.map_err(|error| format!("page {no} cannot be read: {error}"))?;
+        progress.add(size.into());
+        Ok(image.into())
+    };
+    let pages = Pages { count: header::page_count(&first).unwrap_or(found), size, read: &read };
+    Ok(header::check(&first).and_then(|()| dqlite_btree::check(pages)).err())
+}
+
+/// Refuses to replace anything but an older backup that is closed: a stub of `dqlite-run` for example.
+pub fn check_replaceable(target: &Path) -> anyhow::Result<()> {
+    let place = target.display();
+    if let Ok(found) = fs::metadata(target) {
+        let is_database = found.is_file() && (found.len() == 0 || sqlite::is_database(target));
+        ensure!(is_database, "{place}: an older backup expected, or no file, found something else");
+    }
+    for kind in ["-wal", "-journal"] {
+        // SQLite would take it for a part of the new backup.
+        let is_left = fs::metadata(sqlite::beside(target, kind)).is_ok_and(|found| found.len() > 0);
+        ensure!(
+            !is_left,
+            "{place}: a closed database expected, found a file with {kind}: open it with SQLite once"
+        );
+    }
+    Ok(())
+}

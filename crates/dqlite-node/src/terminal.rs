@@ -1,0 +1,104 @@
+//! The standard output and the standard error. Whoever reads them from a pipe may have enough, as in `| head`, or have
+//! died: the program does its work, and has its exit status, all the same.
+//!
+//! Names, values and errors come from clients, and a terminal would obey their control characters. Messages always
+//! show those as escapes, since logs end up on terminals too. Data is exact in files and pipes.
+
+pub mod cancel;
+pub mod log;
+pub mod progress;
+
+use std::fmt::{Display, Write as _};
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::sync::LazyLock;
+
+/// The standard output for data. A terminal gets no control characters but line feeds and tabs, so each write must
+/// consist of whole characters.
+pub struct StrictStdout;
+
+impl Write for StrictStdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+        if *IS_TERMINAL {
+            io::stdout().write_all(escape(bytes, &['\n', '\t']).as_bytes()).map(|()| bytes.len())
+        } else {
+            io::stdout().write(bytes)
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
+/// As [`StrictStdout`], but it drops what nobody reads.
+pub struct Stdout;
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        or_unread(StrictStdout.write(bytes), bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        or_unread(StrictStdout.flush(), ())
+    }
+}
+
+fn or_unread<T>(written: io::Result<T>, unread: T) -> io::Result<T> {
+    written.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(unread) } else { Err(error) })
+}
+
+/// Prints one line, if anybody reads it. Line feeds within it are escaped too: see [`print_lines`].
+pub fn print(line: impl Display) -> io::Result<()> {
+    print_lines(visible(line.to_string()))
+}
+
+/// Prints lines that the program has laid out itself.
+pub fn print_lines(lines: impl Display) -> io::Result<()> {
+    Stdout.write_all(format!("{lines}\n").as_bytes())
+}
+
+/// Prints one line for the user or the log, which is lost if it cannot be written.
+pub fn print_error(line: impl Display) {
+    drop(io::stderr().write_all((visible(line.to_string()) + "\n").as_bytes()));
+}
+
+/// Says that the work goes on, though not quite as the user may expect.
+pub fn warn(line: impl Display) {
+    print_error(format_args!("dqlite-node: warning: {line}"));
+}
+
+/// The text on one line, with escapes for control characters and for bytes that are not UTF-8.
+pub fn visible(text: impl AsRef<[u8]>) -> String {
+    escape(text.as_ref(), &[])
+}
+
+fn escape(text: &[u8], kept: &[char]) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        for found in chunk.valid().chars() {
+            if found.is_control() && !kept.contains(&found) {
+                shown.extend(found.escape_default());
+            } else {
+                shown.push(found);
+            }
+        }
+        for byte in chunk.invalid() {
+            // Writing to a string cannot fail.
+            let _ = write!(shown, "\\x{byte:02x}");
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{escape, visible};
+
+    #[test]
+    fn nothing_is_left_that_a_terminal_obeys() {
+        let text = b"\x1b[2J\x07\r\n\t\x7f\xc2\x9b\x9b caf\xc3\xa9 \\";
+        assert_eq!(visible(text), "\\u{1b}[2J\\u{7}\\r\\n\\t\\u{7f}\\u{9b}\\x9b café \\");
+        assert_eq!(escape(b"a\r\n\tb", &['\n', '\t']), "a\\r\n\tb");
+    }
+}

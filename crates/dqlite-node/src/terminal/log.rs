@@ -1,0 +1,77 @@
+//! The node's log on the standard error: the level and format of the library's lines, and the program's own lines.
+
+use std::env;
+use std::fmt::Display;
+use std::sync::{Once, OnceLock};
+
+use dqlite_protocol::RELEASE;
+use dqlite_settings::LOG_LEVEL;
+
+use crate::library;
+use crate::terminal::print_error;
+
+/// The least severe lines that are logged.
+static LEVEL: OnceLock<u64> = OnceLock::new();
+
+/// Levels, numbered as in `LIBDQLITE_TRACE`.
+const INFO: u64 = 2;
+const WARN: u64 = 3;
+
+/// Sets the level. Without one, `LIBDQLITE_TRACE` has its usual effect. Call this before there are threads.
+pub fn configure(given: Option<u64>) {
+    let level = *LEVEL.get_or_init(|| given.unwrap_or(LOG_LEVEL.default));
+    let traced = ["LIBDQLITE_TRACE", "LIBCOWSQL_TRACE"].iter().any(|name| env::var_os(name).is_some());
+    if is_journal() {
+        library::set_default("LIBDQLITE_LOG_FORMAT", "journal");
+    }
+    if given.is_some() || !traced {
+        library::set_variable("LIBDQLITE_TRACE", &level.to_string());
+        library::set_default("LIBDQLITE_LOG_FORMAT", "plain");
+    }
+}
+
+/// Whether the standard error leads to journald. A process may have inherited the variable without the stream.
+fn is_journal() -> bool {
+    let stream = rustix::fs::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    stream.is_ok_and(|stream| env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
+/// Logs a line at every level, because scripts wait for it.
+pub fn notice(text: impl Display) {
+    write_after_release(5, text);
+}
+
+pub fn info(text: impl Display) {
+    if is_logged(INFO) {
+        write_after_release(6, text);
+    }
+}
+
+pub fn warn(text: impl Display) {
+    if is_logged(WARN) {
+        write_after_release(4, text);
+    }
+}
+
+pub fn error(text: impl Display) {
+    write(3, text);
+}
+
+fn is_logged(level: u64) -> bool {
+    LEVEL.get().is_none_or(|least| level >= *least)
+}
+
+/// The program's first line names its release, unless it is an error: a refused start prints only the reason.
+fn write_after_release(priority: u8, text: impl Display) {
+    static FIRST_LINE: Once = Once::new();
+    if is_logged(INFO) {
+        FIRST_LINE.call_once(|| write(6, format_args!("release {RELEASE}")));
+    }
+    write(priority, text);
+}
+
+/// `priority` is that of syslog.
+fn write(priority: u8, text: impl Display) {
+    let prefix = if is_journal() { format!("<{priority}>") } else { String::new() };
+    print_error(format_args!("{prefix}dqlite-node: {text}"));
+}
