@@ -24,7 +24,6 @@ pub struct Control {
     database: Arc<Database>,
     who: WriterId,
     committed_view: AtomicBool,
-    silent_repin: AtomicBool,
     holds_lock: AtomicBool,
     released_lock: AtomicBool,
     pinned: Pinned,
@@ -48,7 +47,7 @@ pub struct Control {
 
 impl Control {
     /// Creates the control of one connection to `database`, which writes as `who`. Its view is
-    /// [`View::Committed`] at first, and it may silently pin again.
+    /// [`View::Committed`] at first.
     #[must_use]
     pub fn new(database: Arc<Database>, who: WriterId) -> Arc<Self> {
         let pinned = database.note_pins_of(who);
@@ -56,7 +55,6 @@ impl Control {
             database,
             who,
             committed_view: AtomicBool::new(true),
-            silent_repin: AtomicBool::new(true),
             holds_lock: AtomicBool::new(false),
             released_lock: AtomicBool::new(false),
             pinned,
@@ -136,16 +134,6 @@ impl Control {
 
     pub(super) fn note_fetches(&self, fetches: bool) {
         self.fetches.store(fetches, Ordering::Release);
-    }
-
-    /// Whether a transaction that has read nothing yet may move to the newest version when it begins to
-    /// write, instead of failing as stale.
-    pub fn set_silent_repin(&self, allowed: bool) {
-        self.silent_repin.store(allowed, Ordering::Release);
-    }
-
-    pub(super) fn silent_repin(&self) -> bool {
-        self.silent_repin.load(Ordering::Acquire)
     }
 
     /// Takes the version that the last commit made.

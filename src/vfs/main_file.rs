@@ -10,7 +10,7 @@ use libsqlite3_sys as ffi;
 
 use super::control::Control;
 use super::growth::commit_bytes;
-use super::write_set::{fill, grow, has_equal_header, locate, untouched};
+use super::write_set::{fill, grow, locate, untouched};
 use crate::base::limits::ERASED_BYTES_MAX;
 use crate::base::{PageNo, memory};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View, WriteLockError};
@@ -80,10 +80,6 @@ pub(super) struct MainFile {
     lent: usize,
     /// Lent pages that no version holds.
     borrowed: Vec<Page>,
-    /// Whether a page was lent since the pin, or the transaction has brought its reads from another pin.
-    has_read: bool,
-    /// Whether the pager's cache may hold anything but page 1.
-    cached: bool,
     /// The highest change counter that the pager has seen or written.
     counter_seen: u64,
     /// The pager's cache has a change counter that does not match its content: make the next check fail.
@@ -103,8 +99,6 @@ impl MainFile {
             erased: 0,
             lent: 0,
             borrowed: Vec::new(),
-            has_read: false,
-            cached: false,
             counter_seen: 0,
             spoil: false,
             mmap_limit: 0,
@@ -123,7 +117,6 @@ impl MainFile {
         }
         if self.pin.is_none() {
             let only = self.control.only_version();
-            self.has_read = only.is_some();
             let pin = only.unwrap_or_else(|| self.control.database().pin(self.control.view()));
             self.control.note_pinned(&pin);
             self.pin = Some(pin);
@@ -139,24 +132,12 @@ impl MainFile {
     fn reserve(&mut self) -> Result<(), Code> {
         let (database, who) = (self.control.database(), self.control.who());
         let Some(pin) = &self.pin else { return Err(ffi::SQLITE_IOERR_LOCK) };
-        let mut outcome = database.reserve(who, pin);
-        if outcome == Err(WriteLockError::Stale) && self.may_repin() {
-            let head = database.pin(View::Head);
-            if has_equal_header(pin, &head) {
-                outcome = database.reserve(who, &head);
-                if outcome.is_ok() {
-                    self.control.note_pinned(&head);
-                    self.pin = Some(head);
-                }
-            }
-        }
-        match outcome {
+        match database.reserve(who, pin) {
             Ok(()) => {
                 self.holds_lock = true;
                 self.control.note_lock(true);
-                let base = self.pin.as_ref().map_or(0, |pin| pin.full_counter());
                 // The change counter that SQLite will write into page 1.
-                self.counter_seen = self.counter_seen.max(base + 1);
+                self.counter_seen = self.counter_seen.max(pin.full_counter() + 1);
                 Ok(())
             }
             Err(refusal) => {
@@ -164,12 +145,6 @@ impl MainFile {
                 Err(refusal.code())
             }
         }
-    }
-
-    /// Whether the connection holds nothing but page 1 of the pinned version. Its cache from earlier
-    /// transactions counts too: the pager would not read those pages again.
-    fn may_repin(&self) -> bool {
-        self.control.silent_repin() && self.lock == Lock::Shared && !self.has_read && !self.cached
     }
 
     pub(super) fn unlock(&mut self, level: Lock) {
@@ -188,7 +163,7 @@ impl MainFile {
         if level == Lock::None {
             self.pin = None;
             self.kept.clear();
-            (self.lent, self.has_read) = (0, false);
+            self.lent = 0;
             self.borrowed.clear();
             self.control.note_unpinned();
         }
@@ -208,7 +183,6 @@ impl MainFile {
             }
         };
         let len = out.len();
-        let mut beyond_first = false;
         let mut complete = true;
         let (mut at, mut rest) = (offset, &mut *out);
         while !rest.is_empty() {
@@ -217,12 +191,10 @@ impl MainFile {
             let (part, next) = rest.split_at_mut(part_len);
             complete &= fill(version, self.writes.as_ref(), no, within, part)?;
             self.control.note_page_read(no);
-            beyond_first |= no != Some(PageNo(1));
             at = at.saturating_add(part_len as u64);
             rest = next;
         }
         let (counter, pinned) = (version.full_counter(), self.pin.is_some());
-        self.cached |= beyond_first;
         if pinned && self.control.spoils_schema() {
             // The pager drops its cache before it reads that page, and again afterwards.
             self.spoil = true;
@@ -245,10 +217,6 @@ impl MainFile {
             && let Some(first) = out.first_mut()
         {
             *first ^= 0x80;
-        }
-        // A counter that it has never read differs for sure.
-        if self.spoil || counter > self.counter_seen {
-            self.cached = false;
         }
         self.spoil = false;
     }
@@ -290,7 +258,6 @@ impl MainFile {
         };
         let bytes = page.as_slice().get(within..within.checked_add(len)?)?;
         self.lent += 1;
-        self.has_read = true;
         Some(bytes)
     }
 
@@ -318,7 +285,6 @@ impl MainFile {
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Code> {
         let (true, Some(pin)) = (self.holds_lock, &self.pin) else { return Err(ffi::SQLITE_IOERR_WRITE) };
         let size = pin.page_size();
-        self.cached = true;
         let writes = self.writes.get_or_insert_with(|| untouched(pin));
         let before = writes.pages.len();
         let (mut at, mut rest) = (offset, bytes);

@@ -66,9 +66,3 @@ pub(super) fn grow(writes: &mut Changes, pin: &Version, to: u32) {
     }
     writes.n_pages = writes.n_pages.max(to);
 }
-
-/// Whether a pager with page 1 of `old`, and no other page, may go on as if it had page 1 of `new`.
-pub(super) fn has_equal_header(old: &Version, new: &Version) -> bool {
-    let firsts = (old.held(PageNo(1)), new.held(PageNo(1)));
-    old.n_pages() == new.n_pages() && matches!(firsts, (Some(a), Some(b)) if a.is_same(b))
-}

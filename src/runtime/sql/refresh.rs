@@ -74,16 +74,12 @@ impl SqlConn {
 
     /// A client's statement was compiled. Some PRAGMAs take effect then.
     pub(super) fn record_compiled(&mut self, id: StmtId) {
-        if self.refresh.reads.take_if(|_| !Reads::allows(self.conn.text(id))).is_some() {
-            // Such a PRAGMA may read no page but the first.
-            self.control.set_silent_repin(false);
-        }
+        self.refresh.reads.take_if(|_| !Reads::allows(self.conn.text(id)));
     }
 
     /// A statement has made a step. `began`: it has begun the transaction.
     pub(super) fn record_step(&mut self, id: StmtId, began: bool, step: &Result<Step, SqlError>) {
         if began {
-            self.control.set_silent_repin(true);
             let is_on = self.control.database().read_check() != ReadCheck::Off;
             (self.refresh.reads, self.refresh.observes) = (is_on.then(Reads::default), false);
         }

@@ -243,7 +243,7 @@ impl SqlConn {
             match (refusal, error.code) {
                 (Some(WriteLockError::Busy), codes::BUSY) => return Err(Halt::NeedsLock),
                 // Nothing is pinned any more, so the statement may start again on the newest version.
-                (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT)
+                (Some(WriteLockError::Stale), codes::BUSY | codes::BUSY_SNAPSHOT)
                     if self.control.pinned_seq().is_none() =>
                 {
                     self.control.set_view(View::Head);

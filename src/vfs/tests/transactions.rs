@@ -220,47 +220,22 @@ fn a_discard_in_the_middle_of_a_write_fails_its_commit_with_leadership_lost() {
 }
 
 #[test]
-fn a_writer_that_has_read_nothing_moves_on_to_the_newest_version() {
+fn a_writer_on_an_old_version_is_refused_even_if_it_has_read_only_the_first_page() {
     both(|fetch| {
         let (db, follower, a) = table(fetch);
-        let fresh = || Sql::open(&db, fetch);
-        let moved = |sql: &Sql| {
-            // A write that leaves page 1 alone falls between the pin and the reservation.
-            sql.control.set_view(View::Committed);
-            let outcome = sql.rows("INSERT INTO t VALUES (NULL, 'moved')");
-            (outcome.map(drop), sql.control.refusal())
-        };
         a.run("UPDATE t SET b='speculative' WHERE a=1");
-        let b = fresh();
-        b.control.set_silent_repin(false);
-        assert_eq!(
-            moved(&b),
-            (Err(5), Some(WriteLockError::Stale)),
-            "SQLite turns 517 into 5 before anything was read"
-        );
-        // A connection whose cache is empty moves on.
-        let group = db.take_group(256, 1 << 20).unwrap();
-        let c = fresh();
-        assert_eq!(moved(&c), (Ok(()), None));
-        // Its cache has the change counter of the version that it moved to, and is not used.
-        assert_eq!(moved(&fresh()), (Ok(()), None));
-        replay(&group, &follower);
-        db.commit_to(group.last_seq);
-        assert_eq!(c.run("SELECT b FROM t"), "speculative;two");
-        c.control.set_view(View::Head);
-        assert_eq!(c.run("SELECT b FROM t"), "speculative;two;moved;moved");
-        assert_eq!(a.run("SELECT b FROM t"), "speculative;two;moved;moved");
-        // The rest of the cache would be mixed with the newer version.
-        c.run("UPDATE t SET b='own' WHERE a=2");
-        a.run("UPDATE t SET b='again' WHERE a=1");
-        assert_eq!(moved(&c), (Err(5), Some(WriteLockError::Stale)));
-        // So would an old page 1.
-        let d = fresh();
-        a.run("CREATE TABLE larger(x)");
-        assert_eq!(moved(&d), (Err(5), Some(WriteLockError::Stale)));
+        let (b, insert) = (Sql::open(&db, fetch), "INSERT INTO t VALUES (NULL, 'new')");
+        b.control.set_view(View::Committed);
+        // SQLite turns 517 into 5 before anything was read.
+        assert_eq!((b.rows(insert), b.control.refusal()), (Err(5), Some(WriteLockError::Stale)));
+        b.run("BEGIN; PRAGMA user_version");
+        assert_eq!((b.rows(insert), b.control.refusal()), (Err(517), Some(WriteLockError::Stale)));
+        b.run("ROLLBACK");
+        b.control.set_view(View::Head);
+        b.run(insert);
         commit(&db, &follower).unwrap();
         assert_eq!(image(&db, View::Head), image(&follower, View::Head));
-        assert_eq!(a.run("PRAGMA integrity_check; SELECT b FROM t"), "ok;again;own;moved;moved");
+        assert_eq!(a.run("PRAGMA integrity_check; SELECT b FROM t"), "ok;speculative;two;new");
     });
 }
 
