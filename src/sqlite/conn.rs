@@ -34,7 +34,7 @@ pub struct ConnOptions {
     pub cache_pages: u32,
     /// Whether foreign keys are enforced from the start.
     pub foreign_keys: bool,
-    /// Whether clients may have written the pages: schema and cells get more checks.
+    /// Whether clients may have written the pages: cells get more checks.
     pub untrusted: bool,
     /// Whether SQL is refused that could damage the database: SQLite's defensive mode.
     pub defensive: bool,
@@ -190,7 +190,7 @@ impl Conn {
             self.erasure = Erasure::Limited;
         }
         if options.untrusted {
-            self.run_all(b"PRAGMA cell_size_check=ON; PRAGMA trusted_schema=OFF")?;
+            self.run_all(b"PRAGMA cell_size_check=ON")?;
         }
         if options.read_only {
             // Else SQLite would take BEGIN IMMEDIATE for BEGIN, and write temporary tables.
