@@ -79,9 +79,7 @@ impl Kind {
         match self {
             Self::Compile(_) => true,
             // SAFETY: the caller's contract. SQLite halts a statement before it compiles it again.
-            Self::Start(raw, _) | Self::Reparse(raw, _) => unsafe {
-                ffi::sqlite3_stmt_busy(raw) == 0 || ffi::sqlite3_stmt_readonly(raw) != 0
-            },
+            Self::Start(raw, _) | Self::Reparse(raw, _) => unsafe { ffi::sqlite3_stmt_busy(raw) == 0 },
             Self::Continued => false,
         }
     }
@@ -128,10 +126,6 @@ impl Conn {
         kind: Kind,
         mut call: impl FnMut(&Self) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        // Forgetting would abort a statement that runs.
-        if kind != Kind::Continued {
-            self.forget_stale_schema();
-        }
         let mut depth = kind.depth(self.guard.schema.to_compile());
         loop {
             let reserved = self.guard.stacks.reserve(depth);
@@ -181,12 +175,15 @@ impl Conn {
         outcome
     }
 
-    /// Makes SQLite read the schema anew if the bound may be mostly for definitions that are gone.
-    fn forget_stale_schema(&mut self) {
+    /// Makes SQLite read the schema anew if the bound may be mostly for definitions that are gone. No statement may be
+    /// running, and no EXPLAIN about to run.
+    pub(super) fn forget_stale_schema(&mut self) {
         let Guard { schema, first_read, was_denied, .. } = &self.guard;
         let is_stale = *was_denied || first_read.is_some_and(|first| schema.has_outgrown(first));
-        // A client that edits the schema table decides itself when SQLite reads it.
+        // A client that edits the schema table decides itself when SQLite reads it. Within a transaction SQLite
+        // would also forget that the schema has changed, and keep it after a rollback.
         if !is_stale
+            || self.in_transaction()
             || threads::library_version() < FORGETS_SCHEMA_SINCE
             || self.switch(ffi::SQLITE_DBCONFIG_WRITABLE_SCHEMA, None)
         {

@@ -114,6 +114,13 @@ impl Conn {
             return Ok(Prepared { id: Some(self.statements.insert(statement)), tail });
         }
         let _guard = threads::enter();
+        self.forget_stale_schema();
+        self.compile(sql, cached)
+    }
+
+    fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
+        let _guard = threads::enter();
+        let text = sql.strip_suffix(b"\0").unwrap_or(sql);
         let Ok(length) = c_int::try_from(sql.len()) else {
             return Err(SqlError::new(codes::TOOBIG, "string or blob too big"));
         };
@@ -171,7 +178,7 @@ impl Conn {
         if sql.iter().all(|byte| byte.is_ascii_whitespace() || matches!(byte, b';' | 0)) {
             return true;
         }
-        match self.prepare(sql, false) {
+        match self.compile(sql, false) {
             Ok(Prepared { id: None, .. }) => true,
             Ok(Prepared { id: Some(id), .. }) => {
                 self.finalize(id);
@@ -352,6 +359,9 @@ impl Conn {
             Some(heard) if heard.alters || heard.vacuums => Kind::Reparse(raw, heard.depth),
             heard => Kind::Start(raw, heard.map(|heard| heard.depth).unwrap_or_default()),
         };
+        if kind != Kind::Continued && !self.is_explain(id) {
+            self.forget_stale_schema();
+        }
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
         let step = |conn: &Self| match unsafe { ffi::sqlite3_step(raw) } {
             ffi::SQLITE_ROW => Ok(Step::Row),
