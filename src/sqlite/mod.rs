@@ -5,6 +5,7 @@
 
 mod cache_limit;
 pub mod codes;
+mod columns;
 mod conn;
 mod depth;
 mod erasure;

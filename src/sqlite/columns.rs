@@ -1,0 +1,110 @@
+//! The result columns of a statement: names, declared types and values.
+#![expect(unsafe_code, reason = "calls SQLite")]
+
+use std::ffi::{CStr, c_char, c_int};
+use std::slice;
+
+use libsqlite3_sys as ffi;
+
+use super::codes::{self, SqlError};
+use super::{Conn, StmtId, ValueRef, threads};
+use crate::base::memory;
+use crate::base::sql_tokens::Tokens;
+
+/// Our VFS's answer to `PRAGMA journal_mode`.
+const JOURNAL_MODE: &[u8] = b"wal";
+
+impl Conn {
+    /// A text property of a column; the client may have made it as long as a statement can be.
+    fn column_text(
+        &self,
+        id: StmtId,
+        column: usize,
+        call: unsafe extern "C" fn(*mut ffi::sqlite3_stmt, c_int) -> *const c_char,
+    ) -> Result<Option<Vec<u8>>, SqlError> {
+        let _guard = threads::enter();
+        let (Some(raw), Ok(column)) = (self.raw(id), c_int::try_from(column)) else { return Ok(None) };
+        // SAFETY: the statement is live; a column that does not exist gives null.
+        let text = unsafe { call(raw, column) };
+        if text.is_null() {
+            return Ok(None);
+        }
+        // SAFETY: not null, so NUL-terminated, and valid until the next call: it is copied.
+        let text = unsafe { CStr::from_ptr(text) }.to_bytes();
+        memory::concat(&[text]).map(Some).ok_or_else(no_memory)
+    }
+
+    /// The name of a result column.
+    ///
+    /// # Errors
+    /// [`SqlError`] when there is no memory for it.
+    pub fn column_name(&self, id: StmtId, column: usize) -> Result<Vec<u8>, SqlError> {
+        let name = self.column_text(id, column, ffi::sqlite3_column_name)?.unwrap_or_default();
+        // SQLite names the column of a PRAGMA that a VFS answers after the answer; our VFS answers only this
+        // one.
+        Ok(if name == JOURNAL_MODE && self.is_pragma(id) { b"journal_mode".to_vec() } else { name })
+    }
+
+    fn is_pragma(&self, id: StmtId) -> bool {
+        Tokens::new(self.text(id)).accept(&["PRAGMA"])
+    }
+
+    /// The declared type of the table column that a result column shows, if it is one.
+    ///
+    /// # Errors
+    /// [`SqlError`] when there is no memory for it.
+    pub fn column_decltype(&self, id: StmtId, column: usize) -> Result<Option<Vec<u8>>, SqlError> {
+        self.column_text(id, column, ffi::sqlite3_column_decltype)
+    }
+
+    /// A value of the current row; NULL when there is no row or no such column.
+    ///
+    /// # Errors
+    /// [`SqlError`] when SQLite has no memory to lay it out.
+    pub fn column(&self, id: StmtId, column: usize) -> Result<ValueRef<'_>, SqlError> {
+        let _guard = threads::enter();
+        let (Some(raw), Ok(column)) = (self.raw(id), c_int::try_from(column)) else {
+            return Ok(ValueRef::Null);
+        };
+        // SAFETY: the statement is live. SQLite keeps the bytes of a text or blob until the statement is
+        // stepped, reset or finalized, all of which need `&mut self`. Texts are stored as UTF-8, so asking
+        // twice converts nothing; the length is asked after the pointer, as SQLite demands.
+        Ok(unsafe {
+            match ffi::sqlite3_column_type(raw, column) {
+                ffi::SQLITE_INTEGER => ValueRef::Integer(ffi::sqlite3_column_int64(raw, column)),
+                ffi::SQLITE_FLOAT => ValueRef::Float(ffi::sqlite3_column_double(raw, column)),
+                ffi::SQLITE_TEXT => {
+                    let start = ffi::sqlite3_column_text(raw, column);
+                    if start.is_null() {
+                        return Err(no_memory());
+                    }
+                    ValueRef::Text(bytes(start, ffi::sqlite3_column_bytes(raw, column)))
+                }
+                ffi::SQLITE_BLOB => {
+                    let start = ffi::sqlite3_column_blob(raw, column).cast::<u8>();
+                    let length = ffi::sqlite3_column_bytes(raw, column);
+                    // An empty one lies nowhere.
+                    if start.is_null() && length > 0 {
+                        return Err(no_memory());
+                    }
+                    ValueRef::Blob(bytes(start, length))
+                }
+                _ => ValueRef::Null,
+            }
+        })
+    }
+}
+
+fn no_memory() -> SqlError {
+    SqlError::new(codes::NOMEM, "out of memory")
+}
+
+/// # Safety
+/// `start` is null, or has `length` bytes that live for `'a`.
+unsafe fn bytes<'a>(start: *const u8, length: c_int) -> &'a [u8] {
+    match usize::try_from(length) {
+        // SAFETY: the caller's contract.
+        Ok(length) if length > 0 && !start.is_null() => unsafe { slice::from_raw_parts(start, length) },
+        _ => &[],
+    }
+}
