@@ -16,6 +16,24 @@ use super::{Conn, ValueRef, threads};
 use crate::base::limits;
 use crate::base::sql_tokens::Tokens;
 
+/// The first words of the statements that are cached. SQLite compiles these again when the schema has changed, and
+/// compiling them has no effect. Neither holds for all others, such as EXPLAIN and PRAGMA.
+const REUSABLE: &[&str] = &[
+    "SELECT",
+    "VALUES",
+    "WITH",
+    "INSERT",
+    "REPLACE",
+    "UPDATE",
+    "DELETE",
+    "BEGIN",
+    "COMMIT",
+    "END",
+    "ROLLBACK",
+    "SAVEPOINT",
+    "RELEASE",
+];
+
 /// A statement of one connection, valid until it is finalized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StmtId(usize);
@@ -146,6 +164,7 @@ impl Conn {
         let Some(raw) = NonNull::new(raw) else { return Ok(Prepared { id: None, tail }) };
         // A NUL within the text would end it for SQLite, whatever the statement ended with.
         let followed = text.get(tail).is_some_and(|next| *next != 0);
+        let cached = cached && Tokens::new(sql).accept(REUSABLE);
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
         let heard = Heard { vacuums: Tokens::new(sql).accept(&["VACUUM"]), depth, ..heard::take() };
@@ -257,12 +276,12 @@ impl Conn {
         self.heard(id).is_some_and(|heard| heard.ignored_setting.is_some())
     }
 
-    /// Whether SQLite has recompiled the statement since the last call, because the schema had changed.
-    pub fn was_recompiled(&mut self, id: StmtId) -> bool {
+    /// Whether SQLite has executed an instruction of the statement since the last call.
+    pub fn has_executed(&mut self, id: StmtId) -> bool {
         let _guard = threads::enter();
         // SAFETY: `raw` gives live statements only.
         self.raw(id).is_some_and(|raw| unsafe {
-            ffi::sqlite3_stmt_status(raw, ffi::SQLITE_STMTSTATUS_REPREPARE, 1) > 0
+            ffi::sqlite3_stmt_status(raw, ffi::SQLITE_STMTSTATUS_VM_STEP, 1) != 0
         })
     }
 
@@ -325,7 +344,15 @@ impl Conn {
             ffi::SQLITE_DONE => Ok(Step::Done),
             _ => Err(conn.last_error()),
         };
-        self.with_erasure_limit(|conn| conn.guarded(kind, step))
+        let outcome = self.with_erasure_limit(|conn| conn.guarded(kind, step));
+        // SQLite may have compiled the statement again, with other views.
+        if kind != Kind::Continued
+            && heard::take().reads_header
+            && let Some(Some(statement)) = self.statements.slots.get_mut(id.0)
+        {
+            statement.heard.reads_header = true;
+        }
+        outcome
     }
 
     /// Ends a run of the statement; its transaction too, if it has one of its own. The step has already

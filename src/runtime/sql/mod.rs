@@ -343,8 +343,9 @@ impl SqlConn {
     }
 
     fn exec_kept(&mut self, stmt: u32, params: OwnedParams) -> Turn {
-        let Some(id) = self.kept.get(&stmt).copied() else {
-            return Turn::Reply(Reply::Failure(failure::NO_STATEMENT));
+        let id = match self.kept_statement(stmt) {
+            Ok(id) => id,
+            Err(failure) => return Turn::Reply(Reply::Failure(failure)),
         };
         let outcome = match self.bind(id, &params, TooMany::Ignored) {
             Ok(_) => self.exec(id),

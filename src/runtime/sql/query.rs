@@ -65,10 +65,7 @@ impl SqlConn {
 
     fn find(&mut self, source: &Source) -> Result<Running, Failure> {
         let sql = match source {
-            Source::Kept(stmt) => {
-                let id = self.kept.get(stmt).copied().ok_or(failure::NO_STATEMENT)?;
-                return Ok(Running { id, kept: true });
-            }
+            Source::Kept(stmt) => return Ok(Running { id: self.kept_statement(*stmt)?, kept: true }),
             Source::Text(sql) => sql,
         };
         self.set_prepare_view(View::Committed);

@@ -1,6 +1,7 @@
 //! One statement: its parameters, the version it sees, the write lock, and how it ends.
 
 use super::SqlConn;
+use crate::base::memory;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
 use crate::sqlite::{Conn, Prepared, SqlError, Step, StmtId, ValueRef, codes, threads};
@@ -8,7 +9,7 @@ use crate::vfs::{self, ClientFile};
 
 /// How often a statement that has read nothing yet is restarted on the newest version, before it waits for
 /// the write lock.
-const REPINS_MAX: usize = 3;
+const RESTARTS_MAX: usize = 3;
 
 /// Returns no row, but pins a version and makes SQLite check its schema against that version.
 pub(super) const READ_SCHEMA: &[u8] = b"SELECT 1 FROM sqlite_master WHERE 0";
@@ -137,16 +138,26 @@ impl SqlConn {
         compiled
     }
 
-    /// Makes SQLite read the schema again if it has changed. Returns whether it had.
-    pub(super) fn check_schema(&mut self) -> Result<bool, SqlError> {
-        let Some(id) = self.conn.prepare(READ_SCHEMA, true)?.id else {
-            return Ok(false);
-        };
-        let outcome = self.conn.step(id);
-        let changed = self.conn.was_recompiled(id);
-        self.conn.finalize(id);
+    /// Makes SQLite read the schema again if it has changed.
+    pub(super) fn check_schema(&mut self) -> Result<(), SqlError> {
+        let outcome = self.conn.run_cached(READ_SCHEMA);
         self.note_versions();
-        outcome.map(|_| changed)
+        outcome
+    }
+
+    /// The client's prepared statement, which runs next. An EXPLAIN is compiled for each run: SQLite does not do that
+    /// when the schema changes, and the listing points into the schema.
+    pub(super) fn kept_statement(&mut self, stmt: u32) -> Result<StmtId, Failure> {
+        let id = self.kept.get(&stmt).copied().ok_or(failure::NO_STATEMENT)?;
+        if !self.conn.is_explain(id) {
+            return Ok(id);
+        }
+        let sql = memory::concat(&[self.conn.text(id)]).ok_or(failure::NO_MEMORY)?;
+        self.set_prepare_view(View::Committed);
+        let new = self.compile(&sql, false).map_err(failure_of)?.id.ok_or(failure::EMPTY_STATEMENT)?;
+        self.kept.insert(stmt, new);
+        self.conn.discard(id);
+        Ok(new)
     }
 
     /// Binds the parameters of a client's statement, which runs next.
@@ -226,21 +237,29 @@ impl SqlConn {
         self.check_leads(id).map_err(Halt::Failed)?;
         let newest = self.first_view == View::Head || self.writes(id) || self.published.is_some();
         self.control.set_view(if newest { View::Head } else { View::Committed });
-        self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
+        // An EXPLAIN needs the schema for which it has just been compiled.
+        if !self.conn.is_explain(id) {
+            self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
+        }
         // A refused attempt would reset `changes()`, which the statement may use.
         if self.conn.writes_rows(id) && self.writes(id) {
             self.refresh().map_err(|error| Halt::Failed(failure_of(error)))?;
         }
         let mut compiled_anew = false;
-        for _ in 0..=REPINS_MAX {
-            let _an_earlier_one = self.control.refusal();
+        for _ in 0..=RESTARTS_MAX {
+            let _of_an_earlier_run = (self.control.refusal(), self.conn.has_executed(id));
+            let before = (self.published, self.conn.total_changes());
             let error = match self.step(id) {
                 Ok(step) => return Ok(step),
                 Err(error) => error,
             };
             let refusal = self.control.refusal();
+            // SQLite suspends a statement that cannot take its locks, before it does anything else. VACUUM and some
+            // functions ask for the lock later, and fail.
+            let keeps_no_rows = self.conn.is_running(id) || !self.writes(id) || !self.conn.in_transaction();
             self.end_run(id);
-            match (refusal, error.code) {
+            let had_no_effect = keeps_no_rows && before == (self.published, self.conn.total_changes());
+            match (refusal.filter(|_| had_no_effect), error.code) {
                 (Some(WriteLockError::Busy), codes::BUSY) => return Err(Halt::NeedsLock),
                 // Nothing is pinned any more, so the statement may start again on the newest version.
                 (Some(WriteLockError::Stale), codes::BUSY | codes::BUSY_SNAPSHOT)
@@ -250,14 +269,9 @@ impl SqlConn {
                 }
                 (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT)
                     if self.refresh().map_err(|error| Halt::Failed(failure_of(error)))? => {}
-                // SQLite may have compiled the statement for the old schema, as in `compile`. Only once: an
-                // error of ALTER TABLE has the schema read again, too. Not within a transaction that has read
-                // nothing: this would be its first read.
-                (_, codes::ERROR)
-                    if !compiled_anew
-                        && (!self.conn.in_transaction() || self.control.pinned_seq().is_some())
-                        && self.check_schema().is_ok_and(|changed| changed) =>
-                {
+                // It has not run: SQLite failed to compile it again, perhaps for an old schema as in `compile`.
+                (_, codes::ERROR) if !compiled_anew && !self.conn.has_executed(id) => {
+                    let _no_such_table = compare_cookies(&mut self.conn);
                     compiled_anew = true;
                 }
                 _ => return Err(Halt::Failed(explained(refusal, error))),
