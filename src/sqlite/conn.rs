@@ -61,7 +61,8 @@ pub struct Conn {
     pub(super) guard: Guard,
     pub(super) erasure: Erasure,
     /// The callbacks point to it: dropped after the connection is closed.
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
+    failed_rollback: Option<SqlError>,
 }
 
 // SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows it to change in
@@ -76,7 +77,7 @@ impl Interrupter {
     /// Stops the running statement, or the next one: [`Conn::clear_interrupt`] cancels that.
     pub fn interrupt(&self) {
         if let Some(shared) = &self.0 {
-            shared.interrupt();
+            shared.interrupted.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -97,8 +98,7 @@ impl Drop for Conn {
     fn drop(&mut self) {
         let _guard = threads::enter();
         self.freeing(Self::finalize_all);
-        self.shared.detach();
-        // SAFETY: the last use of the handle; no interrupter reaches it any more, and no statement is left.
+        // SAFETY: the last use of the handle; no statement is left.
         let code = self.freeing(|conn| unsafe { ffi::sqlite3_close(conn.db.as_ptr()) });
         if code != ffi::SQLITE_OK {
             // An extension keeps a statement of its own: the handle stays, so its callbacks' data must too.
@@ -119,6 +119,7 @@ impl Conn {
         }
         let _guard = threads::enter();
         vfs::register().map_err(|code| SqlError::new(code, "cannot register the VFS"))?;
+        vfs::set_read_hook(super::interrupt::handle_many_reads);
         vfs::set_erasure_hook(erasure::suspend);
         vfs::with_binding(Arc::clone(control), |name, vfs| Self::open_file(name, Some(vfs), options))
     }
@@ -143,13 +144,14 @@ impl Conn {
             return Err(SqlError::new(code, "out of memory"));
         };
         // From here on dropping `conn` closes the handle.
-        let shared = Arc::new(Shared::new(db.as_ptr()));
+        let shared = Arc::new(Shared::new());
         let mut conn = Self {
             db,
             statements: Statements::default(),
             guard: Guard::default(),
             erasure: Erasure::Fixed,
             shared,
+            failed_rollback: None,
         };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());
@@ -258,7 +260,7 @@ impl Conn {
     /// A measure of the work of all statements so far: one for about 1,000 instructions.
     #[must_use]
     pub fn progress_calls(&self) -> u64 {
-        self.shared.progress_calls.load(Ordering::Relaxed)
+        self.shared.progress_calls()
     }
 
     /// Until a call with `None`, statements fail as interrupted after so much more work, or once the function says so.
@@ -270,12 +272,30 @@ impl Conn {
         self.shared.progress_calls_max.store(max, Ordering::Relaxed);
     }
 
-    /// Ends a run of the statement as a failure: its writes are rolled back, with its transaction.
+    /// Ends a run of a statement that writes as a failure: its writes are rolled back, with its transaction. That also
+    /// ends the statements of virtual tables, and so the interrupt.
     pub fn abort(&mut self, id: StmtId) {
         let _guard = threads::enter();
-        // SAFETY: the handle is open. The flag stops the running statements at their next instruction.
-        unsafe { ffi::sqlite3_interrupt(self.db.as_ptr()) };
-        while self.is_running(id) && self.step(id).is_ok() {}
+        while self.is_running(id) {
+            // SAFETY: the handle is open. The flag stops the running statements at their next instruction.
+            unsafe { ffi::sqlite3_interrupt(self.db.as_ptr()) };
+            if self.step(id).is_err() {
+                break;
+            }
+        }
+    }
+
+    /// The error of a rollback that has left its transaction open. Only closing the connection can end that.
+    #[must_use]
+    pub fn failed_rollback(&self) -> Option<&SqlError> {
+        self.failed_rollback.as_ref()
+    }
+
+    /// A ROLLBACK has failed to compile or to run. Code 1 is for mistakes in it, such as an unknown savepoint.
+    pub(super) fn note_rollback_error(&mut self, error: &SqlError) {
+        if error.primary() != codes::ERROR && self.in_transaction() {
+            self.failed_rollback = Some(error.clone());
+        }
     }
 
     /// The error of the last failed call on the connection.

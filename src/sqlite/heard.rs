@@ -15,6 +15,8 @@ pub(super) struct Heard {
     pub(super) indexes: bool,
     /// It is a VACUUM. SQLite does not report that: the text tells.
     pub(super) vacuums: bool,
+    /// It is a ROLLBACK, of the transaction or to a savepoint.
+    pub(super) rolls_back: bool,
     /// It writes rows of the replicated database.
     pub(super) writes_rows: bool,
     /// It reads a table that shows the database's header.

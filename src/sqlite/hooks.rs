@@ -4,17 +4,19 @@
 use std::ffi::{CStr, c_int, c_void};
 use std::panic::catch_unwind;
 use std::slice;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
 
 use libsqlite3_sys as ffi;
 
 use super::codes::SqlError;
-use super::{recursion, threads};
-use crate::base::lock;
+use super::{interrupt, recursion, threads};
 
-/// VM instructions between two calls of the progress handler: some 30 to 50 us.
-const PROGRESS_STEPS: c_int = 1000;
+/// VM instructions between two checks for an interrupt. They are few, since one function on a large value can take long.
+const TICK_STEPS: c_int = 100;
+
+/// So many checks make one progress call, which does all else: every 30 to 50 us.
+const TICKS_PER_CALL: u64 = 10;
 
 static PROGRESS_HOOK: OnceLock<fn()> = OnceLock::new();
 
@@ -28,54 +30,46 @@ pub fn set_progress_hook(hook: fn()) {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) interrupted: AtomicBool,
-    /// Calls of the progress handler so far, and the number beyond which it stops statements.
-    pub(super) progress_calls: AtomicU64,
+    /// Calls of the progress handler so far.
+    ticks: AtomicU64,
+    /// The number of progress calls beyond which statements are stopped.
     pub(super) progress_calls_max: AtomicU64,
     /// Asked at each call while there is such a limit.
     pub(super) is_late: OnceLock<fn() -> bool>,
-    /// The connection while it is open. The mutex keeps it open while `sqlite3_interrupt` runs.
-    db: Mutex<Handle>,
 }
 
-#[derive(Debug)]
-struct Handle(*mut ffi::sqlite3);
-
-// SAFETY: only `sqlite3_interrupt` is called through it, which any thread may call while the handle is open.
-unsafe impl Send for Handle {}
-
 impl Shared {
-    pub(super) fn new(db: *mut ffi::sqlite3) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             interrupted: AtomicBool::new(false),
-            progress_calls: AtomicU64::new(0),
+            ticks: AtomicU64::new(0),
             progress_calls_max: AtomicU64::new(u64::MAX),
             is_late: OnceLock::new(),
-            db: Mutex::new(Handle(db)),
         }
     }
 
-    /// Stops the statement that runs; without the lock, since this only sets flags.
-    pub(super) fn interrupt(&self) {
-        self.interrupted.store(true, Ordering::Relaxed);
-        let db = lock(&self.db);
-        if !db.0.is_null() {
-            // SAFETY: the handle is open, and `detach` waits for the mutex held here before it is closed.
-            unsafe { ffi::sqlite3_interrupt(db.0) };
-        }
+    pub(super) fn progress_calls(&self) -> u64 {
+        self.ticks.load(Ordering::Relaxed) / TICKS_PER_CALL
     }
 
     /// Counts a call of the progress handler, and returns whether the statement must stop.
     fn must_stop(&self) -> bool {
-        let calls = self.progress_calls.fetch_add(1, Ordering::Relaxed);
-        let max = self.progress_calls_max.load(Ordering::Relaxed);
-        calls >= max
-            || (max != u64::MAX && self.is_late.get().is_some_and(|is_late| is_late()))
+        // Only the thread that has the connection writes this.
+        let ticks = self.ticks.load(Ordering::Relaxed) + 1;
+        self.ticks.store(ticks, Ordering::Relaxed);
+        (ticks.is_multiple_of(TICKS_PER_CALL) && !self.handle_progress())
             || self.interrupted.load(Ordering::Relaxed)
     }
 
-    /// Must be called before the connection is closed.
-    pub(super) fn detach(&self) {
-        lock(&self.db).0 = std::ptr::null_mut();
+    /// Returns whether the statement is within its limits.
+    fn handle_progress(&self) -> bool {
+        threads::yield_now();
+        if let Some(hook) = PROGRESS_HOOK.get() {
+            hook();
+        }
+        let max = self.progress_calls_max.load(Ordering::Relaxed);
+        let is_late = max != u64::MAX && self.is_late.get().is_some_and(|is_late| is_late());
+        recursion::handle_progress() && self.progress_calls() <= max && !is_late
     }
 }
 
@@ -85,7 +79,7 @@ impl Shared {
 /// `db` is an open connection, and `shared` outlives it.
 pub(super) unsafe fn install(db: *mut ffi::sqlite3, shared: *const Shared) -> Result<(), SqlError> {
     // SAFETY: the caller's contract; the handler only reads `shared`.
-    unsafe { ffi::sqlite3_progress_handler(db, PROGRESS_STEPS, Some(progress), shared.cast_mut().cast()) };
+    unsafe { ffi::sqlite3_progress_handler(db, TICK_STEPS, Some(progress), shared.cast_mut().cast()) };
     if threads::mode().is_some_and(|mode| mode.single) {
         // SAFETY: the caller's contract.
         unsafe { replace_random(db) }?;
@@ -94,17 +88,10 @@ pub(super) unsafe fn install(db: *mut ffi::sqlite3, shared: *const Shared) -> Re
 }
 
 unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
-    let outcome = catch_unwind(|| {
-        threads::yield_now();
-        if let Some(hook) = PROGRESS_HOOK.get() {
-            hook();
-        }
-        recursion::handle_progress()
-    });
     // SAFETY: `install`'s caller promised that the data outlives the connection, which runs a statement.
     let shared = unsafe { &*data.cast::<Shared>() };
     // A panic must not get into SQLite's frames; it ends the statement instead.
-    c_int::from(!outcome.unwrap_or(false) || shared.must_stop())
+    c_int::from(catch_unwind(|| shared.must_stop() && interrupt::may_stop()).unwrap_or(true))
 }
 
 /// Replaces `random()` and `randomblob()`: SQLite's generator has no mutex in single-thread mode, and the

@@ -11,6 +11,7 @@ mod depth;
 mod erasure;
 mod heard;
 mod hooks;
+mod interrupt;
 pub mod lock;
 pub mod memory;
 mod own_statements;

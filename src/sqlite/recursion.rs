@@ -19,7 +19,7 @@ use libsqlite3_sys as ffi;
 use super::codes::{self, SqlError};
 use super::depth::{Depth, SchemaDepth};
 use super::stack::{self, Stacks};
-use super::{Conn, threads};
+use super::{Conn, interrupt, threads};
 use crate::base::limits::SQL_STACK_COMPILING_MAX;
 
 /// The first SQLite that can be told to forget its schema.
@@ -223,6 +223,9 @@ pub(super) fn handle_progress() -> bool {
 
 /// Whether the authorizer must refuse all actions.
 pub(super) fn refuses() -> bool {
+    if interrupt::stops_compiling() {
+        refuse(SqlError::new(codes::INTERRUPT, "interrupted"));
+    }
     !check_stack() || CALL.with_borrow(|call| call.as_ref().is_some_and(|call| call.stop.is_some()))
 }
 
@@ -235,10 +238,13 @@ fn check_stack() -> bool {
              need more than {} MiB of stack",
             SQL_STACK_COMPILING_MAX >> 20
         );
-        let stop = Some(Stop::Refused(SqlError::new(codes::AUTH, text)));
-        CALL.with_borrow_mut(|call| call.as_mut().map(|call| call.stop = stop));
+        refuse(SqlError::new(codes::AUTH, text));
     }
     has_room
+}
+
+fn refuse(reason: SqlError) {
+    CALL.with_borrow_mut(|call| call.as_mut().map(|call| call.stop = Some(Stop::Refused(reason))));
 }
 
 unsafe extern "C" fn trace(event: c_uint, db: *mut c_void, statement: *mut c_void, _: *mut c_void) -> c_int {

@@ -129,13 +129,8 @@ impl Conn {
     #[must_use]
     pub fn has_foreign_statements(&self) -> bool {
         let _guard = threads::enter();
-        let next = |after| {
-            // SAFETY: the handle is open, and each statement comes from the call before.
-            let statement = unsafe { ffi::sqlite3_next_stmt(self.db.as_ptr(), after) };
-            (!statement.is_null()).then_some(statement)
-        };
-        std::iter::successors(next(std::ptr::null_mut()), |after| next(*after)).count()
-            != self.statements.count()
+        // SAFETY: the handle is open.
+        unsafe { super::interrupt::statements_of(self.db.as_ptr()) }.count() != self.statements.count()
     }
 }
 

@@ -12,7 +12,7 @@ use super::depth::Depth;
 use super::erasure::Erasure;
 use super::heard::{self, Boundary, Heard};
 use super::recursion::Kind;
-use super::{Conn, ValueRef, threads};
+use super::{Conn, ValueRef, interrupt, threads};
 use crate::base::limits;
 use crate::base::sql_tokens::Tokens;
 
@@ -144,30 +144,30 @@ impl Conn {
         let depth = Depth::of(sql)?;
         let (mut raw, mut end) = (ptr::null_mut(), ptr::null());
         let (start, flags) = (sql.as_ptr().cast::<c_char>(), ffi::SQLITE_PREPARE_PERSISTENT);
-        let mut compile = |conn: &Self| {
+        let compile = |conn: &Self| {
             let (db, _of_an_earlier_one) = (conn.db.as_ptr(), heard::take());
             // SAFETY: the handle is open, the text has this length, and both results have a place.
             let code =
                 unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
             if code == ffi::SQLITE_OK { Ok(()) } else { Err(conn.last_error()) }
         };
-        let kind = Kind::Compile(depth);
-        match self.guarded(kind, &mut compile) {
-            // An interrupt stops running statements. Perhaps there is no statement at all, but a long comment
-            // after the last one.
-            Err(error) if error.code == codes::INTERRUPT => self.guarded(kind, compile)?,
-            compiled => compiled?,
+        let begins_with = |words| Tokens::new(sql).accept(words);
+        let rolls_back = begins_with(&["ROLLBACK"]);
+        let compiled = self.guarded(Kind::Compile(depth), compile);
+        if rolls_back && let Err(error) = &compiled {
+            self.note_rollback_error(error);
         }
+        compiled?;
         // The end lies within the text, or is null when there was none to look at.
         let tail = if end.is_null() { text.len() } else { end.addr().saturating_sub(start.addr()) };
         let tail = tail.min(text.len());
         let Some(raw) = NonNull::new(raw) else { return Ok(Prepared { id: None, tail }) };
         // A NUL within the text would end it for SQLite, whatever the statement ended with.
         let followed = text.get(tail).is_some_and(|next| *next != 0);
-        let cached = cached && Tokens::new(sql).accept(REUSABLE);
+        let cached = cached && begins_with(REUSABLE);
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
-        let heard = Heard { vacuums: Tokens::new(sql).accept(&["VACUUM"]), depth, ..heard::take() };
+        let heard = Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, depth, ..heard::take() };
         if heard.sets_secure_delete {
             self.erasure = Erasure::Fixed;
         }
@@ -338,13 +338,20 @@ impl Conn {
         if kind != Kind::Continued && !self.is_explain(id) {
             self.forget_stale_schema();
         }
+        let rolls_back = self.heard(id).is_some_and(|heard| heard.rolls_back);
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
-        let step = |conn: &Self| match unsafe { ffi::sqlite3_step(raw) } {
+        let code = |conn: &Self| unsafe {
+            interrupt::while_stepping(raw, &conn.shared.interrupted, rolls_back, || ffi::sqlite3_step(raw))
+        };
+        let step = |conn: &Self| match code(conn) {
             ffi::SQLITE_ROW => Ok(Step::Row),
             ffi::SQLITE_DONE => Ok(Step::Done),
             _ => Err(conn.last_error()),
         };
         let outcome = self.with_erasure_limit(|conn| conn.guarded(kind, step));
+        if rolls_back && let Err(error) = &outcome {
+            self.note_rollback_error(error);
+        }
         // SQLite may have compiled the statement again, with other views.
         if kind != Kind::Continued
             && heard::take().reads_header

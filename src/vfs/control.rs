@@ -371,6 +371,20 @@ pub(super) fn yield_now() {
     }
 }
 
+static READ_HOOK: OnceLock<fn()> = OnceLock::new();
+
+/// Sets the function that is called whenever a connection has read many more pages. It must not call the files. The first
+/// one of the process stays.
+pub fn set_read_hook(hook: fn()) {
+    READ_HOOK.get_or_init(|| hook);
+}
+
+pub(super) fn report_many_reads() {
+    if let Some(hook) = READ_HOOK.get() {
+        hook();
+    }
+}
+
 static ERASURE_HOOK: OnceLock<fn()> = OnceLock::new();
 
 /// Sets the function that is called after each write of a transaction that has overwritten too many pages with zeros.

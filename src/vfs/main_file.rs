@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use libsqlite3_sys as ffi;
 
-use super::control::Control;
+use super::control::{Control, report_many_reads};
 use super::growth::commit_bytes;
 use super::write_set::{fill, grow, locate, untouched};
 use crate::base::limits::ERASED_BYTES_MAX;
 use crate::base::{PageNo, memory};
-use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View, WriteLockError};
+use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View};
 use crate::pages::{page1, pending_page};
 
 /// An error code of SQLite.
@@ -85,6 +85,8 @@ pub(super) struct MainFile {
     /// The pager's cache has a change counter that does not match its content: make the next check fail.
     spoil: bool,
     mmap_limit: i64,
+    /// Reads so far. They are reported each time that this wraps around.
+    reads: u8,
 }
 
 impl MainFile {
@@ -102,6 +104,7 @@ impl MainFile {
             counter_seen: 0,
             spoil: false,
             mmap_limit: 0,
+            reads: 0,
         }
     }
 
@@ -174,6 +177,7 @@ impl MainFile {
 
     /// Fills `out` from `offset` on. Returns whether all of it lies within the file; the rest is zeros.
     pub(super) fn read(&mut self, offset: u64, out: &mut [u8]) -> Result<bool, Code> {
+        self.count_read();
         let unlocked;
         let version: &Version = match &self.pin {
             Some(pin) => pin,
@@ -208,6 +212,13 @@ impl MainFile {
         }
         self.counter_seen = self.counter_seen.max(counter);
         Ok(complete)
+    }
+
+    fn count_read(&mut self) {
+        self.reads = self.reads.wrapping_add(1);
+        if self.reads == 0 {
+            report_many_reads();
+        }
     }
 
     /// The pager compares these bytes with the last ones that it read, and drops its cache when they differ.
@@ -246,6 +257,7 @@ impl MainFile {
         if self.holds_lock {
             return None;
         }
+        self.count_read();
         let size = self.page_size();
         let (no, within) = locate(offset, size);
         self.control.note_page_read(no);

@@ -195,7 +195,7 @@ impl SqlConn {
             self.refresh.observe();
         }
         let turn = match request {
-            // SQLite clears an interrupt that comes before the first step.
+            // A short statement would end before SQLite asks for interrupts.
             SqlRequest::Client(sql) | SqlRequest::Reserved(sql)
                 if self.conn.is_interrupted() && !matches!(sql, Sql::Finalize { .. }) =>
             {

@@ -94,7 +94,7 @@ pub enum SqlDone {
         /// Duration of the run.
         spent: Elapsed,
     },
-    /// The thread panicked, and the connection is lost: rolled back and closed.
+    /// The thread panicked or a rollback failed, and the connection is lost: rolled back and closed.
     Broken { conn: ConnectionId },
     /// The connection is closed.
     Closed { conn: ConnectionId },
@@ -368,11 +368,11 @@ fn perform(work: SqlWork) -> SqlDone {
         },
         SqlWork::Run { conn, mut sql, request } => {
             let progress = sql.start(request);
-            SqlDone::Ran { conn, sql, progress, spent: stopwatch.spent() }
+            ran(conn, sql, progress, stopwatch.spent())
         }
         SqlWork::Resume { conn, mut sql } => {
             let progress = sql.resume();
-            SqlDone::Ran { conn, sql, progress, spent: stopwatch.spent() }
+            ran(conn, sql, progress, stopwatch.spent())
         }
         SqlWork::Close { conn, sql } => {
             drop(sql);
@@ -380,6 +380,12 @@ fn perform(work: SqlWork) -> SqlDone {
             SqlDone::Closed { conn }
         }
     }
+}
+
+fn ran(conn: ConnectionId, sql: Box<SqlConn>, progress: Progress, spent: Elapsed) -> SqlDone {
+    let Some(error) = sql.failed_rollback() else { return SqlDone::Ran { conn, sql, progress, spent } };
+    log::error!("a transaction cannot be rolled back: {error}; its connection is closed");
+    SqlDone::Broken { conn }
 }
 
 #[cfg(test)]

@@ -51,6 +51,11 @@ impl Refresh {
         self.observes = true;
     }
 
+    /// The transaction ends.
+    pub(super) fn forget_reads(&mut self) {
+        self.reads = None;
+    }
+
     /// What the request has read, and whether it has moved its transaction.
     pub(super) fn take_report(&mut self) -> (Option<Observation>, bool) {
         (self.observed.take(), std::mem::take(&mut self.has_moved))
@@ -88,13 +93,7 @@ impl SqlConn {
             reads.push_step(&self.conn, step);
             true
         } else if self.is_boundary(id) {
-            match step {
-                Ok(_) => reads.push_boundary(self.conn.text(id)),
-                // An interrupt may have come after the statement took effect.
-                Err(error) => {
-                    error.code != codes::INTERRUPT || began && reads.push_boundary(self.conn.text(id))
-                }
-            }
+            step.is_err() || reads.push_boundary(self.conn.text(id))
         } else {
             // A write that did not get the lock has done nothing. Any other has the lock, or wrote a temporary table.
             matches!(step, Err(error) if error.primary() == codes::BUSY)
@@ -229,14 +228,5 @@ impl SqlConn {
         let moved = statements.chain([READ_SCHEMA]).try_for_each(|sql| self.conn.run_cached(sql));
         self.control.pin_only(None);
         moved.map_err(|error| self.abandon(error))
-    }
-
-    /// Ends a transaction that is not on a checked version with all its savepoints.
-    fn abandon(&mut self, error: SqlError) -> SqlError {
-        // An interrupt may stop the first attempt.
-        while self.conn.in_transaction()
-            && self.conn.run_cached(b"ROLLBACK").is_err_and(|error| error.code == codes::INTERRUPT)
-        {}
-        error
     }
 }

@@ -200,10 +200,8 @@ impl SqlConn {
         Ok(())
     }
 
-    /// Runs a statement to its next row, or to its end. SQLite checks for interrupts once more after a
-    /// transaction has begun or ended: so late, an interrupt has no effect.
+    /// Runs a statement to its next row, or to its end.
     pub(super) fn step(&mut self, id: StmtId) -> Result<Step, SqlError> {
-        let before = self.published;
         let in_transaction = self.conn.boundary(id).map(|_| self.conn.in_transaction());
         let outcome = if self.conn.indexes(id) {
             vfs::while_staging(&self.control, vfs::Staged::Index, || self.conn.step(id))
@@ -220,12 +218,6 @@ impl SqlConn {
             self.note_boundary(id);
         }
         self.record_step(id, turned && in_transaction == Some(false), &outcome);
-        if matches!(&outcome, Err(error) if error.code == codes::INTERRUPT) {
-            self.note_versions();
-            if turned || self.published != before {
-                return Ok(Step::Done);
-            }
-        }
         outcome
     }
 
@@ -329,11 +321,13 @@ impl SqlConn {
         if !self.conn.in_transaction() {
             return no_rows(step?);
         }
-        if matches!(step, Ok(Step::Row)) {
-            self.run_own("ROLLBACK TO dqlite_exec").map_err(failed)?;
-        }
-        let released = self.run_own("RELEASE dqlite_exec").map_err(failed);
-        no_rows(step?).and(released)
+        let undone =
+            if matches!(step, Ok(Step::Row)) { self.run_own("ROLLBACK TO dqlite_exec") } else { Ok(()) };
+        // The client gets a failure, so it must not be able to commit the statement.
+        undone
+            .and_then(|()| self.run_own("RELEASE dqlite_exec"))
+            .map_err(|error| failed(self.abandon(error)))?;
+        no_rows(step?)
     }
 
     /// Runs an internal statement, which returns no rows.

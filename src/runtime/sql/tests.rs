@@ -14,6 +14,7 @@ use crate::session::{Reply, Sql};
 use crate::sqlite::Value;
 
 mod deltas;
+mod integrity;
 mod load;
 mod lost_transactions;
 mod pages;

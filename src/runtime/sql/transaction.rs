@@ -12,7 +12,7 @@ use super::SqlConn;
 use crate::codec::client::Failure;
 use crate::engine::jobs::{LostTransaction, Stage};
 use crate::session::Sql;
-use crate::sqlite::{Boundary, StmtId, codes};
+use crate::sqlite::{Boundary, SqlError, StmtId, codes};
 
 impl SqlConn {
     /// How far the transaction has come, between two statements.
@@ -79,15 +79,31 @@ impl SqlConn {
     /// SQLite itself.
     pub(super) fn roll_back(&mut self, lost: LostTransaction, in_pages: bool) {
         let opener = self.opener.take().filter(|_| !self.began);
-        if self.conn.in_transaction()
-            && let Err(error) = self.run_own("ROLLBACK")
-        {
-            log::error!("a transaction cannot be rolled back: {error}");
-        }
+        self.end_transaction();
         if opener.is_some() || in_pages {
             self.opener = opener;
             self.lose_transaction(lost);
         }
+    }
+
+    /// Rolls back a transaction that this error has left in another state than its client expects.
+    pub(super) fn abandon(&mut self, error: SqlError) -> SqlError {
+        self.end_transaction();
+        error
+    }
+
+    fn end_transaction(&mut self) {
+        self.refresh.forget_reads();
+        if self.conn.in_transaction() {
+            let _kept_as_failed_rollback = self.conn.run_cached(b"ROLLBACK");
+        }
+    }
+
+    /// The error of a rollback that has left its transaction open, perhaps with the write lock. The connection must be
+    /// closed then.
+    #[must_use]
+    pub fn failed_rollback(&self) -> Option<&SqlError> {
+        self.conn.failed_rollback()
     }
 
     /// A request has failed: says so in its text if that has ended the client's transaction.
