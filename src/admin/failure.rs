@@ -49,6 +49,14 @@ impl AdminError {
         }
     }
 
+    /// The text without the name of the C function, which says nothing to users of a program.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        let text = self.to_string();
+        let rest = text.split_once("(): ").filter(|(name, _)| !name.contains(' '));
+        rest.map_or(&*text, |(_, rest)| rest).to_owned()
+    }
+
     /// A code that keeps the old error message.
     #[must_use]
     pub fn silent(code: Code) -> Self {

@@ -1,5 +1,5 @@
-//! Administration of nodes for the C API: settings before the start, and recovery of a stopped node. The
-//! managed server (`dqlite_server_*`) keeps its own files.
+//! Administration of nodes for the C API and `dqlite-node`: settings before the start, and recovery of a stopped node.
+//! The managed server (`dqlite_server_*`) keeps its own files.
 
 mod backup;
 pub mod config;
@@ -19,3 +19,8 @@ pub mod server_files;
 pub use failure::{AdminError, Code};
 pub use node::Node;
 pub use server::ManagedServer;
+
+pub use crate::base::{Index, NodeId};
+pub use crate::runtime::logging::{LogFormat, install as install_log};
+pub use crate::runtime::net::connector::{Connector, NO_CONNECTION};
+pub use crate::runtime::settings::SettingValues;

@@ -16,7 +16,7 @@ use crate::runtime::metrics::health::LeaderList;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::listener::Listener;
 use crate::runtime::os::threads::with_full_stack;
-use crate::runtime::settings::Settings;
+use crate::runtime::settings::{SettingValues, Settings};
 use crate::runtime::{NodeOptions, RunningNode, logging};
 use crate::sqlite::threads;
 
@@ -49,6 +49,17 @@ impl Node {
         address: Option<&[u8]>,
         directory: Option<&[u8]>,
     ) -> (Self, Option<AdminError>) {
+        Self::create_with(id, address, directory, &SettingValues::default())
+    }
+
+    /// As [`Self::create`], with settings in place of their environment variables.
+    #[must_use]
+    pub fn create_with(
+        id: NodeId,
+        address: Option<&[u8]>,
+        directory: Option<&[u8]>,
+        given: &SettingValues,
+    ) -> (Self, Option<AdminError>) {
         let path = PathBuf::from(OsStr::from_bytes(directory.unwrap_or_default()));
         let mut options = NodeOptions { id, directory: path, ..NodeOptions::default() };
         let mut invalid = None;
@@ -65,7 +76,7 @@ impl Node {
         };
         let phase = if failure.is_some() { Phase::Failed } else { Phase::Created(None) };
         // The earliest moment: the host has configured SQLite before it creates a node.
-        let settings = Settings::from_environment().and_then(|settings| {
+        let settings = Settings::with_environment(given).and_then(|settings| {
             let mode = threads::initialise(settings.sqlite_threads).map_err(|error| error.to_string())?;
             if mode.single {
                 log::info!(

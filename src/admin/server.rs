@@ -19,7 +19,8 @@ use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::logging;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::DIAL_TIMEOUT;
-use crate::runtime::settings::Settings;
+use crate::runtime::os::with_signals_blocked;
+use crate::runtime::settings::{SettingValues, Settings};
 
 mod cluster;
 mod error;
@@ -41,7 +42,7 @@ pub struct ManagedServer {
     auto_bootstrap: bool,
     auto_join: Vec<Vec<u8>>,
     connector: Connector,
-    refresh_period: Option<Duration>,
+    settings: SettingValues,
     /// Wanted numbers of voters and stand-bys, if this server manages roles.
     role_targets: Option<RoleTargets>,
     /// A node of another program in the directory, and its cluster.
@@ -68,7 +69,7 @@ impl ManagedServer {
             auto_bootstrap: false,
             auto_join: Vec::new(),
             connector: Connector::default(),
-            refresh_period: None,
+            settings: SettingValues::default(),
             role_targets: None,
             taken_over: None,
             not_ready: None,
@@ -102,9 +103,9 @@ impl ManagedServer {
         self.connector = connector.unwrap_or_default();
     }
 
-    /// Sets the time between two refreshes of the list of servers, in place of the environment variable.
-    pub fn set_refresh_period(&mut self, period: Duration) {
-        self.refresh_period = Some(period);
+    /// Gives settings in place of their environment variables.
+    pub fn set_settings(&mut self, settings: SettingValues) {
+        self.settings = settings;
     }
 
     /// Makes the server manage the roles of all servers whenever it leads, and ask for a role when it joins.
@@ -149,10 +150,7 @@ impl ManagedServer {
         if self.auto_bootstrap && !self.auto_join.is_empty() {
             return Err("either auto-bootstrap or servers to join expected, found both".to_owned().into());
         }
-        let period = match self.refresh_period {
-            Some(period) => period,
-            None => Settings::from_environment()?.server_refresh,
-        };
+        let period = Settings::with_environment(&self.settings)?.server_refresh;
         let lost = fs::metadata(self.directory.join(SERVER_INFO)).is_ok_and(|found| found.len() == 0);
         let read = |name| read_or_create(&self.directory, name).map_err(|error| format!("{name}: {error}"));
         let (info, store) = (read(SERVER_INFO)?, read(NODE_STORE)?);
@@ -217,14 +215,14 @@ impl ManagedServer {
         }
     }
 
-    /// Like [`Self::start`], but logs the error text.
+    /// Like [`Self::start`], but logs the error text, and the threads take no signals.
     ///
     /// # Errors
     /// As [`Self::start`].
     pub fn start_logged(&mut self) -> Result<(), ServerError> {
         // Errors before the node is created must be logged as well.
         logging::install_from_environment();
-        self.start().inspect_err(|text| {
+        with_signals_blocked(|| self.start()).inspect_err(|text| {
             logging::log_refusal(format_args!("server '{}': {text}", self.directory.display()));
         })
     }
@@ -282,8 +280,12 @@ impl ManagedServer {
 
     fn start_node(&self, info: &ServerInfo) -> Result<Node, String> {
         let address = info.address.as_bytes();
-        let (mut node, failure) =
-            Node::create(info.id, Some(address), Some(self.directory.as_os_str().as_bytes()));
+        let (mut node, failure) = Node::create_with(
+            info.id,
+            Some(address),
+            Some(self.directory.as_os_str().as_bytes()),
+            &self.settings,
+        );
         if let Some(failure) = failure {
             return Err(failure.to_string());
         }
@@ -351,7 +353,8 @@ impl ManagedServer {
     /// # Errors
     /// No server can take over, or this one does not run.
     pub fn handover(&mut self) -> Result<(), String> {
-        let handed_over = self.running("handover")?.node.handover();
+        let node = &self.running("handover")?.node;
+        let handed_over = with_signals_blocked(|| node.handover());
         handed_over.map_err(|_| "handover: no other server can take over".to_owned())
     }
 

@@ -10,11 +10,12 @@ use std::os::fd::{FromRawFd, OwnedFd};
 use std::ptr;
 
 use super::errors::{ERROR, MISUSE, OK};
-use super::guard::{bytes, guarded, with_signals_blocked};
+use super::guard::{bytes, guarded};
 use super::handle::{dqlite_connect_func, dqlite_node, dqlite_node_id, with_node};
 use crate::admin::{AdminError, Code, Node};
 use crate::base::NodeId;
 use crate::runtime::net::connector::{Connector, NO_CONNECTION};
+use crate::runtime::os::with_signals_blocked;
 
 /// Create a node.
 ///

@@ -4,7 +4,7 @@
 use std::ffi::{c_char, c_int, c_uint, c_void};
 
 use super::errors::{ERROR, OK};
-use super::guard::{bytes, guarded, with_signals_blocked};
+use super::guard::{bytes, guarded};
 use super::handle::{dqlite_connect_func, dqlite_node_id, dqlite_server, with_server};
 use super::node::connector;
 use crate::admin::ManagedServer;
@@ -156,7 +156,7 @@ pub unsafe extern "C" fn dqlite_server_set_connect_func(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_start(server: *mut dqlite_server) -> c_int {
     // SAFETY: the caller passes null or a live handle.
-    unsafe { run(server, |server| with_signals_blocked(|| server.start_logged())) }
+    unsafe { run(server, ManagedServer::start_logged) }
 }
 
 /// The id of the server's node; 0 before the first start.
@@ -171,7 +171,7 @@ pub unsafe extern "C" fn dqlite_server_get_id(server: *mut dqlite_server) -> dql
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_server_handover(server: *mut dqlite_server) -> c_int {
     // SAFETY: the caller passes null or a live handle.
-    unsafe { run(server, |server| with_signals_blocked(|| server.handover())) }
+    unsafe { run(server, ManagedServer::handover) }
 }
 
 /// Stop the server. It may be started again, also with the same handle.

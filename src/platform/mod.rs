@@ -8,6 +8,7 @@ mod address_space;
 mod allocator;
 mod bound_socket;
 mod posix;
+mod signals;
 mod socket_file;
 mod space;
 
@@ -34,6 +35,7 @@ pub use implementation::sockets::{
     set_ack_timeout, socket_family, stream_socket,
 };
 pub use posix::{is_unavailable, is_unsupported, keep_alive, thread_cpu_time};
+pub use signals::with_signals_blocked;
 pub use socket_file::SocketFile;
 pub use space::free_space;
 

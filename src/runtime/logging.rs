@@ -21,7 +21,7 @@ static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// The form of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LogFormat {
+pub enum LogFormat {
     /// As in the C library, with the process, the thread and the place in the source.
     Trace,
     /// The time, the level and the message.
@@ -31,10 +31,11 @@ enum LogFormat {
 }
 
 impl LogFormat {
-    fn from_environment() -> Self {
+    fn from_environment(default: Self) -> Self {
         match std::env::var("LIBDQLITE_LOG_FORMAT").as_deref() {
             Ok("plain") => Self::Plain,
             Ok("journal") => Self::Journal,
+            Err(std::env::VarError::NotPresent) => default,
             _ => Self::Trace,
         }
     }
@@ -43,14 +44,20 @@ impl LogFormat {
 /// Turns tracing on when one of the variables is set, even to an empty text. Called at start and recover, and
 /// when an earlier call fails.
 pub fn install_from_environment() {
+    install(None, LogFormat::Trace);
+}
+
+/// Turns tracing on at the `given` level, numbered as in the variables, or else as they say. `format` applies unless
+/// the environment names one. The first call that turns it on decides.
+pub fn install(given: Option<u64>, format: LogFormat) {
     static INSTALLED: Once = Once::new();
     let value = ["LIBDQLITE_TRACE", "LIBCOWSQL_TRACE"].into_iter().find_map(std::env::var_os);
-    if let Some(value) = value {
+    if let Some(level) = given.map(numbered_level).or(value.map(|value| level(&value.to_string_lossy()))) {
         INSTALLED.call_once(|| {
             // Fails where the program has set a logger: that one gets the lines then.
             if log::set_logger(&Stderr).is_ok() {
-                FORMAT.get_or_init(LogFormat::from_environment);
-                log::set_max_level(level(&value.to_string_lossy()));
+                FORMAT.get_or_init(|| LogFormat::from_environment(format));
+                log::set_max_level(level);
             }
         });
     }
@@ -87,21 +94,30 @@ fn format() -> LogFormat {
 fn level(value: &str) -> LevelFilter {
     let digits = value.trim_start();
     let end = digits.find(|c: char| !c.is_ascii_digit()).unwrap_or(digits.len());
-    match digits.get(..end).and_then(|number| number.parse::<u32>().ok()) {
-        Some(1) => LevelFilter::Debug,
-        Some(2) => LevelFilter::Info,
-        Some(3) => LevelFilter::Warn,
-        Some(4) => LevelFilter::Error,
-        Some(5) => LevelFilter::Off,
+    numbered_level(digits.get(..end).and_then(|number| number.parse().ok()).unwrap_or(0))
+}
+
+fn numbered_level(number: u64) -> LevelFilter {
+    match number {
+        1 => LevelFilter::Debug,
+        2 => LevelFilter::Info,
+        3 => LevelFilter::Warn,
+        4 => LevelFilter::Error,
+        5 => LevelFilter::Off,
         _ => LevelFilter::Trace,
     }
+}
+
+/// A Rust program shares the logger with all its crates. Those for TLS and HTTP would log handshakes and headers.
+fn is_of_library(target: &str) -> bool {
+    matches!(target.split("::").next(), Some("dqlite" | "mio"))
 }
 
 struct Stderr;
 
 impl Log for Stderr {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.level() <= log::max_level()
+        metadata.level() <= log::max_level() && is_of_library(metadata.target())
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -210,6 +226,12 @@ mod tests {
         ] {
             assert_eq!(level(value), shown, "for '{value}'");
         }
+    }
+
+    #[test]
+    fn other_crates_of_the_program_are_not_logged() {
+        let targets = [module_path!(), "rustls::client::hs", "ureq::run"];
+        assert_eq!(targets.map(super::is_of_library), [true, false, false]);
     }
 
     #[test]

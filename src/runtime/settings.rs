@@ -80,12 +80,12 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self::new(&Variables::default())
+        Self::new(&SettingValues::default())
     }
 }
 
 impl Settings {
-    fn new(set: &Variables) -> Self {
+    fn new(set: &SettingValues) -> Self {
         let memory = match (set.count(&table::TEST_CACHE_PAGES), set.count(&table::MEMORY_MIB)) {
             (Some(pages), _) => MemorySetting::with_cache_pages(pages),
             (None, None) => MemorySetting::Unset,
@@ -128,9 +128,14 @@ impl Settings {
     /// # Errors
     /// The value of a variable is not valid: the text names the variable and the valid values.
     pub fn read(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let mut set = Variables::default();
-        for setting in table::ALL {
-            set.0.extend(setting.read(&lookup)?.map(|value| (setting.variable, value)));
+        Self::complete(&SettingValues::default(), lookup)
+    }
+
+    /// Reads the variables of the settings that are not given.
+    fn complete(given: &SettingValues, lookup: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let mut set = given.clone();
+        for setting in table::ALL.iter().filter(|setting| !given.0.contains_key(setting.variable)) {
+            set.0.extend(setting.read(&lookup)?.map(|text| (setting.variable, Value::Text(text))));
         }
         let mut settings = Self::new(&set);
         if limits::IS_32_BIT {
@@ -149,26 +154,61 @@ impl Settings {
     /// # Errors
     /// As [`Self::read`].
     pub fn from_environment() -> Result<Self, String> {
-        Self::read(|name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned()))
+        Self::with_environment(&SettingValues::default())
+    }
+
+    /// The given settings, and the others from the process's environment.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn with_environment(given: &SettingValues) -> Result<Self, String> {
+        Self::complete(given, |name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned()))
     }
 }
 
-/// The variables that are set, each with a valid value.
-#[derive(Default)]
-struct Variables(BTreeMap<&'static str, String>);
+/// Values for rows of the table that have a variable. The caller has checked each against its row.
+#[derive(Clone, Debug, Default)]
+pub struct SettingValues(BTreeMap<&'static str, Value>);
 
-impl Variables {
-    fn text(&self, setting: &Setting) -> Option<&str> {
-        self.0.get(setting.variable).map(String::as_str)
+#[derive(Clone, Debug)]
+enum Value {
+    Number(u64),
+    Text(String),
+}
+
+impl SettingValues {
+    /// Sets a number, or a switch to 0 or 1.
+    pub fn set_number(&mut self, setting: &Setting, number: u64) {
+        self.0.insert(setting.variable, Value::Number(number));
+    }
+
+    /// Sets a text or a word.
+    pub fn set_text(&mut self, setting: &Setting, text: &str) {
+        self.0.insert(setting.variable, Value::Text(text.to_owned()));
+    }
+
+    #[must_use]
+    pub fn text(&self, setting: &Setting) -> Option<&str> {
+        match self.0.get(setting.variable)? {
+            Value::Text(text) => Some(text),
+            Value::Number(_) => None,
+        }
+    }
+
+    fn given(&self, setting: &Setting) -> Option<u64> {
+        match self.0.get(setting.variable)? {
+            Value::Number(number) => Some(*number),
+            Value::Text(text) => text.parse().ok(),
+        }
     }
 
     fn count(&self, setting: &Setting) -> Option<usize> {
-        self.text(setting)?.parse().ok()
+        self.given(setting)?.try_into().ok()
     }
 
     /// The variable's number, or the default.
     fn number(&self, setting: &Setting) -> u64 {
-        self.text(setting).and_then(|text| text.parse().ok()).unwrap_or(setting.default)
+        self.given(setting).unwrap_or(setting.default)
     }
 
     fn duration(&self, setting: &Setting) -> Duration {
@@ -276,6 +316,17 @@ mod tests {
     fn the_current_name_overrides_its_alias() {
         let both = [("LIBDQLITE_WRITER_PATIENCE_MS", "1"), ("LIBDQLITE_BUSY_TIMEOUT_MS", "2")];
         assert_eq!(read(&both).unwrap().busy_timeout, Duration::from_millis(2));
+    }
+
+    #[test]
+    fn a_given_value_replaces_its_variable_even_an_invalid_one() {
+        let mut given = super::SettingValues::default();
+        given.set_number(&dqlite_settings::SQL_WORKERS, 3);
+        let lookup = |name: &str| {
+            ["LIBDQLITE_SQL_WORKERS", "LIBDQLITE_BUSY_TIMEOUT_MS"].contains(&name).then(|| "0".to_owned())
+        };
+        let settings = Settings::complete(&given, lookup).unwrap();
+        assert_eq!((settings.sql_workers, settings.busy_timeout), (3, Duration::ZERO));
     }
 
     #[test]

@@ -72,7 +72,9 @@ impl Managed {
 fn open(directory: &Path) -> ManagedServer {
     let mut server = ManagedServer::new(directory.as_os_str().as_bytes());
     server.set_connector(Some(connector()));
-    server.set_refresh_period(Duration::from_millis(50));
+    let mut settings = dqlite::admin::SettingValues::default();
+    settings.set_number(&dqlite_settings::SERVER_REFRESH_MS, 50);
+    server.set_settings(settings);
     server
 }
 

@@ -6,3 +6,5 @@ pub mod memory;
 pub mod panics;
 pub mod spare;
 pub mod threads;
+
+pub use crate::platform::with_signals_blocked;
