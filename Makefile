@@ -48,10 +48,11 @@ DIST  ?= dist$(if $(filter-out release,$(PROFILE)),/$(PROFILE))
 BUILT := $(BUILT)/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 
 # dqlite-node and libdqlitevfs.so are built in a folder of their own: cargo locks it, and the library compiles meanwhile.
+# The library's own tests, with their seeded bugs, are never built there.
 PROGRAMS_TARGET  := $(TARGET)/crates
 PROGRAMS_PROFILE := $(patsubst release,program,$(PROFILE))
 PROGRAMS_BUILT   := $(PROGRAMS_TARGET)/$(if $(CROSS),$(CARGO_BUILD_TARGET)/)$(patsubst dev,debug,$(PROGRAMS_PROFILE))
-PROGRAM_CARGO     = CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' DQLITE_LIBDIR='$(abspath $(DIST))' LD_LIBRARY_PATH='$(abspath $(DIST))' $(CARGO)
+PROGRAM_CARGO     = CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' $(CARGO)
 VFS_CARGO         = cd crates/dqlite-vfs && CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' $(CARGO)
 
 SQLITE_LIBS = $(shell $(if $(CROSS),PKG_CONFIG_LIBDIR=$(PKG_CONFIG_LIBDIR)) $(PKG_CONFIG) --libs sqlite3)
@@ -100,7 +101,7 @@ $(DIST)/.flavour: FORCE
 $(DIST)/libdqlite.a: $(SOURCES) $(DIST)/.flavour
 	@command -v $(CARGO) >/dev/null || { echo "make: cargo not found: install Rust 1.89 or newer (https://rustup.rs)" >&2; exit 1; }
 	@$(CHECK_TOOLS)
-	$(CARGO) rustc --locked --lib --crate-type staticlib --profile $(PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
+	$(CARGO) rustc --locked -p dqlite --lib --crate-type staticlib --profile $(PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
 ifeq ($(SYSTEM),macos)
 	cp $(BUILT)/libdqlite.a $@
 else
@@ -187,9 +188,11 @@ deb:
 	@tools/deps deb $(filter-out $(MACHINE),$(ARCH))
 	ARCH='$(ARCH)' PROFILE='$(PROFILE)' tools/package '$(DIST)/deb'
 
-# The program dqlite-node. install-programs takes it as it lies in dist/ where there is no cargo.
-programs: shared
-	$(PROGRAM_CARGO) build --locked -p dqlite-node --profile $(PROGRAMS_PROFILE) $(PLATFORM_FEATURES)
+# The program dqlite-node, which contains the library. install-programs takes it as it lies in dist/ where there is no cargo.
+programs:
+	@$(CHECK_TOOLS)
+	@mkdir -p $(DIST)
+	$(PROGRAM_CARGO) build --locked -p dqlite-node --profile $(PROGRAMS_PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
 	$(INSTALL) -m 755 $(PROGRAMS_BUILT)/dqlite-node $(DIST)
 
 UNITS := dqlite-node.service dqlite-node-backup.service dqlite-node-backup.timer
@@ -199,7 +202,6 @@ SHARE = $(DESTDIR)$(PREFIX)/share
 install-node: $(if $(shell command -v $(CARGO) 2>/dev/null),programs)
 	$(INSTALL) -d '$(DESTDIR)$(PREFIX)/bin'
 	$(INSTALL) -m 755 $(DIST)/dqlite-node '$(DESTDIR)$(PREFIX)/bin'
-	$(call find_library_in_libdir,'$(DESTDIR)$(PREFIX)/bin/dqlite-node')
 ifeq ($(SYSTEM),linux)
 	$(INSTALL) -d '$(DESTDIR)$(PREFIX)/lib/systemd/system' '$(DESTDIR)$(PREFIX)/lib/sysusers.d' '$(DESTDIR)$(PREFIX)/lib/tmpfiles.d'
 	$(INSTALL) -m 644 crates/dqlite-node/systemd/dqlite-node.sysusers '$(DESTDIR)$(PREFIX)/lib/sysusers.d/dqlite-node.conf'
@@ -211,7 +213,7 @@ ifeq ($(CANNOT_RUN),yes)
 	@echo 'No manual pages and completions: dqlite-node writes them, and cannot run on this system.' >&2
 else
 	$(INSTALL) -d '$(SHARE)/man/man1' '$(SHARE)/bash-completion/completions' '$(SHARE)/zsh/site-functions' '$(SHARE)/fish/vendor_completions.d'
-	export LD_LIBRARY_PATH='$(abspath $(DIST))'; program='$(DQLITE_TEST_RUN) $(DIST)/dqlite-node'; \
+	program='$(DQLITE_TEST_RUN) $(DIST)/dqlite-node'; \
 		$$program manual '$(SHARE)/man/man1' && \
 		$$program completion bash > '$(SHARE)/bash-completion/completions/dqlite-node' && \
 		$$program completion zsh > '$(SHARE)/zsh/site-functions/_dqlite-node' && \

@@ -23,7 +23,7 @@
 	soak-sessions soak-packages soak-arm64 soak-vfs soak-large bench failover demo-build demo demo-programs
 
 header:
-	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked --test header
+	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked -p dqlite --test header
 
 # The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
 # builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
@@ -82,15 +82,15 @@ lint:
 
 # Last, the checker of histories must find a seeded bug in the library that cargo built for the tests.
 test: shared
-	DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
+	DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) -p dqlite -p dqlite-btree -p dqlite-settings --no-fail-fast
 	mkdir -p $(TARGET)/seeded-bugs && cp $(TARGET)/debug/deps/libdqlite.so $(TARGET)/seeded-bugs/
 	ln -sf libdqlite.so $(TARGET)/seeded-bugs/$(SONAME)
 	tests/system/histories/run '$(abspath $(TARGET))/seeded-bugs' --seconds 3 --nodes 3 --unchecked-reads
 
 # Threads take turns in SQLite, as in a Go program that put it into single-thread mode.
 locked-test:
-	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test client -- --skip latency:: --skip takeover::
-	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test compat transcripts::
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) -p dqlite --test client -- --skip latency:: --skip takeover::
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) -p dqlite --test compat transcripts::
 
 newest-sqlite-test:
 	tests/system/newest-sqlite
@@ -120,7 +120,7 @@ package-test: shared static vfs
 	$(BUILD_NODE)
 	tests/system/packages/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node '$(DIST)/libdqlitevfs.so'
 
-# The program dqlite-node and libdqlitevfs.so, on the library that was just built.
+# The program dqlite-node and libdqlitevfs.so.
 program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
 program-test: shared vfs
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
@@ -132,14 +132,15 @@ program-test: shared vfs
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/changes/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
-	LD_LIBRARY_PATH='$(abspath $(DIST))' examples/demo 1
+	examples/demo 1
 	$(VFS_CARGO) $(TEST)
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/programs/behaviour/run '$(DIST)' '$(DIST)/dqlite-run' $(PROGRAMS_TARGET)/debug/dqlite-node
 
-# The data directories and the interfaces of earlier releases.
+# The data directories and the interfaces of earlier releases. Only a build with seeded bugs knows the variable.
 release-test: shared vfs
 	$(BUILD_NODE)
+	! grep -l LIBDQLITE_TEST_UNCHECKED_READS '$(DIST)/$(REALNAME)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
 
 # Release 2 knows no client certificates, and must refuse them. This builds that release, so `make check` leaves it out.
@@ -224,7 +225,7 @@ interop-test: shared
 # Databases beyond a memory budget. Then other tests once more, with hardly a page in memory.
 LARGE ?= --mib 640 --memory 16 --seconds 20
 WITH_PROGRAMS = PATH='$(abspath $(DIST))':"$$PATH" LD_LIBRARY_PATH='$(abspath $(DIST))'
-large-test: programs
+large-test: shared programs
 	$(WITH_PROGRAMS) tests/system/large/cluster $(LARGE)
 	tests/system/large/c-library '$(abspath $(DIST))'
 	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 100
@@ -238,12 +239,12 @@ soak-large:
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
 format-test: message-test
 	$(CARGO) $(TEST) -p dqlite-protocol
-	$(CARGO) $(TEST) --lib -- codec:: format::
-	$(CARGO) $(TEST) --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
+	$(CARGO) $(TEST) -p dqlite --lib -- codec:: format::
+	$(CARGO) $(TEST) -p dqlite --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
 
 # The recorded messages of clients and nodes.
 message-test:
-	$(CARGO) $(TEST) --test compat -- golden_client:: golden_peer:: peer_vectors::
+	$(CARGO) $(TEST) -p dqlite --test compat -- golden_client:: golden_peer:: peer_vectors::
 
 # The library for arm64 under qemu: recorded messages, and nodes on the recorded data directories. Says so where a tool for it cannot be had.
 arm64-test:
@@ -336,18 +337,12 @@ bench: deps
 
 FAILOVERS ?= 1000
 failover: deps
-	DQLITE_TEST_FAILOVERS=$(FAILOVERS) $(CARGO) $(TEST) --test cluster -- --nocapture --test-threads 1 liveness links::a_leader
+	DQLITE_TEST_FAILOVERS=$(FAILOVERS) $(CARGO) $(TEST) -p dqlite --test cluster -- --nocapture --test-threads 1 liveness links::a_leader
 
-# One cargo builds both, so that they share their dependencies. The program is linked once the library is there.
-DEMO_BUILT = $(abspath $(TARGET))/demo
-DEMO_CARGO = DQLITE_LIBDIR='$(DEMO_BUILT)' CARGO_TERM_PROGRESS_WHEN=never $(CARGO) build --locked --profile demo --no-default-features \
-	-p dqlite -p dqlite-node
-DEMO_RUN   = PATH='$(DEMO_BUILT):$(abspath dist/dev)':"$$PATH" LD_LIBRARY_PATH='$(DEMO_BUILT)'
+DEMO_RUN = PATH='$(abspath $(TARGET))/demo:$(abspath dist/dev)':"$$PATH"
 demo-build:
-	@echo 'Building the library and dqlite-node without optimisation. The first time takes two or three minutes.'
-	@$(DEMO_CARGO) --lib
-	@ln -sf libdqlite.$(SO) '$(DEMO_BUILT)/$(SONAME)'
-	@$(DEMO_CARGO) --bin dqlite-node
+	@echo 'Building dqlite-node without optimisation. The first time takes two or three minutes.'
+	@CARGO_TERM_PROGRESS_WHEN=never $(CARGO) build --locked --profile demo --no-default-features -p dqlite-node
 
 demo:
 	@tools/deps demo

@@ -26,25 +26,20 @@ $(MUSL_CC): FORCE
 # The library with the unwinder, which musl lacks, and with replacements for what is slow in musl; unwind.o must be first. Without section
 # groups every symbol can be made local, so that no other Rust library in the program gets its personality routine called by our unwinder.
 $(MUSL_WORK)/all.o: $(SOURCES) $(MUSL_WORK)/unwind.o $(MUSL_WORK)/string.o $(MUSL_WORK)/sqlite_heap.o tools/musl/sections.ld
-	$(MUSL_CARGO) $(CARGO) rustc --locked --lib --crate-type staticlib --profile $(PROFILE) --target $(MUSL_TARGET)
+	$(MUSL_CARGO) $(CARGO) rustc --locked -p dqlite --lib --crate-type staticlib --profile $(PROFILE) --target $(MUSL_TARGET)
 	$(LD) -r -o $@ -T tools/musl/sections.ld --force-group-allocation --wrap=_Unwind_RaiseException $(filter %.o,$^) \
 		--whole-archive $(TARGET)/$(MUSL_TARGET)/$(notdir $(BUILT))/libdqlite.a --no-whole-archive '$(MUSL_UNWIND)'
 
 $(MUSL_WORK)/%.o: tools/musl/%.c $(MUSL_CC) | $(MUSL_WORK)/sqlite3.h
 	$(MUSL_CC) -std=gnu11 -Wall -Wextra $(MUSL_CFLAGS) -fno-builtin -fno-tree-loop-distribute-patterns -I$(@D) -c -o $@ $<
 
-# The archive $@ of the object $(1), in which only the API and the symbols $(2) are global.
-define musl_archive
+# Only the API stays global.
+$(MUSL_DIST)/libdqlite.a: $(MUSL_WORK)/all.o
 	@mkdir -p $(@D)
-	$(OBJCOPY) --wildcard --remove-section=.llvmbc --remove-section=.llvmcmd $(foreach name,dqlite_* $(2),--keep-global-symbol='$(name)') \
-		$(1) $(@D)/dqlite.o
+	$(OBJCOPY) --wildcard --remove-section=.llvmbc --remove-section=.llvmcmd --keep-global-symbol='dqlite_*' $< $(@D)/dqlite.o
 	rm -f $@
 	$(AR) rcs $@ $(@D)/dqlite.o
 	rm $(@D)/dqlite.o
-endef
-
-$(MUSL_DIST)/libdqlite.a: $(MUSL_WORK)/all.o
-	$(call musl_archive,$<)
 
 $(MUSL_DIST)/libcowsql.a: src/ffi/cowsql.c include/cowsql.h include/dqlite.h $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
 	@mkdir -p $(@D)
@@ -75,15 +70,16 @@ $(MUSL_DIST)/sqlite/libsqlite3.a: tools/musl/sqlite.c $(MUSL_WORK)/sqlite3.h $(M
 
 # In dqlite-node the library's allocator and memory functions serve the whole program. So there is one heap, and the
 # library returns all free memory to the system, as with glibc.
-$(MUSL_WORK)/program/libdqlite.a: $(MUSL_WORK)/all.o $(MUSL_WORK)/malloc.o
-	$(call musl_archive,$<,mi_* memcpy memmove memcmp bcmp)
-	$(AR) rs $@ $(MUSL_WORK)/malloc.o
+$(MUSL_WORK)/program/libmemory.a: $(addprefix $(MUSL_WORK)/,malloc.o string.o sqlite_heap.o)
+	@mkdir -p $(@D)
+	rm -f $@
+	$(AR) rcs $@ $^
 
 # The archives come first on the linker's command line, before musl can supply those functions. rustc brings its own musl.
-$(MUSL_DIST)/dqlite-node: $(MUSL_WORK)/program/libdqlite.a $(MUSL_DIST)/sqlite/libsqlite3.a FORCE
-	$(MUSL_CARGO) CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' DQLITE_LIBDIR='$(<D)' DQLITE_ARCHIVES="$$(cat $(filter %.a,$^) | cksum)" \
+$(MUSL_DIST)/dqlite-node: $(MUSL_WORK)/program/libmemory.a $(MUSL_DIST)/sqlite/libsqlite3.a FORCE
+	$(MUSL_CARGO) CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' DQLITE_ARCHIVES="$$(cat $(filter %.a,$^) | cksum)" \
 		$(CARGO) rustc --locked -p dqlite-node --bin dqlite-node --profile $(PROGRAMS_PROFILE) --target $(MUSL_TARGET) -- \
-		-C linker='$(CC)' -C target-feature=+crt-static -l static:+whole-archive=dqlite -l static=sqlite3
+		-C linker='$(CC)' -C target-feature=+crt-static -L '$(<D)' -l static:+whole-archive=memory -l static=sqlite3
 	$(INSTALL) -m 755 $(PROGRAMS_TARGET)/$(MUSL_TARGET)/$(patsubst dev,debug,$(PROGRAMS_PROFILE))/dqlite-node $@
 
 musl-test:
@@ -96,5 +92,5 @@ musl-arch-test: static-musl $(if $(CROSS),,vfs)
 	$(if $(CROSS),,tests/system/containers/run '$(DIST)' '$(MUSL_DIST)/dqlite-node')
 	$(if $(CROSS),,CC='$(MUSL_CC)' go-dqlite-compat/run --static '$(abspath $(MUSL_DIST))' $(or $(GO),v3))
 
-musl-bench: static-musl programs
+musl-bench: static-musl shared programs
 	CC='$(MUSL_CC)' benches/musl '$(DIST)' $(MUSL_BENCH)

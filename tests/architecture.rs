@@ -167,7 +167,6 @@ const SERVER_SOURCES: &str = "crates/dqlite-node/src";
 const SERVER: &[&str] = &[
     "platform",
     "files",
-    "library",
     "terminal",
     "sqlite",
     "settings",
@@ -423,7 +422,7 @@ fn wrong_inner_imports(source: &Source) -> Vec<String> {
         .collect()
 }
 
-/// Imports in the server that point upwards, or from one command to another.
+/// Imports in the server that point upwards, from one command to another, or into the library past `admin`.
 fn wrong_server_imports(source: &Source) -> Vec<String> {
     let (place, inside) = (source.path.display(), source.path.strip_prefix(SERVER_SOURCES).unwrap());
     let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
@@ -435,6 +434,7 @@ fn wrong_server_imports(source: &Source) -> Vec<String> {
     };
     let mut wrong = imports("crate::", parts.len());
     wrong.retain(|name| !SERVER[..=layer].contains(name));
+    wrong.extend(imports_after(&source.code, "dqlite::").into_iter().filter(|name| *name != "admin"));
     if let [module, own, ..] = &parts[..]
         && module == "commands"
     {
@@ -715,6 +715,7 @@ fn the_server_imports_downwards_and_no_command_imports_another() {
     assert_eq!(sample("commands/export.rs", "use super::backup;"), 1);
     assert_eq!(sample("directory.rs", "use crate::server::Plan;"), 1);
     assert_eq!(sample("directory/journal.rs", "use super::super::server::Plan;"), 1);
+    assert_eq!(sample("server.rs", "use dqlite::{admin::Node, runtime::RunningNode};"), 1);
     assert_eq!(sample("elsewhere.rs", ""), 1);
 
     let sources = sources_in(Path::new(SERVER_SOURCES));

@@ -52,7 +52,7 @@ def build_host(lut):
 
 def build_load(name="load"):
     """The load program of benches/, or its relay."""
-    subprocess.run(["cargo", "build", "--locked", "--quiet", "--profile", "load", "--example", name], cwd=library.ROOT, check=True)
+    subprocess.run(["cargo", "build", "--locked", "--quiet", "-p", "dqlite", "--profile", "load", "--example", name], cwd=library.ROOT, check=True)
     return os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(library.ROOT, "target")), "load", "examples", name)
 
 

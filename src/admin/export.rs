@@ -38,8 +38,8 @@ pub struct Export<'a> {
 /// What an export tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The last entry that was applied, in decimal digits.
-    Position,
+    /// The last entry that was applied; the text has it in decimal digits.
+    Position(Index),
     /// Something that any stop of a node may leave.
     Note,
     /// A damaged file, and what the export lacks for it.
@@ -53,7 +53,7 @@ impl Finding {
     #[must_use]
     pub fn name(self) -> &'static CStr {
         match self {
-            Self::Position => c"position",
+            Self::Position(_) => c"position",
             Self::Note => c"note",
             Self::Damage => c"damage",
             Self::Error => c"error",
@@ -209,7 +209,7 @@ impl Export<'_> {
                 format!("nothing replaces {}: its pages were used unchecked, and may be wrong", files.data),
             );
         }
-        report(Finding::Position, last.to_string());
+        report(Finding::Position(last), last.to_string());
         Ok(())
     }
 }

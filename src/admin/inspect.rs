@@ -23,12 +23,12 @@ use scratch::{Scratch, discarding_store};
 const DAMAGED_PAGES_MAX: usize = 20;
 
 /// What a finding is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// The end of the log.
     Log,
     Database,
-    Member,
+    Member(super::member::Member),
     /// The identity of the cluster.
     Cluster,
     /// The name of a recovery with which no node has started yet.
@@ -46,11 +46,11 @@ pub enum Subject {
 impl Subject {
     /// Its name in the C API.
     #[must_use]
-    pub fn name(self) -> &'static CStr {
+    pub fn name(&self) -> &'static CStr {
         match self {
             Self::Log => c"log",
             Self::Database => c"database",
-            Self::Member => c"member",
+            Self::Member(_) => c"member",
             Self::Cluster => c"cluster",
             Self::Recovery => c"recovery",
             Self::Loss => c"loss",
@@ -176,7 +176,8 @@ fn describe(
             address: server.address.clone().into(),
             role: server.role,
         };
-        report(Subject::Member, member.encode_finding());
+        let text = format!("{}, {}, with the id {}", server.address, server.role.name(), server.id);
+        report(Subject::Member(member), text);
     }
     if let Some(entry) = loaded.recovery {
         report(Subject::Recovery, entry.to_string());

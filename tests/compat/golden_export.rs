@@ -100,7 +100,12 @@ fn every_database_of_an_intact_directory_is_exported_byte_for_byte() {
             let (file, mut found) = export(place.path(), name, None);
             found.retain(|(kind, _)| *kind != Finding::Note);
             let last = golden.expected["start"]["last_index"].to_string();
-            assert_eq!(found, [(Finding::Position, last)], "{} {name}", golden.name);
+            assert_eq!(
+                found,
+                [(Finding::Position(Index(last.parse().unwrap())), last)],
+                "{} {name}",
+                golden.name
+            );
             assert_eq!(json!(sha1(&file.unwrap())), expected["sha1"], "{} {name}", golden.name);
             count += 1;
         }
@@ -140,7 +145,8 @@ fn a_damaged_directory_gives_what_is_intact_and_names_the_rest() {
         let text = |kinds: &[Finding]| -> Vec<&str> {
             found.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, text)| text.as_str()).collect()
         };
-        let result = file.map(|file| (text(&[Finding::Position])[0].parse().unwrap(), rows(file)));
+        let position = found.iter().find(|(kind, _)| matches!(kind, Finding::Position(_)));
+        let result = file.map(|file| (position.unwrap().1.parse().unwrap(), rows(file)));
         let damage = text(&[Finding::Damage, Finding::Error]).join("; ");
         let (_, expected, part) =
             DAMAGED.iter().find(|(name, ..)| golden.name == format!("corrupt-{name}")).unwrap();

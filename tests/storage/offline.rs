@@ -236,7 +236,8 @@ fn an_inspection_tells_what_a_start_finds_and_changes_nothing() {
         let mut listed: Vec<_> = about(Subject::Database).cloned().collect();
         listed.sort();
         assert_eq!((starts, listed), (true, expected.collect()), "{name}");
-        assert_eq!(about(Subject::Member).count(), loaded.configuration.servers.len(), "{name}");
+        let members = found.iter().filter(|(subject, _)| matches!(subject, Subject::Member(_)));
+        assert_eq!(members.count(), loaded.configuration.servers.len(), "{name}");
         let repairs = loaded.notes.len() + usize::from(loaded.lacks.is_some());
         assert_eq!(about(Subject::Repair).count(), repairs, "{name}");
         *(if repairs == 0 { &mut sound } else { &mut repaired }) += 1;

@@ -45,35 +45,3 @@ pub struct Member {
     pub address: Vec<u8>,
     pub role: Role,
 }
-
-impl Member {
-    /// The text of the member in the findings of `dqlite_directory_inspect`.
-    #[must_use]
-    pub fn encode_finding(&self) -> String {
-        format!("{}, {}{BEFORE_ID}{}", String::from_utf8_lossy(&self.address), self.role.name(), self.id)
-    }
-
-    /// The reverse of [`Self::encode_finding`].
-    #[must_use]
-    pub fn decode_finding(text: &str) -> Option<Self> {
-        let (rest, id) = text.rsplit_once(BEFORE_ID)?;
-        let (address, role) = rest.rsplit_once(", ")?;
-        let role = [Role::Voter, Role::StandBy, Role::Spare].into_iter().find(|it| it.name() == role)?;
-        Some(Self { id: NodeId(id.parse().ok()?), address: address.into(), role })
-    }
-}
-
-const BEFORE_ID: &str = ", with the id ";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_finding_is_decoded_whatever_the_address_has() {
-        let member = Member { id: NodeId(7), address: b"a, with the id 1, b".to_vec(), role: Role::StandBy };
-        assert_eq!(member.encode_finding(), "a, with the id 1, b, stand-by, with the id 7");
-        assert_eq!(Member::decode_finding(&member.encode_finding()), Some(member));
-        assert_eq!(Member::decode_finding("a, with the id 1"), None);
-    }
-}

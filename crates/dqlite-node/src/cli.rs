@@ -10,7 +10,7 @@ use crate::commands::{
     archive, backup, certificate, changes, check, export, history, load, manual, members, recover, renumber,
     restore, sql, status,
 };
-use crate::{library, server};
+use crate::server;
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
@@ -61,9 +61,9 @@ enum Command {
     Manual(manual::Manual),
 }
 
-/// Names the library too, which is installed and updated on its own.
+/// Names the library too, which is part of the program and has its version.
 fn long_version() -> String {
-    version(&format!(" (libdqlite {})", library::version()))
+    version(&format!(" (libdqlite {})", env!("CARGO_PKG_VERSION")))
 }
 
 /// The release comes last, since scripts read the fields before it.

@@ -4,6 +4,7 @@
 
 pub mod app_files;
 pub mod journal;
+pub mod offline;
 pub mod renumbering;
 pub mod restoration;
 

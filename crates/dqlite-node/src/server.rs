@@ -84,22 +84,21 @@ pub fn report(error: &anyhow::Error) -> u8 {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     network::renewal::survive_hangups()?;
     let plan = Plan::new(options)?;
-    plan.settings.options.apply()?;
-    // Not before: variables are set while there is one thread.
+    let values = plan.settings.options.apply()?;
     signals::install()?;
     let listener = listen(&plan)?;
     for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
         log::warn(note);
     }
     if !plan.settings.peers.is_empty() {
-        return peers::run(options, plan, listener);
+        return peers::run(options, plan, &values, listener);
     }
     let join = plan.cluster_to_join();
     identity::check_join(&plan.directory, &join)?;
     if matches!(plan.start, Start::Join) {
         cluster::check_join(&plan)?;
     }
-    running::run(plan, listener)
+    running::run(plan, &values, listener)
 }
 
 fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
@@ -208,7 +207,6 @@ fn address(settings: &Settings, directory: &Path, content: &Content) -> anyhow::
 
 /// Whether only this machine can connect to the address. A name that is not found is not local.
 fn is_local(address: &str) -> bool {
-    // On this thread: variables are still to be set.
     let found = with_port(address)
         .to_socket_addrs()
         .map(|found| found.map(|place| place.ip()).collect::<Vec<IpAddr>>());

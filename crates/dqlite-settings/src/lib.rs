@@ -1,7 +1,7 @@
 //! The table of settings: the library's environment variables, and the options of `dqlite-node`.
 //!
 //! A row has a setting's values and default, its variable, its option, or both. From the row come the checks, the
-//! option's help, its `DQLITE_NODE_` variable, its key in files, and the variable that `dqlite-node` sets for the
+//! option's help, its `DQLITE_NODE_` variable, its key in files, and the value that `dqlite-node` passes to the
 //! library. Only the options that locate a node (directory, addresses, certificate) are not here.
 
 #![forbid(unsafe_code)]

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::Args;
 
 use crate::directory::journal::Journal;
+use crate::directory::offline::{Subject, inspect};
 use crate::directory::{Content, LOCK, names, restoration};
-use crate::library::offline::inspect;
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
 
@@ -24,19 +24,23 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let content = Content::of(&options.directory).unwrap_or(Content::Nothing);
     let id = content.identity().map_or(0, |(id, _)| id);
     let directory = &options.directory;
-    let (mut starts, mut found) = Progress::during("checking", |_| inspect(directory, id))?;
-    if starts && id == 0 && !has_run(directory) && !found.iter().any(|(kind, _)| kind == "member") {
-        (starts, found) = (false, vec![("error".to_owned(), no_node(directory))]);
+    let (mut starts, mut found) = Progress::during("checking", |_| inspect(directory, id));
+    if starts
+        && id == 0
+        && !has_run(directory)
+        && !found.iter().any(|(kind, _)| matches!(kind, Subject::Member(_)))
+    {
+        (starts, found) = (false, vec![(Subject::Error, no_node(directory))]);
     }
     let renumbered = || Journal::read(directory)?.map_or(Ok(()), |journal| journal.check_finished(directory));
     if let Err(error) = restoration::check_finished(directory).and_then(|()| renumbered()) {
         starts = false;
-        found.push(("error".to_owned(), format!("{error:#}")));
+        found.push((Subject::Error, format!("{error:#}")));
     }
     for (kind, text) in &found {
-        print(format_args!("{kind:8}  {text}"))?;
+        print(format_args!("{:8}  {text}", kind.name().to_string_lossy()))?;
     }
-    let repairs = found.iter().any(|(kind, _)| kind == "repair" || kind == "damage");
+    let repairs = found.iter().any(|(kind, _)| matches!(kind, Subject::Repair | Subject::Damage));
     Ok(ExitCode::from(if starts { u8::from(repairs) } else { 2 }))
 }
 

@@ -9,11 +9,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use dqlite::admin::Index;
+use dqlite::admin::export::{Export, Finding};
 use dqlite_archive::{Place, Target};
 use dqlite_btree::header;
 
 use crate::files::{parent, sync_names};
-use crate::library::offline;
 use crate::sources::archive::{self, Access, Choice};
 use crate::sources::backup::{Unfinished, check_replaceable, damage};
 use crate::terminal::cancel::until_signal;
@@ -107,17 +108,25 @@ fn from_directory(options: &Options, file: &Path, progress: &Progress) -> anyhow
             bail!("{place} is no archive: give only the index of an entry, from 2 on")
         }
     };
-    let (has_file, found) = offline::export(&options.from, database, position, file)?;
+    let export = Export {
+        directory: &options.from,
+        database,
+        position: (position > 0).then_some(Index(position)),
+        target: file,
+    };
+    let mut found = Vec::new();
+    export.run(|finding, text| found.push((finding, text)));
     let mut written = Written { state: format!("at position {position}"), is_damaged: false };
-    for (kind, text) in found {
-        match kind.as_str() {
-            "position" => written.state = format!("at position {}", text.parse::<u64>()?),
-            "error" => bail!("{}; nothing was written", visible(text)),
-            _ => progress.note(format_args!("{kind}: {}", visible(text))),
+    for (finding, text) in found {
+        match finding {
+            Finding::Position(last) => written.state = format!("at position {last}"),
+            Finding::Error => bail!("{}; nothing was written", visible(text)),
+            Finding::Note | Finding::Damage => {
+                progress.note(format_args!("{}: {}", finding.name().to_string_lossy(), visible(text)))
+            }
         }
-        written.is_damaged |= kind == "damage";
+        written.is_damaged |= finding == Finding::Damage;
     }
-    ensure!(has_file, "the library failed; nothing was written");
     Ok(written)
 }
 

@@ -5,12 +5,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use dqlite::admin::SettingValues;
 use dqlite_cluster::names::BEFORE_RECOVER;
+use dqlite_cluster::{Member, NodeId, Role};
 
 use crate::directory::app_files;
 use crate::directory::journal::Journal;
+use crate::directory::offline::{self, Subject, inspect};
 use crate::directory::{Content, check_owner, keep_only_member};
-use crate::library::offline::{OfflineNode, inspect};
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
 
@@ -27,7 +29,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let Some((id, address)) = content.identity() else { bail!("{} has no node", directory.display()) };
     check_owner(directory)?;
     Journal::close(directory)?;
-    OfflineNode::new(id, address, directory)?.recover_alone()?;
+    let own = Member { id: NodeId(id), address: address.into(), role: Role::Voter };
+    offline::node(own.id, address, directory, &SettingValues::default())?
+        .recover(vec![own])
+        .map_err(offline::reason)?;
     // Else the next start would look for the old members, and might find some.
     keep_only_member(directory, id, address).with_context(|| {
         format!(
@@ -35,11 +40,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         )
     })?;
 
-    let mut lacks = lacks(directory, id)?;
+    let mut lacks = lacks(directory, id);
     // The log's members before the recovery. `node-store` lags behind a change of role, and a first run replaces it.
     let before = app_files::read_members(&directory.join(BEFORE_RECOVER)).unwrap_or_default();
     let role = before.iter().find(|member| member.id == id).map(|own| own.stored().role);
-    if let Some(role) = role.filter(|role| *role != dqlite_cluster::Role::Voter) {
+    if let Some(role) = role.filter(|role| *role != Role::Voter) {
         lacks.push(format!("its role was {}, so it may have missed writes", role.name()));
     }
     if lacks.is_empty() {
@@ -59,9 +64,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 /// What is missing or damaged in the recovered directory.
-fn lacks(directory: &Path, id: u64) -> anyhow::Result<Vec<String>> {
-    let (starts, found) = Progress::during("checking", |_| inspect(directory, id))?;
-    let is_empty = starts && !found.iter().any(|(kind, _)| kind == "database");
-    let texts = found.into_iter().filter(|(kind, _)| ["loss", "damage", "error"].contains(&kind.as_str()));
-    Ok(texts.map(|(_, text)| text).chain(is_empty.then(|| "it has no databases".to_owned())).collect())
+fn lacks(directory: &Path, id: u64) -> Vec<String> {
+    let (starts, found) = Progress::during("checking", |_| inspect(directory, id));
+    let is_empty = starts && !found.iter().any(|(kind, _)| *kind == Subject::Database);
+    let texts = found
+        .into_iter()
+        .filter(|(kind, _)| matches!(kind, Subject::Loss | Subject::Damage | Subject::Error));
+    texts.map(|(_, text)| text).chain(is_empty.then(|| "it has no databases".to_owned())).collect()
 }

@@ -13,6 +13,7 @@ use dqlite_cluster::names::MOVED_MEMBERS;
 use dqlite_wire::with_port;
 
 use crate::directory::journal::{Journal, NewFiles};
+use crate::directory::offline::Subject;
 use crate::directory::renumbering::{check_new, findings, logged_members};
 use crate::directory::{Content, LOCK, Member, check_owner};
 use crate::settings::{KEPT, Settings};
@@ -51,13 +52,13 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
     let Some((id, address)) = content.identity() else { bail!("{} has no node", directory.display()) };
     check_owner(directory)?;
     let found = findings(directory, id)?;
-    let recovery = found.iter().find(|(kind, _)| kind == "recovery").map(|(_, name)| name.as_str());
+    let recovery = found.iter().find(|(kind, _)| *kind == Subject::Recovery).map(|(_, name)| name.as_str());
 
     let renumbered = |address: &str| changes.get(address).map_or(address, String::as_str).to_owned();
     let mut members = content.members(directory);
     let earlier = fs::read_to_string(directory.join(MOVED_MEMBERS)).unwrap_or_default();
     let earlier = if recovery.is_some_and(|name| moves::are_void(&earlier, name)) { "" } else { &earlier };
-    let known = Addresses::collect(&logged_members(&found)?, earlier, &members);
+    let known = Addresses::collect(&logged_members(&found), earlier, &members);
     let unknown: Vec<&str> =
         changes.keys().map(String::as_str).filter(|old| !known.has(old) && *old != address).collect();
     if unknown.len() == changes.len() {

@@ -9,14 +9,15 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::Args;
+use dqlite::admin::restore::DatabaseFile;
+use dqlite::admin::{NodeId, SettingValues, node_id};
 use dqlite_archive::{Archive, Moment, Target};
 
 use self::sources::{Source, databases};
-use crate::directory::keep_only_member;
 use crate::directory::restoration::Restoration;
-use crate::library::offline::OfflineNode;
-use crate::settings::Settings;
+use crate::directory::{keep_only_member, offline};
 use crate::settings::addresses::check_address;
+use crate::settings::{Settings, variables};
 use crate::sources::archive::{self, Access, Choice};
 use crate::sources::import::{AS_IT_IS, Flaw, Import};
 use crate::terminal::cancel::until_signal;
@@ -55,30 +56,34 @@ enum Origin {
 }
 
 /// The names and the files of databases that are ready for a node.
-type Prepared = Vec<(Vec<u8>, PathBuf)>;
+type Prepared = Vec<DatabaseFile>;
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
-    crate::settings::variables::check_data_directory(&options.new)?;
-    options.memory.map(crate::settings::variables::set_memory).transpose()?;
+    variables::check_data_directory(&options.new)?;
+    let mut values = SettingValues::default();
+    options.memory.map(|mib| variables::set_memory(&mut values, mib.into())).transpose()?;
     let origin = match &options.from {
         Some(location) => Origin::Archive(options.access.open(location)?, options.choice.target()),
         None => Origin::Files(databases(&options.files)?),
     };
     let (target, place) = (&options.new, options.new.display());
     let made = Restoration::begin(target)?;
-    if let Err(error) = OfflineNode::with_new_id(&options.address, made.unfinished()) {
+    // An id that no cluster has: nodes of an old one must not take the node for one of theirs.
+    let id = node_id::generate_now(options.address.as_bytes());
+    let node_in = |directory| offline::node(id, &options.address, directory, &values);
+    if let Err(error) = node_in(made.unfinished()) {
         // The same error is clearer with the user's directory in it. The probe could leave a file there, so not before.
-        return Err(OfflineNode::with_new_id(&options.address, target).err().unwrap_or(error));
+        return Err(node_in(target).err().unwrap_or(error));
     }
     // Root can write there, but a node would not start. The library says why.
     if std::fs::metadata(target)?.permissions().mode() & 0o200 == 0 {
-        OfflineNode::with_new_id(&options.address, target)?;
+        node_in(target)?;
     }
     let (directory, address) = (made.unfinished().to_owned(), options.address.clone());
     let (count, moment) = Progress::during("copying", |progress| {
         let progress = progress.clone();
-        until_signal(move || restore(&directory, &address, &origin, &progress))
+        until_signal(move || restore(&directory, (id, &address), &values, &origin, &progress))
     })?;
     if let Some(mib) = options.memory {
         let mut settings = Settings::default();
@@ -96,11 +101,12 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 /// Returns the number of databases, and their moment if they come from an archive.
 fn restore(
     target: &Path,
-    address: &str,
+    (id, address): (NodeId, &str),
+    values: &SettingValues,
     origin: &Origin,
     progress: &Progress,
 ) -> anyhow::Result<(usize, Option<Moment>)> {
-    let mut node = OfflineNode::with_new_id(address, target)?;
+    let mut node = offline::node(id, address, target, values)?;
     // On the disk that needs room for the databases anyway.
     let mode = Permissions::from_mode(0o700);
     let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
@@ -112,9 +118,9 @@ fn restore(
         }
     };
     progress.stage("writing the node's data", None);
-    node.restore(&databases)?;
+    node.restore(&databases).map_err(offline::reason)?;
     copies.close()?;
-    keep_only_member(target, node.id(), address)?;
+    keep_only_member(target, id.0, address)?;
     Ok((databases.len(), moment))
 }
 
@@ -126,7 +132,8 @@ fn replay(
     progress: &Progress,
 ) -> anyhow::Result<(Prepared, Moment)> {
     let (files, moment) = archive::replay(archive, (target, None), &copies.join("replay"), progress)?;
-    let databases: Prepared = files.paths().map(|(name, path)| (name.to_vec(), path)).collect();
+    let databases: Prepared =
+        files.paths().map(|(name, path)| DatabaseFile { name: name.to_vec(), path }).collect();
     ensure!(!databases.is_empty(), "the cluster had no databases as of {moment}");
     Ok((databases, moment))
 }
@@ -146,7 +153,7 @@ fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::R
             ensure!(source.is_of_backup || !matches!(flaw, Flaw::Damage(_)), "{place}: {flaw}; {AS_IT_IS}");
             progress.note(format_args!("{place}: {flaw}; it is restored as it is"));
         }
-        closed.push((source.name.clone(), import.path().to_owned()));
+        closed.push(DatabaseFile { name: source.name.clone(), path: import.path().to_owned() });
     }
     Ok(closed)
 }

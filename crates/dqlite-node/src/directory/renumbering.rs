@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use dqlite_wire::with_port;
 
 use super::journal::Journal;
+use super::offline::{Subject, inspect};
 use super::{Content, Member};
-use crate::library::offline::inspect;
 use crate::settings::addresses::check_address;
 
 /// The longest address that nodes accept from each other.
@@ -20,7 +20,7 @@ pub fn moved(directory: &Path, content: Content, address: Option<&str>) -> anyho
     let Some(((id, known), address)) = content.identity().zip(address) else { return Ok(content) };
     // Only the log is sure: the list of members beside it may be some seconds old.
     let is_alone = || {
-        let members = findings(directory, id).and_then(|found| logged_members(&found));
+        let members = findings(directory, id).map(|found| logged_members(&found));
         members.is_ok_and(|found| matches!(found[..], [(only, _)] if only == id))
     };
     if known == address || !is_alone() {
@@ -42,22 +42,19 @@ pub fn check_new(address: &str) -> anyhow::Result<()> {
 }
 
 /// What the library finds in the directory of a stopped node that can start.
-pub fn findings(directory: &Path, id: u64) -> anyhow::Result<Vec<(String, String)>> {
-    let (_, found) = inspect(directory, id)?;
-    if let Some((_, text)) = found.iter().find(|(kind, _)| kind == "error") {
+pub fn findings(directory: &Path, id: u64) -> anyhow::Result<Vec<(Subject, String)>> {
+    let (_, found) = inspect(directory, id);
+    if let Some((_, text)) = found.iter().find(|(kind, _)| *kind == Subject::Error) {
         bail!("{text}");
     }
     Ok(found)
 }
 
 /// The ids and addresses of the members in the log.
-pub fn logged_members(found: &[(String, String)]) -> anyhow::Result<Vec<(u64, String)>> {
-    let member = |text: &str| {
-        let member = dqlite_cluster::Member::decode_finding(text)?;
-        Some((member.id.0, String::from_utf8(member.address).ok()?))
+pub fn logged_members(found: &[(Subject, String)]) -> Vec<(u64, String)> {
+    let member = |(subject, _): &(Subject, String)| {
+        let Subject::Member(member) = subject else { return None };
+        Some((member.id.0, String::from_utf8_lossy(&member.address).into_owned()))
     };
-    let members = found.iter().filter(|(kind, _)| kind == "member");
-    members
-        .map(|(_, text)| member(text).with_context(|| format!("a member expected, found {text:?}")))
-        .collect()
+    found.iter().filter_map(member).collect()
 }

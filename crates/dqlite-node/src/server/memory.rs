@@ -1,10 +1,12 @@
 //! The node's memory budget. Under a cgroup's limit no allocation fails: the kernel kills the process. So that limit
 //! gives the default.
 
+use dqlite::admin::SettingValues;
 use dqlite_settings::{MEMORY_MIB, MEMORY_MIB_MIN};
 
+use crate::platform;
+use crate::settings::variables;
 use crate::terminal::log;
-use crate::{library, platform};
 
 /// What a node needs beside its budget, without transactions.
 const FIXED_MIB: u64 = 64;
@@ -12,18 +14,17 @@ const FIXED_MIB: u64 = 64;
 /// The largest default; on 32 bits that of the library.
 const MOST_MIB: u64 = if usize::BITS == 32 { 256 } else { 1 << 20 };
 
-/// Passes `--memory` or the default to the library. Call this before there are threads.
-pub fn apply(given: Option<u64>) -> anyhow::Result<()> {
+/// Sets `--memory` or the default.
+pub fn apply(values: &mut SettingValues, given: Option<u64>) -> anyhow::Result<()> {
     if let Some(mib) = given {
-        return crate::settings::variables::set_memory(mib);
+        return variables::set_memory(values, mib);
     }
-    if let Some(limit) = platform::memory_limit().filter(|_| std::env::var_os(MEMORY_MIB.variable).is_none())
-    {
+    if let Some(limit) = platform::memory_limit().filter(|_| !variables::sets_for_library(&MEMORY_MIB)) {
         let (limit, budget) = (limit >> 20, budget_within(limit >> 20));
         log::info(format_args!(
             "the cgroup limits memory to {limit} MiB, so the memory budget is {budget} MiB; --memory sets another"
         ));
-        library::set_variable(MEMORY_MIB.variable, &budget.to_string());
+        values.set_number(&MEMORY_MIB, budget);
     }
     Ok(())
 }

@@ -18,8 +18,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use dqlite::admin::SettingValues;
 use dqlite_cluster::Origin;
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_settings::METRICS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::{Options, Plan, Start, listen, running};
@@ -81,16 +83,22 @@ pub fn refuse_node_above(directory: &Path, address: &str) -> anyhow::Result<()> 
 }
 
 /// Runs the node. If it is no member yet, it tries for as long as that takes.
-pub fn run(options: &Options, mut plan: Plan, mut listener: TcpListener) -> anyhow::Result<ExitCode> {
+pub fn run(
+    options: &Options,
+    mut plan: Plan,
+    values: &SettingValues,
+    mut listener: TcpListener,
+) -> anyhow::Result<ExitCode> {
     loop {
         if matches!(plan.start, Start::Join) {
-            plan.start = if is_half_founded(&plan) { Start::NewCluster } else { wait(&plan, &listener)? };
+            plan.start =
+                if is_half_founded(&plan) { Start::NewCluster } else { wait(&plan, values, &listener)? };
         }
         // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
         let is_interrupted =
             matches!(plan.start, Start::Again) && directory::known_addresses(&plan.directory).is_empty();
         let joins = is_interrupted || matches!(plan.start, Start::Join);
-        match running::run(plan, listener) {
+        match running::run(plan, values, listener) {
             Err(error) if joins && error.is::<running::NotStarted>() => {
                 log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
                 thread::park_timeout(PAUSES.1);
@@ -111,10 +119,16 @@ fn is_half_founded(plan: &Plan) -> bool {
 }
 
 /// Returns once this node may found or join the cluster. It has stopped answering as an empty node by then.
-fn wait(plan: &Plan, listener: &TcpListener) -> anyhow::Result<Start> {
+fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::Result<Start> {
     let token = format!("{:016x}", RandomState::new().hash_one(std::process::id()));
     let mut survey = Survey::new(&plan.address, &plan.settings.peers, token);
-    let responder = Responder::start(listener, plan.identity.clone(), survey.own().clone())?;
+    let metrics = values.text(&METRICS).map(str::to_owned).or_else(|| std::env::var(METRICS.variable).ok());
+    let responder = Responder::start(
+        listener,
+        &metrics.unwrap_or_default(),
+        plan.identity.clone(),
+        survey.own().clone(),
+    )?;
     let connector = tls::connector(plan.identity.clone());
     let (begun, mut told) = (Instant::now(), (String::new(), Instant::now()));
     loop {

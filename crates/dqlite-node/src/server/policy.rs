@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::Context;
+use dqlite::admin::SettingValues;
 use dqlite_settings::{
     FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, METRICS, ROLE_GRACE, ROLE_GRACE_MS,
     ROLES_MAX, SERVER_REFRESH_MS, STANDBYS, VOTERS,
@@ -12,16 +13,16 @@ use dqlite_settings::{
 use dqlite_wire::{Cluster, Error, Role, with_port};
 
 use super::memory;
-use crate::library;
 use crate::settings::Options;
+use crate::settings::variables::sets_for_library;
 use crate::terminal::log;
 
 /// How long a new node looks for the leader that tells it the numbers.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Options {
-    /// Checks the values, and passes them to the library. Call this before there are threads.
-    pub fn apply(&self) -> anyhow::Result<()> {
+    /// Checks the values, starts the log, and returns the library's settings.
+    pub fn apply(&self) -> anyhow::Result<SettingValues> {
         self.check()?;
         log::configure(self.given(&LOG_LEVEL));
         let metrics = self.text(&METRICS);
@@ -30,19 +31,21 @@ impl Options {
             TcpListener::bind(with_port(address))
                 .with_context(|| format!("--metrics: cannot listen on {address}"))?;
         }
-        memory::apply(self.given(&MEMORY_MIB))?;
-        self.export();
+        let mut values = self.for_library();
+        memory::apply(&mut values, self.given(&MEMORY_MIB))?;
         if metrics == Some("off") {
-            library::set_variable(METRICS.variable, "");
+            values.set_text(&METRICS, "");
         }
         if let Some(code) = self.given(&FAILURE_DOMAIN_NAME) {
-            library::set_variable(FAILURE_DOMAIN.variable, &code.to_string());
+            values.set_number(&FAILURE_DOMAIN, code);
         }
-        let set =
-            if self.given(&ROLE_GRACE).is_some() { library::set_variable } else { library::set_default };
-        set(ROLE_GRACE_MS.variable, &(self.number(&ROLE_GRACE) * 1000).to_string());
-        library::set_default(SERVER_REFRESH_MS.variable, "5000");
-        Ok(())
+        if self.given(&ROLE_GRACE).is_some() || !sets_for_library(&ROLE_GRACE_MS) {
+            values.set_number(&ROLE_GRACE_MS, self.number(&ROLE_GRACE) * 1000);
+        }
+        if !sets_for_library(&SERVER_REFRESH_MS) {
+            values.set_number(&SERVER_REFRESH_MS, 5000);
+        }
+        Ok(values)
     }
 
     /// The wanted numbers of voters and stand-bys.

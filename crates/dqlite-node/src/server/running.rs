@@ -2,12 +2,15 @@
 
 use std::fmt::{self, Display, Formatter};
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
+use dqlite::admin::server::{RoleTargets, ServerError, ServerErrorKind};
+use dqlite::admin::{Connector, ManagedServer, NO_CONNECTION, NodeId, SettingValues};
 use dqlite_wire::Role;
 use dqlite_wire::tls::now;
 use tokio::runtime::Runtime;
@@ -15,10 +18,10 @@ use tokio::runtime::Runtime;
 use super::network::accept;
 use super::notify::{READY, STOPPING, notify};
 use super::peers::PeerWatch;
+use super::signals::exit_now;
 use super::{FirstStart, Inside, Network, Plan, Start, cluster, report};
 use crate::directory::{Member, REMOVED, Removed};
 use crate::files;
-use crate::library::{self, ErrorKind, Server};
 use crate::platform;
 use crate::terminal::log;
 
@@ -66,7 +69,7 @@ impl ExpiryWatch {
     }
 }
 
-pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
+pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> anyhow::Result<ExitCode> {
     allow_many_connections();
     adopt_targets(&mut plan);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -91,9 +94,9 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
         // The library takes the address itself.
         _ => drop(listener),
     }
-    let (mut server, id) = loop {
-        match start(&plan, &network) {
-            Err(error) if ErrorKind::NotAdded.is_cause_of(&error) && cluster::wait_for_catch_up(&plan) => {}
+    let mut server = loop {
+        match start(&plan, values, &network) {
+            Err(error) if is_not_added(&error) && cluster::wait_for_catch_up(&plan) => {}
             started => break started?,
         }
     };
@@ -108,7 +111,7 @@ pub fn run(mut plan: Plan, listener: TcpListener) -> anyhow::Result<ExitCode> {
     let archiver = plan.archive.as_ref().map(|archive| archive.start(own())).transpose()?;
     let signals = super::signals::forward();
     // Not before: whoever waits for this may send a signal at once.
-    log::notice(format_args!("node {id} serves at {}", plan.address));
+    log::notice(format_args!("node {} serves at {}", server.id(), plan.address));
     notify(READY);
     let ended = serve(&plan, &network, &mut server, &signals, kept.is_ok());
     notify(STOPPING);
@@ -160,8 +163,8 @@ fn inside(plan: &Plan, listener: &TcpListener) -> anyhow::Result<Inside> {
     Ok(Inside::Tcp(place.to_string()))
 }
 
-/// Returns the server that runs, and its id.
-fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
+/// Returns the server that runs.
+fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow::Result<ManagedServer> {
     let first = match plan.start {
         Start::NewCluster | Start::Join => Some(FirstStart::begin(&plan.directory)?),
         Start::TakeOver(..) | Start::Again => None,
@@ -170,30 +173,34 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
         // Before the node joins: after a crash the directory must say how to start it again.
         plan.settings.keep(&plan.directory)?;
     }
-    let mut server = Server::new(&plan.directory)?;
+    let mut server = ManagedServer::new(plan.directory.as_os_str().as_bytes());
+    server.set_settings(values.clone());
+    server.set_address(plan.address.as_bytes());
     match network.inside() {
-        Inside::Private(name) => server.set_addresses(&plan.address, &format!("@{name}"))?,
-        Inside::Tcp(_) => server.set_addresses(&plan.address, &plan.bind)?,
+        Inside::Private(name) => server.set_bind_address(format!("@{name}").as_bytes()),
+        Inside::Tcp(_) => server.set_bind_address(plan.bind.as_bytes()),
     }
     let (voters, standbys) = plan.settings.options.counts();
-    server.set_role_targets(voters.try_into()?, standbys.try_into()?)?;
-    PeerWatch::prepare(plan, &mut server)?;
+    server.set_role_targets(RoleTargets { voters: voters.try_into()?, standbys: standbys.try_into()? });
+    PeerWatch::prepare(plan, &mut server);
     match &plan.start {
-        Start::NewCluster => server.found_cluster()?,
-        Start::Join | Start::Again => server.join(&plan.settings.join)?,
+        Start::NewCluster => server.set_auto_bootstrap(true),
+        Start::Join | Start::Again => {
+            server.add_auto_join(&plan.settings.join.iter().map(String::as_bytes).collect::<Vec<_>>())
+        }
         Start::TakeOver(own, members) => {
-            let members: Vec<_> =
-                members.iter().map(|member| (member.id, member.address.clone(), member.role)).collect();
-            server.take_over(own.id, &members)?;
+            let members = members.iter().map(Member::stored).collect();
+            server.take_over(NodeId(own.id), members).map_err(|text| anyhow!("take over: {text}"))?;
         }
     }
-    // The function is never freed, and a start may be repeated any number of times.
-    let (connect, gone) = (Arc::downgrade(network), std::io::ErrorKind::Interrupted);
-    server.set_connect(Box::new(move |address| connect.upgrade().ok_or(gone)?.connect(address)))?;
-    let id = match (server.start(), first) {
-        (Ok(id), first) => {
+    // A dial may outlast its server, and must not keep the network of a start that failed.
+    let network = Arc::downgrade(network);
+    let connect = move |address: &str| network.upgrade()?.connect(address).ok();
+    server.set_connector(Some(Connector::new(move |address| connect(address).ok_or(NO_CONNECTION))));
+    match (server.start_logged(), first) {
+        (Ok(()), first) => {
             first.into_iter().for_each(FirstStart::keep);
-            id
+            Ok(server)
         }
         (Err(error), first) => {
             // Before the directory is emptied: the library has it open.
@@ -203,28 +210,32 @@ fn start(plan: &Plan, network: &Arc<Network>) -> anyhow::Result<(Server, u64)> {
                 first.into_iter().for_each(FirstStart::keep);
                 return Err(error).context(NotStarted::MayBeMember);
             }
-            return Err(error).context(NotStarted::Failed);
+            Err(error).context(NotStarted::Failed)
         }
-    };
-    Ok((server, id))
+    }
+}
+
+/// Whether the leader was found, but did not add the node.
+fn is_not_added(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ServerError>().is_some_and(|error| error.kind == ServerErrorKind::NotAdded)
 }
 
 /// Returns at the first signal, or fails when the node cannot go on. `kept`: whether the directory has the options.
 fn serve(
     plan: &Plan,
     network: &Arc<Network>,
-    server: &mut Server,
+    server: &mut ManagedServer,
     signals: &Receiver<()>,
     mut kept: bool,
 ) -> anyhow::Result<()> {
     let (mut expiry, mut peers) = (ExpiryWatch::default(), PeerWatch::default());
     loop {
-        peers.check(plan, server, || cluster::own_view(network, &plan.address))?;
+        peers.check(plan, server, || cluster::own_view(network, &plan.address));
         if signals.recv_timeout(CHECK) != Err(RecvTimeoutError::Timeout) {
             return Ok(());
         }
         if let Err(error) = server.check() {
-            if ErrorKind::Removed.is_cause_of(&error) {
+            if error.kind == ServerErrorKind::Removed {
                 return Err(removed(plan).into());
             }
             return Err(error).context("the node ends");
@@ -258,7 +269,7 @@ fn removed(plan: &Plan) -> Removed {
 /// is safe from that as from a power cut. `status` is its exit status where it did not stop in time.
 fn end(
     plan: &Plan,
-    mut server: Server,
+    mut server: ManagedServer,
     network: &Arc<Network>,
     runtime: &Runtime,
     signals: &Receiver<()>,
@@ -270,7 +281,7 @@ fn end(
         (Arc::clone(network), hand_over && runtime.block_on(cluster::others_answer(network, &plan.address)));
     let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
         // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
-        let _ = others.then(|| server.hand_over());
+        let _ = others.then(|| server.handover());
         closing.close();
         match server.stop() {
             Ok(()) => log::info("the node has stopped"),
@@ -287,11 +298,11 @@ fn end(
             return;
         }
         if signals.try_recv().is_ok() {
-            library::exit_now(AT_ONCE);
+            exit_now(AT_ONCE);
         }
     }
     log::warn("the node did not stop in time, the process exits anyway");
-    library::exit_now(status.into());
+    exit_now(status.into());
 }
 
 #[cfg(test)]

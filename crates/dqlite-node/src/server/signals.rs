@@ -9,8 +9,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use anyhow::Context;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::library;
-
 /// Reports the signals to the node once it serves.
 static REPORT: OnceLock<Sender<()>> = OnceLock::new();
 
@@ -30,7 +28,7 @@ pub fn install() -> anyhow::Result<()> {
             match REPORT.get() {
                 // Without a receiver the node has stopped already.
                 Some(report) => _ = report.send(()),
-                None => library::exit_now(0),
+                None => exit_now(0),
             }
         }
     };
@@ -43,4 +41,13 @@ pub fn forward() -> Receiver<()> {
     let (report, signals) = channel();
     REPORT.get_or_init(|| report);
     signals
+}
+
+/// Ends the process without waiting for anything, threads of the library included.
+#[expect(unsafe_code, reason = "the standard library's exit runs handlers first")]
+pub fn exit_now(status: i32) -> ! {
+    unsafe extern "C" {
+        safe fn _exit(status: std::ffi::c_int) -> !;
+    }
+    _exit(status)
 }

@@ -3,12 +3,11 @@
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use dqlite::admin::SettingValues;
 use dqlite_settings::{ALL, Flag, Setting, Stored, Values};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
-
-use crate::library;
 
 /// The options that were given, by name. Each value has the type of its row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -61,14 +60,17 @@ impl Options {
         Ok(())
     }
 
-    /// Sets the library's variable of each option that was given. Call this before there are threads.
-    pub fn export(&self) {
+    /// The options that were given, of those that the library has too.
+    pub fn for_library(&self) -> SettingValues {
+        let mut values = SettingValues::default();
         for setting in ALL.iter().filter(|setting| !setting.variable.is_empty()) {
-            let number = || Some(self.given(setting)?.to_string());
-            if let Some(value) = self.text(setting).map(str::to_owned).or_else(number) {
-                library::set_variable(setting.variable, &value);
+            if let Some(text) = self.text(setting) {
+                values.set_text(setting, text);
+            } else if let Some(number) = self.given(setting) {
+                values.set_number(setting, number);
             }
         }
+        values
     }
 
     /// The lines for the end of the stored file.

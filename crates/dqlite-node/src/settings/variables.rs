@@ -4,6 +4,9 @@ use std::env;
 use std::ffi::OsString;
 use std::path::Path;
 
+use dqlite::admin::SettingValues;
+use dqlite_settings::{MEMORY_MIB, Setting};
+
 pub const NODE_PREFIX: &str = "DQLITE_NODE_";
 
 /// Whether the environment sets this option of a node.
@@ -41,16 +44,20 @@ pub fn variable(prefix: &str, option: &str) -> String {
     format!("{prefix}{}", option.to_uppercase().replace('-', "_"))
 }
 
-/// Sets the memory budget of nodes, in MiB. Call this before there are threads.
-pub fn set_memory(mib: impl Into<u64>) -> anyhow::Result<()> {
-    let mib = mib.into();
-    dqlite_settings::MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
-    let (name, value) = (dqlite_settings::MEMORY_MIB.variable, mib.to_string());
+/// Sets the memory budget of nodes, in MiB.
+pub fn set_memory(values: &mut SettingValues, mib: u64) -> anyhow::Result<()> {
+    MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
+    let (name, value) = (MEMORY_MIB.variable, mib.to_string());
     if std::env::var(name).is_ok_and(|other| other != value) {
         crate::terminal::print_error(format_args!(
             "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"
         ));
     }
-    crate::library::set_variable(name, &value);
+    values.set_number(&MEMORY_MIB, mib);
     Ok(())
+}
+
+/// Whether the environment has the library's variable, which goes before a default of the program.
+pub fn sets_for_library(setting: &Setting) -> bool {
+    env::var_os(setting.variable).is_some()
 }

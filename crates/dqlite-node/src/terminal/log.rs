@@ -4,10 +4,10 @@ use std::env;
 use std::fmt::Display;
 use std::sync::{Once, OnceLock};
 
+use dqlite::admin::{LogFormat, install_log};
 use dqlite_protocol::RELEASE;
 use dqlite_settings::LOG_LEVEL;
 
-use crate::library;
 use crate::terminal::print_error;
 
 /// The least severe lines that are logged.
@@ -17,17 +17,13 @@ static LEVEL: OnceLock<u64> = OnceLock::new();
 const INFO: u64 = 2;
 const WARN: u64 = 3;
 
-/// Sets the level. Without one, `LIBDQLITE_TRACE` has its usual effect. Call this before there are threads.
+/// Sets the level. Without one, `LIBDQLITE_TRACE` has its usual effect.
 pub fn configure(given: Option<u64>) {
     let level = *LEVEL.get_or_init(|| given.unwrap_or(LOG_LEVEL.default));
     let traced = ["LIBDQLITE_TRACE", "LIBCOWSQL_TRACE"].iter().any(|name| env::var_os(name).is_some());
-    if is_journal() {
-        library::set_default("LIBDQLITE_LOG_FORMAT", "journal");
-    }
-    if given.is_some() || !traced {
-        library::set_variable("LIBDQLITE_TRACE", &level.to_string());
-        library::set_default("LIBDQLITE_LOG_FORMAT", "plain");
-    }
+    let level = (given.is_some() || !traced).then_some(level);
+    let format = if level.is_some() { LogFormat::Plain } else { LogFormat::Trace };
+    install_log(level, if is_journal() { LogFormat::Journal } else { format });
 }
 
 /// Whether the standard error leads to journald. A process may have inherited the variable without the stream.

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// How long a test waits for anything before it fails.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The program, with the library that it was linked with.
+/// The program under test.
 pub fn program() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dqlite-node"));
     command.env("LIBDQLITE_SERVER_REFRESH_MS", "100").stdin(Stdio::null());

@@ -43,6 +43,7 @@ pub struct Responder {
 impl Responder {
     pub fn start(
         listener: &std::net::TcpListener,
+        metrics: &str,
         identity: Option<Arc<Identity>>,
         own: Candidate,
     ) -> anyhow::Result<Self> {
@@ -68,10 +69,8 @@ impl Responder {
                 }
             }
         }));
-        // The option --metrics sets it, too.
-        let metrics = std::env::var("LIBDQLITE_METRICS").unwrap_or_default();
         if !metrics.is_empty() && !metrics.starts_with('@') {
-            let listener = std::net::TcpListener::bind(with_port(&metrics))
+            let listener = std::net::TcpListener::bind(with_port(metrics))
                 .with_context(|| format!("--metrics: cannot listen on {metrics}"))?;
             runtime.spawn(accept(adopt(listener)?, answer_probe));
         }

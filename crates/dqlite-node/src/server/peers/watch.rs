@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dqlite::admin::ManagedServer;
 use dqlite_wire::{Cluster, NodeView};
 
 use crate::connect::identity::ask_all;
 use crate::directory::Content;
-use crate::library::Server;
 use crate::server::{Plan, Start};
 use crate::settings::addresses::canonical;
 use crate::settings::tls;
@@ -27,19 +27,14 @@ pub struct PeerWatch {
 
 impl PeerWatch {
     /// Keeps a node from being ready before its first round, if that round could find it in the minority.
-    pub fn prepare(plan: &Plan, server: &mut Server) -> anyhow::Result<()> {
+    pub fn prepare(plan: &Plan, server: &mut ManagedServer) {
         let has_cluster = matches!(plan.start, Start::Again | Start::TakeOver(..));
         let waits = has_cluster && is_minority(plan, &strangers(plan));
-        server.set_not_ready(waits.then_some("it has not asked its peers for their cluster yet"))
+        server.set_not_ready(waits.then(|| "it has not asked its peers for their cluster yet".to_owned()));
     }
 
     /// Asks the peers that are no members, logs the newly foreign ones, and sets the readiness.
-    pub fn check(
-        &mut self,
-        plan: &Plan,
-        server: &mut Server,
-        own: impl FnOnce() -> Option<NodeView>,
-    ) -> anyhow::Result<()> {
+    pub fn check(&mut self, plan: &Plan, server: &mut ManagedServer, own: impl FnOnce() -> Option<NodeView>) {
         let strangers = strangers(plan);
         let cluster = Cluster::new(tls::connector(plan.identity.clone()), &strangers);
         let mut views = ask_all(&cluster, &strangers, ANSWER_TIMEOUT);
@@ -64,7 +59,7 @@ impl PeerWatch {
         let reason = self.foreign.first().filter(|_| is_minority(plan, &strangers));
         let reason =
             reason.map(|peer| format!("its peer {} belongs to another cluster", peer.escape_debug()));
-        server.set_not_ready(reason.as_deref())
+        server.set_not_ready(reason);
     }
 }
 
