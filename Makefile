@@ -231,4 +231,5 @@ clean:
 
 include mk/musl.mk
 include mk/check.mk
+include mk/oracle.mk
 include mk/platforms.mk

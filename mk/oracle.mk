@@ -1,0 +1,19 @@
+# Random transactions with plain SQLite as the oracle: see docs/internals/testing.md.
+#   make oracle-test    a minute, with the same seeds each time
+#   make soak-oracle    an hour; ORACLE_SEED=N starts from another seed
+
+.PHONY: oracle-test soak-oracle
+ORACLE = tests/system/oracle/run '$(DIST)'
+ORACLE_OLDEST := 3.34.0
+ORACLE_NEWEST := 3.53.4
+ORACLE_SEED ?= 0
+
+oracle-test: shared
+	$(ORACLE) --seconds 30 --self-test
+	$(ORACLE) --seconds 15 --sqlite $(ORACLE_OLDEST)
+	$(ORACLE) --seconds 15 --sqlite $(ORACLE_NEWEST)
+
+soak-oracle: shared
+	status=0; for sqlite in '' '--sqlite $(ORACLE_OLDEST)' '--sqlite $(ORACLE_NEWEST)'; do \
+		$(ORACLE) --seconds 1200 --seed $(ORACLE_SEED) --keep-going $$sqlite || status=1; \
+	done; exit $$status
