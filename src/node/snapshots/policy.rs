@@ -12,9 +12,6 @@ use crate::engine::DataSize;
 use crate::node::disk_space::table_bytes;
 use crate::pages::MemoryBudget;
 
-/// Minimum of entries between two default snapshots: C's number.
-const ENTRIES_MIN: u64 = 1024;
-
 /// Minimum of log bytes between two default snapshots.
 const BYTES_MIN: u64 = 16 << 20;
 
@@ -149,22 +146,17 @@ impl SnapshotSchedule {
         if self.running || term < self.term_min || entries == 0 {
             return false;
         }
+        let bytes = self.snapshot_bytes(data);
+        // The log of a database that only grows never reaches the size of the next snapshot.
+        let has_log_grown = self.bytes_since >= self.last_bytes.clamp(bytes / 2, bytes);
         match self.policy {
             SnapshotPolicy::Given { threshold, .. } => entries >= u64::from(threshold),
             SnapshotPolicy::AtLeast { threshold, .. } => {
-                let bytes = self.snapshot_bytes(data);
-                // The log of a database that only grows never reaches the size of the next snapshot.
-                let log_bytes = self.last_bytes.clamp(bytes / 2, bytes);
-                let is_cheap = bytes <= SMALL_SNAPSHOT_BYTES || log_bytes <= self.bytes_since;
-                entries >= u64::from(threshold) && is_cheap
+                entries >= u64::from(threshold) && (bytes <= SMALL_SNAPSHOT_BYTES || has_log_grown)
             }
             SnapshotPolicy::Default => {
-                let is_enough = match self.budget {
-                    // A thousand large entries would make the next start take minutes.
-                    Some(budget) => self.bytes_since >= BYTES_MIN.min(budget.bytes as u64),
-                    None => entries >= ENTRIES_MIN && self.bytes_since >= BYTES_MIN,
-                };
-                is_enough && self.bytes_since >= self.snapshot_bytes(data)
+                let bytes_min = self.budget.map_or(BYTES_MIN, |budget| BYTES_MIN.min(budget.bytes as u64));
+                self.bytes_since >= bytes_min && has_log_grown
             }
         }
     }
@@ -317,7 +309,28 @@ mod tests {
     }
 
     #[test]
-    fn by_default_entries_and_bytes_must_both_have_come() {
+    fn by_default_a_few_large_entries_cause_snapshots_whether_they_rewrite_or_add_data() {
+        let snapshots = |entries: u64, data_mib: fn(u64) -> u64| {
+            let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(1));
+            let takes_one = |&entry: &u64| {
+                let data = size(data_mib(entry) << 20);
+                schedule.handle_applied(Index(entry), 2 << 20);
+                let is_due = schedule.is_due(Index(entry), Term(1), data);
+                if is_due {
+                    schedule.handle_started(data);
+                    schedule.handle_ended(Some((Index(entry), Term(1))), Time(0));
+                }
+                is_due
+            };
+            (1..=entries).filter(takes_one).collect::<Vec<_>>()
+        };
+        assert_eq!(snapshots(30, |_| 2), [8, 16, 24]);
+        assert_eq!(snapshots(130, |_| 100), [25, 75, 125]);
+        assert_eq!(snapshots(300, |entry| 2 * entry), [8, 16, 32, 64, 128, 256]);
+    }
+
+    #[test]
+    fn by_default_the_log_must_be_large_in_itself_and_beside_the_data() {
         let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(0));
         (1..=2000).for_each(|index| schedule.handle_applied(Index(index), 4096));
         assert!(!schedule.is_due(Index(2000), Term(1), size(0)), "8 MB of log are too little");
@@ -394,8 +407,8 @@ mod tests {
         schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
         schedule.handle_applied(Index(1), 20 << 20);
         let is_due = |mib: u64| schedule.is_due(Index(1), Term(1), size(mib << 20));
-        assert_eq!([20, 21, 500, 501, 10_240, 10_241].map(is_due), [true, false, false, true, true, false]);
-        let many = DataSize { bytes: 501 << 20, databases: 10_000 };
+        assert_eq!([40, 41, 500, 501, 20_480, 20_481].map(is_due), [true, false, false, true, true, false]);
+        let many = DataSize { bytes: 501 << 20, databases: 20_000 };
         assert!(!schedule.is_due(Index(1), Term(1), many), "the table has the first page of each");
         (2..50_000).for_each(|index| schedule.handle_applied(Index(index), 32 << 10));
         assert_eq!([500 << 20, 10 << 30].map(|bytes| schedule.trailing(bytes)), [8192, 32_768]);
