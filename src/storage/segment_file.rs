@@ -4,6 +4,8 @@
 //! never goes on behind the end of the file: the C library does not survive that at its next start. And a
 //! batch is never found behind a format word that a crash has lost, which the C library refuses.
 
+use std::ops::Range;
+
 use super::io::{Io, StorageError};
 use crate::base::{Entry, Index};
 use crate::disk::Disk;
@@ -33,6 +35,8 @@ pub(super) struct OpenSegment<F> {
     pub len: u64,
     /// Up to where bytes of a failed write may lie behind `used`.
     pub dirty_to: u64,
+    /// Up to where zeros were written. Only speed depends on it: reserved blocks read as zeros too.
+    zeroed: u64,
 }
 
 /// A segment that is being prepared to become an [`OpenSegment`]: reserved, then written with zeros, because
@@ -115,12 +119,7 @@ impl<F> Preparation<F> {
             self.named = true;
         } else if self.zeroed < self.zero_to {
             let end = (self.zeroed + 1).next_multiple_of(ZERO_STEP_BYTES).min(self.zero_to);
-            let mut at = self.zeroed;
-            while at < end {
-                let piece_end = (at + 1).next_multiple_of(ZERO_PIECE_BYTES).min(end);
-                io.write_at(&self.name, file, at, zeros(piece_end - at))?;
-                at = piece_end;
-            }
+            write_zeros(io, &self.name, file, self.zeroed..end)?;
             // Only for speed: else the first append pays for all the zeros in its own sync.
             io.sync(&self.name, file)?;
             self.zeroed = end;
@@ -157,9 +156,17 @@ impl<F> Preparation<F> {
 
     /// The segment; `None` (and nothing is lost) when it is not usable yet.
     pub(super) fn into_segment(self) -> Option<OpenSegment<F>> {
-        let Self { name, len, file, named, .. } = self;
+        let Self { name, len, file, named, zeroed, .. } = self;
         let file = file.filter(|_| named)?;
-        Some(OpenSegment { name, file, first: Index(0), used: SEGMENT_HEADER.len() as u64, len, dirty_to: 0 })
+        Some(OpenSegment {
+            name,
+            file,
+            first: Index(0),
+            used: SEGMENT_HEADER.len() as u64,
+            len,
+            dirty_to: 0,
+            zeroed,
+        })
     }
 }
 
@@ -178,6 +185,21 @@ pub(super) fn first_that_fits(
     }
 }
 
+fn write_zeros<D: Disk>(
+    io: &mut Io<D>,
+    name: &str,
+    file: &mut D::File,
+    range: Range<u64>,
+) -> Result<(), StorageError> {
+    let mut at = range.start;
+    while at < range.end {
+        let piece_end = (at + 1).next_multiple_of(ZERO_PIECE_BYTES).min(range.end);
+        io.write_at(name, file, at, zeros(piece_end - at))?;
+        at = piece_end;
+    }
+    Ok(())
+}
+
 /// So many zeros, at most those of a step.
 fn zeros(len: u64) -> &'static [u8] {
     usize::try_from(len).ok().and_then(|len| ZEROS.get(..len)).unwrap_or(&ZEROS)
@@ -187,6 +209,16 @@ impl<F> OpenSegment<F> {
     /// Whether no batch was written.
     pub fn is_empty(&self) -> bool {
         self.used == SEGMENT_HEADER.len() as u64
+    }
+
+    /// Writes zeros behind the last batch, without a sync, unless the next `bytes` have them. The length stays.
+    pub fn zero_ahead<D: Disk<File = F>>(&mut self, io: &mut Io<D>, bytes: u64) -> Result<(), StorageError> {
+        if self.used + bytes <= self.zeroed {
+            return Ok(());
+        }
+        let from = self.zeroed.max(self.used);
+        self.zeroed = (from + ZERO_STEP_BYTES).next_multiple_of(ZERO_PIECE_BYTES).min(self.len);
+        write_zeros(io, &self.name, &mut self.file, from..self.zeroed)
     }
 
     /// Makes the heads of the next batches durable before their data, some of which looks like a head.

@@ -95,7 +95,8 @@ pub fn run(
         |event_loop, work| event_loop.log_writer.send(work),
         |work, _| {
             let reports: RefCell<Vec<DiskDone>> = RefCell::default();
-            let turn = log_writer::perform(&mut held, vec![work], &|done| reports.borrow_mut().push(done));
+            let turn =
+                log_writer::perform(&mut held, vec![work], began, &|done| reports.borrow_mut().push(done));
             let mut reports = reports.into_inner();
             match turn {
                 Ok(Turn::Worked { prepare: true }) => requester.give(),

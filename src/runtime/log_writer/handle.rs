@@ -105,7 +105,7 @@ impl LogWriterHandle {
         let (written, more, locked) =
             (Arc::clone(&log_writer.shared_writer), log_writer.requester.clone(), Arc::clone(lock));
         started.0.push(threads::start("dqlite-disk", move || {
-            super::run(&written, &work, &more, on_done);
+            super::run(&written, &work, &more, clock, on_done);
             drop(locked);
         })?);
         Ok((started, log_writer))

@@ -3,6 +3,7 @@
 
 pub mod handle;
 pub mod segments;
+mod write_rate;
 
 use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,12 +12,14 @@ use std::sync::mpsc::Receiver;
 
 use crate::base::counters::Sizes;
 use crate::base::limits::{SEGMENT_BYTES, WRITE_BYTES_MAX};
-use crate::base::{Entry, FileUsage, Index, NodeId, Resource, SpaceRequest, Term};
+use crate::base::{Entry, FileUsage, Index, NodeId, Resource, SpaceRequest, Term, Time};
 use crate::disk::Disk;
+use crate::runtime::os::clock::Clock;
 use crate::storage::snapshots::FinishedSnapshot;
 use crate::storage::writer::DirectoryWriter;
 use crate::storage::{Preparation, StorageError};
-use segments::{PrepareRequester, RecentWrites, SharedWriter};
+use segments::{PrepareRequester, SharedWriter};
+use write_rate::{LARGE_WRITE_BYTES, WriteRate};
 
 /// Work that must become durable.
 #[derive(Debug)]
@@ -91,13 +94,14 @@ pub fn run<D: Disk>(
     shared_writer: &SharedWriter<D>,
     work: &Receiver<DiskWork>,
     requester: &PrepareRequester,
+    clock: Clock,
     report: impl Fn(DiskDone),
 ) {
     while let Ok(first) = work.recv() {
         let mut held = shared_writer.lock();
         // Includes work that arrived while this thread waited for the lock.
         let items = iter::once(first).chain(work.try_iter()).collect();
-        let turn = perform(&mut held, items, &report);
+        let turn = perform(&mut held, items, clock.now(), &report);
         drop(held);
         match turn {
             Ok(Turn::Closed) => return,
@@ -115,11 +119,13 @@ pub fn run<D: Disk>(
 pub fn perform<D: Disk>(
     held: &mut Option<LogWriter<D>>,
     items: Vec<DiskWork>,
+    now: Time,
     report: &impl Fn(DiskDone),
 ) -> Result<Turn, Vec<DiskDone>> {
     let owed: Vec<DiskDone> = items.iter().filter_map(refused).collect();
     // After a panic the writer is dropped without closing its files.
     let Some(mut worker) = held.take() else { return Err(owed) };
+    worker.handle_time(now);
     match catch_unwind(AssertUnwindSafe(|| (worker.work(items, report), worker))) {
         Ok((turn, worker)) => {
             *held = Some(worker);
@@ -193,6 +199,11 @@ impl<D: Disk> LogWriter<D> {
         Self { writer, batch: Batch::default(), closed: false }
     }
 
+    /// Sets the time of the next work.
+    pub fn handle_time(&mut self, now: Time) {
+        self.batch.rate.handle_time(now);
+    }
+
     /// Finalises the last full segment, and returns the preparation of the next one if one is needed.
     pub fn take_preparation(&mut self) -> Option<Preparation<D::File>> {
         if self.closed {
@@ -202,7 +213,7 @@ impl<D: Disk> LogWriter<D> {
             log::debug!("no segment preallocated: {error}");
             None
         })?;
-        if self.batch.recent.take_were_large() {
+        if !self.batch.rate.pays_for_zeros() {
             preparation.leave_unwritten();
         }
         Some(preparation)
@@ -282,7 +293,7 @@ struct Batch {
     bytes: usize,
     /// Histogram: entries per write.
     sizes: Arc<Sizes>,
-    recent: RecentWrites,
+    rate: WriteRate,
     /// The disk was full, and entries from this index on were lost or not cut off. Nothing more is written
     /// until a truncation begins there or before: entries behind a hole must never be written.
     hole: Option<(Index, StorageError)>,
@@ -312,11 +323,7 @@ impl Batch {
 
     fn flush<D: Disk>(&mut self, writer: &mut DirectoryWriter<D>, report: &impl Fn(DiskDone)) {
         let count = self.entries.iter().map(Vec::len).sum();
-        let result = if count == 0 { Ok(()) } else { writer.append(&self.entries) };
-        if count > 0 {
-            self.sizes.record(count);
-            self.recent.record(self.bytes);
-        }
+        let result = if count == 0 { Ok(()) } else { self.append(writer, count) };
         self.entries.clear();
         self.bytes = 0;
         let tickets = std::mem::take(&mut self.tickets);
@@ -327,6 +334,15 @@ impl Batch {
                 tickets.iter().for_each(|&ticket| self.fail(ticket, writer.next_index(), error, report));
             }
         }
+    }
+
+    fn append<D: Disk>(&mut self, writer: &mut DirectoryWriter<D>, count: usize) -> Result<(), StorageError> {
+        self.sizes.record(count);
+        self.rate.handle_write(self.bytes);
+        if self.rate.pays_for_zeros() && self.bytes < LARGE_WRITE_BYTES {
+            writer.zero_ahead(LARGE_WRITE_BYTES as u64)?;
+        }
+        writer.append(&self.entries)
     }
 
     fn restore<D: Disk>(&mut self, writer: &mut DirectoryWriter<D>, snapshot: FinishedSnapshot) -> DiskDone {
@@ -418,7 +434,7 @@ mod tests {
                 queue.send(DiskWork::Close).unwrap();
             }
         };
-        run(&shared_writer, &work, &requester, report);
+        run(&shared_writer, &work, &requester, super::Clock::start(), report);
         let expected = ["1 failed", "2 failed", "3 failed", "a thread panicked while it accessed the log"];
         assert_eq!(reports.into_inner(), expected);
     }

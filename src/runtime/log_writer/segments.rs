@@ -19,30 +19,6 @@ use crate::storage::{Preparation, StorageError, ZERO_STEP_BYTES};
 /// The longest pause between two steps of zeroing.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
 
-/// While writes to the log are this large on average, new segments are not filled with zeros first. Zeros save
-/// a fixed time per sync and double the bytes written, so they only pay for small writes.
-const LARGE_WRITE_BYTES: usize = 16 << 10;
-
-/// Sizes of the writes to the log since a segment was last prepared.
-#[derive(Default)]
-pub(super) struct RecentWrites {
-    count: usize,
-    bytes: usize,
-}
-
-impl RecentWrites {
-    pub(super) fn record(&mut self, bytes: usize) {
-        self.count = self.count.saturating_add(1);
-        self.bytes = self.bytes.saturating_add(bytes);
-    }
-
-    /// Whether they were too large for zeros to pay. Starts a new count.
-    pub(super) fn take_were_large(&mut self) -> bool {
-        let Self { count, bytes } = std::mem::take(self);
-        bytes.checked_div(count).is_some_and(|mean| mean >= LARGE_WRITE_BYTES)
-    }
-}
-
 /// The log writer, for one thread at a time; `None` after a panic.
 pub struct SharedWriter<D: Disk>(Mutex<Option<LogWriter<D>>>);
 
@@ -167,8 +143,9 @@ pub fn prepare<D: Disk + Clone>(
 mod tests {
     use std::time::Duration;
 
+    use super::super::write_rate::LARGE_WRITE_BYTES;
     use super::super::{DiskWork, LogWriter};
-    use super::{LARGE_WRITE_BYTES, PAUSE_MAX, SharedWriter, pause, prepare, prepare_requests};
+    use super::{PAUSE_MAX, SharedWriter, pause, prepare, prepare_requests};
     use crate::base::{Entry, EntryKind, Index, Payload, Term};
     use crate::disk::{Disk, SimulatedDisk};
     use crate::runtime::os::clock::Clock;

@@ -52,6 +52,19 @@ impl<D: Disk> DirectoryWriter<D> {
         self.io.unlink(preparation.name())
     }
 
+    /// Writes a step of zeros into the segment in use, unless its next `bytes` have them. This is for a segment that was
+    /// prepared without zeros. The next append syncs them.
+    ///
+    /// # Errors
+    /// As [`StorageError`] says; a full disk is none.
+    pub fn zero_ahead(&mut self, bytes: u64) -> Result<(), StorageError> {
+        let Some(current) = self.current.as_mut().filter(|_| self.config.prewrite) else { return Ok(()) };
+        match current.zero_ahead(&mut self.io, bytes) {
+            Err(StorageError::NoSpace { .. }) => Ok(()),
+            done => done,
+        }
+    }
+
     /// The next segment, if it leaves enough room for the writes that come before it is needed. A preparation that found
     /// no room the last time is treated as if it had not begun.
     fn next_ahead(&mut self) -> Result<Preparation<D::File>, StorageError> {
