@@ -1,13 +1,11 @@
 //! How the subcommands reach a cluster.
 
-pub mod identity;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use dqlite_wire::{Cluster, Connection, Error};
+use dqlite_wire::{Cluster, Connection, Error, Server};
 
 use crate::directory;
 use crate::settings::Settings;
@@ -73,21 +71,38 @@ impl Options {
 
 /// Connects to the leader; the error says what a cluster needs to have one.
 pub fn leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connection> {
-    let leader = any_leader(cluster, patience)?;
-    identity::check_leader(cluster, leader.address())?;
-    Ok(leader)
+    cluster.leader(patience).map_err(|error| explain_search(error, patience))
 }
 
-/// As [`leader`], even if some of the servers belong to another cluster.
-pub fn any_leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connection> {
-    cluster.leader(patience).map_err(|error| match error {
+/// Connects to a member: at its own address, or else at a given one that leads to it, such as a forwarded port.
+pub fn member(cluster: &Cluster, members: &[Server], wanted: &Server) -> Result<Connection, Error> {
+    cluster.connect(&wanted.address).or_else(|error| {
+        let mut aliases =
+            cluster.servers().iter().filter(|given| members.iter().all(|it| it.address != **given));
+        let reach = |alias: &String| {
+            let mut connection = cluster.connect(alias).ok()?;
+            // The first nodes of all clusters have the same ID.
+            let is_listed = connection
+                .servers()
+                .ok()?
+                .iter()
+                .any(|it| (it.id, &it.address) == (wanted.id, &wanted.address));
+            (is_listed && connection.node_id().ok()? == Some(wanted.id)).then_some(connection)
+        };
+        aliases.find_map(reach).ok_or(error)
+    })
+}
+
+/// The failure of a search for the leader, for users.
+pub fn explain_search(error: Error, patience: Duration) -> anyhow::Error {
+    match error {
         Error::NoLeader(reports) => anyhow!(
             "no leader found in {} s, for which more than half of the voters must run and reach each other: {}",
             patience.as_secs(),
             reports.join("; ")
         ),
         other => other.into(),
-    })
+    }
 }
 
 /// Says what failed, and that it may have been done all the same where nobody can know.

@@ -17,6 +17,7 @@ mod backup;
 mod damaged;
 mod export;
 mod follow;
+mod forwarded;
 mod support;
 
 /// A subcommand on the cluster of `node`.

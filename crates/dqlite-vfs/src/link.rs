@@ -15,7 +15,7 @@ use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, Cluster, Connection, Error, OneCluster, PageSet};
+use dqlite_wire::{Access, Cluster, Connection, Error, PageSet};
 
 use crate::cache::Cache;
 use crate::platform::Uptime;
@@ -75,7 +75,6 @@ pub struct Link {
     /// One of the two names that the target may stand for.
     database: String,
     cluster: Cluster,
-    one_cluster: OneCluster,
     line: Line,
     waits: Option<WaitConnection>,
     version: Option<Version>,
@@ -118,8 +117,7 @@ impl Link {
         Ok(Self {
             // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
             target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
-            cluster: Cluster::new(connector, &target.servers),
-            one_cluster: OneCluster::default(),
+            cluster: Cluster::new(connector, &target.servers).with_brief_check(),
             database: target.database.clone(),
             line: Line::new(pid),
             waits: None,

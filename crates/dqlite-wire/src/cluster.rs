@@ -5,6 +5,9 @@
 //! election. A server that is silent gets little time at first, and is asked less often than those that answer. Where none
 //! accepts the client, as without the right certificate, it does not wait.
 //!
+//! The leader is recognised by its ID, so it is usable at any address that leads to it. While no member answers at its
+//! own address, the others are dialled anew in each round: a load balancer may choose the leader next.
+//!
 //! Names are looked up in the background. While the first look-up of one runs, the search goes on beyond its limit.
 
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use dqlite_resolver::{FIRST_TIMEOUT, is_pending};
 use crate::codec::Server;
 use crate::connection::Connection;
 use crate::error::Error;
+use crate::identity::OneCluster;
 use crate::transport::Connector;
 use crate::waiting::SHORT;
 
@@ -41,13 +45,28 @@ const HOPS_MAX: usize = 3;
 pub struct Cluster {
     connector: Arc<dyn Connector>,
     servers: Vec<String>,
+    one_cluster: OneCluster,
+}
+
+/// The result of a search.
+pub struct FoundLeader {
+    pub connection: Connection,
+    /// The error that names a given server of another cluster.
+    pub foreign: Option<Error>,
 }
 
 impl Cluster {
     /// The cluster to which these servers belong, by the addresses where they listen.
     #[must_use]
     pub fn new(connector: Arc<dyn Connector>, servers: &[String]) -> Self {
-        Self { connector, servers: servers.to_vec() }
+        Self { connector, servers: servers.to_vec(), one_cluster: OneCluster::default() }
+    }
+
+    /// For clients that connect often: if the leader hears most of the servers, the check of their cluster hardly
+    /// waits for the rest.
+    #[must_use]
+    pub fn with_brief_check(self) -> Self {
+        Self { one_cluster: OneCluster::brief(), ..self }
     }
 
     /// The servers that were given.
@@ -72,15 +91,46 @@ impl Cluster {
         Connection::connect(&self.connector, address, deadline)
     }
 
-    /// Connects to the leader. Waits for an election, until `limit` has passed.
+    /// The error that names a given server of another cluster than that of `server`, if there is one.
+    pub(crate) fn foreign_to(&self, server: &mut Connection) -> Result<Option<Error>, Error> {
+        self.one_cluster.check(self, server)
+    }
+
+    /// Connects to the leader. Waits for an election, until `limit` has passed. Refuses servers of several clusters.
     pub fn leader(&self, limit: Duration) -> Result<Connection, Error> {
-        let (begun, connector) = (Instant::now(), Arc::clone(&self.connector));
-        let mut search = Search { connector, candidates: Vec::new(), deadline: begun + limit.min(LIMIT_MAX) };
-        self.servers.iter().for_each(|server| search.add(server));
+        let FoundLeader { connection, foreign } = self.find_leader(limit)?;
+        foreign.map_or(Ok(connection), Err)
+    }
+
+    /// One patient round of the search, for a node that joins and compares the clusters itself. `None` if servers
+    /// answer and none leads; if none answers, the reason of each.
+    pub fn present_leader(&self) -> Result<Option<Connection>, Vec<Error>> {
+        let mut search = Search::new(self, LIMIT_MAX, SHORT);
         loop {
-            if let Some(leader) = search.round()? {
-                return Ok(leader.without_deadline());
+            let leader = search.round();
+            let is_pending =
+                |it: &Candidate| it.said.as_ref().is_err_and(|error| awaits_name(error, it.added));
+            if leader.is_none() && search.candidates.iter().any(is_pending) {
+                std::thread::park_timeout(PAUSES.0);
+            } else if leader.is_some() || search.has_answer() {
+                return Ok(leader);
+            } else {
+                return Err(search.candidates.into_iter().filter_map(|it| it.said.err()).collect());
             }
+        }
+    }
+
+    /// As [`Self::leader`], for callers that report servers of another cluster and go on.
+    pub fn find_leader(&self, limit: Duration) -> Result<FoundLeader, Error> {
+        let (begun, mut search) = (Instant::now(), Search::new(self, limit, FIRST_TRY));
+        loop {
+            if let Some(mut connection) = search.round() {
+                match self.foreign_to(&mut connection) {
+                    Ok(foreign) => return Ok(FoundLeader { connection, foreign }),
+                    Err(error) => search.note_failure(connection.address(), error),
+                }
+            }
+            search.check_refusals()?;
             let pause = (begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1);
             if Instant::now() + pause >= search.deadline {
                 return Err(Error::NoLeader(search.candidates.iter().map(Candidate::report).collect()));
@@ -101,6 +151,8 @@ struct Search {
     connector: Arc<dyn Connector>,
     candidates: Vec<Candidate>,
     deadline: Instant,
+    /// How long a server may take at first.
+    first_try: Duration,
 }
 
 /// A server that may lead, or know who does.
@@ -108,6 +160,8 @@ struct Candidate {
     address: String,
     added: Instant,
     connection: Option<Connection>,
+    /// It has listed the members, and none has this address.
+    is_alias: bool,
     /// How long its next answer may take.
     time: Duration,
     /// While others answer, it is not asked before this.
@@ -117,11 +171,25 @@ struct Candidate {
 }
 
 impl Search {
+    fn new(cluster: &Cluster, limit: Duration, first_try: Duration) -> Self {
+        let (connector, deadline) = (Arc::clone(&cluster.connector), Instant::now() + limit.min(LIMIT_MAX));
+        let mut search = Self { connector, candidates: Vec::new(), deadline, first_try };
+        cluster.servers.iter().for_each(|server| search.add(server));
+        search
+    }
+
     fn add(&mut self, address: &str) {
         if self.candidates.len() < SERVERS_MAX && self.find(address).is_none() {
             let (address, added) = (address.to_owned(), Instant::now());
-            let candidate =
-                Candidate { address, added, connection: None, time: FIRST_TRY, again: None, said: Ok(None) };
+            let candidate = Candidate {
+                address,
+                added,
+                connection: None,
+                is_alias: false,
+                time: self.first_try,
+                again: None,
+                said: Ok(None),
+            };
             self.candidates.push(candidate);
         }
     }
@@ -130,23 +198,28 @@ impl Search {
         self.candidates.iter().position(|candidate| candidate.address == address)
     }
 
+    fn note_failure(&mut self, address: &str, error: Error) {
+        if let Some(candidate) = self.candidates.iter_mut().find(|candidate| candidate.address == address) {
+            candidate.said = Err(error);
+        }
+    }
+
     /// Whether a server is to be asked now. One that was silent has to wait, unless all are.
     fn is_due(&self, at: usize) -> bool {
         let again = self.candidates.get(at).and_then(|candidate| candidate.again);
         again.is_none_or(|again| again <= Instant::now())
-            || self.candidates.iter().all(|candidate| candidate.connection.is_none())
+            || self.candidates.iter().all(|candidate| candidate.said.is_err())
     }
 
-    /// Asks each server once, those that become known on the way included. Fails where some refuse for good and none
-    /// answers.
-    fn round(&mut self) -> Result<Option<Connection>, Error> {
+    /// Asks each server once, those that become known on the way included.
+    fn round(&mut self) -> Option<Connection> {
         let mut at = 0;
         while at < self.candidates.len() {
             let mut next = Some(at);
             for _ in 0..HOPS_MAX {
                 let Some(asked) = next.filter(|next| self.is_due(*next)) else { break };
                 if let Some(leader) = self.ask(asked) {
-                    return Ok(Some(leader));
+                    return Some(leader.without_deadline());
                 }
                 next = match self.candidates.get(asked).map(|candidate| &candidate.said) {
                     Some(Ok(Some(leader))) => self.find(leader),
@@ -155,14 +228,26 @@ impl Search {
             }
             at += 1;
         }
-        if self.candidates.iter().any(|candidate| candidate.said.is_ok()) {
-            return Ok(None);
+        if self.candidates.iter().all(|candidate| candidate.is_alias || candidate.connection.is_none()) {
+            self.candidates.iter_mut().for_each(|candidate| candidate.connection = None);
+        }
+        None
+    }
+
+    fn has_answer(&self) -> bool {
+        self.candidates.iter().any(|candidate| candidate.said.is_ok())
+    }
+
+    /// Fails where some servers refuse for good and none answers.
+    fn check_refusals(&mut self) -> Result<(), Error> {
+        if self.has_answer() {
+            return Ok(());
         }
         // Servers that cannot be reached would refuse, too.
         let refuses = |candidate: &Candidate| candidate.said.as_ref().is_err_and(Error::is_refusal_for_good);
         match self.candidates.iter().position(refuses).map(|at| self.candidates.swap_remove(at).said) {
             Some(Err(error)) => Err(error),
-            _ => Ok(None),
+            _ => Ok(()),
         }
     }
 
@@ -170,7 +255,7 @@ impl Search {
     fn ask(&mut self, at: usize) -> Option<Connection> {
         let candidate = self.candidates.get_mut(at)?;
         let begun = Instant::now();
-        let (connection, leader, servers) =
+        let Answer { mut connection, leader, servers } =
             match candidate.ask(&self.connector, self.deadline.min(begun + candidate.time)) {
                 Ok(answer) => answer,
                 Err(error) => {
@@ -188,10 +273,19 @@ impl Search {
                     return None;
                 }
             };
-        if leader.as_ref() == Some(&candidate.address) {
-            return Some(connection);
+        connection.set_deadline(self.deadline.min(Instant::now() + candidate.time));
+        let leads = leader.as_ref().map_or(Ok(false), |(id, address)| connection.recognise(*id, address));
+        match leads {
+            Ok(true) => return Some(connection),
+            Ok(false) => candidate.connection = Some(connection),
+            // The leader that it has named is still worth asking.
+            Err(_) => candidate.time = (candidate.time * 2).min(SHORT),
         }
-        (candidate.connection, candidate.again) = (Some(connection), None);
+        if leader.is_none() || !servers.is_empty() {
+            candidate.is_alias = servers.iter().all(|server| server.address != candidate.address);
+        }
+        let leader = leader.map(|(_, address)| address);
+        candidate.again = None;
         candidate.said = Ok(leader.clone());
         let known = servers.into_iter().map(|server| server.address);
         leader.into_iter().chain(known).for_each(|address| self.add(&address));
@@ -210,24 +304,29 @@ impl Candidate {
     }
 
     /// Asks for the leader, and, where none is named, for the members: spares and stand-bys know voters. Takes the
-    /// connection of the last time if it still works.
-    fn ask(
-        &mut self,
-        connector: &Arc<dyn Connector>,
-        until: Instant,
-    ) -> Result<(Connection, Option<String>, Vec<Server>), Error> {
+    /// connection of the last time if it still works, and then asks for the members in any case.
+    fn ask(&mut self, connector: &Arc<dyn Connector>, until: Instant) -> Result<Answer, Error> {
         if let Some(mut connection) = self.connection.take() {
             connection.set_deadline(until);
-            if let Ok(answer) = ask(connection) {
+            if let Ok(answer) = ask(connection, true) {
                 return Ok(answer);
             }
         }
-        ask(Connection::connect(connector, &self.address, until)?)
+        ask(Connection::connect(connector, &self.address, until)?, false)
     }
 }
 
-fn ask(mut connection: Connection) -> Result<(Connection, Option<String>, Vec<Server>), Error> {
-    let leader = connection.leader()?.map(|(_, address)| address);
-    let servers = if leader.is_none() { connection.servers()? } else { Vec::new() };
-    Ok((connection, leader, servers))
+struct Answer {
+    connection: Connection,
+    /// The ID and the address.
+    leader: Option<(u64, String)>,
+    servers: Vec<Server>,
+}
+
+fn ask(mut connection: Connection, with_members: bool) -> Result<Answer, Error> {
+    let leader = connection.leader()?;
+    let is_needed =
+        leader.as_ref().is_none_or(|(_, address)| with_members && address != connection.address());
+    let servers = if is_needed { connection.servers()? } else { Vec::new() };
+    Ok(Answer { connection, leader, servers })
 }

@@ -1,6 +1,7 @@
 //! A connection to one server: requests and their answers, one after the other.
 
 mod interrupt;
+mod recognition;
 
 use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -54,6 +55,7 @@ pub struct Connection {
     interrupt_flag: Option<Arc<AtomicBool>>,
     /// The server is known to send NULL as such in columns of dates and booleans.
     has_exact_nulls: bool,
+    node: recognition::KnownNode,
 }
 
 /// The bytes of a request; `None` if it is too long for a header or for the memory.
@@ -78,6 +80,7 @@ impl Connection {
             interrupting: false,
             interrupt_flag: None,
             has_exact_nulls: false,
+            node: recognition::KnownNode::default(),
         };
         let written = connection.stream.write_all(&VERSION.to_le_bytes());
         written.map_err(|error| connection.write_failed(error))?;

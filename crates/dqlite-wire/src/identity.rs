@@ -1,6 +1,7 @@
 //! Which cluster a server belongs to.
 
 use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use dqlite_cluster::{ClusterId, ClusterIdentity, ClusterView, Member, NodeId, REPORT_ITEM};
@@ -16,42 +17,53 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const NEAR_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Refuses a list of servers that belong to different clusters. It starts no thread.
-#[derive(Debug, Default)]
-pub struct OneCluster {
-    /// The cluster of the last leader that was accepted: `Some(None)` for one without an identity.
-    accepted: Option<Option<ClusterId>>,
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OneCluster {
+    /// The cluster of the last leader that was accepted: `Some(None)` for one without an identity. Clones share it.
+    accepted: Arc<Mutex<Option<Option<ClusterId>>>>,
+    /// Whether [`answer_timeout`] applies.
+    is_brief: bool,
 }
 
 impl OneCluster {
-    /// Checks the servers of `cluster` against its `leader`. No server is asked if the leader's cluster was accepted
-    /// before: a failover does not wait for the server that failed.
-    pub fn check(&mut self, cluster: &Cluster, leader: &mut Connection) -> Result<(), Error> {
-        if cluster.servers().iter().all(|server| server == leader.address()) {
-            return Ok(());
+    pub(crate) fn brief() -> Self {
+        Self { is_brief: true, ..Self::default() }
+    }
+
+    /// Checks the servers of `cluster` against its `leader`, and returns the refusal if one is foreign. No server is
+    /// asked if the leader's cluster was accepted before: a failover does not wait for the server that failed.
+    pub(crate) fn check(&self, cluster: &Cluster, leader: &mut Connection) -> Result<Option<Error>, Error> {
+        let mut others: Vec<&String> =
+            cluster.servers().iter().filter(|it| *it != leader.address()).collect();
+        if others.is_empty() {
+            return Ok(None);
         }
         let began = Instant::now();
-        let Some(mut own) = NodeView::ask(leader)? else { return Ok(()) };
-        let id = own.view.identity.as_ref().map(|identity| identity.id);
-        if self.accepted == Some(id) {
-            return Ok(());
+        let mut own = NodeView::ask(leader)?;
+        let id = own.as_ref().and_then(|own| Some(own.view.identity.as_ref()?.id));
+        let accepted = || self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        if own.is_some() && *accepted() == Some(id) {
+            return Ok(None);
         }
-        let others: Vec<&String> =
-            cluster.servers().iter().filter(|server| !own.is_in_contact(server)).collect();
-        let timeout = answer_timeout(others.len(), cluster.servers().len(), began.elapsed());
+        others.retain(|server| !own.as_ref().is_some_and(|own| own.is_in_contact(server)));
+        let brief = answer_timeout(others.len(), cluster.servers().len(), began.elapsed());
+        let timeout = if self.is_brief { brief } else { ANSWER_TIMEOUT };
         let end = Instant::now() + CHECK_TIMEOUT;
         let ask = |server: &String| {
             let now = Some(Instant::now()).filter(|now| *now < end)?;
             NodeView::ask(&mut cluster.connect_until(server, end.min(now + timeout)).ok()?).ok()?
         };
-        let foreign: Vec<NodeView> =
-            others.into_iter().filter_map(ask).filter(|other| own.is_foreign_to(other)).collect();
-        if !foreign.is_empty() {
+        let views: Vec<NodeView> = others.into_iter().filter_map(ask).collect();
+        if own.as_ref().is_some_and(|own| views.iter().any(|other| own.is_foreign_to(other))) {
             // One of them may have joined meanwhile.
-            own = NodeView::ask(leader)?.unwrap_or(own);
+            own = NodeView::ask(leader)?.or(own);
         }
-        own.refuse_foreign(&foreign)?;
-        self.accepted = Some(id);
-        Ok(())
+        let has_view = own.is_some();
+        let refusal = NodeView::check_one_cluster(&own.into_iter().chain(views).collect::<Vec<_>>()).err();
+        if has_view && refusal.is_none() {
+            *accepted() = Some(id);
+        }
+        Ok(refusal)
     }
 }
 
@@ -103,21 +115,22 @@ impl NodeView {
         self.view.is_foreign_to(&other.view)
     }
 
-    /// Fails if one of the others belongs to another cluster than this node.
-    pub fn refuse_foreign(&self, others: &[Self]) -> Result<(), Error> {
-        others.iter().find(|other| self.is_foreign_to(other)).map_or(Ok(()), |other| {
-            let text = format!(
-                "{other} belongs to another cluster than {self}: name the servers of one cluster only"
-            );
-            Err(Error::Invalid(text))
-        })
+    /// Fails if two of the nodes belong to different clusters.
+    pub fn check_one_cluster(mut views: &[Self]) -> Result<(), Error> {
+        while let Some(first) = views.split_off_first() {
+            if let Some(other) = views.iter().find(|other| first.is_foreign_to(other)) {
+                return Err(Error::Invalid(format!(
+                    "{other} belongs to another cluster than {first}: name the servers of one cluster only"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Whether this leader knows that the server at `address` is its member.
     fn is_in_contact(&self, address: &str) -> bool {
         let answers = |id| self.in_contact.as_ref().is_none_or(|ids| ids.contains(&id));
-        address == self.place
-            || self.view.members.iter().any(|it| it.address == address.as_bytes() && answers(it.id))
+        self.view.members.iter().any(|it| it.address == address.as_bytes() && answers(it.id))
     }
 }
 

@@ -27,12 +27,12 @@ pub mod tls;
 mod transport;
 mod waiting;
 
-pub use cluster::Cluster;
+pub use cluster::{Cluster, FoundLeader};
 pub use codec::{Role, Server, Value};
 pub use connection::{Changes, Connection, Statement};
 pub use error::{Error, code};
 pub use files::{CopyError, Files};
-pub use identity::{NodeView, OneCluster};
+pub use identity::NodeView;
 pub use name::check_name;
 pub use pages::{Access, CommitId, Identity, PageSet};
 pub use parts::Parts;

@@ -213,10 +213,12 @@ fn an_answer_takes_one_read_and_one_with_many_pages_two() {
 fn the_leader_is_found_from_any_server_that_runs() {
     let servers =
         message(3, &[&number(2), &number(1), &text("a:1"), &number(0), &number(2), &text("b:1"), &number(1)]);
+    // As from the C library, which offers no report.
+    let welcome = message(2, &[&number(0)]);
     let script = Script {
         answers: [
-            ("a:1", server(1, "a:1")),
-            ("voter:1", server(1, "a:1")),
+            ("a:1", [server(1, "a:1"), welcome.clone()].concat()),
+            ("voter:1", [server(1, "a:1"), welcome].concat()),
             // A stand-by knows the members, and names no leader.
             ("b:1", [server(0, ""), servers].concat()),
             ("silent:1", Vec::new()),

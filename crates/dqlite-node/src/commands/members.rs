@@ -41,7 +41,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
         );
     }
     quorum::check_removal(&options.cluster.cluster()?, &servers, node)?;
-    if leader.address() == node.address {
+    if leader.member_address() == node.address {
         // Its clients would wait for an election otherwise.
         changed(leader.transfer(0), "let another node lead first")?;
         leader = options.cluster.leader()?;
@@ -51,7 +51,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
         let awaited = catching_up(&mut leader)?;
         let cluster = options.cluster.cluster()?;
         let mut others = servers.iter().filter(|it| it.id != node.id && awaited.contains(&it.id));
-        if let Some(other) = others.find(|it| cluster.connect(&it.address).is_ok()) {
+        if let Some(other) = others.find(|it| connect::member(&cluster, &servers, it).is_ok()) {
             // With another leader it would begin anew.
             bail!("{} is getting the databases: remove {} when it has them", other.address, node.address);
         }
@@ -75,7 +75,7 @@ pub fn transfer(options: &Transfer) -> anyhow::Result<ExitCode> {
             if node.role != Role::Voter {
                 bail!("{address} is a {}: only a voter can lead", node.role.name());
             }
-            if node.address == leader.address() {
+            if node.address == leader.member_address() {
                 print(format_args!("{address} is already the leader"))?;
                 return Ok(ExitCode::SUCCESS);
             }
@@ -83,7 +83,7 @@ pub fn transfer(options: &Transfer) -> anyhow::Result<ExitCode> {
         }
     };
     changed(leader.transfer(id), "transfer the leadership")?;
-    print(format_args!("{} leads", options.cluster.leader()?.address()))?;
+    print(format_args!("{} leads", options.cluster.leader()?.member_address()))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -11,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use dqlite_wire::{Cluster, Connection, Role, Server};
+use dqlite_wire::{Cluster, FoundLeader, Role, Server};
 use serde_json::json;
 
-use crate::connect::{self, identity};
+use crate::connect;
 use crate::terminal::{print, print_lines, visible};
 use archive::ArchiveState;
 use member::Member;
@@ -94,36 +94,40 @@ impl Status {
     }
 
     fn ask_once(cluster: &Cluster, patience: Duration) -> Self {
-        match connect::any_leader(cluster, patience).and_then(|mut leader| Ok((leader.servers()?, leader))) {
-            Ok((servers, leader)) => Self::of(cluster, Some(leader), servers),
+        match cluster.find_leader(patience).and_then(|mut leader| Ok((leader.connection.servers()?, leader)))
+        {
+            Ok((servers, leader)) => Self::of(cluster, Some(leader), &servers),
             Err(error) => {
                 // Any server that runs still knows the members.
                 let known = cluster
                     .servers()
                     .iter()
                     .find_map(|address| cluster.connect(address).ok()?.servers().ok());
-                let mut status = Self::of(cluster, None, known.unwrap_or_default());
-                status.problems.insert(0, format!("{error:#}"));
+                let mut status = Self::of(cluster, None, &known.unwrap_or_default());
+                status.problems.insert(0, format!("{:#}", connect::explain_search(error, patience)));
                 status
             }
         }
     }
 
     /// Asks all members. The leader comes first: one that is asked later and has as many entries does not lag.
-    fn of(cluster: &Cluster, leader: Option<Connection>, servers: Vec<Server>) -> Self {
-        let address = leader.as_ref().map(|leader| leader.address().to_owned());
+    fn of(cluster: &Cluster, leader: Option<FoundLeader>, servers: &[Server]) -> Self {
+        let (leader, strangers) = leader.map_or((None, None), |it| (Some(it.connection), it.foreign));
+        let address = leader.as_ref().map(|leader| leader.member_address().to_owned());
+        let is_alias = leader.as_ref().is_some_and(|leader| leader.address() != leader.member_address());
         let is_leader = |server: &Server| Some(&server.address) == address.as_ref();
-        let (first, others): (Vec<Server>, Vec<Server>) = servers.into_iter().partition(is_leader);
+        let (first, others): (Vec<Server>, Vec<Server>) = servers.iter().cloned().partition(is_leader);
         let mut members = Vec::new();
         if let (Some(leader), Some(server)) = (leader, first.into_iter().next()) {
             members.push(Member::of(server, Ok(leader)));
         }
         let committed = members.first().and_then(|leader| leader.number("commit_index"));
         let catching_up = members.first().map(Member::catching_up).unwrap_or_default();
+        let in_contact = members.first().map(Member::in_contact).unwrap_or_default();
         members.extend(thread::scope(|scope| {
             let ask = |server: Server| {
                 scope.spawn(move || {
-                    let connection = cluster.connect(&server.address);
+                    let connection = connect::member(cluster, servers, &server);
                     Member::of(server, connection)
                 })
             };
@@ -146,11 +150,15 @@ impl Status {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
         // A given server that is no member may be what is left of an earlier cluster.
-        let strangers = address.as_ref().and_then(|leader| identity::check_leader(cluster, leader).err());
         problems.extend(
             strangers.filter(|_| members.iter().all(|it| it.foreign.is_none())).map(|it| it.to_string()),
         );
-        let lost = address.as_ref().and_then(|_| agreement::lost_majority(&members));
+        let lost = address.as_ref().and_then(|leader| {
+            let lost = agreement::lost_majority(&members, &[])?;
+            // Where even the leader's own address is out of reach, as behind a forwarded port, only the leader can tell.
+            let is_outside = is_alias && cluster.connect(leader).is_err();
+            if is_outside { agreement::lost_majority(&members, &in_contact) } else { Some(lost) }
+        });
         let is_down = address.is_none() || lost.is_some();
         let may_pass = !is_down && problems.is_empty() && !disagreements.is_empty();
         let problems: Vec<String> = lost.into_iter().chain(problems).chain(disagreements).collect();

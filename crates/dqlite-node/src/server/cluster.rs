@@ -1,13 +1,12 @@
 //! Questions of a node to its cluster, asked as a client.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Role, Server, Socket, Stream, with_port};
+use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Server, Socket, Stream, with_port};
 
 use super::Plan;
 use super::network::{Network, connect_tcp};
@@ -61,7 +60,7 @@ fn does_not_listen(error: &Error) -> bool {
 pub fn wait_for_catch_up(plan: &Plan) -> bool {
     let cluster = plan.cluster_to_join();
     let busy = || {
-        let mut leader = cluster.leader(LEADER_TIMEOUT).ok()?;
+        let mut leader = cluster.find_leader(LEADER_TIMEOUT).ok()?.connection;
         let ids = catching_up(&mut leader).ok()?;
         leader.servers().ok()?.into_iter().find(|it| ids.contains(&it.id) && it.address != plan.address)
     };
@@ -81,31 +80,7 @@ pub fn knows(plan: &Plan) -> Option<bool> {
 
 /// The members as the leader lists them; `None` where no node knows a leader. An error has the reasons of all nodes.
 fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
-    let cluster = plan.cluster_to_join();
-    let mut reasons = Vec::new();
-    let mut answered = false;
-    let (mut queue, mut asked) = (VecDeque::from(plan.settings.join.clone()), BTreeSet::new());
-    while let Some(address) = queue.pop_front() {
-        if !asked.insert(address.clone()) {
-            continue;
-        }
-        match cluster.connect(&address).and_then(ask) {
-            Ok((Some(leader), members)) if leader == address => return Ok(Some(members)),
-            Ok((leader, members)) => {
-                answered = true;
-                // Stand-bys and spares name no leader.
-                queue.extend(members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address));
-                leader.into_iter().for_each(|leader| queue.push_front(leader));
-            }
-            Err(error) => reasons.push(error),
-        }
-    }
-    if answered { Ok(None) } else { Err(reasons) }
-}
-
-/// The leader and the members, as the node of this connection knows them.
-fn ask(mut connection: Connection) -> Result<(Option<String>, Vec<Server>), Error> {
-    Ok((connection.leader()?.map(|(_, address)| address), connection.servers()?))
+    Ok(plan.cluster_to_join().present_leader()?.and_then(|mut leader| leader.servers().ok()))
 }
 
 /// Connects to this process's own node.
@@ -136,7 +111,7 @@ pub async fn others_answer(network: &Arc<Network>, own: &str) -> bool {
     let (inward, own): (Arc<dyn Connector>, _) = (Arc::new(Inward(Arc::clone(network))), own.to_owned());
     let known = tokio::task::spawn_blocking(move || {
         let connection = Connection::connect(&inward, &own, Instant::now() + REACH_TIMEOUT);
-        connection.and_then(ask).map(|(_, members)| (own, members))
+        connection.and_then(|mut it| it.servers()).map(|members| (own, members))
     });
     let Ok(Ok((own, members))) = known.await else { return false };
     let mut others = tokio::task::JoinSet::new();

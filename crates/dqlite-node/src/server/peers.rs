@@ -197,12 +197,13 @@ fn follow_leader(
     nodes: &[String],
     begun: Instant,
 ) -> Result<Option<String>, Error> {
-    let mut connection = Cluster::new(Arc::clone(connector), nodes).leader(ANSWER_TIMEOUT)?;
+    // A stray peer must not keep the node out. `PeerWatch` reports it.
+    let mut connection = Cluster::new(Arc::clone(connector), nodes).find_leader(ANSWER_TIMEOUT)?.connection;
     let members = connection.servers()?;
     let report = connection.report_if_offered()?;
     let item = |name| report.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
     let leader = Leader {
-        address: connection.address().to_owned(),
+        address: connection.member_address().to_owned(),
         term: item("term").and_then(|term| term.parse().ok()),
         in_contact: item("in_contact").map(ids),
         members,

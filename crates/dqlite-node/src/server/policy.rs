@@ -56,7 +56,7 @@ impl Options {
 
     /// Takes the numbers that were not given from the cluster's leader. Else this node would undo them when it leads.
     pub fn adopt_from(&mut self, cluster: &Cluster) -> Result<(), Error> {
-        let mut leader = cluster.leader(LEADER_TIMEOUT)?;
+        let mut leader = cluster.find_leader(LEADER_TIMEOUT)?.connection;
         let report = leader.report_if_offered()?;
         let told = |item: &str| report.iter().find(|(name, _)| name == item)?.1.parse().ok();
         match (told("target_voters"), told("target_standbys")) {

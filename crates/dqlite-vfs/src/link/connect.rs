@@ -68,7 +68,7 @@ impl Link {
     }
 
     /// Opens the database on the leader.
-    pub(super) fn open_on(&mut self, mut leader: Connection) -> Result<Connection, Error> {
+    pub(super) fn open_on(&self, mut leader: Connection) -> Result<Connection, Error> {
         if !leader.has_extensions()? {
             let text = format!(
                 "the leader at {} is a server of the C library, which serves no pages to programs",
@@ -76,7 +76,6 @@ impl Link {
             );
             return Err(Error::Invalid(text));
         }
-        self.one_cluster.check(&self.cluster, &mut leader)?;
         leader.open(&self.database)?;
         Ok(leader)
     }

@@ -59,13 +59,21 @@ impl Servers {
             self.cluster.servers().iter().chain(&self.members).cloned().collect();
         waiting.make_contiguous().sort_by_key(|address| Some(address) == self.suspect.as_ref());
         let mut round = Round { waiting, asked: Vec::new(), deferred: VecDeque::new(), failures: Vec::new() };
-        while let Some(connection) = self.next_connection(&mut round) {
+        while let Some(mut connection) = self.next_connection(&mut round) {
             let address = connection.address().to_owned();
             let is_here =
                 |(server, at, _): &&(_, _, _)| *server == address && Some(*at) == subscription.after;
             let opened = match self.dead_ends.iter().find(is_here) {
                 Some((.., text)) => Err(Error::Refused { code: TOO_OLD, text: text.clone() }),
-                None => open(connection, subscription),
+                None => {
+                    connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
+                    match self.cluster.foreign_to(&mut connection) {
+                        Ok(None) => open(connection, subscription),
+                        // Not a refusal for good: an archiver goes on once the stray node is stopped.
+                        Ok(Some(foreign)) => return Err(FollowError::Unavailable(vec![foreign.to_string()])),
+                        Err(error) => Err(error),
+                    }
+                }
             };
             match opened {
                 Ok(stream) => return Ok(stream),
@@ -102,15 +110,18 @@ impl Servers {
         }
     }
 
-    /// Connects, and learns the members and the leader's address.
+    /// Connects, and learns the members, and the leader's address if that is another server.
     fn greet(&mut self, address: &str) -> Result<(Connection, Option<String>), Error> {
         let mut connection = self.cluster.connect_until(address, Instant::now() + GREETING_TIMEOUT)?;
-        let leader = connection.leader()?.map(|(_, address)| address);
+        let leader = connection.leader()?;
         let members = connection.servers()?;
         if leader.is_some() {
             self.members = members.into_iter().take(SERVERS_MAX).map(|server| server.address).collect();
         }
-        Ok((connection, leader))
+        let Some((id, leader)) = leader else { return Ok((connection, None)) };
+        connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
+        let leads = connection.recognise(id, &leader)?;
+        Ok((connection, (!leads).then_some(leader)))
     }
 }
 

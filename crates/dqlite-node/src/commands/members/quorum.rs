@@ -12,11 +12,16 @@ pub fn check_removal(cluster: &Cluster, servers: &[Server], removed: &Server) ->
         return Ok(());
     }
     let voters: Vec<_> = servers.iter().filter(|it| it.role == Role::Voter && it.id != removed.id).collect();
-    let is_down = |address| cluster.connect(address).and_then(|mut it| it.leader()).is_err();
+    let is_down =
+        |voter| crate::connect::member(cluster, servers, voter).and_then(|mut it| it.leader()).is_err();
     let down: Vec<&str> = thread::scope(|scope| {
-        let ask = |address| scope.spawn(move || is_down(address).then_some(address));
-        let asked: Vec<_> = voters.iter().map(|voter| ask(voter.address.as_str())).collect();
-        asked.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
+        let ask = |voter| scope.spawn(move || is_down(voter).then_some(voter));
+        let asked: Vec<_> = voters.iter().copied().map(ask).collect();
+        asked
+            .into_iter()
+            .filter_map(|thread| thread.join().ok().flatten())
+            .map(|it| it.address.as_str())
+            .collect()
     });
     ensure!(
         down.len() * 2 < voters.len(),

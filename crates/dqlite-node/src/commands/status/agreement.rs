@@ -68,9 +68,11 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
 }
 
 /// What is wrong if no more than half of the voters serve. A leader takes seconds to notice that.
-pub fn lost_majority(members: &[Member]) -> Option<String> {
+/// Those with the ids in `heard` count in any case.
+pub fn lost_majority(members: &[Member], heard: &[u64]) -> Option<String> {
     let voters = || members.iter().filter(|member| member.server.role == Role::Voter);
-    let (all, serving) = (voters().count(), voters().filter(|member| member.serves()).count());
+    let (all, serving) =
+        (voters().count(), voters().filter(|it| it.serves() || heard.contains(&it.server.id)).count());
     (2 * serving <= all)
         .then(|| format!("{serving} of {all} voters can be reached, and more than half are needed"))
 }
@@ -143,9 +145,9 @@ mod tests {
         for item in [(REPORT_ITEM, record(0xb, Origin::Founded).as_str()), ("id", "9")] {
             let mut members = three(Role::Voter, &[item]);
             assert!(members[2].foreign.as_ref().is_some_and(|text| text.contains("another cluster")));
-            assert_eq!(lost_majority(&members), None);
+            assert_eq!(lost_majority(&members, &[]), None);
             members[1].answer = Err("refused".to_owned());
-            assert!(lost_majority(&members).unwrap().starts_with("1 of 3 voters"));
+            assert!(lost_majority(&members, &[]).unwrap().starts_with("1 of 3 voters"));
         }
     }
 }

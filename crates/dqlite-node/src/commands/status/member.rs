@@ -73,6 +73,11 @@ impl Member {
         ids(self.value(CATCHING_UP).unwrap_or_default())
     }
 
+    /// The ids of those that answer this leader.
+    pub fn in_contact(&self) -> Vec<u64> {
+        ids(self.value("in_contact").unwrap_or_default())
+    }
+
     /// Sets the lag behind a leader that has committed so many entries. A spare gets none, and cannot lag.
     pub fn compare(&mut self, committed: Option<u64>) {
         let committed = committed.filter(|_| self.server.role != Role::Spare && self.foreign.is_none());

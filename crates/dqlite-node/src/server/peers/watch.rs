@@ -9,8 +9,8 @@ use std::time::Duration;
 use dqlite::admin::ManagedServer;
 use dqlite_wire::{Cluster, NodeView};
 
-use crate::connect::identity::ask_all;
 use crate::directory::Content;
+use crate::server::identity::ask_all;
 use crate::server::{Plan, Start};
 use crate::settings::addresses::canonical;
 use crate::settings::tls;

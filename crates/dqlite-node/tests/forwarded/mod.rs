@@ -1,0 +1,86 @@
+//! Nodes that a client reaches at other addresses than their own, and lists that name several clusters.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dqlite_wire::follow::{FollowError, FollowOptions, Follower};
+use dqlite_wire::{Cluster, Connector, Stream, Tcp};
+use tempfile::TempDir;
+
+use crate::support::{Node, PATIENCE, address, run, wait_for};
+
+const BALANCER: &str = "balancer:1";
+
+/// A network in which only a load balancer answers, with each of its nodes in turn. Other packets are dropped.
+struct Balanced {
+    nodes: Vec<String>,
+    dials: AtomicUsize,
+}
+
+impl Connector for Balanced {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        if address != BALANCER {
+            std::thread::park_timeout(timeout);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let turn = self.dials.fetch_add(1, Ordering::Relaxed) % self.nodes.len();
+        Tcp { to_secure: "" }.connect(&self.nodes[turn], timeout)
+    }
+}
+
+#[test]
+fn commands_use_a_leader_whose_own_address_is_out_of_reach() {
+    let (place, own, given) = (TempDir::new().unwrap(), address(), address());
+    let _node = Node::start(place.path(), &["--address", &own, "--bind", &given, "--new-cluster"]);
+    for (command, expected) in [
+        (&["sql", "app", "SELECT 6 * 7"][..], "42"),
+        (&["status"], "healthy"),
+        (&["transfer", &own], "is already the leader"),
+    ] {
+        let output = run(&[command, &["--servers", &given]].concat());
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains(expected),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn a_load_balancer_is_dialled_until_the_leader_answers() {
+    let place = TempDir::new().unwrap();
+    let first = Node::start(&place.path().join("1"), &["--address", &address(), "--new-cluster"]);
+    let [second, third] = ["2", "3"].map(|name| {
+        Node::start(&place.path().join(name), &["--address", &address(), "--join", &first.address])
+    });
+    first.wait_for_roles(3, 0);
+    let nodes = [&first, &second, &third].map(|node| node.address.clone());
+    for turn in 0..nodes.len() {
+        let network = Balanced { nodes: nodes.to_vec(), dials: turn.into() };
+        let mut leader = Cluster::new(Arc::new(network), &[BALANCER.to_owned()]).leader(PATIENCE).unwrap();
+        assert!(nodes.iter().any(|node| node == leader.member_address()));
+        leader.open("app").unwrap();
+        leader.execute(&format!("CREATE TABLE t{turn}(a)")).unwrap();
+    }
+}
+
+#[test]
+fn neither_the_search_nor_a_follower_chooses_between_two_clusters() {
+    let place = TempDir::new().unwrap();
+    let nodes = ["1", "2"]
+        .map(|name| Node::start(&place.path().join(name), &["--address", &address(), "--new-cluster"]));
+    let cluster =
+        || Cluster::new(Arc::new(Tcp { to_secure: "" }), &nodes.each_ref().map(|it| it.address.clone()));
+    // The check does not wait long for the second server.
+    let refusal = wait_for("a refused search", || cluster().leader(PATIENCE).err().ok_or_else(String::new));
+    assert!(refusal.to_string().contains("belongs to another cluster"), "{refusal}");
+    wait_for("a refused follower", || {
+        match Follower::new(cluster(), FollowOptions::default()).next_event(PATIENCE) {
+            Err(FollowError::Unavailable(reasons)) if reasons[0].contains("belongs to another cluster") => {
+                Ok(())
+            }
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
