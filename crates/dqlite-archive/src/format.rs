@@ -9,6 +9,7 @@ pub mod payload;
 
 use std::fmt;
 
+use dqlite_protocol::bytes::{DecodeError, Reader};
 use dqlite_wire::follow::Position;
 
 pub use self::body::{Decrypt, Encrypt};
@@ -47,36 +48,9 @@ pub enum Flaw {
 
 const TRUNCATED: Flaw = Flaw::Damaged("it is truncated");
 
-/// The bytes that were not read yet.
-pub struct Cursor<'a>(pub &'a [u8]);
-
-impl<'a> Cursor<'a> {
-    fn bytes(&mut self, length: usize) -> Result<&'a [u8], Flaw> {
-        self.0.split_off(..length).ok_or(TRUNCATED)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
-        self.bytes(N)?.try_into().map_err(|_| TRUNCATED)
-    }
-
-    fn u8(&mut self) -> Result<u8, Flaw> {
-        self.array().map(u8::from_le_bytes)
-    }
-
-    fn u16(&mut self) -> Result<u16, Flaw> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    fn u32(&mut self) -> Result<u32, Flaw> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    fn u64(&mut self) -> Result<u64, Flaw> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    fn position(&mut self) -> Result<Position, Flaw> {
-        self.array().map(Position::from_bytes)
+impl From<DecodeError> for Flaw {
+    fn from(_: DecodeError) -> Self {
+        TRUNCATED
     }
 }
 
@@ -84,14 +58,14 @@ impl<'a> Cursor<'a> {
 #[must_use]
 pub fn decode_any(bytes: &[u8]) -> usize {
     let checked = [bytes, &body::checksum(bytes).to_le_bytes()].concat();
-    let items = |mut rest: Cursor<'_>| {
+    let items = |mut rest: Reader<'_>| {
         let mut decoder = payload::Decoder::default();
-        while !rest.0.is_empty() {
+        while !rest.is_empty() {
             decoder.item(&mut rest)?.into_event(|_, _| Ok(())).ok();
         }
         Ok::<(), Flaw>(())
     };
-    let mut payload = Cursor(bytes);
+    let mut payload = Reader::new(bytes);
     let layers = [
         header::RecordHeader::decode(&checked).is_ok(),
         body::open(&checked, 0, None).is_ok(),

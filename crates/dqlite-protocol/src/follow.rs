@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use crate::bytes::{DecodeError, Reader};
 use crate::request::DATABASE_NAME_BYTES_MAX;
 use crate::{HEADER_BYTES, Header, Position};
 
@@ -94,6 +95,12 @@ impl fmt::Display for Unexpected {
 
 impl core::error::Error for Unexpected {}
 
+impl From<DecodeError> for Unexpected {
+    fn from(_: DecodeError) -> Self {
+        Self("a longer message")
+    }
+}
+
 impl Subscription {
     /// The whole message. Names must have no NUL.
     #[must_use]
@@ -110,9 +117,9 @@ impl Subscription {
 
     /// Decodes the body of a request.
     pub fn decode(body: &[u8]) -> Result<Self, Unexpected> {
-        let mut body = Fields(body);
-        let (flags, position) = (body.word()?, body.position()?);
-        let (pace_ms, count) = (body.word()?, body.word()?);
+        let mut body = Reader::new(body);
+        let (flags, position) = (body.u64("flags")?, position(&mut body)?);
+        let (pace_ms, count) = (body.u64("pace")?, body.u64("count")?);
         if flags & !RESUMES != 0 {
             return Err(Unexpected("flags 0 or 1"));
         }
@@ -122,7 +129,7 @@ impl Subscription {
         if count > DATABASES_MAX as u64 {
             return Err(Unexpected("at most 256 databases"));
         }
-        let databases = (0..count).map(|_| body.name().map(<[u8]>::to_vec)).collect::<Result<_, _>>()?;
+        let databases = (0..count).map(|_| name(&mut body).map(<[u8]>::to_vec)).collect::<Result<_, _>>()?;
         Ok(Self { after: (flags == RESUMES).then_some(position), pace_ms, databases })
     }
 }
@@ -172,24 +179,24 @@ impl<'a> Record<'a> {
 
     /// Decodes the body of a record. Words that later releases append are ignored, except behind images.
     pub fn decode(body: &'a [u8]) -> Result<Self, Unexpected> {
-        let mut body = Fields(body);
-        Ok(match body.word()? {
-            COPY_BEGIN => Self::CopyBegin { history: body.word()?, bytes: body.word()? },
-            COPY_END => Self::CopyEnd { position: body.position()?, time: body.time()? },
+        let mut body = Reader::new(body);
+        Ok(match body.u64("kind")? {
+            COPY_BEGIN => Self::CopyBegin { history: body.u64("history")?, bytes: body.u64("bytes")? },
+            COPY_END => Self::CopyEnd { position: position(&mut body)?, time: time(&mut body)? },
             DATABASE => {
-                let (page_size, count) = (u32::from_le_bytes(body.take()?), u32::from_le_bytes(body.take()?));
+                let (page_size, count) = (body.u32("page size")?, body.u32("page count")?);
                 if !is_page_size(page_size.into()) {
                     return Err(Unexpected("a page size from 512 to 65536"));
                 }
-                Self::Database { name: body.name()?, page_size, page_count: (count > 0).then_some(count) }
+                Self::Database { name: name(&mut body)?, page_size, page_count: (count > 0).then_some(count) }
             }
-            PAGES => body.pages()?,
-            DELETED => Self::Deleted { name: body.name()? },
-            ENTRY_END => Self::EntryEnd { position: body.position()?, time: body.time()? },
+            PAGES => pages(&mut body)?,
+            DELETED => Self::Deleted { name: name(&mut body)? },
+            ENTRY_END => Self::EntryEnd { position: position(&mut body)?, time: time(&mut body)? },
             HEARTBEAT => Self::Heartbeat {
-                position: body.position()?,
-                now_us: body.word()?,
-                is_newest: body.word()? != 0,
+                position: position(&mut body)?,
+                now_us: body.u64("now_us")?,
+                is_newest: body.u64("is_newest")? != 0,
             },
             _ => return Err(Unexpected("a record of kind 0 to 6")),
         })
@@ -226,46 +233,27 @@ fn page_numbers(out: &mut Vec<u8>, numbers: impl ExactSizeIterator<Item = [u8; 4
     out.resize(out.len() + count % 2 * 4, 0);
 }
 
-/// The fields of a body that were not read yet.
-struct Fields<'a>(&'a [u8]);
+fn position(body: &mut Reader<'_>) -> Result<Position, DecodeError> {
+    body.array("position").map(Position::from_bytes)
+}
 
-impl<'a> Fields<'a> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], Unexpected> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(Unexpected("a longer message"))?;
-        self.0 = rest;
-        Ok(*taken)
-    }
+fn time(body: &mut Reader<'_>) -> Result<CommitTime, DecodeError> {
+    Ok(CommitTime { earliest_us: body.u64("earliest time")?, latest_us: body.u64("latest time")? })
+}
 
-    fn word(&mut self) -> Result<u64, Unexpected> {
-        self.take().map(u64::from_le_bytes)
-    }
+fn name<'a>(body: &mut Reader<'a>) -> Result<&'a [u8], Unexpected> {
+    let name = body.text("name").ok().filter(|name| (1..=DATABASE_NAME_BYTES_MAX).contains(&name.len()));
+    name.ok_or(Unexpected("a database name of 1 to 504 bytes"))
+}
 
-    fn position(&mut self) -> Result<Position, Unexpected> {
-        self.take().map(Position::from_bytes)
-    }
-
-    fn time(&mut self) -> Result<CommitTime, Unexpected> {
-        Ok(CommitTime { earliest_us: self.word()?, latest_us: self.word()? })
-    }
-
-    fn name(&mut self) -> Result<&'a [u8], Unexpected> {
-        let length = self.0.iter().take(DATABASE_NAME_BYTES_MAX + 1).position(|byte| *byte == 0);
-        let length = length.filter(|length| *length > 0);
-        let split =
-            |length: usize| Some((self.0.get(..length)?, self.0.get((length + 1).next_multiple_of(WORD)..)?));
-        let (name, rest) = length.and_then(split).ok_or(Unexpected("a database name of 1 to 504 bytes"))?;
-        self.0 = rest;
-        Ok(name)
-    }
-
-    fn pages(&mut self) -> Result<Record<'a>, Unexpected> {
-        let count = usize::try_from(self.word()?).ok().filter(|count| (1..=self.0.len()).contains(count));
-        let split = |count: usize| {
-            let (numbers, images) = self.0.split_at_checked(count.next_multiple_of(2).checked_mul(4)?)?;
-            let numbers = numbers.as_chunks().0.get(..count)?;
-            let fits = images.len().is_multiple_of(count) && is_page_size((images.len() / count) as u64);
-            (fits && !numbers.contains(&[0; 4])).then_some(Record::Pages { numbers, images })
-        };
-        count.and_then(split).ok_or(Unexpected("page numbers from 1 on, and an image for each"))
-    }
+fn pages<'a>(body: &mut Reader<'a>) -> Result<Record<'a>, Unexpected> {
+    let count =
+        usize::try_from(body.u64("count")?).ok().filter(|count| (1..=body.rest().len()).contains(count));
+    let split = |count: usize| {
+        let (numbers, images) = body.rest().split_at_checked(count.next_multiple_of(2).checked_mul(4)?)?;
+        let numbers = numbers.as_chunks().0.get(..count)?;
+        let fits = images.len().is_multiple_of(count) && is_page_size((images.len() / count) as u64);
+        (fits && !numbers.contains(&[0; 4])).then_some(Record::Pages { numbers, images })
+    };
+    count.and_then(split).ok_or(Unexpected("page numbers from 1 on, and an image for each"))
 }

@@ -1,9 +1,10 @@
 //! The body of an object: a payload, compressed with zstd and perhaps encrypted, and the checksum of the whole object.
 
 use anyhow::anyhow;
+use dqlite_protocol::bytes::Reader;
 use twox_hash::XxHash3_64;
 
-use super::{Cursor, Flaw, TRUNCATED};
+use super::{Flaw, TRUNCATED};
 
 pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
@@ -65,18 +66,18 @@ pub fn check(object: &[u8]) -> Result<&[u8], Flaw> {
 
 /// The payload of an object whose header has this length.
 pub fn open(object: &[u8], header_bytes: usize, keys: Option<&dyn Decrypt>) -> Result<Vec<u8>, Flaw> {
-    let mut body = Cursor(check(object)?);
-    body.bytes(header_bytes)?;
-    let (form, length) = (body.u32()?, body.u32()? as usize);
+    let mut body = Reader::new(check(object)?);
+    body.take("header", header_bytes)?;
+    let (form, length) = (body.u32("form")?, body.u32("length")? as usize);
     if length > PAYLOAD_BYTES_MAX {
         return Err(Flaw::Damaged("it states more than 4 MiB"));
     }
     let decrypted;
     let data = match (form, keys) {
-        (PLAIN, _) => body.0,
+        (PLAIN, _) => body.rest(),
         (ENCRYPTED, Some(keys)) => {
             let refusal = |error| Flaw::Unreadable(format!("--identity does not decrypt it: {error}"));
-            decrypted = keys.decrypt(body.0).map_err(refusal)?;
+            decrypted = keys.decrypt(body.rest()).map_err(refusal)?;
             &decrypted
         }
         (ENCRYPTED, None) => {

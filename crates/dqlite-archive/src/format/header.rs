@@ -2,10 +2,11 @@
 //!
 //! A record's header has all that the next writer needs, so archivers keep no state of their own.
 
+use dqlite_protocol::bytes::Reader;
 use dqlite_wire::follow::Position;
 
 use super::body::checksum;
-use super::{Cursor, Flaw, Moment, TRUNCATED};
+use super::{Flaw, Moment, TRUNCATED};
 
 const VERSION: u32 = 1;
 const RECORD: [u8; 8] = *b"dqlite-r";
@@ -88,17 +89,26 @@ impl RecordHeader {
         if checksum(checked) != u64::from_le_bytes(*stated) {
             return Err(Flaw::Damaged("its header has the wrong checksum"));
         }
-        let (timeline, number, upload) = (fields.u64()?, fields.u64()?, fields.u64()?);
-        let (parts, keep_from, entry_bytes, from) =
-            (fields.u64()?, fields.u64()?, fields.u64()?, fields.position()?);
-        let to = Moment { position: fields.position()?, time_us: fields.u64()? };
+        let (timeline, number, upload) =
+            (fields.u64("timeline")?, fields.u64("number")?, fields.u64("upload")?);
+        let (parts, keep_from, entry_bytes, from) = (
+            fields.u64("parts")?,
+            fields.u64("keep from")?,
+            fields.u64("entry bytes")?,
+            fields.array("from").map(Position::from_bytes)?,
+        );
+        let to =
+            Moment { position: fields.array("to").map(Position::from_bytes)?, time_us: fields.u64("time")? };
         let base = Base {
-            moment: Moment { position: fields.position()?, time_us: fields.u64()? },
-            number: fields.u64()?,
-            span: fields.u64()?,
-            replay_from: fields.u64()?,
-            bytes: fields.u64()?,
-            keys: fields.u64()?,
+            moment: Moment {
+                position: fields.array("base").map(Position::from_bytes)?,
+                time_us: fields.u64("base time")?,
+            },
+            number: fields.u64("base number")?,
+            span: fields.u64("span")?,
+            replay_from: fields.u64("replay from")?,
+            bytes: fields.u64("bytes")?,
+            keys: fields.u64("keys")?,
         };
         let ascending = [base.span.max(keep_from), base.replay_from, base.number, number, NUMBER_MAX];
         if !ascending.is_sorted() || parts > NUMBER_MAX {
@@ -138,9 +148,10 @@ fn begin(magic: [u8; 8]) -> Vec<u8> {
     [&magic[..], &VERSION.to_le_bytes(), &(!VERSION).to_le_bytes()].concat()
 }
 
-fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Cursor<'_>, Flaw> {
-    let mut fields = Cursor(object);
-    let (found, version, inverted) = (fields.array::<8>()?, fields.u32()?, fields.u32()?);
+fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Reader<'_>, Flaw> {
+    let mut fields = Reader::new(object);
+    let (found, version, inverted) =
+        (fields.array::<8>("magic")?, fields.u32("version")?, fields.u32("inverted version")?);
     if found != magic || version != !inverted {
         return Err(Flaw::Damaged("it does not begin as such an object does"));
     }

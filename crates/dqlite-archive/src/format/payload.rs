@@ -5,11 +5,12 @@
 
 use std::io;
 
+use dqlite_protocol::bytes::Reader;
 use dqlite_replica::diff;
 use dqlite_wire::follow::{CommitTime, FollowEvent, PageImages, Position};
 
+use super::Flaw;
 use super::body::checksum;
-use super::{Cursor, Flaw};
 
 const DATABASE: u8 = 1;
 const DELETED: u8 = 2;
@@ -44,13 +45,14 @@ pub fn encode_record(ends: &[EntryEnd], items: &[u8]) -> Vec<u8> {
 }
 
 /// Decodes the start of a record's payload. The items follow.
-pub fn decode_ends(payload: &mut Cursor<'_>, history: u64) -> Result<Vec<EntryEnd>, Flaw> {
-    let count = payload.u32()? as usize;
-    let mut table = Cursor(payload.bytes(count.checked_mul(END_BYTES).ok_or(MALFORMED)?)?);
+pub fn decode_ends(payload: &mut Reader<'_>, history: u64) -> Result<Vec<EntryEnd>, Flaw> {
+    let count = payload.u32("count")? as usize;
+    let mut table = Reader::new(payload.take("ends", count.checked_mul(END_BYTES).ok_or(MALFORMED)?)?);
     let decode = |_| {
-        let (term, index, latest_us, doubt_us) = (table.u64()?, table.u64()?, table.u64()?, table.u64()?);
+        let (term, index, latest_us, doubt_us) =
+            (table.u64("term")?, table.u64("index")?, table.u64("time")?, table.u64("doubt")?);
         let time = CommitTime { earliest_us: latest_us.wrapping_sub(doubt_us), latest_us };
-        Ok((Position { history, term, index, check: table.u32()? }, time))
+        Ok((Position { history, term, index, check: table.u32("check")? }, time))
     };
     (0..count).map(decode).collect()
 }
@@ -179,11 +181,14 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    pub fn item<'a>(&mut self, items: &mut Cursor<'a>) -> Result<Item<'a>, Flaw> {
-        let name = |items: &mut Cursor<'a>| items.u32().and_then(|length| items.bytes(length as usize));
-        match (items.u8()?, self.page_size.take()) {
+    pub fn item<'a>(&mut self, items: &mut Reader<'a>) -> Result<Item<'a>, Flaw> {
+        let name = |items: &mut Reader<'a>| {
+            items.u32("length").and_then(|length| items.take("name", length as usize))
+        };
+        match (items.u8("kind")?, self.page_size.take()) {
             (DATABASE, _) => {
-                let (page_size, page_count) = (items.u32()?, Some(items.u32()?).filter(|count| *count > 0));
+                let (page_size, page_count) =
+                    (items.u32("page size")?, Some(items.u32("page count")?).filter(|count| *count > 0));
                 if !page_size.is_power_of_two() || !(512..=65536).contains(&page_size) {
                     return Err(MALFORMED);
                 }
@@ -193,7 +198,8 @@ impl Decoder {
             (DELETED, _) => Ok(Item::Deleted { name: name(items)? }),
             (PAGES, Some(page_size)) => {
                 self.page_size = Some(page_size);
-                let count = Some(items.u32()? as usize).filter(|count| *count <= IMAGE_BYTES_MAX / page_size);
+                let count =
+                    Some(items.u32("count")? as usize).filter(|count| *count <= IMAGE_BYTES_MAX / page_size);
                 let pages = (0..count.ok_or(MALFORMED)?).map(|_| page(items, page_size));
                 Ok(Item::Pages { page_size, pages: pages.collect::<Result<_, _>>()? })
             }
@@ -203,18 +209,18 @@ impl Decoder {
     }
 }
 
-fn page<'a>(items: &mut Cursor<'a>, page_size: usize) -> Result<(u32, StoredPage<'a>), Flaw> {
-    match (items.u32()?, items.u8()?) {
-        (number @ 1.., WHOLE) => Ok((number, StoredPage::Whole(items.bytes(page_size)?))),
+fn page<'a>(items: &mut Reader<'a>, page_size: usize) -> Result<(u32, StoredPage<'a>), Flaw> {
+    match (items.u32("page")?, items.u8("form")?) {
+        (number @ 1.., WHOLE) => Ok((number, StoredPage::Whole(items.take("image", page_size)?))),
         (number @ 1.., PATCH) => {
-            let (stated, mut ranges, mut end) = (items.array()?, Vec::new(), 0);
-            while let length @ 1.. = usize::from(items.u16()?) {
-                let start = usize::from(items.u16()?);
+            let (stated, mut ranges, mut end) = (items.array("checksum")?, Vec::new(), 0);
+            while let length @ 1.. = usize::from(items.u16("length")?) {
+                let start = usize::from(items.u16("start")?);
                 if start < end || start + length > page_size {
                     return Err(MALFORMED);
                 }
                 end = start + length;
-                ranges.push((start, items.bytes(length)?));
+                ranges.push((start, items.take("range", length)?));
             }
             Ok((number, StoredPage::Patch(stated, ranges)))
         }

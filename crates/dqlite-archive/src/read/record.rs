@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dqlite_protocol::bytes::Reader;
 use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::FollowEvent;
 
 use super::prefetch::Prefetch;
 use crate::format::header::RecordHeader;
 use crate::format::payload::{Decoder, EntryEnd, Item, decode_ends};
-use crate::format::{Cursor, Decrypt, Flaw};
+use crate::format::{Decrypt, Flaw};
 use crate::log::Log;
 
 const INCOMPLETE: Flaw = Flaw::Damaged("its entries do not match its header");
@@ -43,7 +44,7 @@ impl RecordReader {
         keys: Option<Arc<dyn Decrypt>>,
         (header, bytes): (RecordHeader, Vec<u8>),
     ) -> anyhow::Result<Self> {
-        let (object, mut rest) = (log.record_name(header.number), Cursor(&bytes));
+        let (object, mut rest) = (log.record_name(header.number), Reader::new(&bytes));
         let ends = decode_ends(&mut rest, header.timeline).map_err(|flaw| log.error(&object, flaw))?;
         let last = if header.is_base() { header.base.moment } else { header.to };
         if ends.last().is_none_or(|(position, _)| position.index != last.position.index)
@@ -52,7 +53,7 @@ impl RecordReader {
         {
             return Err(log.error(&object, INCOMPLETE));
         }
-        let (at, source) = (bytes.len() - rest.0.len(), log.clone());
+        let (at, source) = (bytes.len() - rest.rest().len(), log.clone());
         let fetch = move |index| source.part(header.upload_id(), index, keys.as_deref());
         Ok(Self {
             log: log.clone(),
@@ -86,9 +87,9 @@ impl RecordReader {
         loop {
             self.fill()?;
             let Payload { object, bytes, at } = &mut self.current;
-            let mut rest = Cursor(bytes.get(*at..).unwrap_or_default());
+            let mut rest = Reader::new(bytes.get(*at..).unwrap_or_default());
             let item = self.decoder.item(&mut rest).map_err(|flaw| self.log.error(object, flaw))?;
-            *at = bytes.len() - rest.0.len();
+            *at = bytes.len() - rest.rest().len();
             match &item {
                 Item::Database { name, .. } | Item::Deleted { name } => {
                     (*name).clone_into(&mut self.database)
