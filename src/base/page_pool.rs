@@ -33,14 +33,12 @@ struct Free {
 
 impl Free {
     /// Keeps a buffer, if a node may need it, and the pool has room.
-    fn keep(&mut self, buffer: &mut Arc<[u8]>) -> bool {
-        let keeps = self.users > 0 && self.buffers.len() < FREE_PAGES_MAX;
-        if keeps {
+    fn keep(&mut self, buffer: &mut Arc<[u8]>) {
+        if self.users > 0 && self.buffers.len() < FREE_PAGES_MAX {
             self.buffers.push(std::mem::take(buffer));
         } else {
             self.freed = self.freed.saturating_add(BUFFER_BYTES);
         }
-        keeps
     }
 
     /// Adds a user in this process.
@@ -166,7 +164,11 @@ mod tests {
     #[test]
     fn nothing_waits_when_the_last_node_of_the_process_has_ended() {
         let mut free = Free::default();
-        let keep = |free: &mut Free| free.keep(&mut Arc::from([1; BUFFER_BYTES].as_slice()));
+        let keep = |free: &mut Free| {
+            let before = free.buffers.len();
+            free.keep(&mut Arc::from([1; BUFFER_BYTES].as_slice()));
+            free.buffers.len() > before
+        };
         assert!(!keep(&mut free), "nobody needs it");
         free.begin_use(7);
         // The process with the first node was forked.

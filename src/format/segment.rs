@@ -11,6 +11,7 @@ pub use mark::{Before, Mark};
 use super::{Class, FormatError};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
+use crate::base::page_pool::is_zero;
 use crate::base::{Entry, EntryKind, Reader, Term};
 
 /// The first word of every segment: the format.
@@ -130,7 +131,7 @@ pub fn encode_batch_head(entries: &[Entry], before: Before, out: &mut Vec<u8>) {
 /// Reads a segment up to its end or its first defect. The text of the defect is C's without the file's name.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Segment<'_> {
-    let blank = all_zero(bytes);
+    let blank = is_zero(bytes);
     let mut segment = Segment { blank, tail_zero: blank, ..Segment::default() };
     if bytes.is_empty() {
         segment.end = Err(FormatError::new(Class::Corrupt, "file is empty"));
@@ -156,7 +157,7 @@ pub fn decode(bytes: &[u8]) -> Segment<'_> {
             let place = format!("entries batch {number} starting at byte {}", segment.used);
             let separator = if error.text.is_empty() { "" } else { ": " };
             segment.end = Err(error.within(separator).within(&place));
-            segment.tail_zero = all_zero(rest);
+            segment.tail_zero = is_zero(rest);
             return segment;
         }
         if reader.is_empty() {
@@ -164,12 +165,6 @@ pub fn decode(bytes: &[u8]) -> Segment<'_> {
             return segment;
         }
     }
-}
-
-/// Compares blocks: a preallocated segment is 8 MiB of zeros.
-fn all_zero(bytes: &[u8]) -> bool {
-    const ZEROS: [u8; 4096] = [0; 4096];
-    bytes.chunks(ZEROS.len()).all(|block| ZEROS.starts_with(block))
 }
 
 fn short(field: &str, found: usize, wanted: u64) -> FormatError {

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use super::snapshots::complete_snapshots;
 use crate::base::crc::checksum;
+use crate::base::page_pool::is_zero;
 use crate::base::{Entry, EntryKind, Index, Payload, Unread};
 use crate::codec::command;
 use crate::disk::{Disk, is_no_space};
@@ -323,10 +324,6 @@ enum Next {
     /// The file ends, or nothing was written there yet.
     End,
     Damage,
-}
-
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
 }
 
 /// A segment file, batch by batch.

@@ -4,7 +4,7 @@
 //! Good heads lead from one batch to the next. Behind a bad head the rest of the file is always searched. The
 //! search also passes over the data of clients, so it is for the caller to check the marks of what it finds.
 
-use super::{BatchHead, Mark, SEGMENT_HEADER, all_zero, decode_head};
+use super::{BatchHead, Mark, SEGMENT_HEADER, decode_head};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
 use crate::base::{EntryKind, Reader, SLOT_BYTES, Term, page_pool};
@@ -109,7 +109,8 @@ pub fn imitates_head<'a>(data: impl Iterator<Item = &'a [u8]>) -> bool {
 /// The length of `bytes` without the zeros at their end.
 #[must_use]
 pub fn content_end(bytes: &[u8]) -> usize {
-    let blank: usize = bytes.rchunks(4096).take_while(|block| all_zero(block)).map(<[u8]>::len).sum();
+    let blank: usize =
+        bytes.rchunks(4096).take_while(|block| page_pool::is_zero(block)).map(<[u8]>::len).sum();
     let (rest, _) = bytes.split_at(bytes.len() - blank);
     rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
@@ -222,7 +223,7 @@ fn is_unwritten(bytes: &[u8], at: usize) -> bool {
     let more = headers.take_while(|(at, _)| entry_mark(word(bytes, *at)).is_some()).count();
     let head = rest.get(..HEAD_BYTES_MIN + 16 * more).unwrap_or(rest);
     let (first, others) = head.split_at(head.len().min(SECTOR_BYTES - at % SECTOR_BYTES));
-    all_zero(first) || others.chunks(SECTOR_BYTES).any(all_zero)
+    page_pool::is_zero(first) || others.chunks(SECTOR_BYTES).any(page_pool::is_zero)
 }
 
 /// The number of entries in the batch that begins at `at`, if one does.
