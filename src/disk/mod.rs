@@ -1,6 +1,6 @@
 //! Disk access: the `Disk` trait and its implementations.
 //!
-//! `storage` uses the trait [`Disk`]. [`RealDisk`] is a directory of the operating system, [`SimulatedDisk`]
+//! `storage` uses the trait [`Disk`]. [`RealDisk`] is a directory of the operating system, `SimulatedDisk`
 //! one in memory for tests and simulations. [`SharedFile`] is a file for many threads. [`copy_on_write`] reads a
 //! directory without changing it. [`directory`] checks the real one before it is used, and keeps a second node out.
 
@@ -11,6 +11,7 @@ mod pending;
 pub mod real;
 pub mod seam;
 pub mod shared;
+#[cfg(feature = "test-doubles")]
 pub mod simulated;
 
 pub use deferred::open_or_create;
@@ -18,6 +19,7 @@ pub use directory::{DirectoryError, DirectoryLock, LockError, check_directory, p
 pub use real::RealDisk;
 pub use seam::{Disk, is_full, is_no_space, lacking_resource};
 pub use shared::{SharedDisk, SharedFile};
+#[cfg(feature = "test-doubles")]
 pub use simulated::SimulatedDisk;
 
 /// As `Vec::resize`, which writes byte by byte in a build without optimisation: a seventh of the tests' time.

@@ -41,6 +41,7 @@ pub use group::Group;
 pub use page::Page;
 pub use pins::{Pin, PinCost, Pinned};
 #[cfg(test)]
+#[cfg(feature = "test-doubles")]
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{
     Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, PageUsage, Reservation,

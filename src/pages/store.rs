@@ -12,6 +12,7 @@
 
 mod cache;
 #[cfg(test)]
+#[cfg(feature = "test-doubles")]
 pub mod memory_file;
 mod release;
 mod reservation;
