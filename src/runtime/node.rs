@@ -1,6 +1,5 @@
 //! Starting and stopping a node: from a directory and a bound socket to threads that serve.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,8 +13,7 @@ use mio::{Interest, Poll, Waker};
 use super::cluster::describe::DescribeClient;
 use super::event_loop::mailbox::mailbox;
 use super::event_loop::parked::ParkedLoop;
-use super::event_loop::single_writer::SingleWriterDetector;
-use super::event_loop::{self, EventLoop, LISTEN, LoopHandle, Message, Phase, Poller, Sockets, WAKE};
+use super::event_loop::{self, EventLoop, LISTEN, LoopHandle, LoopParts, Message, Poller, WAKE};
 use super::handover::Handover;
 use super::load::{self, LoadedNode, StartOptions};
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
@@ -30,10 +28,8 @@ use super::os::deletions;
 use super::os::memory::NodeMemory;
 use super::os::threads::{self, DIAL_TIMEOUT};
 use super::page_file::{PageFileHandle, PageThread};
-use super::peers::Peers;
 use super::peers::dial::Dials;
 use super::settings::Settings;
-use super::sql::cost::StatementCosts;
 use super::sql::pool::SqlPool;
 use crate::base::histogram::Latencies;
 use crate::base::{NodeId, Prng, lock};
@@ -254,14 +250,13 @@ impl RunningNode {
             .map(|file| serve_page_file(file, (&directory, &lock), &handle, &mut disk_threads))
             .transpose()?;
         let (starting, started) = bounded(0);
-        let event_loop = Box::new(EventLoop {
+        let event_loop = EventLoop::new(LoopParts {
             registry: poll.registry().try_clone()?,
             clock,
-            acceptor: Some(acceptor),
+            acceptor,
             core,
             pool,
             log_writer,
-            single_writer: SingleWriterDetector::default(),
             inbox,
             handle: handle.clone(),
             directory,
@@ -270,24 +265,12 @@ impl RunningNode {
             exact_nulls: options.settings.exact_nulls,
             page_file,
             snapshot_time,
-            sockets: Sockets::default(),
-            peers: Peers::default(),
             dials: dials.clone(),
             describe: describe.clone(),
-            handovers: Vec::new(),
-            snapshots_running: 0,
-            transfers: event_loop::SnapshotTransfers::start()?,
-            phase: Phase::Serving,
-            sleeps_until: None,
-            ready: VecDeque::new(),
-            costs: StatementCosts::default(),
             lock,
-            turn_began: clock.now(),
             meters: Arc::clone(&meters),
-            snapshot_began: clock.now(),
-            stats_logged: clock.now(),
-            starting: Some(starting),
-        });
+            starting,
+        })?;
         event_loop::start(&handle, event_loop, Box::new(Poller::new(poll)))?;
         wait_for_start(&started);
         let source = stats_source(options.id, &handle, meters);

@@ -2,6 +2,7 @@
 //!
 //! `impl EventLoop` is spread over these files:
 //! - here: `handle_messages`, `handle_message`, `execute` for effects, `run_until_idle`, the phases of a stop
+//! - `parts`: `new`
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
 //! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
@@ -61,6 +62,7 @@ mod identity;
 pub mod inline;
 pub mod mailbox;
 pub mod parked;
+mod parts;
 mod peers;
 pub(in crate::runtime::event_loop) mod persist;
 mod roles;
@@ -74,6 +76,7 @@ use clients::SqlOwner;
 use evicted_pages::PagesWanted;
 pub use handle::LoopHandle;
 pub use identity::IdentityHandle;
+pub use parts::LoopParts;
 pub use run::{LISTEN, Poller, WAKE, start};
 pub use snapshots::SnapshotTransfers;
 
@@ -166,68 +169,68 @@ pub enum Message {
 /// The state of the event loop.
 pub struct EventLoop {
     /// Registers sockets with the poll.
-    pub registry: Registry,
-    pub clock: Clock,
+    registry: Registry,
+    clock: Clock,
     /// Accepts clients; `None` once the node stops.
-    pub acceptor: Option<Acceptor>,
-    pub core: Core,
-    pub pool: SqlPool,
+    acceptor: Option<Acceptor>,
+    core: Core,
+    pool: SqlPool,
     /// Passes work to the log writer.
-    pub log_writer: LogWriterHandle,
+    log_writer: LogWriterHandle,
     /// Detects that only one client is active.
-    pub single_writer: SingleWriterDetector,
+    single_writer: SingleWriterDetector,
     /// Messages from other threads.
-    pub inbox: Inbox<Message>,
+    inbox: Inbox<Message>,
     /// Cloned for threads that the event loop starts.
-    pub handle: LoopHandle,
+    handle: LoopHandle,
     /// The data directory, for snapshot threads.
-    pub directory: RealDisk,
+    directory: RealDisk,
     /// Whether snapshots are compressed.
-    pub compress: bool,
+    compress: bool,
     /// Whether connections of clients are in SQLite's defensive mode.
-    pub defensive: bool,
+    defensive: bool,
     /// Whether all clients get NULL as NULL, as if they had asked for it.
-    pub exact_nulls: bool,
+    exact_nulls: bool,
     /// Takes the pages for which the memory budget leaves no room, if there is one.
-    pub page_file: Option<PageFileHandle>,
+    page_file: Option<PageFileHandle>,
     /// The greatest time in the name of a snapshot so far.
-    pub snapshot_time: u64,
-    pub sockets: Sockets,
+    snapshot_time: u64,
+    sockets: Sockets,
     /// The connections to peers.
-    pub peers: Peers,
-    pub dials: Dials,
+    peers: Peers,
+    dials: Dials,
     /// Requests metadata from other servers.
-    pub describe: DescribeClient,
+    describe: DescribeClient,
     /// Handovers in progress; each receives its next steps.
-    pub handovers: Vec<Sender<HandoverStep>>,
+    handovers: Vec<Sender<HandoverStep>>,
     /// Snapshots that are being written or received: a stop waits until their temporary files are removed.
-    pub snapshots_running: usize,
+    snapshots_running: usize,
     /// Snapshots to and from other nodes.
-    pub transfers: SnapshotTransfers,
+    transfers: SnapshotTransfers,
     /// How far the node's life came.
-    pub phase: Phase,
+    phase: Phase,
     /// When the event loop wakes up by itself.
-    pub sleeps_until: Option<Time>,
+    sleeps_until: Option<Time>,
     /// Short statements for the loop thread.
-    pub ready: VecDeque<SqlWork>,
+    ready: VecDeque<SqlWork>,
     /// Estimates which statements are short.
-    pub costs: StatementCosts,
+    costs: StatementCosts,
     /// Locks the data directory until its last file is closed.
-    pub lock: Arc<DirectoryLock>,
+    lock: Arc<DirectoryLock>,
     /// When the poll last returned.
-    pub turn_began: Time,
+    turn_began: Time,
     /// Counters and histograms, such as the duration of iterations.
-    pub meters: Arc<Meters>,
+    meters: Arc<Meters>,
     /// When the running snapshot began.
-    pub snapshot_began: Time,
+    snapshot_began: Time,
     /// When the statistics were last logged.
-    pub stats_logged: Time,
+    stats_logged: Time,
     /// Dropped once this node leads, if it has the only vote: `start` waits for that.
-    pub starting: Option<Sender<Infallible>>,
+    starting: Option<Sender<Infallible>>,
 }
 
 /// Phases of the node, from the start to the end of the event loop.
-pub enum Phase {
+enum Phase {
     Serving,
     /// The node stops since this time, but its promise to the leader has not ended.
     Promised(Time),

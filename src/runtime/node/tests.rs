@@ -55,14 +55,16 @@ fn wait_until_applied(node: &RunningNode, index: Index) {
 
 fn connect(event_loop: &mut EventLoop, conn: ConnectionId) {
     let (word, connect) = encode_connect(NodeId(2), "a");
-    event_loop.core.handle_connected(conn);
-    event_loop.core.handle_bytes(conn, &[&word[..], &connect].concat(), event_loop.clock.now());
+    let (core, now) = event_loop.core_and_time();
+    core.handle_connected(conn);
+    core.handle_bytes(conn, &[&word[..], &connect].concat(), now);
 }
 
 fn receive(event_loop: &mut EventLoop, conn: ConnectionId, message: &peer::Message) {
     let mut bytes = Vec::new();
     encode(message, &mut bytes).unwrap();
-    event_loop.core.handle_bytes(conn, &bytes, event_loop.clock.now());
+    let (core, now) = event_loop.core_and_time();
+    core.handle_bytes(conn, &bytes, now);
 }
 
 fn configuration() -> Configuration {

@@ -1,0 +1,85 @@
+//! Builds the event loop from what the start of a node has opened.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+
+use super::{
+    Acceptor, Clock, Core, DescribeClient, Dials, DirectoryLock, EventLoop, Inbox, LogWriterHandle,
+    LoopHandle, Message, Meters, PageFileHandle, Peers, Phase, RealDisk, Registry, Sender,
+    SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
+};
+
+/// What the event loop takes over. Each becomes the field of [`EventLoop`] with its name.
+pub struct LoopParts {
+    pub registry: Registry,
+    pub clock: Clock,
+    pub acceptor: Acceptor,
+    pub core: Core,
+    pub pool: SqlPool,
+    pub log_writer: LogWriterHandle,
+    pub inbox: Inbox<Message>,
+    pub handle: LoopHandle,
+    pub directory: RealDisk,
+    pub compress: bool,
+    pub defensive: bool,
+    pub exact_nulls: bool,
+    pub page_file: Option<PageFileHandle>,
+    pub snapshot_time: u64,
+    pub dials: Dials,
+    pub describe: DescribeClient,
+    pub lock: Arc<DirectoryLock>,
+    pub meters: Arc<Meters>,
+    pub starting: Sender<Infallible>,
+}
+
+impl EventLoop {
+    /// A loop without connections.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn new(parts: LoopParts) -> io::Result<Box<Self>> {
+        let now = parts.clock.now();
+        Ok(Box::new(Self {
+            registry: parts.registry,
+            clock: parts.clock,
+            acceptor: Some(parts.acceptor),
+            core: parts.core,
+            pool: parts.pool,
+            log_writer: parts.log_writer,
+            single_writer: SingleWriterDetector::default(),
+            inbox: parts.inbox,
+            handle: parts.handle,
+            directory: parts.directory,
+            compress: parts.compress,
+            defensive: parts.defensive,
+            exact_nulls: parts.exact_nulls,
+            page_file: parts.page_file,
+            snapshot_time: parts.snapshot_time,
+            sockets: Sockets::default(),
+            peers: Peers::default(),
+            dials: parts.dials,
+            describe: parts.describe,
+            handovers: Vec::new(),
+            snapshots_running: 0,
+            transfers: SnapshotTransfers::start()?,
+            phase: Phase::Serving,
+            sleeps_until: None,
+            ready: VecDeque::new(),
+            costs: StatementCosts::default(),
+            lock: parts.lock,
+            turn_began: now,
+            meters: parts.meters,
+            snapshot_began: now,
+            stats_logged: now,
+            starting: Some(parts.starting),
+        }))
+    }
+
+    /// The core and the time, for tests that stand in for a socket.
+    #[cfg(test)]
+    pub(in crate::runtime) fn core_and_time(&mut self) -> (&mut Core, crate::base::Time) {
+        (&mut self.core, self.clock.now())
+    }
+}
