@@ -1,13 +1,5 @@
-# Build and install libdqlite. Tests, benchmarks and demos (make check, make bench, make demo) are in mk/check.mk,
+# Build and install libdqlite; `make help` lists the main targets. Tests, benchmarks and demos are in mk/check.mk,
 # and make platforms is in mk/platforms.mk.
-#
-#   make                    the shared and the static library, and dqlite-run, which runs any program that uses SQLite on a cluster; in dist/
-#   make install            PREFIX, LIBDIR, INCLUDEDIR, PKGCONFIGDIR and DESTDIR as usual; make install-libraries leaves out dqlite-run
-#   make deb                Debian packages, in dist/deb: docs/install.md
-#   make static-musl        libdqlite.a for musl and a static dqlite-node, in dist/musl
-#   make install-programs   dqlite-run, and dqlite-node: a cluster without writing a program
-#   make uninstall          remove what these installed
-#   make deps               look for the tools that are needed; install what is missing where apt and root allow
 #
 # SYSTEM=macos (ARCH=arm64 or amd64) and SYSTEM=freebsd build for that system on Linux, in dist/macos-arm64 and so on.
 # PLATFORM=portable builds the code of those systems for Linux, in dist/portable: for tests.
@@ -76,10 +68,35 @@ SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-btree 
 link_names = for name in $(filter-out $(call realname,$(2)),$(call soname,$(2)) lib$(2).$(SO)); do \
 	ln -sf $(call realname,$(2)) '$(1)/'$$name || exit; done
 
-.PHONY: all shared static vfs programs install install-libraries install-vfs install-node install-programs uninstall deb deps clean FORCE
+.PHONY: all help shared static vfs programs install install-libraries install-vfs install-node install-programs uninstall deb deps clean FORCE
 .DELETE_ON_ERROR:
 
 all: shared static vfs
+
+define HELP
+Build, into dist/. DEBUG=1 builds quickly, without optimisation.
+  make deps               look for the needed tools; as root, install them with apt
+  make all                the shared and the static library, and dqlite-run (the default)
+  make programs           the server dqlite-node
+  make deb                Debian packages
+  make static-musl        libdqlite.a for musl, and a static dqlite-node
+  make clean              delete what was built
+Install, with PREFIX, LIBDIR, INCLUDEDIR, PKGCONFIGDIR and DESTDIR as usual.
+  make install            the libraries, their headers, and dqlite-run
+  make install-programs   dqlite-node and dqlite-run
+  make uninstall          remove what these installed
+Try and test.
+  make demo               three nodes, with the leader killed under load
+  make check              the tests for every change
+  make clippy             the lints of all crates
+  make header             write the C headers anew from src/ffi
+  make bench              short benchmarks beside the C library
+  make soak               the tests that take hours; PART=NAME for one, PART=list for the names
+CONTRIBUTING.md and the heads of the files in mk/ have the others.
+endef
+
+help:
+	@:$(info $(HELP))
 
 shared: $(DIST)/$(REALNAME) $(DIST)/$(COWSQL_REALNAME)
 static: $(DIST)/libdqlite.a $(DIST)/libcowsql.a

@@ -10,17 +10,14 @@
 #   make demo-programs      the same under a Python program and the sqlite3 shell, which know SQLite alone
 #   make failover           how long clients wait for another leader, in 1,000 tries, and 1,000 restarts: an hour
 #   make soak               what takes hours: mixed clusters and Debian's programs in every assignment, go-dqlite's suites in full and with
-#                           the race detector, histories of clusters under faults, random sessions beside the C library; in parts: soak-programs,
-#                           soak-incus, soak-go, soak-race, soak-cluster (ROWS=4 for some of its rows), soak-histories (EPISODES=240), soak-sessions,
-#                           soak-packages, soak-arm64, soak-vfs, soak-applications, soak-large, soak-operator, soak-portable, soak-sqlite
+#                           the race detector, histories of clusters under faults, random sessions beside the C library; PART=NAME runs one
+#                           of SOAK_PARTS, such as cluster (ROWS=4 for some of its rows) or histories (EPISODES=240)
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
 
 .PHONY: header check fmt clippy library-clippy program-clippy fuzz-clippy demo-clippy doc library-doc program-doc deny lint \
 	test locked-test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test operator-test go-test crash-test \
-	interop-test soak-operator \
-	large-test format-test message-test arm64-test soak soak-programs soak-incus soak-go soak-race soak-cluster soak-histories \
-	soak-sessions soak-packages soak-arm64 soak-vfs soak-large bench failover demo-build demo demo-programs
+	interop-test large-test format-test message-test arm64-test bench failover demo-build demo demo-programs
 
 header:
 	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked -p dqlite --test header
@@ -96,7 +93,7 @@ newest-sqlite-test:
 	tests/system/newest-sqlite
 
 # Releases that distributions ship. CI runs the first target, `make check` does not.
-.PHONY: sqlite-releases-test soak-sqlite
+.PHONY: sqlite-releases-test
 SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(PROGRAMS_TARGET)/debug/dqlite-node
 sqlite-releases-test: shared
 	$(BUILD_NODE)
@@ -184,14 +181,12 @@ soak-vfs: shared vfs
 	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # The manual's examples for SQLAlchemy, Rust and Node.js, which download their libraries.
-.PHONY: soak-manual
 soak-manual: shared static vfs
 	@tools/deps languages
 	$(BUILD_NODE)
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --downloads
 
 # Synapse and JupyterHub under load through rolling restarts; APSW's tests, each database in a cluster.
-.PHONY: soak-applications
 soak-applications: shared vfs
 	@tools/deps applications
 	$(BUILD_NODE)
@@ -250,31 +245,39 @@ message-test:
 arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
-soak: soak-programs soak-incus soak-go soak-race soak-cluster soak-histories soak-sessions soak-packages soak-arm64 soak-vfs soak-large \
-	soak-operator soak-identity soak-applications soak-portable soak-file-systems soak-sqlite soak-archive soak-containers soak-manual earlier-tls-test
+# Each part has a rule soak-NAME.
+SOAK_PARTS := programs incus go race cluster histories sessions packages arm64 vfs large \
+	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls
+# Only the command line sets it.
+PART := $(SOAK_PARTS)
+UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))
+.PHONY: soak soak-list $(SOAK_PARTS:%=soak-%)
+soak: $(if $(UNKNOWN_PARTS),,$(PART:%=soak-%))
+	@:$(if $(UNKNOWN_PARTS),$(error PART: expected some of '$(SOAK_PARTS)', found '$(UNKNOWN_PARTS)'))
+
+soak-list:
+	@printf '%s\n' $(SOAK_PARTS)
+
+soak-earlier-tls: earlier-tls-test
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
-.PHONY: soak-file-systems
 soak-file-systems: shared
 	@tools/deps file-systems
 	$(BUILD_NODE)
 	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --file-systems
 
 # Cluster identity beside every library that has none.
-.PHONY: soak-identity
 soak-identity: shared
 	$(BUILD_NODE)
 	older=$$(PROFILE='$(PROFILE)' tools/build-commit bd4d8c1) && tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node \
 		--other bookworm --other trixie --other sid $${older:+--other "$$older"}
 
 # The runbook for Kubernetes; `make check` follows the one for Compose.
-.PHONY: soak-containers
 soak-containers: shared vfs
 	$(BUILD_NODE)
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node kubernetes_runbook kubernetes_growth
 
 # Archives under many random faults, and in a real S3 server.
-.PHONY: soak-archive
 soak-archive: shared
 	$(BUILD_NODE)
 	DQLITE_TEST_ARCHIVE_SEEDS=300 $(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib every_commit_in_the_window
