@@ -40,6 +40,16 @@ fn all_members_inherit_versions_and_lints() {
 }
 
 #[test]
+fn plain_cargo_works_on_every_member() {
+    let text = fs::read_to_string("Cargo.toml").unwrap();
+    let list = |key: &str| -> BTreeSet<&str> {
+        let (list, _) = text.split_once(&format!("\n{key} = [")).unwrap().1.split_once(']').unwrap();
+        list.split('"').skip(1).step_by(2).collect()
+    };
+    assert_eq!(list("default-members"), &list("members") | &BTreeSet::from(["."]));
+}
+
+#[test]
 fn the_build_asks_for_the_rust_version_of_the_workspace() {
     let package = table("Cargo.toml", "workspace.package");
     let version =

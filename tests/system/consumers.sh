@@ -45,7 +45,7 @@ if [ "${DQLITE_TEST_CINSTALL:-}" = yes ]; then
         [ -e "$peers/cargo-c/run" ] || quietly tools/debian-root sid "$peers/cargo-c" cargo-c
         cinstall=("$peers/cargo-c/run" cargo-cinstall cinstall)
     fi
-    quietly "${cinstall[@]}" --locked --profile "${PROFILE:-release}" --prefix="$scratch/prefix" --libdir="$scratch/prefix/lib" --destdir="$scratch/cinstall"
+    quietly "${cinstall[@]}" -p dqlite --locked --profile "${PROFILE:-release}" --prefix="$scratch/prefix" --libdir="$scratch/prefix/lib" --destdir="$scratch/cinstall"
     # libcowsql is C, which only `make` builds.
     tree() { (cd "$1" && find . ! -name '*cowsql*' \( -type f -printf '%P\n' -o -type l -printf '%P -> %l\n' \) | LC_ALL=C sort); }
     [ "$(tree "$scratch/prefix")" = "$(tree "$scratch/cinstall$scratch/prefix")" ] ||

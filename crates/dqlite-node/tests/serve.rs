@@ -234,6 +234,10 @@ print(*db.execute('SELECT count(*) FROM t').fetchone())";
 
 #[test]
 fn programs_that_use_sqlite_write_where_the_option_allows_it() {
+    // Cargo does not build the VFS, which is outside the workspace.
+    if Command::new("dqlite-run").output().is_err() {
+        return support::skip("programs under dqlite-run", "it is not in PATH; make program-test builds it");
+    }
     let place = TempDir::new().unwrap();
     let node = first(place.path());
     fs::write(place.path().join("app.db"), format!("dqlite://{}/app\n", node.address)).unwrap();
