@@ -14,7 +14,7 @@ import paired
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "tests/system"))
-from harness import Cluster, Library, Node, workspace
+from harness import Cluster, Library, Node, tools, workspace
 
 # The snapshot threshold is that of k8s-dqlite.
 NODE_OPTIONS = ["busy=10000", "snapshot=512,1024"]
@@ -48,12 +48,6 @@ def disk_bytes(pid: int) -> int:
     return int(dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())["write_bytes"])
 
 
-def processor_ms(pid: int) -> float:
-    """Processor time of a process, with that of threads that have ended."""
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) * 1000 / os.sysconf("SC_CLK_TCK")
-
-
 def measure(program: Path, library_names: list[str], parent: str, options: list[str], seconds: float) -> Figures:
     """One run on a fresh cluster below `parent`, with a node on each of these libraries."""
     with workspace(Path(parent).resolve()) as folder:
@@ -69,7 +63,7 @@ def measure(program: Path, library_names: list[str], parent: str, options: list[
 def run_load(command: list[str], nodes: list[Node], follower: Node, seconds: float) -> Figures:
     def costs() -> Figures:
         return {"KB to a follower": received_bytes(follower.address) / 1000, "KB to its disk": disk_bytes(follower.pid) / 1000,
-                "processor ms, all nodes": sum(processor_ms(node.pid) for node in nodes)}
+                "processor ms, all nodes": 1000 * sum(tools.nodes.processor_seconds(node.pid) for node in nodes)}
 
     subprocess.run([*command, "-fill"], check=True, timeout=600)
     # The warm-up also lets the snapshots of the filling end.

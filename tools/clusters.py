@@ -8,7 +8,6 @@ import time
 import nodes
 
 VOTER, STANDBY, SPARE = 0, 1, 2
-TICK = os.sysconf("SC_CLK_TCK")
 
 
 def status_mib(pid, field):
@@ -145,11 +144,7 @@ class Cluster:
     # -- what it takes
     def processor(self):
         """Seconds of processor time that the living nodes have taken so far."""
-        total = 0
-        for at in self.live():
-            fields = open(f"/proc/{self.hosts[at].pid}/stat").read().rsplit(")", 1)[1].split()
-            total += int(fields[11]) + int(fields[12])
-        return total / TICK
+        return sum(nodes.processor_seconds(self.hosts[at].pid) for at in self.live())
 
     def memory_mib(self):
         """What each living node has in memory."""

@@ -45,6 +45,13 @@ def ask(address, name, timeout, /, **fields):
         conn.close()
 
 
+def processor_seconds(pid: int) -> float:
+    """Processor time of a process, with that of threads that have ended."""
+    with open(f"/proc/{pid}/stat") as stat:
+        user, system = stat.read().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
 def build_host(lut):
     os.makedirs(BUILD, exist_ok=True)
     return lut.compile(os.path.join(library.TOOLS, "host.c"), os.path.join(BUILD, f"host-{os.getpid()}"), BUILD)
