@@ -2,7 +2,6 @@
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::Duration;
 
 use dqlite::admin::ManagedServer;
 use dqlite::admin::member::Member;

@@ -246,7 +246,7 @@ fn an_inspection_tells_what_a_start_finds_and_changes_nothing() {
             // The names of files that are put aside have the time.
             let [unknown, known] = [0, voter.id.0].map(|id| {
                 let (starts, found) = inspected(place.path(), id);
-                (starts, found.iter().map(|(subject, _)| *subject).collect::<Vec<_>>())
+                (starts, found.iter().map(|(subject, _)| subject.clone()).collect::<Vec<_>>())
             });
             assert_eq!(unknown, known, "{name}");
         }
