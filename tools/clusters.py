@@ -197,7 +197,7 @@ class NodeProgram(subprocess.Popen):
 
 
 class NodePrograms(Cluster):
-    """Three nodes of dqlite-node, all of them voters. PATH has the program, LD_LIBRARY_PATH its library."""
+    """Three nodes of dqlite-node, all of them voters. PATH has the program."""
 
     def __init__(self, base, *options):
         try:
