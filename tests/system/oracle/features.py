@@ -31,6 +31,8 @@ BASE = [
     f"INSERT INTO a SELECT i, i % 4, {{text}} || i FROM {series('{size}')}",
     f"INSERT INTO b SELECT i, 2 * i, {{text}} FROM {series(6)}",
 ]
+# These take a snapshot but read little, so their transactions often survive being overtaken.
+FIRST_READS = ["PRAGMA user_version", "PRAGMA schema_version", "SELECT count(*) FROM sqlite_master", "SELECT n FROM {t} WHERE id = {key:?}"]
 # Their results are too long to read, so clients only peek at them.
 ENDLESS = [f"SELECT i, {{text:?}} FROM {series(1000000)}", f"SELECT i, s FROM {series(20000)} CROSS JOIN {{t}}"]
 # Templates with these texts need this minor release. In 3.34, a command of FTS leaves an uninitialised value as the last insert id.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import random
 import re
+from collections.abc import Sequence
 
-from features import BASE, ENDLESS, FEATURES, SINCE, TRIGGER_BODIES, VALUES, VIEW_BODIES, WORDS
+from features import BASE, ENDLESS, FEATURES, FIRST_READS, SINCE, TRIGGER_BODIES, VALUES, VIEW_BODIES, WORDS
 from harness import Value
 from script import Step
 
@@ -14,7 +15,7 @@ FIELD = re.compile(r"\{(\w+)(:\?)?\}")
 HABITS = {
     "prepare": 0.5, "bind": 0.8, "omit parameters": 0.1, "repeat": 0.35, "explain": 0.12, "batch": 0.4, "savepoint": 0.25,
     "roll back": 0.4, "immediate": 0.4, "read first": 0.8, "retry": 0.3, "reconnect": 0.05, "other request": 0.1,
-    "read before": 0.7, "think": 0.8,
+    "read before": 0.7, "race": 0.7,
 }
 
 
@@ -33,11 +34,12 @@ class Generator:
         self._random = rng = random.Random(seed)
         drawn = rng.choices(list(FEATURES), [feature.weight for feature in FEATURES.values()], k=rng.choice([2, 2, 3, 3, 5, 10]))
         self._features = [name for name in FEATURES if name in drawn]
-        self._habits = {name: rate * (rng.random() < 0.5) for name, rate in HABITS.items()}
+        self._habits = {name: rate * (rng.random() < 0.6) for name, rate in HABITS.items()}
         self._reads = [sql for name in self._features for sql in FEATURES[name].reads if rng.random() < 0.75] or FEATURES["rows"].reads
         self._writes = [sql for name in self._features for sql in FEATURES[name].writes if rng.random() < 0.75]
         too_new = [text for text, minor in SINCE.items() if int(sqlite_version.split(".")[1]) < minor]
         self._writes = [sql for sql in self._writes if not any(text in sql for text in too_new)] or FEATURES["rows"].writes
+        self._first_reads = rng.choice([self._reads, FIRST_READS])
         if "megabytes" in self._features:
             self._habits["savepoint"] = 0.5
             self._writes = [*self._writes[:6], *FEATURES["megabytes"].writes, FEATURES["megabytes"].writes[0]]
@@ -53,12 +55,14 @@ class Generator:
         pending: list[list[Step]] = [[] for _ in range(rng.choice([2, 2, 3, 4]))]
         connection, switching = 0, rng.choice([0.05, 0.2, 0.7])
         for _ in range(60 if "megabytes" in self._features else 160):
-            if steps[-1].action == "query" and steps[-2].sql == "BEGIN" and self._does("think"):
-                connection = (connection + 1) % len(pending)
-            elif not pending[connection] or rng.random() < switching:
+            if not pending[connection] or rng.random() < switching:
                 connection = rng.randrange(len(pending))
             pending[connection] = pending[connection] or self._batched(self._unit())
             steps.append(pending[connection].pop(0)._replace(connection=connection))
+            has_begun_reading = steps[-2].sql in ("BEGIN", "SAVEPOINT whole") and steps[-1].action != "exec"
+            if has_begun_reading and self._does("race"):
+                # A further connection overtakes the transaction.
+                steps.append(self._statement(self._writes)._replace(connection=len(pending)))
         if rng.random() < 0.08:
             at = rng.randrange(len(steps) // 2, len(steps))
             steps[at:at] = self._flood()
@@ -82,7 +86,7 @@ class Generator:
         """A transaction, or a statement on its own."""
         rng = self._random
         if rng.random() < 0.5:
-            return [self._statement(0.6)]
+            return [self._statement()]
         if self._bodies and self._does("retry"):
             body = list(rng.choice(self._bodies[-2:]))
             if rng.random() < 0.5:
@@ -95,17 +99,17 @@ class Generator:
         if "foreign keys" in self._features:
             # A deferred violation leaves the transaction open.
             ending.append(self._boundary("ROLLBACK"))
-        before = [self._statement(0)] if self._does("read before") else []
+        before = [self._statement(self._reads)] if self._does("read before") else []
         return [*before, self._boundary(begin), *body, *ending]
 
     def _body(self) -> list[Step]:
         rng, depth = self._random, 0
-        steps = [self._statement(0)] if self._does("read first") else []
+        steps = [self._statement(self._first_reads)] if self._does("read first") else []
         for _ in range(rng.choice([1, 1, 2, 3, 4, 8])):
             if self._does("savepoint"):
                 steps.append(self._boundary(f"SAVEPOINT s{depth}"))
                 depth += 1
-            steps.append(self._statement(0.7))
+            steps.append(self._statement())
             if depth and rng.random() < 0.5:
                 target, goes_back = rng.randrange(depth), rng.random() < 0.7
                 steps.append(self._boundary(f"{'ROLLBACK TO' if goes_back else 'RELEASE'} s{target}"))
@@ -123,14 +127,15 @@ class Generator:
                 joined.append(step)
         return joined
 
-    def _statement(self, writing: float) -> Step:
+    def _statement(self, templates: Sequence[str] = ()) -> Step:
+        """From these templates; by default any statement, or an earlier one again."""
         rng = self._random
-        if writing and self._statements and self._does("repeat"):
+        if not templates and self._statements and self._does("repeat"):
             step, fields = rng.choice(self._statements[-12:])
             if rng.random() < 0.4:
                 return step
         else:
-            template, fields = rng.choice(self._writes if rng.random() < writing else self._reads), []
+            template, fields = rng.choice(templates or (self._writes if rng.random() < 0.65 else self._reads)), []
             sql, action = self._fill(template, fields), self._action(template)
             if self._does("explain") and not sql.startswith("PRAGMA") and len(sql) < 1000 and "long" not in sql:
                 sql, action = rng.choice(["EXPLAIN ", "EXPLAIN ", "EXPLAIN QUERY PLAN "]) + sql, "query"
