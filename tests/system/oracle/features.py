@@ -16,6 +16,8 @@ class Feature(NamedTuple):
     setup: Sequence[str] = ()
     reads: Sequence[str] = ()
     writes: Sequence[str] = ()
+    # Habits of `generate.py` that all its seeds have.
+    habits: Sequence[str] = ()
 
 
 def series(count: object) -> str:
@@ -33,6 +35,8 @@ BASE = [
 ]
 # These take a snapshot but read little, so their transactions often survive being overtaken.
 FIRST_READS = ["PRAGMA user_version", "PRAGMA schema_version", "SELECT count(*) FROM sqlite_master", "SELECT n FROM {t} WHERE id = {key:?}"]
+# Nearly always changes the schema.
+NEW_TABLE = "CREATE TABLE new{key}_{key}(n)"
 # Their results are too long to read, so clients only peek at them.
 ENDLESS = [f"SELECT i, {{text:?}} FROM {series(1000000)}", f"SELECT i, s FROM {series(20000)} CROSS JOIN {{t}}"]
 # Templates with these texts need this minor release. In 3.34, a command of FTS leaves an uninitialised value as the last insert id.
@@ -174,13 +178,14 @@ FEATURES = {
     ),
     "large schema": Feature(
         0.2,
-        reads=["SELECT * FROM long{x} ORDER BY 1 LIMIT 3", "SELECT * FROM wide{x}"],
+        reads=["SELECT * FROM long ORDER BY 1 LIMIT 3", "SELECT * FROM wide{x}"],
         writes=[
-            "CREATE VIEW long{x} AS SELECT CASE id {branches} END AS name FROM {t}",
-            "DROP VIEW long{x}",
+            "CREATE VIEW long AS SELECT CASE id {branches} ELSE {value} END AS name FROM {t}",
+            "DROP VIEW long",
             "CREATE TABLE wide{x}({columns})",
             "INSERT INTO wide{x}(c0) VALUES({value:?})",
         ],
+        habits=["roll back", "retry"],
     ),
     "header": Feature(
         0.3,
@@ -234,6 +239,7 @@ FEATURES = {
             "UPDATE big SET s = upper(s) || abs(-9223372036854775258 - id)",
             "DELETE FROM big WHERE id % 3 = {x}",
         ],
+        habits=["savepoint"],
     ),
 }
 
@@ -264,8 +270,8 @@ WORDS = {
     "cascade": ["CASCADE", "SET NULL", "RESTRICT", "NO ACTION"],
     "raise": ["IGNORE", "ABORT, 'abort'", "FAIL, 'fail'", "ROLLBACK, 'rollback'"],
     "setting": ["recursive_triggers", "foreign_keys", "reverse_unordered_selects", "automatic_index", "legacy_alter_table"],
-    "branches": [" ".join(f"WHEN {i} THEN {i + 1}" for i in range(count)) for count in (100, 1200)],
-    "columns": [", ".join(f"c{i}" for i in range(count)) for count in (20, 600)],
+    "branches": [" ".join(f"WHEN {i} THEN {i + 1}" for i in range(count)) for count in (1000, 1200)],
+    "columns": [", ".join(f"c{i}" for i in range(count)) for count in (20, 300)],
 }
 # Fields that become literals or parameters.
 VALUES = {

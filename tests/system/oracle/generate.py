@@ -6,7 +6,7 @@ import random
 import re
 from collections.abc import Sequence
 
-from features import BASE, ENDLESS, FEATURES, FIRST_READS, SINCE, TRIGGER_BODIES, VALUES, VIEW_BODIES, WORDS
+from features import BASE, ENDLESS, FEATURES, FIRST_READS, NEW_TABLE, SINCE, TRIGGER_BODIES, VALUES, VIEW_BODIES, WORDS
 from harness import Value
 from script import Step
 
@@ -35,13 +35,13 @@ class Generator:
         drawn = rng.choices(list(FEATURES), [feature.weight for feature in FEATURES.values()], k=rng.choice([2, 2, 3, 3, 5, 10]))
         self._features = [name for name in FEATURES if name in drawn]
         self._habits = {name: rate * (rng.random() < 0.6) for name, rate in HABITS.items()}
+        self._habits |= {habit: 0.6 for name in self._features for habit in FEATURES[name].habits}
         self._reads = [sql for name in self._features for sql in FEATURES[name].reads if rng.random() < 0.75] or FEATURES["rows"].reads
         self._writes = [sql for name in self._features for sql in FEATURES[name].writes if rng.random() < 0.75]
         too_new = [text for text, minor in SINCE.items() if int(sqlite_version.split(".")[1]) < minor]
         self._writes = [sql for sql in self._writes if not any(text in sql for text in too_new)] or FEATURES["rows"].writes
         self._first_reads = rng.choice([self._reads, FIRST_READS])
         if "megabytes" in self._features:
-            self._habits["savepoint"] = 0.5
             self._writes = [*self._writes[:6], *FEATURES["megabytes"].writes, FEATURES["megabytes"].writes[0]]
         # Earlier statements with the fields of their parameters, and the bodies of earlier transactions.
         self._statements: list[tuple[Step, list[str]]] = []
@@ -60,8 +60,10 @@ class Generator:
             pending[connection] = pending[connection] or self._batched(self._unit())
             steps.append(pending[connection].pop(0)._replace(connection=connection))
             has_begun_reading = steps[-2].sql in ("BEGIN", "SAVEPOINT whole") and steps[-1].action != "exec"
-            if has_begun_reading and self._does("race"):
-                # A further connection overtakes the transaction.
+            # A further connection outdates what this one has cached: its schema, or its data.
+            if steps[-1].sql.endswith("ROLLBACK") and "large schema" in self._features:
+                steps.append(plain_step(self._fill(NEW_TABLE, []))._replace(connection=len(pending)))
+            elif has_begun_reading and self._does("race"):
                 steps.append(self._statement(self._writes)._replace(connection=len(pending)))
         if rng.random() < 0.08:
             at = rng.randrange(len(steps) // 2, len(steps))

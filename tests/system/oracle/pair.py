@@ -153,6 +153,9 @@ class Pair:
             self._knows_rows_affected = self._plain.compiled and result != ROWS_IN_EXEC
         self._has_tried_to_write |= may_lock(step.sql)
         if not self.in_transaction():
+            if self._plain.has_snapshot():
+                # SQLite 3.40 keeps the snapshot of a failed write to FTS5 for one more statement. On a node that would be a stale read.
+                self._plain.query(READ_SCHEMA)
             self._commits += self._has_tried_to_write and step.sql != "ROLLBACK"
             self._reads, self._has_tried_to_write, self._is_overtaken = [], False, False
         elif not self.has_lock():
