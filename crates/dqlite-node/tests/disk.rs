@@ -40,6 +40,24 @@ impl Disk {
     }
 }
 
+/// In place of a disk that keeps a thread of the library for ever: the thread that stops the node never sees one end.
+const STUCK: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <pthread.h>
+#include <string.h>
+#include <unistd.h>
+int pthread_join(pthread_t thread, void **result)
+{
+    int (*join)(pthread_t, void **) = dlsym(RTLD_NEXT, "pthread_join");
+    char name[16] = "";
+    pthread_getname_np(pthread_self(), name, sizeof name);
+    while (strcmp(name, "dqlite-end") == 0)
+        pause();
+    return join(thread, result);
+}
+"#;
+
 /// Makes a library that a program loads before all others.
 fn compile(source: &Path, library: &Path) {
     let mut compiler = Command::new("gcc");
@@ -52,9 +70,7 @@ fn a_node_that_gave_up_and_cannot_even_stop_is_started_again() {
     let place = TempDir::new().unwrap();
     let (disk, [source, stuck]) =
         (Disk::new(place.path()), ["stuck.c", "stuck.so"].map(|name| place.path().join(name)));
-    // In place of a disk that keeps a thread of the library for ever.
-    fs::write(&source, "#include <unistd.h>\nint dqlite_server_stop(void *server) { for (;;) pause(); }\n")
-        .unwrap();
+    fs::write(&source, STUCK).unwrap();
     compile(&source, &stuck);
     let mut program = disk.program();
     program.env("LD_PRELOAD", format!("{} {}", disk.shim.display(), stuck.display()));
