@@ -22,7 +22,7 @@ use super::membership::{Placed, is_only_voter};
 use super::membership_change::PendingChanges;
 use super::promise::Promise;
 use super::ready::Persistence;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::role::{ElectionState, VisibleRole};
 use super::seeded_bugs::SeededBug;
 use super::start::Start;
@@ -34,7 +34,7 @@ use crate::codec::membership::{Configuration, SnapshotMeta};
 
 /// One node's part in Raft. See the description of [`super`].
 pub struct Consensus {
-    replica: Replica,
+    replica: RaftReplica,
     clock: Clock,
     role: VisibleRole,
     leader: Leader,
@@ -56,7 +56,7 @@ impl Consensus {
     pub fn new(config: Config, restored: Restored, now: Time) -> Result<Self, String> {
         let clock = Clock::new(config.heartbeat, now);
         let leader = Leader::new(!config.seed);
-        let (replica, start) = Replica::new(config, restored, clock.tick())?;
+        let (replica, start) = RaftReplica::new(config, restored, clock.tick())?;
         let mut consensus = Self {
             stalls: StallDetector::new(replica.raft_config().election_tick, clock.tick()),
             replica,
@@ -349,11 +349,11 @@ impl Consensus {
 /// The parts, for tests that look inside or set up rare states.
 #[cfg(test)]
 impl Consensus {
-    pub(super) fn replica(&self) -> &Replica {
+    pub(super) fn replica(&self) -> &RaftReplica {
         &self.replica
     }
 
-    pub(super) fn replica_mut(&mut self) -> &mut Replica {
+    pub(super) fn replica_mut(&mut self) -> &mut RaftReplica {
         &mut self.replica
     }
 
@@ -361,7 +361,7 @@ impl Consensus {
         self.leader.current()
     }
 
-    pub(super) fn leading(&mut self) -> (&mut super::leader::Leadership, &Replica) {
+    pub(super) fn leading(&mut self) -> (&mut super::leader::Leadership, &RaftReplica) {
         (self.leader.current_mut().unwrap(), &self.replica)
     }
 

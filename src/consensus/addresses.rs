@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use crate::base::{NodeId, limits};
 use crate::codec::membership::{Configuration, Server};
 use crate::codec::moves::Moves;
@@ -64,7 +64,7 @@ impl Addresses {
 
     /// Drops the moves if the committed configuration has their addresses, or an only member's own address supersedes
     /// them. Returns whether they were dropped.
-    pub(super) fn end_moves(&mut self, replica: &Replica) -> bool {
+    pub(super) fn end_moves(&mut self, replica: &RaftReplica) -> bool {
         let have_ended = match replica.configuration().servers.as_slice() {
             [only] if only.id == replica.id() => true,
             servers => servers.iter().all(|server| *self.of_member(server) == server.address),
@@ -78,7 +78,7 @@ impl Addresses {
 
     /// The configuration with the present addresses, if the one in force has old ones. Only the only member takes its
     /// own address: other members may have reasons to use another address than the node's own.
-    pub(super) fn corrected(&self, replica: &Replica) -> Option<Configuration> {
+    pub(super) fn corrected(&self, replica: &RaftReplica) -> Option<Configuration> {
         match replica.configuration().servers.as_slice() {
             [member] if member.id == replica.id() => {
                 let moved = Server { address: replica.config().address.clone(), ..member.clone() };

@@ -4,7 +4,7 @@
 //! applied in chunks, one after the other. So a start takes no more memory than the entries after it.
 
 use super::Effect;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use crate::base::{Entry, Index, Time, Unread, limits};
 
 /// How often a chunk that was not found is read again. The log writer renames and cuts segments meanwhile.
@@ -31,13 +31,13 @@ impl Application {
     }
 
     /// All up to `last` is committed and durable.
-    pub(super) fn handle_committed(&mut self, replica: &mut Replica, last: Index) -> Option<Effect> {
+    pub(super) fn handle_committed(&mut self, replica: &mut RaftReplica, last: Index) -> Option<Effect> {
         self.committed = last;
         self.hand_out(replica)
     }
 
     /// The caller has applied everything up to `index`. Returns the new applied index, if it has grown.
-    pub(super) fn handle_applied(&mut self, replica: &mut Replica, index: Index) -> Option<Index> {
+    pub(super) fn handle_applied(&mut self, replica: &mut RaftReplica, index: Index) -> Option<Index> {
         let index = Some(index.min(self.handed_out)).filter(|index| *index > self.applied)?;
         self.applied = index;
         replica.call("applied", |raw| {
@@ -49,7 +49,7 @@ impl Application {
     }
 
     /// Hands out the next chunk, if the last one is applied.
-    pub(super) fn resume(&mut self, replica: &mut Replica) -> Option<Effect> {
+    pub(super) fn resume(&mut self, replica: &mut RaftReplica) -> Option<Effect> {
         if self.applied == self.handed_out { self.hand_out(replica) } else { None }
     }
 
@@ -61,7 +61,7 @@ impl Application {
     /// The chunk that [`Self::awaits`] has been read, or not. `installing`: a snapshot is being installed.
     pub(super) fn handle_read(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         result: Result<Vec<Entry>, Unread>,
         installing: bool,
         now: Time,
@@ -97,14 +97,14 @@ impl Application {
     }
 
     /// Repeats a failed read when its pause is over.
-    pub(super) fn handle_time(&mut self, replica: &mut Replica, now: Time) -> Option<Effect> {
+    pub(super) fn handle_time(&mut self, replica: &mut RaftReplica, now: Time) -> Option<Effect> {
         self.again_at.take_if(|at| *at <= now)?;
         self.hand_out(replica)
     }
 
     /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
     /// also drops what it cannot apply yet: its leader may commit nothing until the follower has got them all.
-    pub(super) fn pin_payloads(&self, replica: &mut Replica) {
+    pub(super) fn pin_payloads(&self, replica: &mut RaftReplica) {
         let (applied, replays) = (self.applied.0, self.reads());
         replica.call("pin", |raw| {
             let log = &raw.raft.raft_log;
@@ -142,7 +142,7 @@ impl Application {
     }
 
     /// Hands out the entries that are in memory, or requests the next chunk from disk.
-    fn hand_out(&mut self, replica: &mut Replica) -> Option<Effect> {
+    fn hand_out(&mut self, replica: &mut RaftReplica) -> Option<Effect> {
         let (first, last) = (self.handed_out.next(), self.committed);
         if self.reads() || first > last {
             return None;
@@ -161,7 +161,7 @@ impl Application {
         self.give(replica, entries)
     }
 
-    fn give(&mut self, replica: &mut Replica, entries: Vec<Entry>) -> Option<Effect> {
+    fn give(&mut self, replica: &mut RaftReplica, entries: Vec<Entry>) -> Option<Effect> {
         self.handed_out = entries.last()?.index;
         for entry in &entries {
             if let Some((_, placed)) = replica.decode_change(entry) {

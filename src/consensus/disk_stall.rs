@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use super::replica::Replica;
+use super::replica::RaftReplica;
 
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
@@ -155,7 +155,7 @@ impl StallDetector {
     /// Checks for stalls once per tick. `oldest_ticket` is the first work for the disk that is not done.
     pub(super) fn check_stalls(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         oldest_ticket: Option<u64>,
         transferring: bool,
     ) -> Option<Remedy> {
@@ -179,7 +179,7 @@ impl StallDetector {
 
     /// Returns whether to hand leadership over, since a majority has waited long enough for this disk. Runs after some
     /// ticks.
-    pub(super) fn check_lag(&mut self, replica: &Replica, lag: &mut Lag, transferring: bool) -> bool {
+    pub(super) fn check_lag(&mut self, replica: &RaftReplica, lag: &mut Lag, transferring: bool) -> bool {
         let Some(log) = replica.raw().map(|raw| &raw.raft.raft_log) else { return false };
         let least = LATE_TIMEOUTS * self.election_ticks;
         if lag.tick(log.last_index(), log.committed, log.persisted) == Pace::InTime {

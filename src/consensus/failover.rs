@@ -19,7 +19,7 @@ use std::time::Duration;
 use super::Effect;
 use super::addresses::Addresses;
 use super::membership::is_voter;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::timer::tick_length;
 use crate::base::{NodeId, Term, Time};
 use crate::codec::peer::RequestVote;
@@ -98,7 +98,7 @@ impl Failover {
     /// A connection from the leader, which is at `address`, has ended. `promise_end` is that of this node's promise.
     pub(super) fn handle_leader_closed(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         (leader, address): (NodeId, String),
         promise_end: Time,
         now: Time,
@@ -114,7 +114,7 @@ impl Failover {
     /// Decides whether the answer to this request waits for another probe of the leader.
     pub(super) fn handle_vote_request(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         from: NodeId,
         request: RequestVote,
         now: Time,
@@ -134,7 +134,7 @@ impl Failover {
     /// that have waited for the probe.
     pub(super) fn handle_probed(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         (probe, found): (u64, Probed),
         followed: Option<NodeId>,
         now: Time,
@@ -163,7 +163,7 @@ impl Failover {
     /// Takes the step that [`Self::poll_timeout`] has named. `followed` is the leader that this node knows now.
     pub(super) fn handle_timeout(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         addresses: &Addresses,
         followed: Option<NodeId>,
         may_campaign: bool,
@@ -195,7 +195,7 @@ impl Failover {
         Vec::new()
     }
 
-    fn give_up_leader(&mut self, replica: &mut Replica, leader: NodeId, now: Time) {
+    fn give_up_leader(&mut self, replica: &mut RaftReplica, leader: NodeId, now: Time) {
         log::info!("the leader, node {leader}, is gone: this node does not wait for the election timeout");
         replica.call("leader gone", |raw| raw.raft.leader_id = 0);
         // The first voter waits a moment too, until the others' probes have ended.
@@ -218,6 +218,6 @@ impl Failover {
 }
 
 /// Whether this node is a voter, and the leader that it has `followed` is the other node `id`.
-fn votes_under(replica: &Replica, followed: Option<NodeId>, id: NodeId) -> bool {
+fn votes_under(replica: &RaftReplica, followed: Option<NodeId>, id: NodeId) -> bool {
     id != replica.id() && followed == Some(id) && replica.votes()
 }

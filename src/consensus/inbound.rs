@@ -14,7 +14,7 @@ use super::log_view::handle;
 use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
 use super::partial_appends::withholds_commit;
-use super::replica::{Replica, raft_message};
+use super::replica::{RaftReplica, raft_message};
 use super::seeded_bugs::SeededBug;
 use super::staleness::Staleness;
 use crate::base::{Entry, EntryKind, Index, NodeId, Term, Time};
@@ -45,7 +45,7 @@ impl Follower {
     /// Returns whether an append is valid and comes from the leader. Any other is refused or ignored here.
     pub(super) fn admit_append(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         append: &AppendEntries,
         applied: Index,
@@ -85,7 +85,7 @@ impl Follower {
     /// Handles an admitted append. Returns the answer if it is to leave at once.
     pub(super) fn take_append(
         &self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         append: AppendEntries,
         features: u64,
@@ -114,7 +114,7 @@ impl Follower {
     /// raft-rs's queue.
     pub(super) fn answer_read_probe(
         &self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         to: NodeId,
         probe: u64,
         features: u64,
@@ -134,7 +134,7 @@ impl Follower {
     }
 
     /// Everything up to `applied` is applied.
-    pub(super) fn handle_applied(&mut self, replica: &Replica, applied: Index) {
+    pub(super) fn handle_applied(&mut self, replica: &RaftReplica, applied: Index) {
         self.staleness.handle_applied(applied, replica.term_at(applied));
     }
 
@@ -151,7 +151,7 @@ impl Follower {
     /// Whether `from` may lead `term` as far as is known here. A term has two leaders only when the first
     /// took its own vote away and left a single other voter. In the C library that voter leads without
     /// raising the term.
-    pub(super) fn accepts_leader(&mut self, replica: &mut Replica, from: NodeId, term: Term) -> bool {
+    pub(super) fn accepts_leader(&mut self, replica: &mut RaftReplica, from: NodeId, term: Term) -> bool {
         let Some(raw) = replica.raw() else { return false };
         let (known, current) = (raw.raft.leader_id, Term(raw.raft.term));
         if term > current || known == 0 || known == from.0 {
@@ -171,7 +171,7 @@ impl Follower {
     /// about to be cut off.
     fn find_install_conflict(
         &self,
-        replica: &Replica,
+        replica: &RaftReplica,
         append: &AppendEntries,
     ) -> Option<(Index, Term, Term)> {
         let (index, term) = self.installing().map(|meta| (meta.index, meta.term))?;
@@ -189,7 +189,7 @@ impl Follower {
     /// entries are stored here.
     fn log_conflict(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         from: NodeId,
         term: Term,
         (index, theirs, ours): (Index, Term, Term),
@@ -207,7 +207,7 @@ impl Follower {
 
     /// Where a second leader writes in the term of the first, one (index, term) may stand for two entries.
     /// raft-rs would not notice, and nothing can repair it.
-    fn check_overlap(&self, replica: &Replica, append: &AppendEntries) -> Result<(), String> {
+    fn check_overlap(&self, replica: &RaftReplica, append: &AppendEntries) -> Result<(), String> {
         let Some(raw) = replica.raw().filter(|_| self.taken_over == Some(append.term)) else {
             return Ok(());
         };
@@ -226,7 +226,7 @@ impl Follower {
 }
 
 /// Passes an append to raft-rs, and its payloads to the log.
-fn step_append(replica: &mut Replica, from: NodeId, mut append: AppendEntries) {
+fn step_append(replica: &mut RaftReplica, from: NodeId, mut append: AppendEntries) {
     skip_committed(&mut append, replica.commit_index());
     let mut message = raft_message(MessageType::MsgAppend, from, replica.id(), append.term);
     message.index = append.prev_index.0;
@@ -262,7 +262,7 @@ fn skip_committed(append: &mut AppendEntries, committed: Index) {
 
 /// The first committed entry that has another term in the sender's log, with both terms. Then the two
 /// nodes were never of one cluster, or one of them has lost entries.
-fn find_conflict(replica: &Replica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
+fn find_conflict(replica: &RaftReplica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
     let committed = replica.raw()?.raft.raft_log.committed;
     let names = append.entries.iter().map(|entry| (entry.index, entry.term));
     let mut names = std::iter::once((append.prev_index, append.prev_term))
@@ -276,7 +276,7 @@ fn find_conflict(replica: &Replica, append: &AppendEntries) -> Option<(Index, Te
 
 /// Whether raft-rs may search for the point where this log and the leader's differ. The search must end
 /// above the commit index, since entries before it may be compacted away.
-fn may_search(replica: &Replica, append: &AppendEntries) -> bool {
+fn may_search(replica: &RaftReplica, append: &AppendEntries) -> bool {
     let Some(raw) = replica.raw() else { return false };
     let log = &raw.raft.raft_log;
     let term = |index| Term(log.term(index).unwrap_or_default());

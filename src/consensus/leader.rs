@@ -28,7 +28,7 @@ use super::known_peers::KnownPeers;
 use super::lease::Lease;
 use super::membership::is_voter;
 use super::read_index::{ReadIndexId, ReadIndexRounds};
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::{Effect, Reads};
 use crate::base::{Index, NodeId, Prng, Term, Time};
 
@@ -91,7 +91,7 @@ impl Leader {
 
     /// Begins or ends a leadership as raft-rs has. Must run before anything is appended after an election: until then
     /// the log ends with the entry that begins the term.
-    pub(super) fn follow_role(&mut self, replica: &mut Replica) {
+    pub(super) fn follow_role(&mut self, replica: &mut RaftReplica) {
         let term = replica.leads().then(|| replica.term());
         if term == self.current.as_ref().map(Leadership::term) || !replica.is_running() {
             return;
@@ -135,7 +135,7 @@ impl Leader {
     }
 
     /// Queues a read for the next read-index round. `None` without a leadership.
-    pub(super) fn queue_read(&mut self, replica: &Replica) -> Option<ReadIndexId> {
+    pub(super) fn queue_read(&mut self, replica: &RaftReplica) -> Option<ReadIndexId> {
         let leadership = self.current.as_mut()?;
         self.last_read.0 += 1;
         leadership.rounds.handle_read(replica, self.last_read);
@@ -147,7 +147,7 @@ impl Leader {
     }
 
     /// See [`ReadIndexRounds::begin`].
-    pub(super) fn begin_round(&mut self, replica: &Replica, now: Time) -> Option<Vec<Effect>> {
+    pub(super) fn begin_round(&mut self, replica: &RaftReplica, now: Time) -> Option<Vec<Effect>> {
         self.current.as_mut().filter(|_| !self.gathers_reads)?.rounds.begin(replica, now)
     }
 }
@@ -191,7 +191,7 @@ impl Leadership {
     /// raft-rs would send each commit index to each follower at once, in a message of its own that each answers. With
     /// a single writer these would be half of all messages, and no client waits for them. Only while the configuration
     /// changes or leadership moves do followers get the index at once.
-    pub(super) fn broadcast_commit(&mut self, replica: &mut Replica) {
+    pub(super) fn broadcast_commit(&mut self, replica: &mut RaftReplica) {
         let Some(raw) = replica.raw() else { return };
         let before = std::mem::replace(&mut self.committed_at_tick, Index(raw.raft.raft_log.committed));
         if raw.raft.heartbeat_elapsed() == 0 {
@@ -213,17 +213,17 @@ impl Leadership {
     }
 
     /// Whether the peer has answered within an election timeout.
-    pub(super) fn is_in_contact(&self, replica: &Replica, id: NodeId, now: Time) -> bool {
+    pub(super) fn is_in_contact(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         self.has_heard(id, replica.config().election_timeout, now)
     }
 
     /// Whether the peer has answered a moment ago.
-    pub(super) fn is_up(&self, replica: &Replica, id: NodeId, now: Time) -> bool {
+    pub(super) fn is_up(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         self.has_heard(id, 2 * replica.config().heartbeat, now)
     }
 
     /// Whether this leader cannot commit because voters that answer do not store its entries (`full_followers`).
-    pub(super) fn lacks_storing_majority(&self, replica: &Replica, now: Time) -> bool {
+    pub(super) fn lacks_storing_majority(&self, replica: &RaftReplica, now: Time) -> bool {
         let (members, committed) = (replica.configuration(), replica.commit_index());
         let is_full = |id: NodeId| {
             self.peers.get(&id).zip(replica.progress(id)).is_some_and(|(peer, progress)| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::known_peers::KnownPeers;
 use super::membership::is_voter;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Time, limits};
 use crate::codec::peer::{AppendResult, LeaseRequest, LeaseTag};
@@ -52,7 +52,7 @@ impl Lease {
     }
 
     /// The tag for an append that leaves for `to` now.
-    pub(super) fn tag(&self, replica: &Replica, to: NodeId, now: Time) -> LeaseTag {
+    pub(super) fn tag(&self, replica: &RaftReplica, to: NodeId, now: Time) -> LeaseTag {
         let request = self.request(is_voter(replica.configuration(), to).then(|| replica.stored_by(to)));
         LeaseTag::new((replica.id(), replica.term()), request, self.length, stamp(now))
     }
@@ -60,7 +60,7 @@ impl Lease {
     /// Whether this leader relies on the peer not to vote at this time.
     pub(super) fn counts_promise(
         &self,
-        replica: &Replica,
+        replica: &RaftReplica,
         peers: &KnownPeers,
         id: NodeId,
         time: Time,
@@ -72,7 +72,7 @@ impl Lease {
 
     /// A read has arrived. Returns whether to renew the lease, since it is half over. The next heartbeat is too late
     /// where a round trip takes most of an interval, or where intervals are longer than any promise.
-    pub(super) fn handle_read(&mut self, replica: &Replica, peers: &KnownPeers, now: Time) -> bool {
+    pub(super) fn handle_read(&mut self, replica: &RaftReplica, peers: &KnownPeers, now: Time) -> bool {
         let soon = now.after(self.length / 2);
         !replica.is_majority(|id| self.counts_promise(replica, peers, id, soon))
             && replica.is_majority(|id| peers.echoes(id))
@@ -131,7 +131,11 @@ impl Lease {
 }
 
 /// Reads the echo in a member's answer of this term: what the member has done, and when the tag was sent.
-pub(super) fn read_echo(replica: &Replica, result: &AppendResult, now: Time) -> Option<(LeaseRequest, Time)> {
+pub(super) fn read_echo(
+    replica: &RaftReplica,
+    result: &AppendResult,
+    now: Time,
+) -> Option<(LeaseRequest, Time)> {
     match result.echo().filter(|echo| echo.is_of(replica.id(), result.term)) {
         Some(_) if replica.has_bug(SeededBug::LeaseFromReceipt) => Some((LeaseRequest::Promise, now)),
         Some(echo) => Some((echo.request(), time_of(echo.stamp(), now)?)),

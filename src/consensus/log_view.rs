@@ -12,7 +12,7 @@
 //!   serves as that entry and is kept for its term alone.
 //!
 //! Terms may fall along the log (offline recovery writes term 1): nothing here assumes the contrary.
-//! A broken invariant panics; `Replica::call` turns the panic into an unavailable node.
+//! A broken invariant panics; `RaftReplica::call` turns the panic into an unavailable node.
 
 mod bounds;
 mod cache;

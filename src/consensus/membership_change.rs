@@ -7,7 +7,7 @@
 
 use super::leader::Leadership;
 use super::membership::{self, CatchUp, ChangeError, Promotion, transfer_target};
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::{ConsensusError, Reads};
 use crate::base::{Index, NodeId, Role, Term, Time};
 use crate::codec::membership::Configuration;
@@ -86,7 +86,7 @@ impl PendingChanges {
     }
 
     /// Begins a promotion if `change` makes a voter of a node that lags. Returns whether one has begun.
-    pub(super) fn begin_promotion(&mut self, replica: &Replica, change: &Change, now: Time) -> bool {
+    pub(super) fn begin_promotion(&mut self, replica: &RaftReplica, change: &Change, now: Time) -> bool {
         let Change::Assign { id, role: Role::Voter } = *change else { return false };
         let lags = replica.stored_by(id) < replica.last_index();
         if lags {
@@ -99,7 +99,7 @@ impl PendingChanges {
     /// proposed then, and most transfers end with this leadership.
     pub(super) fn poll_promotion(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         leadership: Option<&Leadership>,
         now: Time,
     ) -> Option<(NodeId, Result<(), ChangeError>)> {
@@ -127,7 +127,7 @@ impl PendingChanges {
         self.promotion.take().map(|promotion| promotion.id)
     }
 
-    pub(super) fn begin_transfer(&mut self, replica: &mut Replica, target: NodeId, now: Time) {
+    pub(super) fn begin_transfer(&mut self, replica: &mut RaftReplica, target: NodeId, now: Time) {
         let until = now.after(replica.config().election_timeout);
         let releases_until = Some(now.after(replica.config().heartbeat));
         self.transfer = Some(Transfer { target, until, releases_until });
@@ -138,7 +138,7 @@ impl PendingChanges {
     /// comes too early is safe, but may fail.
     pub(super) fn advance_transfer(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         leadership: Option<&Leadership>,
         now: Time,
     ) {
@@ -161,7 +161,7 @@ impl PendingChanges {
     /// transfer's target.
     pub(super) fn poll_transfer(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         leader: Option<NodeId>,
         now: Time,
     ) -> Option<NodeId> {
@@ -175,7 +175,7 @@ impl PendingChanges {
 
 /// The target of a transfer: voter `wanted`, or for 0 the voter that is up and has the longest log.
 pub(super) fn choose_successor(
-    replica: &Replica,
+    replica: &RaftReplica,
     leadership: Option<&Leadership>,
     wanted: NodeId,
     now: Time,

@@ -8,11 +8,11 @@
 //! # Who owns what?
 //!
 //! `Consensus` (`adapter`) routes events and fixes the order of steps. Its parts own the state, in private fields. A
-//! part reads or drives the `Replica`, gets what else it needs as arguments, and returns effects or decisions.
+//! part reads or drives the `RaftReplica`, gets what else it needs as arguments, and returns effects or decisions.
 //!
 //! | Part | File | Owns |
 //! |---|---|---|
-//! | `Replica` | `replica` | raft-rs or the reason why it stopped, the log, the configurations |
+//! | `RaftReplica` | `replica` | raft-rs or the reason why it stopped, the log, the configurations |
 //! | `Clock` | `timer` | the time and the next tick |
 //! | `VisibleRole` | `role` | the announced role, and the state of a full disk |
 //! | `Leader` | `leader` | a term's peers, snapshots to peers, `lease`, `read_index`, `known_peers` |

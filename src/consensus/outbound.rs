@@ -6,7 +6,7 @@
 use raft::eraftpb::{Message as RaftMessage, MessageType};
 
 use super::leader::Leadership;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendResult, Message, RequestVote, VoteResult};
 
@@ -22,7 +22,7 @@ pub(super) struct OutboundMessage {
 
 /// The messages that raft-rs sends, in order per peer. `installing`: a snapshot is being installed.
 pub(super) fn translate(
-    replica: &mut Replica,
+    replica: &mut RaftReplica,
     mut leadership: Option<&mut Leadership>,
     messages: Vec<RaftMessage>,
     installing: bool,

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use super::{Reads, lease};
 use crate::base::{Index, NodeId, Term, Time, limits};
@@ -67,7 +67,7 @@ impl Promise {
     /// features of the answer.
     pub(super) fn handle_tag(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         from: NodeId,
         append: &AppendEntries,
         now: Time,

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use super::Effect;
 use super::inbound::READ_PROBES_FROM;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::membership::{Configuration, Server};
@@ -77,7 +77,7 @@ impl ReadIndexRounds {
     }
 
     /// The reads up to `id` need a confirmation.
-    pub(super) fn handle_read(&mut self, replica: &Replica, id: ReadIndexId) {
+    pub(super) fn handle_read(&mut self, replica: &RaftReplica, id: ReadIndexId) {
         match &mut self.round {
             Some(round) if replica.has_bug(SeededBug::JoinedRound) => round.up_to = id,
             _ => self.waiting = Some(id),
@@ -86,7 +86,7 @@ impl ReadIndexRounds {
 
     /// Begins a round for the reads that wait, and returns its probes. `None` if no read waits, or a round is under
     /// way: that round began before the reads arrived.
-    pub(super) fn begin(&mut self, replica: &Replica, now: Time) -> Option<Vec<Effect>> {
+    pub(super) fn begin(&mut self, replica: &RaftReplica, now: Time) -> Option<Vec<Effect>> {
         let up_to = self.waiting.take_if(|_| self.round.is_none() && replica.is_running())?;
         let seq = self.next_seq();
         let few = self.ask_few(replica, now);
@@ -104,7 +104,7 @@ impl ReadIndexRounds {
     }
 
     /// A peer has refused `index` in this term. Returns the number of the probe, if it is one of this leadership's.
-    pub(super) fn handle_answer(&mut self, replica: &Replica, from: NodeId, index: u64) -> Option<u64> {
+    pub(super) fn handle_answer(&mut self, replica: &RaftReplica, from: NodeId, index: u64) -> Option<u64> {
         let seq = match replica.has_bug(SeededBug::OldLabels) {
             true => self.seq,
             false => index.checked_sub(self.base).filter(|seq| *seq <= self.seq)?,
@@ -120,7 +120,7 @@ impl ReadIndexRounds {
     }
 
     /// Ends the round if it is confirmed, and its commit index is `applied`.
-    pub(super) fn poll_ready(&mut self, replica: &Replica, applied: Index, now: Time) -> Option<Effect> {
+    pub(super) fn poll_ready(&mut self, replica: &RaftReplica, applied: Index, now: Time) -> Option<Effect> {
         let confirmed = self.is_confirmed(replica, self.round.as_ref()?, applied);
         let round = self.round.take_if(|round| {
             round.confirmed |= confirmed;
@@ -139,7 +139,7 @@ impl ReadIndexRounds {
     }
 
     /// Asks all voters when the few that were asked are silent.
-    pub(super) fn widen(&mut self, replica: &Replica, now: Time) -> Vec<Effect> {
+    pub(super) fn widen(&mut self, replica: &RaftReplica, now: Time) -> Vec<Effect> {
         let is_due = self.poll_timeout().is_some_and(|until| until <= now);
         let Some(round) = self.round.as_mut().filter(|_| is_due) else { return Vec::new() };
         round.few = false;
@@ -149,7 +149,7 @@ impl ReadIndexRounds {
 
     /// Asks voters again that have not answered for a heartbeat. Returns the probes, and whether it is time to append
     /// a barrier instead.
-    pub(super) fn repeat(&mut self, replica: &Replica, now: Time) -> Option<(Vec<Effect>, bool)> {
+    pub(super) fn repeat(&mut self, replica: &RaftReplica, now: Time) -> Option<(Vec<Effect>, bool)> {
         let heartbeat = replica.config().heartbeat;
         let round =
             self.round.as_mut().filter(|round| !round.confirmed && now.since(round.asked) >= heartbeat)?;
@@ -178,7 +178,7 @@ impl ReadIndexRounds {
     }
 
     /// The probe of this number.
-    pub(super) fn probe(&self, replica: &Replica, seq: u64) -> AppendEntries {
+    pub(super) fn probe(&self, replica: &RaftReplica, seq: u64) -> AppendEntries {
         AppendEntries {
             term: self.term,
             prev_index: Index(self.base + seq),
@@ -189,18 +189,18 @@ impl ReadIndexRounds {
         }
     }
 
-    pub(super) fn newest_probe(&self, replica: &Replica) -> AppendEntries {
+    pub(super) fn newest_probe(&self, replica: &RaftReplica) -> AppendEntries {
         self.probe(replica, self.seq)
     }
 
     /// Sends the newest probe to a voter.
-    pub(super) fn ask(&self, replica: &Replica, voter: &Server) -> Effect {
+    pub(super) fn ask(&self, replica: &RaftReplica, voter: &Server) -> Effect {
         let message = Message::AppendEntries(self.newest_probe(replica));
         Effect::Send { to: voter.id, address: voter.address.clone(), message }
     }
 
     /// The probes right after a confirmed round; `None` when all voters are to be asked.
-    fn ask_few(&self, replica: &Replica, now: Time) -> Option<Vec<Effect>> {
+    fn ask_few(&self, replica: &RaftReplica, now: Time) -> Option<Vec<Effect>> {
         let (seq, confirmed) = self.confirmed?;
         let (in_force, committed) =
             (replica.configurations().in_force(), replica.configurations().committed());
@@ -216,7 +216,7 @@ impl ReadIndexRounds {
     }
 
     /// Sends the newest probe to each voter that has not answered in this round.
-    fn ask_voters(&self, replica: &Replica) -> Vec<Effect> {
+    fn ask_voters(&self, replica: &RaftReplica) -> Vec<Effect> {
         let Some(round) = &self.round else { return Vec::new() };
         // The configuration in force comes first: it has the address.
         let in_force = replica.configuration();
@@ -228,7 +228,7 @@ impl ReadIndexRounds {
         silent.map(|voter| self.ask(replica, voter)).collect()
     }
 
-    fn is_confirmed(&self, replica: &Replica, round: &Round, applied: Index) -> bool {
+    fn is_confirmed(&self, replica: &RaftReplica, round: &Round, applied: Index) -> bool {
         let logged = round
             .barrier
             .is_some_and(|(index, term)| applied >= index && replica.term_at(index) == Some(term));

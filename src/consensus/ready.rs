@@ -16,7 +16,7 @@ use super::Effect;
 use super::log_view::Appended;
 use super::membership::Placed;
 use super::outbound::OutboundMessage;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use super::start::Start;
 use crate::base::{Index, NodeId, Term};
@@ -90,7 +90,7 @@ pub(super) struct Persistence {
 }
 
 /// Takes raft-rs's next Ready, if there is one.
-pub(super) fn take_ready(replica: &mut Replica) -> Option<Taken> {
+pub(super) fn take_ready(replica: &mut RaftReplica) -> Option<Taken> {
     let mut taken = replica.call("ready", |raw| {
         if !raw.has_ready() {
             return None;
@@ -127,7 +127,7 @@ impl Writes {
 
 impl Completion {
     /// Puts the configurations in force that are durable now. Returns whether there were any.
-    pub(super) fn store_configurations(&mut self, replica: &mut Replica) -> bool {
+    pub(super) fn store_configurations(&mut self, replica: &mut RaftReplica) -> bool {
         let mut changed = false;
         for (term, placed) in self.changes.drain(..) {
             // A later Ready may have cut the entry off again.
@@ -156,7 +156,7 @@ impl Persistence {
     /// snapshot replaces the whole log before this work reaches the disk.
     pub(super) fn handle_ready(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         writes: Writes,
         mut messages: Vec<OutboundMessage>,
         installing: bool,
@@ -228,7 +228,7 @@ impl Persistence {
     }
 
     /// Tells raft-rs that a Ready is done. Returns the messages that have waited for the Ready.
-    pub(super) fn complete(&mut self, replica: &mut Replica, work: Completion) -> Vec<OutboundMessage> {
+    pub(super) fn complete(&mut self, replica: &mut RaftReplica, work: Completion) -> Vec<OutboundMessage> {
         // A later request may cut these entries off again, and bring others whose last one has the same index
         // and term. raft-rs compares only that one, and would take those for durable. So the acknowledgement
         // waits, and their own covers both.

@@ -1,6 +1,6 @@
-//! [`Replica`]: raft-rs with its log and the configurations in that log.
+//! [`RaftReplica`]: raft-rs with its log and the configurations in that log.
 //!
-//! Every call into raft-rs goes through [`Replica::call`], so a broken invariant makes the node unavailable and does not
+//! Every call into raft-rs goes through [`RaftReplica::call`], so a broken invariant makes the node unavailable and does not
 //! end the process. The replica knows nothing of leases, disks or clients, and produces no effects.
 
 mod status;
@@ -34,7 +34,7 @@ enum State {
 }
 
 /// This node's copy of the Raft state.
-pub(super) struct Replica {
+pub(super) struct RaftReplica {
     config: Config,
     state: State,
     raft_config: raft::Config,
@@ -50,7 +50,7 @@ pub(super) struct Replica {
     bugs: Bugs,
 }
 
-impl Replica {
+impl RaftReplica {
     /// Starts raft-rs as a follower on the content of the data directory.
     pub(super) fn new(
         config: Config,
@@ -381,7 +381,7 @@ impl Replica {
     }
 }
 
-/// What [`Replica::restart`] needs to know of the rest of the node.
+/// What [`RaftReplica::restart`] needs to know of the rest of the node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restart {
     /// The rest of the log is committed: it is durable here, and no other node votes.

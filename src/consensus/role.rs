@@ -5,7 +5,7 @@
 use raft::StateRole;
 
 use super::Effect;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use crate::base::{Index, NodeId, Term, Time, limits};
 
 /// A role with its term, and a follower's leader if known.
@@ -44,7 +44,7 @@ impl VisibleRole {
     }
 
     /// The role at this moment.
-    pub(super) fn current(&self, replica: &Replica) -> ElectionState {
+    pub(super) fn current(&self, replica: &RaftReplica) -> ElectionState {
         let Some(raw) = replica.raw().filter(|_| !self.leads_for_readers()) else { return self.announced };
         let raft = &raw.raft;
         match raft.state {
@@ -62,7 +62,7 @@ impl VisibleRole {
     }
 
     /// Returns the effects that announce a new role; none if the role has not changed.
-    pub(super) fn announce(&mut self, replica: &Replica) -> Vec<Effect> {
+    pub(super) fn announce(&mut self, replica: &RaftReplica) -> Vec<Effect> {
         let current = self.current(replica);
         match (std::mem::replace(&mut self.announced, current), current) {
             (before, _) if before == current => Vec::new(),
@@ -110,7 +110,7 @@ impl VisibleRole {
     }
 
     /// The work up to `ticket` is durable. If the trial was among it, proposals are accepted again.
-    pub(super) fn handle_persisted(&mut self, replica: &Replica, ticket: u64) -> Option<Effect> {
+    pub(super) fn handle_persisted(&mut self, replica: &RaftReplica, ticket: u64) -> Option<Effect> {
         let ends =
             |full: &mut DiskFull| full.leads.is_none() || full.trial.is_some_and(|trial| trial <= ticket);
         self.disk_full.take_if(ends)?.leads?;
@@ -120,7 +120,7 @@ impl VisibleRole {
     }
 
     /// Stops leading for readers if another node leads: that node has a configuration which this one does not know.
-    pub(super) fn check_other_leader(&mut self, replica: &Replica) {
+    pub(super) fn check_other_leader(&mut self, replica: &RaftReplica) {
         if let Some(disk_full) = &mut self.disk_full
             && replica
                 .raw()
@@ -131,7 +131,7 @@ impl VisibleRole {
     }
 
     /// Whether this node leads, and has applied all that earlier leaders may have acknowledged.
-    pub(super) fn may_read(&self, replica: &Replica, applied: Index) -> bool {
+    pub(super) fn may_read(&self, replica: &RaftReplica, applied: Index) -> bool {
         let ElectionState::Leader(term) = self.current(replica) else { return false };
         match self.disk_full.and_then(|disk_full| disk_full.leads) {
             Some(last) => applied >= last,

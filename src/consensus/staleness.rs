@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use super::membership::is_only_voter;
-use super::replica::Replica;
+use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
 
@@ -48,7 +48,7 @@ impl Staleness {
     /// The leader of this term has sent its commit index.
     pub(super) fn handle_commit(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         (leader, term): (NodeId, Term),
         commit: Index,
         applied: Index,

@@ -22,7 +22,7 @@ use super::failover::{Failover, Probed, Reply};
 use super::membership::is_voter;
 use super::outbound::TRANSFER_CONTEXT;
 use super::promise::Promise;
-use super::replica::{Replica, raft_message};
+use super::replica::{RaftReplica, raft_message};
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, RequestVote, TimeoutNow, VoteResult};
@@ -54,7 +54,7 @@ impl Elections {
     /// An append of the accepted leader has arrived, and has not changed the log yet. Returns the features of the answer.
     pub(super) fn handle_append(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         from: NodeId,
         append: &AppendEntries,
         now: Time,
@@ -64,14 +64,19 @@ impl Elections {
     }
 
     /// A connection from the leader, whose ID and address are given, has ended.
-    pub(super) fn handle_leader_closed(&mut self, replica: &Replica, leader: (NodeId, String), now: Time) {
+    pub(super) fn handle_leader_closed(
+        &mut self,
+        replica: &RaftReplica,
+        leader: (NodeId, String),
+        now: Time,
+    ) {
         self.failover.handle_leader_closed(replica, leader, self.promise.end(), now);
     }
 
     /// See [`Failover::handle_probed`].
     pub(super) fn handle_probed(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         probe: (u64, Probed),
         followed: Option<NodeId>,
         installing: bool,
@@ -90,7 +95,7 @@ impl Elections {
     /// See [`Failover::handle_timeout`].
     pub(super) fn handle_timeout(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         addresses: &Addresses,
         followed: Option<NodeId>,
         settled: bool,
@@ -102,7 +107,7 @@ impl Elections {
     /// The leader hands over to this node. The order is obeyed only if this log is as long as the leader's.
     pub(super) fn handle_timeout_now(
         &self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         request: TimeoutNow,
         settled: bool,
@@ -124,7 +129,7 @@ impl Elections {
     /// Answers a request for a vote, or returns the probe of the leader for which the answer waits.
     pub(super) fn handle_vote_request(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         request: RequestVote,
         installing: bool,
@@ -139,7 +144,7 @@ impl Elections {
 
     fn answer_vote_request(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         request: RequestVote,
         installing: bool,
@@ -189,7 +194,7 @@ impl Elections {
 
     pub(super) fn handle_vote_result(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         result: VoteResult,
         now: Time,

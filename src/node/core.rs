@@ -22,7 +22,7 @@ use super::cluster::peers::Peers;
 use super::config::CoreConfig;
 use super::effect::{Discarded, Effect, Outbox};
 use super::memory_budget::Backpressure;
-use super::replica::Replica;
+use super::replica::DataReplica;
 use super::snapshots::create::Snapshotter;
 use super::snapshots::install::Intake;
 use super::status::NodeStatus;
@@ -44,7 +44,7 @@ pub struct Core {
     config: CoreConfig,
     consensus: Consensus,
     databases: Databases,
-    replica: Replica,
+    replica: DataReplica,
     clients: Clients,
     peers: Peers,
     membership: Membership,
@@ -72,7 +72,7 @@ impl Core {
         let mut core = Self {
             consensus,
             databases,
-            replica: Replica::new(restored.snapshot),
+            replica: DataReplica::new(restored.snapshot),
             clients: Clients::default(),
             peers: Peers::default(),
             membership: Membership::new(&config),

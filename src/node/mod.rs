@@ -6,7 +6,7 @@
 //!
 //! | Owner | State | May also change |
 //! |---|---|---|
-//! | `Replica` | whether the node leads and takes writes; proposed and applied entries | consensus, databases |
+//! | `DataReplica` | whether the node leads and takes writes; proposed and applied entries | consensus, databases |
 //! | `Clients` | sessions, requests, dumps, streams, waits, old readers, the drain | databases; requests read indexes |
 //! | `Peers` | connections of other servers, the cluster's identity | |
 //! | `Membership` | changes of members, role management, handover | consensus |

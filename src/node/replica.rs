@@ -31,7 +31,7 @@ enum NodeState {
 
 /// See the module's description.
 #[derive(Default)]
-pub(super) struct Replica {
+pub(super) struct DataReplica {
     state: NodeState,
     shortage: Shortage,
     proposer: Proposer,
@@ -42,7 +42,7 @@ pub(super) struct Replica {
     entry_bytes: u64,
 }
 
-impl Replica {
+impl DataReplica {
     /// A follower whose databases are those of a snapshot at this entry.
     pub fn new(applied: (Index, Term)) -> Self {
         Self { applied, ..Self::default() }

@@ -1,7 +1,7 @@
 //! A read-only view of the node.
 
 use super::config::CoreConfig;
-use super::replica::Replica;
+use super::replica::DataReplica;
 use crate::base::Time;
 use crate::consensus::Consensus;
 
@@ -10,6 +10,6 @@ use crate::consensus::Consensus;
 pub(super) struct NodeStatus<'a> {
     pub config: &'a CoreConfig,
     pub consensus: &'a Consensus,
-    pub replica: &'a Replica,
+    pub replica: &'a DataReplica,
     pub now: Time,
 }

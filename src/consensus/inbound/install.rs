@@ -11,7 +11,7 @@ use super::Follower;
 use crate::base::{Index, NodeId, Term};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::InstallSnapshot;
-use crate::consensus::replica::{Replica, raft_message};
+use crate::consensus::replica::{RaftReplica, raft_message};
 
 /// The decision on a snapshot whose head has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Follower {
     /// Returns whether the head of a snapshot is valid and comes from the leader, whom this node then follows.
     pub(in crate::consensus) fn admit_snapshot(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         head: &InstallSnapshot,
     ) -> bool {
@@ -73,7 +73,7 @@ impl Follower {
     /// Decides whether to receive the data of an admitted snapshot.
     pub(in crate::consensus) fn handle_snapshot_offer(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         head: InstallSnapshot,
         disk_full: bool,
@@ -95,7 +95,7 @@ impl Follower {
     /// All data of the snapshot are stored. Returns whether to install the snapshot now.
     pub(in crate::consensus) fn handle_snapshot_received(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         disk_full: bool,
     ) -> bool {
         let (Some(raw), Some(intake)) = (replica.raw(), &self.intake) else { return false };
@@ -118,14 +118,18 @@ impl Follower {
     }
 
     /// The data did not arrive completely.
-    pub(in crate::consensus) fn handle_snapshot_broken_off(&mut self, replica: &mut Replica) {
+    pub(in crate::consensus) fn handle_snapshot_broken_off(&mut self, replica: &mut RaftReplica) {
         if !self.is_installing() {
             self.end_intake(replica);
         }
     }
 
     /// The installation has ended, and after a success the log is replaced. Answers the leader.
-    pub(in crate::consensus) fn handle_snapshot_installed(&mut self, replica: &mut Replica, success: bool) {
+    pub(in crate::consensus) fn handle_snapshot_installed(
+        &mut self,
+        replica: &mut RaftReplica,
+        success: bool,
+    ) {
         let Some(PendingInstall { from, term, meta, passed_by, .. }) = self.intake.take() else { return };
         // After a change of term the answer would mean something else.
         if replica.term() == term {
@@ -162,7 +166,7 @@ impl Follower {
     /// snapshot of that size may take.
     fn declines(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         place: (Index, Term),
         disk_full: bool,
@@ -177,7 +181,7 @@ impl Follower {
     /// Whether the log holds all that the snapshot does; then the leader gets an acknowledgement. Where
     /// another committed entry conflicts with it, the snapshot is of no use either, and the conflict is
     /// logged.
-    fn covers(&mut self, replica: &mut Replica, from: NodeId, (index, term): (Index, Term)) -> bool {
+    fn covers(&mut self, replica: &mut RaftReplica, from: NodeId, (index, term): (Index, Term)) -> bool {
         let Some(raw) = replica.raw() else { return false };
         let log = &raw.raft.raft_log;
         let committed = index.0 <= log.committed;
@@ -194,7 +198,7 @@ impl Follower {
         covered
     }
 
-    fn end_intake(&mut self, replica: &mut Replica) {
+    fn end_intake(&mut self, replica: &mut RaftReplica) {
         if let Some(intake) = self.intake.take() {
             self.answer_passed_by(replica, intake.passed_by);
         }
@@ -202,7 +206,7 @@ impl Follower {
 
     /// Answers the sender of another snapshot that arrived meanwhile: otherwise it would send again only
     /// after a timeout.
-    fn answer_passed_by(&mut self, replica: &mut Replica, passed_by: Option<PassedBy>) {
+    fn answer_passed_by(&mut self, replica: &mut RaftReplica, passed_by: Option<PassedBy>) {
         if let Some((from, term, place)) = passed_by
             && term == replica.term()
             && !self.covers(replica, from, place)

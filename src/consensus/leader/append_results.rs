@@ -9,7 +9,7 @@ use crate::codec::peer::{AppendResult, LeaseRequest};
 use crate::consensus::addresses::Addresses;
 use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::lease::read_echo;
-use crate::consensus::replica::{Replica, raft_message};
+use crate::consensus::replica::{RaftReplica, raft_message};
 use crate::consensus::{Effect, SeededBug};
 
 /// After so many answers a log counts as shorter than it was.
@@ -19,7 +19,7 @@ impl Leadership {
     /// A peer has answered in this term. `applied` is this node's applied index.
     pub(in crate::consensus) fn handle_append_result(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         addresses: &Addresses,
         (from, result): (NodeId, AppendResult),
         applied: Index,
@@ -63,7 +63,7 @@ impl Leadership {
     /// A peer has answered a read-index probe. Returns the reads that are ready now.
     fn handle_probe_answer(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         result: &AppendResult,
         applied: Index,
@@ -81,7 +81,7 @@ impl Leadership {
     /// A member has accepted or refused an append of this term.
     fn handle_acknowledgement(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         result: AppendResult,
         now: Time,
@@ -146,7 +146,7 @@ impl Leadership {
     /// A peer does not have entries that it had acknowledged. Late answers look the same, but do not repeat.
     /// If they do, the peer's directory was emptied or replaced by an old one. The peer is sent all that it lacks; what
     /// it had helped to commit stays committed.
-    fn handle_denial(&mut self, replica: &mut Replica, from: NodeId, confirmed: Index, last: Index) {
+    fn handle_denial(&mut self, replica: &mut RaftReplica, from: NodeId, confirmed: Index, last: Index) {
         let peer = self.peer(from);
         peer.denials += 1;
         if peer.denials < DENIALS_MIN || last >= confirmed {
@@ -169,7 +169,7 @@ impl Leadership {
 
     /// Sets where appends may end (`partial_appends`). raft-rs does not tell the log for which peer it asks. So while
     /// one peer needs whole appends, all get those. `refusing`: raft-rs is about to learn that this peer lags.
-    fn update_append_floor(&self, replica: &mut Replica, refusing: Option<NodeId>) {
+    fn update_append_floor(&self, replica: &mut RaftReplica, refusing: Option<NodeId>) {
         let anywhere = replica.has_bug(SeededBug::ShortAppends);
         let Some(raw) = replica.raw() else { return };
         let first = self.first.0;
@@ -185,7 +185,7 @@ impl Leadership {
 }
 
 /// Tells raft-rs that the peer has answered, for its check of the quorum.
-fn note_active(replica: &mut Replica, id: NodeId) {
+fn note_active(replica: &mut RaftReplica, id: NodeId) {
     replica.call("active", |raw| {
         if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
             progress.recent_active = true;

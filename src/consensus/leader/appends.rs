@@ -10,7 +10,7 @@ use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::log_view::{LogView, Wanted};
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
-use crate::consensus::replica::Replica;
+use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
 
 /// Heartbeats after which a handshake without answers is sent again.
@@ -23,7 +23,7 @@ impl Leadership {
     /// Adds the translation of a message of this leadership to `outgoing`.
     pub(in crate::consensus) fn translate(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         message: &RaftMessage,
         now: Time,
         outgoing: &mut Vec<OutboundMessage>,
@@ -54,7 +54,7 @@ impl Leadership {
     /// Adds an append for `to` to `outgoing`, with a handshake around it if the peer needs one (`known_peers`).
     pub(in crate::consensus) fn with_handshake(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         to: NodeId,
         append: AppendEntries,
         now: Time,
@@ -80,7 +80,7 @@ impl Leadership {
 
     fn translate_append(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         message: &RaftMessage,
         now: Time,
     ) -> Result<Option<Message>, Lost> {
@@ -125,7 +125,7 @@ impl Leadership {
     /// 2. For a peer that has to pass a handshake, the first entry of the term. A long append ends there, and may take
     ///    more time than a handshake has.
     /// 3. The last entry of the log.
-    fn heartbeat(&mut self, replica: &Replica, to: NodeId) -> Option<AppendEntries> {
+    fn heartbeat(&mut self, replica: &RaftReplica, to: NodeId) -> Option<AppendEntries> {
         let (log, progress) = (replica.log()?, replica.progress(to)?);
         let (first, matched, last) = (self.first, Index(progress.matched), Index(log.last()));
         let installs = progress.state == ProgressState::Snapshot && progress.pending_snapshot == last.0;
@@ -166,7 +166,7 @@ impl Leadership {
     /// its last messages gets no more for now: its answers make raft-rs ask again.
     pub(in crate::consensus) fn read_wanted(
         &mut self,
-        replica: &Replica,
+        replica: &RaftReplica,
         wanted: Vec<Wanted>,
     ) -> Vec<Effect> {
         let mut reads = Vec::new();
@@ -193,7 +193,7 @@ impl Leadership {
     /// The entries from `first` on that [`Self::read_wanted`] asked for, or why there are none.
     pub(in crate::consensus) fn handle_entries_read(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         first: Index,
         result: Result<Vec<Entry>, Unread>,
         now: Time,

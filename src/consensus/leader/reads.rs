@@ -3,12 +3,12 @@
 use super::Leadership;
 use crate::base::{Index, NodeId, Time};
 use crate::codec::peer::{AppendEntries, LeaseTag, Message};
-use crate::consensus::replica::Replica;
+use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
 
 impl Leadership {
     /// Whether this leader relies on the peer not to vote at this time.
-    pub(in crate::consensus) fn counts_promise(&self, replica: &Replica, id: NodeId, time: Time) -> bool {
+    pub(in crate::consensus) fn counts_promise(&self, replica: &RaftReplica, id: NodeId, time: Time) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.counts_promise(replica, &self.known, id, time))
     }
 
@@ -21,7 +21,7 @@ impl Leadership {
     /// the follower.
     pub(in crate::consensus) fn add_tag(
         &self,
-        replica: &Replica,
+        replica: &RaftReplica,
         to: NodeId,
         append: &mut AppendEntries,
         now: Time,
@@ -34,7 +34,7 @@ impl Leadership {
     }
 
     /// A read has arrived. Returns the messages that renew the lease, if it needs a renewal.
-    pub(in crate::consensus) fn renew_lease(&mut self, replica: &Replica, now: Time) -> Vec<Effect> {
+    pub(in crate::consensus) fn renew_lease(&mut self, replica: &RaftReplica, now: Time) -> Vec<Effect> {
         if !self.lease.as_mut().is_some_and(|lease| lease.handle_read(replica, &self.known, now)) {
             return Vec::new();
         }
@@ -44,7 +44,7 @@ impl Leadership {
     }
 
     /// Gives up the lease, and frees the followers to elect another leader: before a transfer, or a stop.
-    pub(in crate::consensus) fn release_lease(&mut self, replica: &mut Replica, now: Time) {
+    pub(in crate::consensus) fn release_lease(&mut self, replica: &mut RaftReplica, now: Time) {
         if let Some(lease) = &mut self.lease {
             lease.release(now);
         }
@@ -56,7 +56,7 @@ impl Leadership {
 
     /// A transfer has failed. Its releases and its order to take over may still be on their way. A new entry makes
     /// them void for each node that stores the entry. Returns whether to append one.
-    pub(in crate::consensus) fn resume_lease(&mut self, replica: &Replica) -> bool {
+    pub(in crate::consensus) fn resume_lease(&mut self, replica: &RaftReplica) -> bool {
         let Some(lease) = &mut self.lease else { return false };
         let barrier = !replica.has_bug(SeededBug::NoBarrierAfterTransfer);
         lease.resume(if barrier { replica.last_index().next() } else { Index(0) });
@@ -65,7 +65,7 @@ impl Leadership {
 
     /// Frees a node that stops. The node may be no member any more, so all promises so far are void, not only its own:
     /// the next round trip renews the lease. Returns the confirmation.
-    pub(super) fn handle_withdrawal(&mut self, replica: &Replica, tag: LeaseTag, now: Time) -> Message {
+    pub(super) fn handle_withdrawal(&mut self, replica: &RaftReplica, tag: LeaseTag, now: Time) -> Message {
         if let Some(lease) = &mut self.lease {
             lease.void_promises(now);
         }

@@ -14,7 +14,7 @@ use crate::base::limits::{
 use crate::base::{Index, NodeId, Time};
 use crate::codec::peer::{AppendResult, InstallSnapshot};
 use crate::consensus::log_view::SnapshotPause;
-use crate::consensus::replica::Replica;
+use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
 
 /// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed.
@@ -84,7 +84,7 @@ impl Delivery {
 
 impl Leadership {
     /// The head of the newest snapshot, which raft-rs wants to send to this peer.
-    pub(super) fn snapshot_head(&mut self, replica: &Replica, to: NodeId) -> Option<InstallSnapshot> {
+    pub(super) fn snapshot_head(&mut self, replica: &RaftReplica, to: NodeId) -> Option<InstallSnapshot> {
         let meta = replica.log()?.snapshot_meta()?.clone();
         let peer = self.peer(to);
         peer.snapshot.installs_until = None;
@@ -96,7 +96,7 @@ impl Leadership {
     /// Sends the newest snapshot, if `head` is still that snapshot's and of this term.
     pub(in crate::consensus) fn send_snapshot(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         (to, address): (NodeId, String),
         head: &InstallSnapshot,
         now: Time,
@@ -121,7 +121,7 @@ impl Leadership {
     /// The peer does not have its snapshot. The next one goes after a pause, which grows with each failure in a row.
     pub(in crate::consensus) fn report_snapshot_failed(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         to: NodeId,
         unreadable: bool,
         text: &str,
@@ -143,7 +143,7 @@ impl Leadership {
     /// it may just have done so.
     pub(super) fn note_success(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         before: Index,
         awaited: bool,
@@ -161,7 +161,7 @@ impl Leadership {
     }
 
     /// Gives up on peers that do not acknowledge their snapshot in time, or store nothing behind the snapshot.
-    pub(in crate::consensus) fn check_snapshots_sent(&mut self, replica: &mut Replica, now: Time) {
+    pub(in crate::consensus) fn check_snapshots_sent(&mut self, replica: &mut RaftReplica, now: Time) {
         let Some(raw) = replica.raw() else { return };
         let mut late = Vec::new();
         for (&id, progress) in raw.raft.prs().iter() {
@@ -181,7 +181,7 @@ impl Leadership {
     }
 
     /// The first index that any peer needs after it has installed its snapshot.
-    pub(in crate::consensus) fn first_awaited(&self, replica: &Replica) -> Option<Index> {
+    pub(in crate::consensus) fn first_awaited(&self, replica: &RaftReplica) -> Option<Index> {
         let raw = replica.raw().filter(|_| !replica.has_bug(SeededBug::ForgottenTail))?;
         let awaited = raw.raft.prs().iter().filter_map(|(&id, progress)| match progress.state {
             ProgressState::Snapshot => Some(Index(progress.pending_snapshot).next()),
@@ -194,7 +194,7 @@ impl Leadership {
     /// afterwards than the snapshot that it was sent, it installed another leader's, and a C node ignored this one.
     pub(super) fn watch_installation(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut RaftReplica,
         from: NodeId,
         answer: &AppendResult,
         now: Time,
@@ -222,7 +222,7 @@ impl Leadership {
     }
 
     /// Goes on behind the snapshot that this peer was sent. If the peer lacks the snapshot, it refuses the next append.
-    pub(super) fn assume_installed(&mut self, replica: &mut Replica, id: NodeId, now: Time) {
+    pub(super) fn assume_installed(&mut self, replica: &mut RaftReplica, id: NodeId, now: Time) {
         let Some(progress) = replica.progress(id) else { return };
         self.peer(id).snapshot.tail =
             Some(Tail::new(Index(progress.pending_snapshot), replica.last_index(), now));
@@ -230,7 +230,7 @@ impl Leadership {
     }
 
     /// Whether a snapshot is on its way to this peer, or the peer has the data and still answers; not after many failures.
-    pub(in crate::consensus) fn takes_snapshot(&self, replica: &Replica, id: NodeId, now: Time) -> bool {
+    pub(in crate::consensus) fn takes_snapshot(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         let Some(peer) = self.peers.get(&id) else { return false };
         replica.awaits_snapshot(id)
             && peer.snapshot.failures < HOPEFUL_ATTEMPTS

@@ -1,15 +1,15 @@
-//! Getters of [`Replica`]. Terms and indexes are 0 once the node is unavailable.
+//! Getters of [`RaftReplica`]. Terms and indexes are 0 once the node is unavailable.
 
 use raft::{Progress, ProgressState, RawNode, StateRole};
 
-use super::{Replica, State};
+use super::{RaftReplica, State};
 use crate::base::{Index, NodeId, Term, limits};
 use crate::codec::membership::Configuration;
 use crate::consensus::log_view::LogView;
 use crate::consensus::membership::{Ownership, is_only_voter, is_voter};
 use crate::consensus::{Config, SeededBug};
 
-impl Replica {
+impl RaftReplica {
     pub(in crate::consensus) fn config(&self) -> &Config {
         &self.config
     }

@@ -9,7 +9,7 @@ use crate::consensus::{Consensus, ConsensusError, ReadIndexId};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::config::CoreConfig;
 use crate::node::effect::Outbox;
-use crate::node::replica::Replica;
+use crate::node::replica::DataReplica;
 use crate::pages::WriterId;
 
 /// See the module's description.
@@ -18,7 +18,7 @@ pub(in crate::node) struct Context<'a> {
     pub outbox: &'a mut Outbox,
     pub consensus: ReadAccess<'a>,
     pub config: &'a CoreConfig,
-    pub replica: &'a Replica,
+    pub replica: &'a DataReplica,
     pub identity: Option<&'a ClusterIdentity>,
     /// A leader's snapshot is replacing log and databases.
     pub is_installing: bool,

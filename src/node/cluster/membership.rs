@@ -14,7 +14,7 @@ use crate::consensus::{Change, Consensus, Started};
 use crate::engine::ConnectionId;
 use crate::node::config::CoreConfig;
 use crate::node::effect::{Effect, HandoverStep, Outbox};
-use crate::node::replica::Replica;
+use crate::node::replica::DataReplica;
 use crate::roles::{Manager, NodeMetadata, Targets};
 
 /// See the module's description.
@@ -104,7 +104,7 @@ impl Membership {
     }
 
     /// Begins the handover that the program has requested, if another voter can take over.
-    pub fn hand_over(&mut self, replica: &Replica, consensus: &mut Consensus, outbox: &mut Outbox) {
+    pub fn hand_over(&mut self, replica: &DataReplica, consensus: &mut Consensus, outbox: &mut Outbox) {
         let members = consensus.configuration().clone();
         let is_alone = members.voters().all(|server| server.id == self.id);
         let step = if is_alone || !is_voter(&members, self.id) || replica.unavailable().is_some() {

@@ -9,7 +9,7 @@ use crate::consensus::membership::Placed;
 use crate::engine::{DataSize, Databases};
 use crate::node::disk_space::{DiskSpace, Situation, SpaceStep};
 use crate::node::effect::{Effect, Outbox, SnapshotForm, SnapshotJob};
-use crate::node::replica::Replica;
+use crate::node::replica::DataReplica;
 use crate::node::stats::Snapshots;
 use crate::pages::{MemoryBudget, View};
 
@@ -60,21 +60,21 @@ impl Snapshotter {
         self.schedule.snapshot_bytes(data)
     }
 
-    pub fn is_due(&self, replica: &Replica, data: DataSize) -> bool {
+    pub fn is_due(&self, replica: &DataReplica, data: DataSize) -> bool {
         let (index, term) = replica.applied();
         self.may_begin(replica) && self.schedule.is_due(index, term, data)
     }
 
     /// Whether a snapshot that is not due may begin and would be of use. `again`: even at the index of the
     /// newest one.
-    pub fn is_wanted(&self, replica: &Replica, again: bool, now: Time) -> bool {
+    pub fn is_wanted(&self, replica: &DataReplica, again: bool, now: Time) -> bool {
         let (index, term) = replica.applied();
         self.may_begin(replica) && self.schedule.is_wanted(index, term, again, now)
     }
 
     /// False within a transaction: a node that starts from such a snapshot would apply the transaction's end without
     /// its beginning.
-    fn may_begin(&self, replica: &Replica) -> bool {
+    fn may_begin(&self, replica: &DataReplica) -> bool {
         !self.stops && !replica.is_within_transaction()
     }
 
@@ -84,7 +84,7 @@ impl Snapshotter {
     }
 
     /// The log writer has freed what it was asked to, and measured.
-    pub fn handle_file_usage(&mut self, files: FileUsage, replica: &Replica, data: DataSize, now: Time) {
+    pub fn handle_file_usage(&mut self, files: FileUsage, replica: &DataReplica, data: DataSize, now: Time) {
         let (index, term) = replica.applied();
         let may_snapshot = self.may_begin(replica) && self.schedule.is_useful(index, term, true);
         let (has_news, is_resting) = (index > self.schedule.covered(), self.schedule.is_resting(now));
@@ -106,7 +106,7 @@ impl Snapshotter {
     pub fn start(
         &mut self,
         form: SnapshotForm,
-        replica: &Replica,
+        replica: &DataReplica,
         databases: &Databases,
         consensus: &Consensus,
         outbox: &mut Outbox,
