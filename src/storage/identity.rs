@@ -8,7 +8,7 @@ use std::io;
 
 use super::records::{self, RecoveryEntry};
 use crate::base::{Entry, Index};
-use crate::codec::identity::{ClusterIdentity, Origin};
+use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::Configuration;
 use crate::disk::Disk;
 use crate::format::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER};
@@ -88,9 +88,10 @@ pub fn settle<D: Disk>(disk: &mut D, log: LoadedLog<'_>) -> io::Result<Option<Cl
     }
     let mut identity = read(disk)?;
     // It is a spare's, or somebody has deleted the log in order to join another cluster.
-    if let Some(identity) = identity.as_mut().filter(|it| it.is_binding() && log.configuration.1 == Index(0))
+    if let Some(identity) =
+        identity.as_mut().filter(|it| **it != it.unbound() && log.configuration.1 == Index(0))
     {
-        identity.origin = Origin::Assigned;
+        *identity = identity.unbound();
         report(write(disk, identity));
     }
     Ok(identity)
@@ -101,8 +102,9 @@ pub(super) fn own_recovery<D: Disk>(disk: &mut D, log: LoadedLog<'_>) -> io::Res
     Ok(Recovered::read(disk, CLUSTER_ID_AFTER_RECOVER, log)?.map(|recovered| recovered.entry))
 }
 
-/// Keeps the identity from binding, unless this recovery has made it.
-pub(super) fn unbind_unless_of<D: Disk>(
+/// Replaces the identity by a provisional one, unless this recovery has made it. With its old identity, or with none,
+/// the node would admit those that the recovery has left out, whose logs count as newer.
+pub(super) fn void_unless_of<D: Disk>(
     disk: &mut D,
     entry: RecoveryEntry,
     log: LoadedLog<'_>,
@@ -112,9 +114,13 @@ pub(super) fn unbind_unless_of<D: Disk>(
             return Ok(());
         }
     }
-    let Some(mut identity) = settle(disk, log)?.filter(ClusterIdentity::is_binding) else { return Ok(()) };
-    identity.origin = Origin::Assigned;
-    write(disk, &identity)
+    let before = settle(disk, log)?;
+    let members: Vec<_> = log.configuration.0.servers.iter().map(|server| server.id).collect();
+    // An only member without an identity makes a binding one as it starts.
+    if before.is_none() && members.len() == 1 {
+        return Ok(());
+    }
+    write(disk, &ClusterIdentity::provisional(before.as_ref(), &members, entry.provisional_id()))
 }
 
 /// Logs that the identity is in memory only.

@@ -10,14 +10,14 @@
 //! |---|---|
 //! | vote | may be missing; a stored one is kept |
 //! | loss marks, pending moves | deleted |
-//! | identity | no longer binds, so the node takes that of the recovered cluster |
+//! | identity | replaced by a provisional one, until the node learns that of the recovered cluster |
 //!
 //! An identity or moves that were made for the new history name its recovery, and stay.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
 
-use dqlite_cluster::moves;
+use dqlite_cluster::{ClusterId, moves};
 
 use super::identity::{self, LoadedLog};
 use crate::base::{Entry, EntryKind, Index, Payload, Term, crc};
@@ -54,6 +54,11 @@ impl RecoveryEntry {
     pub(super) fn of(entry: &Entry) -> Option<Self> {
         let payload = (entry.kind == EntryKind::Change).then(|| entry.payload.contiguous())?;
         Some(Self::new(entry.index, &Configuration::decode(&payload).ok()?))
+    }
+
+    /// The number of a provisional identity, on which all nodes with this entry agree.
+    pub(super) fn provisional_id(self) -> ClusterId {
+        ClusterId((u64::from(self.checksum) << 32) ^ self.index.0)
     }
 
     /// The closed segment with the entry, for a log whose highest term is `highest`.
@@ -162,7 +167,7 @@ impl History {
             // Before the new history is recorded: else a crash makes these files part of it.
             disk.sync_dir()?;
         }
-        let recorded = identity::unbind_unless_of(disk, entry, found.loaded())
+        let recorded = identity::void_unless_of(disk, entry, found.loaded())
             .and_then(|()| write(disk, LAST_RECOVERY, &format!("{name}\n")));
         // An only voter serves reads on a full disk. The next start tries again.
         recorded.or_else(|error| if is_no_space(&error) { Ok(()) } else { Err(error) })

@@ -16,7 +16,8 @@ pub const REPORT_ITEM: &str = "cluster_record";
 /// How a cluster got its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A leader chose it for a running cluster. An absent member may have another one, so it proves nothing.
+    /// A leader chose it for a running cluster, or it is [provisional](ClusterIdentity::provisional). An absent member
+    /// may have another one, so it proves nothing.
     Assigned,
     /// The only member chose it, when its log had more than the first entry.
     Bootstrapped,
@@ -100,10 +101,21 @@ impl ClusterIdentity {
         if members.len() == 1 {
             return Self { root: root.or(Some(id)), generation, ..Self::new(id, Origin::Recovered) };
         }
-        let mut survivors = members.to_vec();
-        survivors.sort_unstable();
-        survivors.truncate(SURVIVORS_MAX);
-        Self { id, origin: Origin::Recovered, root, generation, survivors }
+        Self { id, origin: Origin::Recovered, root, generation, survivors: survivors(members) }
+    }
+
+    /// The identity of a node that has the log of a recovery to these members, until it learns that recovery's own. It
+    /// does not bind, but keeps out all who are no members. So `id` must not be that of the cluster before.
+    #[must_use]
+    pub fn provisional(before: Option<&Self>, members: &[NodeId], id: ClusterId) -> Self {
+        let (root, generation) = before.map_or((None, 0), |before| (before.root, before.generation));
+        Self { id, origin: Origin::Assigned, root, generation, survivors: survivors(members) }
+    }
+
+    /// The same number, for a node that is free to join any cluster.
+    #[must_use]
+    pub fn unbound(&self) -> Self {
+        Self { origin: Origin::Assigned, survivors: Vec::new(), ..*self }
     }
 
     /// The same recovered identity, but including these members too. `None` if that changes nothing.
@@ -125,7 +137,16 @@ impl ClusterIdentity {
     /// Whether nodes of the cluster that this one replaces may come back.
     #[must_use]
     pub fn replaces_another(&self) -> bool {
-        matches!(self.origin, Origin::Restored | Origin::Recovered)
+        matches!(self.origin, Origin::Restored | Origin::Recovered) || self.is_provisional()
+    }
+
+    fn is_provisional(&self) -> bool {
+        !self.is_binding() && !self.survivors.is_empty()
+    }
+
+    /// Whether this identity is provisional, and the other node is neither a member of its recovery nor knows of it.
+    pub(crate) fn has_left_out(&self, (theirs, them): (&Self, NodeId)) -> bool {
+        self.is_provisional() && !self.survivors.contains(&them) && theirs.generation <= self.generation
     }
 
     /// Compares the identities of this node and of another, each with its id. Both sides come to the same result.
@@ -180,6 +201,13 @@ impl ClusterIdentity {
     pub fn of_file(text: &str) -> Option<Self> {
         Self::decode(text.lines().next()?.as_bytes())
     }
+}
+
+fn survivors(members: &[NodeId]) -> Vec<NodeId> {
+    let mut survivors = members.to_vec();
+    survivors.sort_unstable();
+    survivors.truncate(SURVIVORS_MAX);
+    survivors
 }
 
 /// The checksum of the data directory: CRC-32 with the polynomial `04C11DB7`, not reflected, starting from 0.

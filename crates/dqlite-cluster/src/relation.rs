@@ -80,10 +80,14 @@ impl ClusterView {
                 .iter()
                 .any(|it| it.id == id && (it.address == address || !BOOTSTRAP_IDS.contains(&id)))
         };
+        let identities = self.identity.as_ref().zip(leader.identity.as_ref());
+        let is_left_out = identities.is_some_and(|(ours, theirs)| ours.has_left_out((theirs, leader.id)));
         match self.relation(leader) {
             Relation::Same | Relation::Successor => true,
             Relation::Foreign => false,
             Relation::Predecessor => lists(self.id, address),
+            // The cluster from before a recovery still lists this node.
+            Relation::Unknown if is_left_out => false,
             Relation::Unknown => {
                 let differs =
                     leader.identity.as_ref().is_some_and(|it| it.is_binding() || self.identity.is_some());

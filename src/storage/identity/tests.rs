@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::{EntryKind, NodeId, Payload, Role, Term};
-use crate::codec::identity::ClusterId;
+use crate::codec::identity::{ClusterId, Origin};
 use crate::codec::membership::Server;
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::{Fault, Survival};

@@ -6,7 +6,7 @@ use crate::{ClusterId, Role};
 /// client may use both.
 ///
 /// `a/a` is an identity with the number 0xa that was assigned; `b`, `f` and `s` stand for bootstrapped, founded and
-/// restored. `c/r23` is a recovery of `a/f` with the members 2 and 3.
+/// restored. `c/r23` is a recovery of `a/f` with the members 2 and 3, and `d/p23` the provisional identity after one.
 const ANSWERS: &str = "
     a/f    a/f    23   Same         Always    leads    together
     a/f    a/f    5    Same         Always    leads    together
@@ -37,6 +37,11 @@ const ANSWERS: &str = "
     -      c/r2   2    Unknown      -         ignored  apart
     -      c/r23  23   Unknown      -         leads    together
     a/s    -      -    Unknown      IfMember  ignored  together
+    d/p23  c/r23  23   Unknown      IfMember  leads    together
+    d/p34  c/r34  234  Unknown      IfMember  leads    together
+    d/p34  a/f    234  Unknown      IfMember  ignored  together
+    d/p34  a/a    234  Unknown      IfMember  ignored  together
+    d/p23  -      23   Unknown      IfMember  leads    together
     -      -      5    Unknown      -         ignored  together
 ";
 
@@ -47,6 +52,9 @@ fn ids(digits: &str) -> Vec<NodeId> {
 fn identity(text: &str) -> Option<ClusterIdentity> {
     let (id, origin) = text.split_once('/')?;
     let id = ClusterId(u64::from_str_radix(id, 16).unwrap());
+    if let Some(members) = origin.strip_prefix('p') {
+        return Some(ClusterIdentity::provisional(identity("a/f").as_ref(), &ids(members), id));
+    }
     let origin = match origin {
         "a" => Origin::Assigned,
         "b" => Origin::Bootstrapped,

@@ -1,11 +1,12 @@
 //! What a recovery does to the vote, loss marks, identity and moves of a directory.
 
+use dqlite_cluster::PeerAdmission;
 use dqlite_cluster::moves::history_line;
 
 use super::*;
 use crate::codec::identity::{ClusterId, ClusterIdentity, Origin};
 use crate::format::metadata::Metadata;
-use crate::format::names::{FileName, MOVED_MEMBERS};
+use crate::format::names::{CLUSTER_ID, FileName, MOVED_MEMBERS};
 
 /// A recovery's entry is recognised differently after term 1 and after a higher one.
 const TERMS: [u64; 2] = [1, 4];
@@ -140,6 +141,25 @@ fn a_copied_log_voids_all_records_wherever_its_first_start_is_interrupted() {
         interrupt(&with_copied_log(term), start, |disk, _, place| {
             assert_eq!(start(disk), Ok(RECOVERED_ELSEWHERE), "term {term}, {place}");
         });
+    }
+}
+
+#[test]
+fn a_copied_log_admits_only_members_whatever_identity_its_directory_had() {
+    for origin in [Some(Origin::Founded), Some(Origin::Assigned), None] {
+        let (mut disk, old) = (with_copied_log(4), origin.map(|it| ClusterIdentity::new(ClusterId(20), it)));
+        match &old {
+            Some(old) => crate::storage::identity::write(&mut disk, old).unwrap(),
+            None => disk.unlink(CLUSTER_ID).unwrap(),
+        }
+        for _ in 0..2 {
+            start(&mut disk).unwrap();
+            let own = crate::storage::identity::read(&mut disk).unwrap().unwrap();
+            for theirs in [old.as_ref(), None] {
+                let admission = PeerAdmission::of((&own, NodeId(2)), (theirs, NodeId(3)), false);
+                assert_eq!(admission, PeerAdmission::IfMember, "{origin:?}, {theirs:?}");
+            }
+        }
     }
 }
 
