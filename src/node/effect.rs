@@ -75,8 +75,6 @@ pub enum LogRead {
     Part {
         index: Index,
         bytes: Range<usize>,
-        /// Whether the checksum of the whole entry is compared too.
-        verifies: bool,
     },
 }
 

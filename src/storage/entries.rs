@@ -8,8 +8,9 @@
 //! and open ones do not contain their first index. So the result counts only if the directory has the same
 //! segments afterwards as before.
 
+mod parts;
+
 use std::io;
-use std::ops::Range;
 
 use super::snapshots::complete_snapshots;
 use crate::base::crc::checksum;
@@ -20,6 +21,8 @@ use crate::disk::{Disk, is_no_space};
 use crate::format::names::FileName;
 use crate::format::recovery::{SegmentFile, StoredEntry};
 use crate::format::segment::{BatchHead, BatchInfo, SEGMENT_HEADER};
+use parts::EntryPart;
+pub use parts::PartReader;
 
 /// How often reading begins anew because the writer changed the segments.
 const TRIES: usize = 16;
@@ -41,34 +44,15 @@ pub fn read_entries<D: Disk>(disk: &mut D, first: Index, last: Index) -> Result<
     read_stable(disk, (first, last), None)
 }
 
-/// Reads these bytes of a durable entry, as the payload of the only entry in the result. It takes memory only for them.
-/// The checksum, which covers the whole batch, is compared only if the read `verifies`.
-///
-/// # Errors
-/// As [`read_entries`].
-pub fn read_entry_part<D: Disk>(
-    disk: &mut D,
-    index: Index,
-    bytes: Range<usize>,
-    verifies: bool,
-) -> Result<Vec<Entry>, Unread> {
-    read_stable(disk, (index, index), Some(&EntryPart { bytes, verifies }))
-}
-
-struct EntryPart {
-    bytes: Range<usize>,
-    verifies: bool,
-}
-
 fn read_stable<D: Disk>(
     disk: &mut D,
     (first, last): (Index, Index),
-    part: Option<&EntryPart>,
+    mut part: Option<EntryPart<'_>>,
 ) -> Result<Vec<Entry>, Unread> {
     let mut outcome = Err(Unread::from(String::new()));
     for _ in 0..TRIES {
         let before = Segments::list(disk)?;
-        outcome = before.read(disk, first, last, part);
+        outcome = before.read(disk, first, last, part.as_mut());
         if Segments::list(disk)? == before {
             return outcome;
         }
@@ -157,7 +141,7 @@ impl Segments {
         disk: &mut D,
         first: Index,
         last: Index,
-        part: Option<&EntryPart>,
+        part: Option<&mut EntryPart<'_>>,
     ) -> Result<Vec<Entry>, Unread> {
         let mut found = Found { entries: Vec::new(), next: first, last, part };
         let mut taken_to = Index(0);
@@ -194,15 +178,15 @@ impl Segments {
     }
 }
 
-struct Found<'a> {
+struct Found<'a, 'r> {
     entries: Vec<Entry>,
     next: Index,
     last: Index,
     /// Only this part of the entry is wanted.
-    part: Option<&'a EntryPart>,
+    part: Option<&'a mut EntryPart<'r>>,
 }
 
-impl Found<'_> {
+impl Found<'_, '_> {
     fn is_complete(&self) -> bool {
         self.next > self.last
     }
@@ -233,10 +217,8 @@ impl Found<'_> {
             };
             let after = Index(index.0.saturating_add(head.entries.len() as u64));
             let good = match after > self.next {
-                true => match self.part {
-                    Some(part) => self.take_part(&mut batches, &head, index, part),
-                    None => self.take_batch(&mut batches, &head, index),
-                },
+                true if self.part.is_some() => self.take_part(&mut batches, &head, index),
+                true => self.take_batch(&mut batches, &head, index),
                 false if checks => batches.is_good(&head),
                 false => Ok(true),
             };
@@ -290,7 +272,6 @@ impl Found<'_> {
         batches: &mut Batches<'_, D>,
         head: &BatchHead,
         first: Index,
-        part: &EntryPart,
     ) -> io::Result<bool> {
         let place = self.next.0.checked_sub(first.0).and_then(|place| usize::try_from(place).ok());
         let Some((before, [(term, kind, len), ..])) =
@@ -298,15 +279,10 @@ impl Found<'_> {
         else {
             return Ok(false);
         };
-        if part.bytes.end > *len || (part.verifies && !batches.is_good(head)?) {
-            return Ok(false);
-        }
+        let Some(part) = self.part.as_mut().filter(|part| part.bytes.end <= *len) else { return Ok(false) };
         let skipped: u64 = before.iter().map(|(.., len)| *len as u64).sum();
-        let at = batches.at + head.head_bytes + skipped + part.bytes.start as u64;
-        let bytes = batches.read(at, part.bytes.len())?;
-        if bytes.len() < part.bytes.len() {
-            return Ok(false);
-        }
+        let wanted = (skipped + part.bytes.start as u64, part.bytes.len());
+        let Some(bytes) = part.reader.read_data(batches, (head, first), wanted)? else { return Ok(false) };
         self.entries.push(Entry {
             index: self.next,
             term: *term,

@@ -9,7 +9,7 @@ use crate::base::{Time, Unread};
 use crate::engine::ConnectionId;
 use crate::node::effect::LogRead;
 use crate::runtime::os::{clock, threads};
-use crate::storage::entries::{read_entries, read_entry_part};
+use crate::storage::entries::{PartReader, read_entries};
 
 impl EventLoop {
     /// Lets the core do what must not delay a reply. Returns whether there was anything.
@@ -40,12 +40,11 @@ impl EventLoop {
         let (sender, requests) = unbounded::<(ConnectionId, LogRead)>();
         let (mut directory, handle) = (self.directory.clone(), self.handle.clone());
         let serve = move || {
+            let mut parts = PartReader::default();
             for (conn, read) in requests {
                 let result = catch_unwind(AssertUnwindSafe(|| match read.clone() {
                     LogRead::Entries { first, last } => read_entries(&mut directory, first, last),
-                    LogRead::Part { index, bytes, verifies } => {
-                        read_entry_part(&mut directory, index, bytes, verifies)
-                    }
+                    LogRead::Part { index, bytes } => parts.read(&mut directory, index, bytes),
                 }));
                 let result = result.unwrap_or_else(|_| Err("the thread panicked".to_owned().into()));
                 handle.deliver(Message::LogRead { conn, read, result });

@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::writer::tests::prepare;
 use super::super::{DirectoryWriter, WriterConfig, WriterState};
-use super::read_entries;
+use super::{PartReader, read_entries};
 use crate::base::{Entry, EntryKind, Index, Payload, Prng, Term, Unread};
 use crate::disk::{Disk, SimulatedDisk};
 
@@ -177,4 +177,58 @@ fn a_writer_at_work_never_makes_a_reader_find_an_entry_in_a_wrong_place() {
         over.store(true, Ordering::Relaxed);
         reader.join().unwrap();
     });
+}
+
+/// The name and the content of the only segment with entries.
+fn segment(disk: &SimulatedDisk) -> (String, Vec<u8>) {
+    let files = disk.clone().list().unwrap().into_iter();
+    files
+        .map(|(name, _)| (name.clone(), disk.content(&name).unwrap()))
+        .find(|it| it.1.first() == Some(&1))
+        .unwrap()
+}
+
+#[test]
+fn no_flipped_bit_gives_other_entries() {
+    let disk = SimulatedDisk::new(1);
+    let mut writer = writer(&disk);
+    (1..=3).for_each(|index| writer.append(&[entries(index, index, 1)]).unwrap());
+    let ((name, good), mut refused) = (segment(&disk), 0);
+    for at in 0..good.iter().rposition(|byte| *byte != 0).unwrap() {
+        let mut flipped = good.clone();
+        flipped[at] ^= 1 << (at % 7);
+        disk.put(&name, &flipped);
+        match read(&disk, 2, 3) {
+            Ok(found) => assert_eq!(found, entries(2, 3, 1), "byte {at}"),
+            Err(_) => refused += 1,
+        }
+    }
+    assert!(refused > 1000, "{refused}");
+}
+
+#[test]
+fn each_part_of_an_entry_is_verified_when_it_is_read_and_costs_only_its_blocks() {
+    let (disk, mut prng) = (SimulatedDisk::new(1), Prng::new(1));
+    let bytes: Vec<u8> = (0..50_000).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
+    let second = Entry { payload: Payload::from_bytes(&bytes), ..entry(2, 1) };
+    large_writer(&disk).append(&[vec![entry(1, 1), second]]).unwrap();
+    let is_read = |reader: &mut PartReader, range: std::ops::Range<usize>| {
+        let found = reader.read(&mut disk.clone(), Index(2), range.clone());
+        found.map(|found| assert!(found[0].payload == Payload::from_bytes(&bytes[range]))).is_ok()
+    };
+    let mut reader = PartReader::default();
+    for range in [0..8, 60_000..140_000, 399_000..400_000, 0..400_000] {
+        assert!(is_read(&mut reader, range));
+    }
+    let before = disk.read_bytes();
+    assert!(is_read(&mut reader, 300_000..304_096));
+    assert!(disk.read_bytes() - before < 80_000);
+
+    let (name, mut content) = segment(&disk);
+    let at = content.windows(8).position(|found| found == &bytes[301_000..301_008]).unwrap();
+    content[at] ^= 1;
+    disk.put(&name, &content);
+    assert!(!is_read(&mut reader, 300_000..304_096), "it was intact when the first part was read");
+    assert!(is_read(&mut reader, 0..8));
+    assert!(!is_read(&mut PartReader::default(), 0..8));
 }

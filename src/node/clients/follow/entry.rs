@@ -40,7 +40,7 @@ pub(super) fn fingerprint(
 ) -> Result<Loaded<u32>, Failure> {
     let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(0)) };
     let end = length.min(FINGERPRINT_BYTES);
-    let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end, verifies: false }, node)? else {
+    let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end }, node)? else {
         return Ok(Loaded::Reading);
     };
     Ok(Loaded::Ready(if is_selected(bytes, selection) { fingerprint_of(bytes, length) } else { 0 }))
@@ -85,8 +85,7 @@ impl OutgoingEntry {
         let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(None)) };
         // The list of page numbers has 8 bytes for at least 512.
         let end = length.min(CHUNK_BYTES.max(length / 64 + FINGERPRINT_BYTES));
-        let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end, verifies: true }, node)?
-        else {
+        let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end }, node)? else {
             return Ok(Loaded::Reading);
         };
         let head = bytes.parts().next().unwrap_or_default();
@@ -124,12 +123,7 @@ impl OutgoingEntry {
                 return Ok(false);
             }
             let range = self.range(offset);
-            let wanted = Wanted {
-                index: self.index,
-                bytes: range.clone(),
-                read_to: self.end_of_run(),
-                verifies: false,
-            };
+            let wanted = Wanted { index: self.index, bytes: range.clone(), read_to: self.end_of_run() };
             let Some(bytes) = log.get(wanted, node)? else { return Ok(false) };
             let image = bytes.page(&range).ok_or_else(|| too_old(&format!("entry {} is cut", self.index)))?;
             match self.name.take() {

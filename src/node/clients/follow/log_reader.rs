@@ -63,8 +63,6 @@ pub(super) struct Wanted {
     pub bytes: Range<usize>,
     /// A read from disk goes on to here.
     pub read_to: usize,
-    /// A read from disk checks the whole entry's checksum. Later parts of that entry rely on it.
-    pub verifies: bool,
 }
 
 /// See the module's description.
@@ -116,7 +114,7 @@ impl LogReader {
     }
 
     fn read(&mut self, wanted: Wanted, node: &mut Context<'_>) -> Result<(), Failure> {
-        let Wanted { index, bytes, read_to, verifies } = wanted;
+        let Wanted { index, bytes, read_to } = wanted;
         let length = |index| node.consensus.entry_shape(index).map(|(_, length)| length);
         let first_length = length(index).ok_or_else(|| compacted(index, node))?;
         if let Some((Unread { text, passes }, TRIES..)) = &self.failed {
@@ -124,7 +122,7 @@ impl LogReader {
             return Err(if *passes { not_leader(&reason) } else { too_old(&reason) });
         }
         let read = if first_length > CHUNK_BYTES {
-            LogRead::Part { index, bytes: bytes.start..read_to.min(first_length), verifies }
+            LogRead::Part { index, bytes: bytes.start..read_to.min(first_length) }
         } else {
             let mut total = 0;
             let fits = |index: &Index| {

@@ -215,9 +215,11 @@ impl Stream {
     fn begin_copy(&mut self, out: &mut Vec<u8>, node: &mut Context<'_>) -> Result<bool, Failure> {
         let index = Index(self.position.index);
         if index >= node.consensus.first_index() {
-            match fingerprint(index, &self.selection, &mut self.log, node)? {
-                Loaded::Reading => return Ok(false),
-                Loaded::Ready(found) => self.position.check = found,
+            match fingerprint(index, &self.selection, &mut self.log, node) {
+                Ok(Loaded::Reading) => return Ok(false),
+                Ok(Loaded::Ready(found)) => self.position.check = found,
+                // A copy is how a client gets past a damaged entry, and a position needs no fingerprint.
+                Err(_) => self.log = LogReader::new(self.conn),
             }
             self.log.pass(index);
         }
