@@ -5,6 +5,7 @@
 //! and its last frame has the number of pages.
 
 mod payload;
+mod reader;
 #[cfg(test)]
 mod tests;
 pub mod unchecked;
@@ -13,12 +14,13 @@ use std::io::Read;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Class, FormatError, lz4};
+use super::{Class, FormatError};
 use crate::base::crc::checksum;
 use crate::base::limits::CONFIGURATION_BYTES_MAX;
 use crate::base::{Index, Reader, Writer};
 use crate::codec::membership::Configuration;
 pub(super) use payload::valid_page_size;
+pub use reader::{DataForm, SnapshotReader};
 
 const FORMAT: u64 = 1;
 /// Format, checksum, configuration index, configuration length.
@@ -117,7 +119,7 @@ pub fn encode_database_header(name: &[u8], main_size: u64) -> Vec<u8> {
 }
 
 /// Reads the `len` bytes of a snapshot's data, compressed or not: the first bytes show which. Holds the pages
-/// and a few blocks in memory, never the whole file.
+/// and a few blocks in memory, never the whole file. For data without a `.meta` file, such as a leader's.
 ///
 /// # Errors
 /// The defect, C's text first; nothing of the data may be used then.
@@ -130,41 +132,9 @@ pub fn decode_data(data: impl Read, len: u64) -> Result<Vec<SnapshotDatabase>, F
 /// # Errors
 /// As [`decode_data`].
 pub fn decode_data_with<P>(
-    mut data: impl Read,
+    data: impl Read,
     len: u64,
     keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
 ) -> Result<Vec<SnapshotDatabase<P>>, FormatError> {
-    let failed = |error: std::io::Error| FormatError::new(Class::Io, error.to_string());
-    let mut magic = Vec::new();
-    data.by_ref().take(lz4::MAGIC.len() as u64).read_to_end(&mut magic).map_err(failed)?;
-    let compressed = magic == lz4::MAGIC;
-    let whole = std::io::Cursor::new(magic).chain(data);
-    if !compressed {
-        return payload::decode(whole, len, keep);
-    }
-    let frame = lz4::Lz4Reader::open(whole).map_err(failed)?;
-    let content_size = frame.content_size();
-    let mut frame = Noting { inner: frame, failed: None };
-    let databases = payload::decode(&mut frame, content_size, keep);
-    // To the end of the frame: only there its checksum is verified.
-    let end = std::io::copy(&mut frame, &mut std::io::sink());
-    // A defect of the frame makes its content wrong too, and is more exact.
-    match frame.failed {
-        Some(text) => Err(FormatError::new(Class::Io, text)),
-        None => databases.and_then(|databases| end.map(|_| databases).map_err(failed)),
-    }
-}
-
-/// Keeps the text of the first error.
-struct Noting<R> {
-    inner: R,
-    failed: Option<String>,
-}
-
-impl<R: Read> Read for Noting<R> {
-    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
-        self.inner.read(buf).inspect_err(|error| {
-            self.failed.get_or_insert_with(|| error.to_string());
-        })
-    }
+    SnapshotReader::open(data, len, None)?.decode(keep)
 }

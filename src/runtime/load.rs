@@ -37,6 +37,8 @@ pub struct LoadedNode {
     pub writer: WriterState,
     /// The highest time in the name of any snapshot.
     pub snapshot_time: u64,
+    /// The checksum of the snapshot as it was loaded, if its files have none.
+    pub loaded_checksum: Option<u32>,
     /// The databases are attached to its store.
     pub page_file: Option<Arc<PageFile>>,
 }
@@ -88,6 +90,7 @@ fn load_with<D: SharedDisk>(
         None => delete_unused(disk).unwrap_or_else(|error| log::warn!("page file: not deleted: {error}")),
     }
     let (mut writer, mut snapshot_time) = (WriterState::from(&loaded), loaded.newest_snapshot_time);
+    let loaded_checksum = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.unconfirmed_checksum);
     let restored = restored(loaded, options.bootstrapped)?;
     pages.attach(&restored.databases);
     drop(pages);
@@ -102,7 +105,7 @@ fn load_with<D: SharedDisk>(
             });
         }
     }
-    Ok(LoadedNode { restored, writer, snapshot_time, page_file })
+    Ok(LoadedNode { restored, writer, snapshot_time, loaded_checksum, page_file })
 }
 
 /// Runs the loader. If the page file has no space for the snapshot's pages, deletes obsolete files and runs it again.
@@ -137,7 +140,7 @@ fn load_pages<'a, D: SharedDisk>(
 fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &PageFile) -> bool {
     let Ok(loaded) = loader::load_offline(disk, &options.load) else { return false };
     loaded.notes.iter().for_each(|note| log::warn!("{note}"));
-    let Some(snapshot) = loaded.snapshot.as_ref().filter(|it| it.has_checksum) else { return false };
+    let Some(snapshot) = loaded.snapshot.as_ref().filter(|it| it.has_checksum()) else { return false };
     let bytes: u64 =
         snapshot.databases.iter().map(|it| u64::from(it.n_pages) * u64::from(it.page_size)).sum();
     // The page file leaves up to a segment free.

@@ -179,7 +179,7 @@ impl RunningNode {
             memory: options.settings.memory,
             compress: options.compression,
         };
-        let LoadedNode { restored, writer: writer_state, snapshot_time, page_file } =
+        let LoadedNode { restored, writer: writer_state, snapshot_time, loaded_checksum, page_file } =
             load::load(&mut directory.metered(&meters.pages), &start, |budget| page_thread.options(budget))
                 .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         if page_file.is_some() {
@@ -219,6 +219,7 @@ impl RunningNode {
             core,
             writer,
             snapshot_time,
+            loaded_checksum,
             meters,
             memory,
             page_file: page_file.map(|file| (file, page_thread)),
@@ -265,6 +266,7 @@ impl RunningNode {
             exact_nulls: options.settings.exact_nulls,
             page_file,
             snapshot_time,
+            loaded_checksum: parts.loaded_checksum,
             dials: dials.clone(),
             describe: describe.clone(),
             lock,
@@ -395,6 +397,7 @@ struct Parts {
     core: Core,
     writer: DirectoryWriter<RealDisk>,
     snapshot_time: u64,
+    loaded_checksum: Option<u32>,
     meters: Arc<Meters>,
     memory: NodeMemory,
     page_file: Option<(Arc<PageFile>, PageThread)>,

@@ -54,8 +54,8 @@ pub struct LoadedSnapshot<P = Arc<[u8]>> {
     pub time: u64,
     /// The name of its data file.
     pub file: String,
-    /// Whether a checksum covers the data, as in every compressed file.
-    pub has_checksum: bool,
+    /// The checksum of the data as they were read, if the files have none. The C library writes none unless it compresses.
+    pub unconfirmed_checksum: Option<u32>,
     /// Whether the data file is a page table.
     pub is_table: bool,
     /// All databases, page by page.
@@ -63,6 +63,12 @@ pub struct LoadedSnapshot<P = Arc<[u8]>> {
 }
 
 impl<P> LoadedSnapshot<P> {
+    /// Whether a checksum in its files covers the data.
+    #[must_use]
+    pub fn has_checksum(&self) -> bool {
+        self.unconfirmed_checksum.is_none()
+    }
+
     /// Its name, if it has a page table.
     #[must_use]
     pub fn table_name(&self) -> Option<SnapshotName> {

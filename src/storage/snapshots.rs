@@ -11,6 +11,7 @@ use crate::base::crc::checksum;
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::names::{self, FileName, SnapshotName};
+use crate::format::snapshot::{DataForm, SnapshotReader};
 use crate::format::{lz4, snapshot};
 
 mod receive;
@@ -42,6 +43,16 @@ pub fn complete_snapshots(listing: &[(String, u64)]) -> Vec<SnapshotName> {
         .collect();
     found.sort_unstable();
     found
+}
+
+/// The form of a snapshot's data file.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn data_form<D: Disk>(disk: &mut D, file: &D::File) -> io::Result<DataForm> {
+    let mut head = [0; DataForm::HEAD_BYTES];
+    disk.read_at(file, 0, &mut head)?;
+    Ok(DataForm::of(&head))
 }
 
 /// A snapshot without its databases.
@@ -120,7 +131,8 @@ pub fn write_snapshot<D: Disk, S: PageSource>(
     let stream = |out: &mut DataWriter<'_, &mut D>| {
         if compress { lz4::compress(payload, len, out) } else { copy(payload, out) }
     };
-    write_files(disk, header, stream, check_frame).map(|(files, ())| files)
+    let check = |file: &mut dyn Read, len| if compress { check_frame(file, len) } else { Ok(()) };
+    write_files(disk, header, stream, check).map(|(files, ())| files)
 }
 
 fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
@@ -206,9 +218,9 @@ fn write_data<D: Disk, T>(
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
     // Before it takes its final name: else a crash can leave that name with old or no bytes.
     io.sync(name, &mut file)?;
-    let mut format = [0; 8];
-    let is_raw = io.disk().read_at(&file, 0, &mut format).is_ok()
-        && snapshot::encode_payload_header(0).starts_with(&format);
+    let form = data_form(io.disk(), &file)
+        .map_err(|error| StorageError::Refused { text: format!("read back {name}: {error}") })?;
+    let is_raw = form == DataForm::Uncompressed;
     read_back(io, name, &file, (len, sum), check).map(|found| ((len, found), is_raw.then_some(sum)))
 }
 
@@ -234,12 +246,10 @@ fn read_back<D: Disk, T>(
     }
 }
 
-/// Checks the frame alone, if it is one: its checksum.
-fn check_frame(reader: &mut dyn Read, _len: u64) -> io::Result<()> {
-    let mut magic = Vec::new();
-    reader.take(lz4::MAGIC.len() as u64).read_to_end(&mut magic)?;
-    let whole = magic.as_slice().chain(reader);
-    if magic == lz4::MAGIC { lz4::decompress(whole, io::sink()) } else { copy(whole, io::sink()) }
+/// Checks that a compressed file gives the bytes that were compressed.
+fn check_frame(file: &mut dyn Read, len: u64) -> io::Result<()> {
+    let reader = SnapshotReader::open(io::BufReader::with_capacity(CHUNK_BYTES, file), len, None);
+    reader.and_then(|mut reader| reader.verify()).map_err(io::Error::other)
 }
 
 /// Writes in chunks and keeps the first failure as it was.

@@ -147,7 +147,7 @@ impl Node {
         let compress = prng.below(2) == 0;
         let options = StartOptions { load: options, bootstrapped, memory: memory(prng), compress };
         let new_id = prng.next_u64();
-        let LoadedNode { restored, writer: state, snapshot_time, page_file } =
+        let LoadedNode { restored, writer: state, snapshot_time, page_file, .. } =
             load(&mut directory, &options, |budget| PageFileOptions { new_id, ..offline(budget) })?;
         let mut config = config(id, address, prng);
         change(&mut config);
@@ -213,6 +213,7 @@ impl Node {
                 Effect::ProbeLeader { probe, id, .. } => self.probes.push_back((probe, id)),
                 Effect::SendSnapshot { to, term, wanted, .. } => {
                     self.transfers.push_back(TransferJob {
+                        loaded_checksum: None,
                         to,
                         term,
                         wanted,

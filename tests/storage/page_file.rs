@@ -143,7 +143,7 @@ impl Node {
     }
 
     fn source(&self, index: u64) -> Done<SnapshotSource<SimulatedDisk>> {
-        Ok(SnapshotSource::open(&self.disk, self.file.as_deref(), (Term(1), Index(index)))?)
+        Ok(SnapshotSource::open(&self.disk, self.file.as_deref(), (Term(1), Index(index)), None)?)
     }
 
     /// The databases of the start are right, and so is each snapshot of the directory.

@@ -1,8 +1,8 @@
 //! Copies one database of a snapshot to the file of an export.
 //!
-//! A stream of pages is read twice: only its end shows whether it is intact, and to which page each image belongs.
+//! A stream of pages is read twice: only its end shows to which page each image belongs. Both passes verify it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io::BufReader;
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use super::output::Output;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, slot_offset};
 use crate::disk::{Disk, RealDisk};
 use crate::format::names::PAGES;
-use crate::format::page_table::{self, PageTable};
+use crate::format::page_table::PageTable;
 use crate::format::recovery::SnapshotFiles;
-use crate::format::snapshot::{SnapshotDatabase, unchecked};
-use crate::storage::loader::{LoadedPage, read_snapshot};
+use crate::format::snapshot::{DataForm, SnapshotDatabase, unchecked};
+use crate::storage::loader::{KeepPage, LoadedPage, read_snapshot};
+use crate::storage::snapshots::data_form;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -49,25 +50,14 @@ pub(super) fn copy(
     output: &mut Output,
 ) -> Result<(), Failure> {
     let damaged = |text: &dyn std::fmt::Display| Failure::Source(format!("{}: {text}", files.data));
-    let open = |disk: &mut RealDisk| disk.open(&files.data).map_err(|error| damaged(&error));
-    let (file, mut magic) = (open(disk)?, [0; page_table::MAGIC.len()]);
-    disk.read_at(&file, 0, &mut magic).map_err(|error| damaged(&error))?;
-    if magic == page_table::MAGIC {
+    let form = disk.open(&files.data).and_then(|file| data_form(disk, &file));
+    if form.map_err(|error| damaged(&error))? == DataForm::Table {
         let bytes = disk.read_all(&files.data).map_err(|error| damaged(&error))?;
         return copy_table(disk, PageTable::decode(&bytes).map_err(|error| damaged(&error))?, output);
     }
     let count = Cell::new(0);
     let number = |_| Ok(Ordinal(count.replace(count.get() + 1) + 1));
-    let (databases, is_whole) = match trust {
-        Trust::Checked => (
-            read_snapshot(disk, files, &number).map_err(|error| Failure::Source(error.text))?.databases,
-            true,
-        ),
-        Trust::Unchecked => {
-            let decoded = unchecked::decode(BufReader::with_capacity(CHUNK_BYTES, file), files.size, number);
-            (decoded.databases, decoded.is_whole)
-        }
-    };
+    let (databases, is_whole) = decode(disk, files, trust, &number)?;
     databases.iter().for_each(|database| output.note_database(&database.name, database.n_pages));
     let Some(SnapshotDatabase { page_size, n_pages, pages, .. }) =
         databases.into_iter().find(|it| it.name == output.database())
@@ -83,20 +73,40 @@ pub(super) fn copy(
     let mut order: Vec<u32> = (0..n_pages).collect();
     let ordinal = |at: u32| pages.get(at as usize).map(|ordinal| ordinal.0);
     order.sort_unstable_by_key(|at| ordinal(*at));
-    let (mut wanted, mut seen, mut written) = (order.into_iter().peekable(), 0, Ok(()));
-    let again = unchecked::decode(BufReader::with_capacity(CHUNK_BYTES, open(disk)?), files.size, |image| {
-        seen += 1;
-        if let Some(at) = wanted.next_if(|at| ordinal(*at) == Some(seen)) {
-            written = output.write(PageNo(at + 1), &image);
+    let copying = RefCell::new((order.into_iter().peekable(), 0, output, Ok(())));
+    let again = decode(disk, files, trust, &|image| {
+        let (wanted, seen, output, written) = &mut *copying.borrow_mut();
+        *seen += 1;
+        if let Some(at) = wanted.next_if(|at| ordinal(*at) == Some(*seen)) {
+            *written = output.write(PageNo(at + 1), &image);
         }
         // An error ends the reading.
-        if written.is_ok() && wanted.peek().is_some() { Ok(()) } else { Err(String::new()) }
+        if written.is_ok() { Ok(()) } else { Err(String::new()) }
     });
-    written?;
-    match again.unreadable.filter(|_| trust == Trust::Checked) {
-        Some(text) => Err(damaged(&text)),
-        None if wanted.peek().is_some() => Err(damaged(&"it has changed while it was read")),
-        None => Ok(()),
+    let (mut wanted, _, _, written) = copying.into_inner();
+    written.and(again)?;
+    wanted.next().map_or(Ok(()), |_| Err(damaged(&"it has changed while it was read")))
+}
+
+/// One pass over a stream of pages. Returns its databases, and whether those are all.
+fn decode<P: LoadedPage>(
+    disk: &mut RealDisk,
+    files: &SnapshotFiles,
+    trust: Trust,
+    keep: &KeepPage<'_, P>,
+) -> Result<(Vec<SnapshotDatabase<P>>, bool), Failure> {
+    match trust {
+        Trust::Checked => {
+            let snapshot = read_snapshot(disk, files, keep).map_err(|error| Failure::Source(error.text))?;
+            Ok((snapshot.databases, true))
+        }
+        Trust::Unchecked => {
+            let file = disk
+                .open(&files.data)
+                .map_err(|error| Failure::Source(format!("{}: {error}", files.data)))?;
+            let decoded = unchecked::decode(BufReader::with_capacity(CHUNK_BYTES, file), files.size, keep);
+            Ok((decoded.databases, decoded.is_whole))
+        }
     }
 }
 

@@ -58,7 +58,7 @@ impl Scratch {
 
     /// Checks a snapshot as a start does, unless [`Self::missed_pages`] afterwards.
     pub(super) fn check(&self, snapshot: &LoadedSnapshot<StoredPage>) -> Result<(), String> {
-        if !snapshot.has_checksum && self.file.is_none() && self.last_slot().is_some() {
+        if !snapshot.has_checksum() && self.file.is_none() && self.last_slot().is_some() {
             self.missed_pages.set(true);
             return Ok(());
         }

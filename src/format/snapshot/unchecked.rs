@@ -3,8 +3,7 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::{SnapshotDatabase, payload};
-use crate::format::lz4;
+use super::{SnapshotDatabase, SnapshotReader, payload};
 
 /// What could be decoded.
 #[derive(Debug)]
@@ -18,23 +17,11 @@ pub struct Decoded<P> {
 }
 
 /// As [`super::decode_data_with`], and calls `keep` for the same pages in the same order.
-pub fn decode<P>(
-    mut data: impl Read,
-    len: u64,
-    keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
-) -> Decoded<P> {
-    let mut magic = Vec::new();
-    let begun = data.by_ref().take(lz4::MAGIC.len() as u64).read_to_end(&mut magic);
-    let whole = magic.as_slice().chain(data);
-    let decoded = begun.and_then(|_| match magic == lz4::MAGIC {
-        true => lz4::Lz4Reader::open(whole).map(|frame| decode_padded(frame.content_size(), frame, keep)),
-        false => Ok(decode_padded(len, whole, keep)),
-    });
-    decoded.unwrap_or_else(|error| Decoded {
-        databases: Vec::new(),
-        is_whole: false,
-        unreadable: Some(error.to_string()),
-    })
+pub fn decode<P>(data: impl Read, len: u64, keep: impl FnMut(Arc<[u8]>) -> Result<P, String>) -> Decoded<P> {
+    match SnapshotReader::open(data, len, None) {
+        Ok(reader) => decode_padded(reader.payload_bytes(), reader.unverified(), keep),
+        Err(error) => Decoded { databases: Vec::new(), is_whole: false, unreadable: Some(error.text) },
+    }
 }
 
 fn decode_padded<P>(

@@ -48,6 +48,8 @@ pub struct SnapshotTransfers {
     entries: Option<Sender<(Index, Index)>>,
     /// Writes and receives snapshots and reads entries at the thread limit.
     spare: SpareThreads,
+    /// The checksum of the snapshot that the node started from, if its files have none.
+    loaded_checksum: Option<u32>,
 }
 
 /// A snapshot in transfer to a peer.
@@ -63,9 +65,10 @@ impl SnapshotTransfers {
     ///
     /// # Errors
     /// The system cannot start another thread.
-    pub fn start() -> std::io::Result<Self> {
+    pub fn start(loaded_checksum: Option<u32>) -> std::io::Result<Self> {
         let mut transfers = Self::default();
         transfers.spare = SpareThreads::start(1)?;
+        transfers.loaded_checksum = loaded_checksum;
         Ok(transfers)
     }
 
@@ -264,7 +267,8 @@ impl EventLoop {
         self.transfers.attempts += 1;
         let (attempt, end) = (self.transfers.attempts, TransferEnd::default());
         let (directory, handle) = (self.directory.clone(), self.handle.clone());
-        let job = TransferJob { to, term, wanted, page_file: self.page_file() };
+        let loaded_checksum = self.transfers.loaded_checksum;
+        let job = TransferJob { to, term, wanted, loaded_checksum, page_file: self.page_file() };
         let (watched, place, reporter) = (end.clone(), address.clone(), handle.clone());
         let written = move |bytes| reporter.deliver(Message::SnapshotWritten { to, attempt, bytes });
         let run = move |socket: Result<OwnedFd, String>| {

@@ -44,7 +44,7 @@ pub fn check(snapshot: &LoadedSnapshot) -> Result<(), String> {
 /// # Errors
 /// The name of the database, and the damage.
 pub fn check_with<P>(snapshot: &LoadedSnapshot<P>, read: &ReadPage<'_, P>) -> Result<(), String> {
-    if snapshot.has_checksum {
+    if snapshot.has_checksum() {
         return Ok(());
     }
     snapshot.databases.iter().try_for_each(|found| damage(found, read)?.map_or(Ok(()), Err))

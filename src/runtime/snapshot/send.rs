@@ -29,6 +29,8 @@ pub struct TransferJob {
     pub term: Term,
     /// Term and index of the snapshot that consensus wants to send.
     pub wanted: (Term, Index),
+    /// The checksum of the snapshot that the node started from, if its files have none.
+    pub loaded_checksum: Option<u32>,
     /// Has the pages of page tables, if there is a memory budget.
     pub page_file: Option<Arc<PageFile>>,
 }
@@ -129,7 +131,8 @@ fn send<D: Disk + Clone>(
     end: &TransferEnd,
     patience: Duration,
 ) -> Result<u64, TransferError> {
-    let mut source = SnapshotSource::open(disk, job.page_file.as_deref(), job.wanted).map_err(unreadable)?;
+    let mut source = SnapshotSource::open(disk, job.page_file.as_deref(), job.wanted, job.loaded_checksum)
+        .map_err(unreadable)?;
     let bytes = source.data_bytes;
     log::info!("node {} gets the snapshot at {}: {bytes} bytes", job.to, source.meta.index);
     if bytes > PEER_PAYLOAD_BYTES_MAX {
@@ -166,7 +169,10 @@ fn send<D: Disk + Clone>(
     prepared.and_then(|()| end.watch(socket)).map_err(|error| failed(0, error))?;
     let mut sent = 0;
     loop {
-        socket.write_all(&chunk).map_err(|error| failed(sent, error))?;
+        if let Err(error) = socket.write_all(&chunk) {
+            verify_rest(&mut source, end)?;
+            return Err(failed(sent, error).into());
+        }
         chunk.resize(CHUNK_BYTES, 0);
         // Another page table of the same entry would name the same damaged page.
         let unreadable = !source.is_table();
@@ -181,6 +187,21 @@ fn send<D: Disk + Clone>(
         chunk.truncate(len);
         sent += len as u64;
     }
+}
+
+/// Reads what was not sent. A peer that decodes while it receives hangs up on damage before the checksum shows it here,
+/// and would get the same file for ever. The pages of a table are verified before they are sent.
+fn verify_rest<D: Disk + Clone>(
+    source: &mut SnapshotSource<D>,
+    end: &TransferEnd,
+) -> Result<(), TransferError> {
+    let mut chunk = vec![0; CHUNK_BYTES];
+    while !source.is_table() && !end.is_over() {
+        if source.read(&mut chunk).map_err(|error| unreadable(error.to_string()))? == 0 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Waits for the peer to close its side; it writes nothing.
@@ -224,7 +245,13 @@ mod tests {
     }
 
     fn job() -> TransferJob {
-        TransferJob { to: NodeId(2), term: Term(3), wanted: (Term(2), Index(9)), page_file: None }
+        TransferJob {
+            to: NodeId(2),
+            term: Term(3),
+            wanted: (Term(2), Index(9)),
+            loaded_checksum: None,
+            page_file: None,
+        }
     }
 
     fn run(
@@ -339,10 +366,14 @@ mod tests {
         disk.put(&name, &bytes);
         let (near, mut far) = pair();
         std::thread::scope(|scope| {
-            scope.spawn(move || std::io::copy(&mut far, &mut std::io::sink()));
+            let received = scope.spawn(move || std::io::copy(&mut far, &mut std::io::sink()));
             let failure = run(&disk, &job(), near, &TransferEnd::default(), LONG).unwrap_err();
             assert!(failure.unreadable && failure.text.contains(&name), "{failure:?}");
+            assert!(received.join().unwrap().unwrap() < 3_000_000, "the peer has all of it");
         });
+        let (near, far) = pair();
+        drop(far);
+        assert!(run(&disk, &job(), near, &TransferEnd::default(), LONG).unwrap_err().unreadable);
         let (near, far) = pair();
         drop(far);
         assert!(

@@ -1,10 +1,9 @@
 //! Reads the files of the directory, for `format` to decode.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader};
 
 use super::{KeepPage, LoadError, LoadedPage, LoadedSnapshot};
-use crate::base::crc::checksum;
 use crate::base::{SLOT_BYTES, limits, page_pool};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
@@ -12,11 +11,12 @@ use crate::format::metadata;
 use crate::format::names::{self, FileName};
 use crate::format::page_table::TableDatabase;
 use crate::format::recovery::{ClosedSegment, Listing, Log, SegmentFile, SnapshotFiles};
-use crate::format::snapshot::SnapshotDatabase;
-use crate::format::{Class, FormatError, lz4, segment, snapshot};
+use crate::format::snapshot::{DataForm, SnapshotDatabase, SnapshotReader};
+use crate::format::{Class, FormatError, segment, snapshot};
 use crate::storage::entries;
 use crate::storage::io::FileReader;
-use crate::storage::page_file::read::{checked_table, is_table, table_snapshots};
+use crate::storage::page_file::read::{checked_table, table_snapshots};
+use crate::storage::snapshots::data_form;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -118,19 +118,23 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
     let bytes = disk.read_all(&meta_name).map_err(|error| failed(&meta_name, error))?;
     let (configuration, configuration_index) = snapshot::decode_meta(&meta_name, &bytes)?;
     let file = disk.open(&files.data).map_err(|error| failed(&files.data, error))?;
-    let mut magic = lz4::MAGIC.map(|byte| !byte);
-    disk.read_at(&file, 0, &mut magic).map_err(|error| failed(&files.data, error))?;
-    let is_table = is_table(disk, &file).map_err(|error| failed(&files.data, error))?;
-    let expected = snapshot::data_checksum(&bytes).filter(|_| magic != lz4::MAGIC);
+    let is_table = data_form(disk, &file).map_err(|error| failed(&files.data, error))? == DataForm::Table;
+    let mut unconfirmed_checksum = None;
     let databases = if is_table {
         let databases = checked_table(disk, &files.data)?.databases.into_iter().map(from_table);
         let text = format!("{}: pages expected, found a page table", files.data);
         databases.collect::<Option<_>>().ok_or_else(|| FormatError::new(Class::Malformed, text))?
     } else {
-        decode_data(FileReader::new(disk, file), files.size, expected, keep).map_err(|mut error| {
+        let named = |mut error: FormatError| {
             error.text.push_str(&format!(" in {}", files.data));
             error
-        })?
+        };
+        let file = BufReader::with_capacity(CHUNK_BYTES, FileReader::new(disk, file));
+        let mut reader =
+            SnapshotReader::open(file, files.size, snapshot::data_checksum(&bytes)).map_err(named)?;
+        let databases = reader.decode(keep).map_err(named)?;
+        unconfirmed_checksum = reader.unconfirmed_checksum();
+        databases
     };
     Ok(LoadedSnapshot {
         meta: SnapshotMeta {
@@ -141,43 +145,10 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
         },
         time: files.name.time,
         file: files.data.clone(),
-        has_checksum: magic == lz4::MAGIC || is_table || expected.is_some(),
+        unconfirmed_checksum,
         is_table,
         databases,
     })
-}
-
-/// Decodes a data file of `len` bytes, and compares it with the checksum from its `.meta` file, if there is one.
-fn decode_data<P>(
-    file: impl Read,
-    len: u64,
-    expected: Option<u32>,
-    keep: &KeepPage<'_, P>,
-) -> Result<Vec<SnapshotDatabase<P>>, FormatError> {
-    let mut reader = BufReader::with_capacity(CHUNK_BYTES, Summing { file, sum: expected.map(|_| 0) });
-    let databases = snapshot::decode_data_with(&mut reader, len, keep)?;
-    io::copy(&mut reader, &mut io::sink()).map_err(|error| FormatError::new(Class::Io, error.to_string()))?;
-    match expected.zip(reader.get_ref().sum) {
-        Some((expected, found)) if expected != found => {
-            let text = format!("checksum mismatch: {expected:08x} expected, {found:08x} found");
-            Err(FormatError::new(Class::Corrupt, text))
-        }
-        _ => Ok(databases),
-    }
-}
-
-/// A reader that keeps the checksum of what it has read, if `sum` is set.
-struct Summing<R> {
-    file: R,
-    sum: Option<u32>,
-}
-
-impl<R: Read> Read for Summing<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let len = self.file.read(buf)?;
-        self.sum = self.sum.map(|sum| checksum(sum, buf.get(..len).unwrap_or_default()));
-        Ok(len)
-    }
 }
 
 fn from_table<P: LoadedPage>(database: TableDatabase) -> Option<SnapshotDatabase<P>> {

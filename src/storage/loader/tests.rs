@@ -159,7 +159,7 @@ fn an_uncompressed_snapshot_is_compared_with_the_checksum_in_its_metadata() {
         crate::format::snapshot::set_data_checksum(&mut meta, stored);
         disk.put("snapshot-1-5-5.meta", &meta);
         assert_eq!(
-            start(&mut disk, 2).ok().map(|loaded| loaded.snapshot.unwrap().has_checksum),
+            start(&mut disk, 2).ok().map(|loaded| loaded.snapshot.unwrap().has_checksum()),
             has_checksum
         );
     }

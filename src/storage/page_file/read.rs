@@ -5,16 +5,10 @@ use std::io;
 use crate::disk::Disk;
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::format::page_file::{self, HEADER_BYTES, PageFileHeader};
-use crate::format::page_table::{MAGIC, PageTable};
+use crate::format::page_table::PageTable;
+use crate::format::snapshot::DataForm;
 use crate::format::{Class, FormatError};
-use crate::storage::snapshots::complete_snapshots;
-
-/// Whether this data file of a snapshot is a page table.
-pub(in crate::storage) fn is_table<D: Disk>(disk: &mut D, file: &D::File) -> io::Result<bool> {
-    let mut magic = [0; MAGIC.len()];
-    disk.read_at(file, 0, &mut magic)?;
-    Ok(magic == MAGIC)
-}
+use crate::storage::snapshots::{complete_snapshots, data_form};
 
 /// The complete snapshots that have a page table, ascending. One that cannot be read is the loader's business.
 ///
@@ -23,7 +17,9 @@ pub(in crate::storage) fn is_table<D: Disk>(disk: &mut D, file: &D::File) -> io:
 pub fn table_snapshots<D: Disk>(disk: &mut D) -> io::Result<Vec<SnapshotName>> {
     let mut found = complete_snapshots(&disk.list()?);
     found.retain(|name| {
-        disk.open(&names::snapshot_name(*name)).and_then(|file| is_table(disk, &file)).unwrap_or(false)
+        disk.open(&names::snapshot_name(*name))
+            .and_then(|file| data_form(disk, &file))
+            .is_ok_and(|form| form == DataForm::Table)
     });
     Ok(found)
 }

@@ -88,7 +88,7 @@ impl Cluster {
             return;
         };
         let sent =
-            SnapshotSource::open(&node.disk, job.page_file.as_deref(), job.wanted).map(|mut source| {
+            SnapshotSource::open(&node.disk, job.page_file.as_deref(), job.wanted, None).map(|mut source| {
                 let (meta, data_bytes) = (source.meta.clone(), source.data_bytes);
                 let head =
                     InstallSnapshot { term: job.term, meta, configuration_bytes: Vec::new(), data_bytes };

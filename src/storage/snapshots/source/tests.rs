@@ -1,6 +1,7 @@
 use std::io::Read;
 
 use super::SnapshotSource;
+use crate::base::crc::checksum;
 use crate::base::{Index, Prng, Term};
 use crate::codec::membership::Configuration;
 use crate::disk::{Disk, SimulatedDisk};
@@ -25,14 +26,17 @@ fn put(disk: &SimulatedDisk, (term, index, time): (u64, u64, u64), content: &[u8
         data.clear();
         lz4::compress(content, content.len() as u64, &mut data).unwrap();
     }
-    let meta = snapshot::encode_meta(Index(index - 1), &Configuration::default().encode());
+    let mut meta = snapshot::encode_meta(Index(index - 1), &Configuration::default().encode());
+    if !compress {
+        snapshot::set_data_checksum(&mut meta, checksum(0, content));
+    }
     disk.put(&snapshot_meta_name(name), &meta);
     disk.put(&snapshot_name(name), &data);
     snapshot_name(name)
 }
 
 fn open(disk: &SimulatedDisk, term: u64, index: u64) -> Result<SnapshotSource<SimulatedDisk>, String> {
-    SnapshotSource::open(disk, None, (Term(term), Index(index)))
+    SnapshotSource::open(disk, None, (Term(term), Index(index)), None)
 }
 
 fn read(mut source: SnapshotSource<SimulatedDisk>) -> std::io::Result<Vec<u8>> {
@@ -91,11 +95,48 @@ fn damage_is_an_error_in_the_middle_that_names_the_file() {
         let text = read(open(&disk, 2, 9).unwrap()).unwrap_err().to_string();
         assert!(text.starts_with("snapshot-2-9-4: "), "{text}");
     }
-    // An uncompressed snapshot: only its end can be missed.
-    let name = put(&disk, (2, 9, 4), &content, false);
+    // An uncompressed snapshot that is cut while it is open, beyond what was read ahead.
+    let name = put(&disk, (2, 9, 4), &content.repeat(2), false);
     let source = open(&disk, 2, 9).unwrap();
     let mut file = disk.clone().open(&name).unwrap();
-    disk.clone().set_len(&mut file, 150_000).unwrap();
+    disk.clone().set_len(&mut file, 350_000).unwrap();
     let text = read(source).unwrap_err().to_string();
-    assert_eq!(text, "snapshot-2-9-4: 200000 bytes expected, 150000 found");
+    assert_eq!(text, "snapshot-2-9-4: the file ends too early");
+}
+
+/// What a peer would install: it takes a snapshot as soon as it has the announced number of bytes.
+fn installed(disk: &SimulatedDisk, loaded_checksum: Option<u32>) -> Option<(Index, Vec<u8>)> {
+    let mut source = SnapshotSource::open(disk, None, (Term(2), Index(9)), loaded_checksum).ok()?;
+    let (mut bytes, announced) = (Vec::new(), source.data_bytes);
+    if source.by_ref().take(announced).read_to_end(&mut bytes).is_err() {
+        assert!((bytes.len() as u64) < announced && source.read(&mut [0]).is_err());
+        return None;
+    }
+    Some((source.meta.configuration_index, bytes))
+}
+
+#[test]
+fn no_flipped_bit_in_either_file_gives_a_peer_all_bytes_of_another_snapshot() {
+    let content = content(5, 160);
+    for (compress, is_of_c) in [(true, false), (false, false), (false, true)] {
+        let disk = SimulatedDisk::new(1);
+        let data = put(&disk, (2, 9, 4), &content, compress);
+        let meta = format!("{data}.meta");
+        if is_of_c {
+            disk.put(&meta, &snapshot::encode_meta(Index(8), &Configuration::default().encode()));
+        }
+        let (loaded, right) = (is_of_c.then(|| checksum(0, &content)), (Index(8), content.clone()));
+        for name in [data, meta] {
+            assert_eq!(installed(&disk, loaded).as_ref(), Some(&right));
+            let good = disk.content(&name).unwrap();
+            for bit in 0..good.len() * 8 {
+                let mut flipped = good.clone();
+                flipped[bit / 8] ^= 1 << (bit % 8);
+                disk.put(&name, &flipped);
+                let found = installed(&disk, loaded);
+                assert!(found.is_none_or(|found| found == right), "{name}, bit {bit}, {compress}, {is_of_c}");
+            }
+            disk.put(&name, &good);
+        }
+    }
 }
