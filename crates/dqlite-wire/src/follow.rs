@@ -158,6 +158,12 @@ impl Follower {
         self.stream.as_ref().map(RecordStream::address)
     }
 
+    /// The address of a server that has recently ended a copy because it could not read a page from its disk.
+    #[must_use]
+    pub fn damaged_server(&self) -> Option<&str> {
+        self.servers.damaged()
+    }
+
     /// The next event, or `None` if none comes within `timeout`. A search for a server may take some seconds longer.
     pub fn next_event(&mut self, timeout: Duration) -> Result<Option<FollowEvent>, FollowError> {
         let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);

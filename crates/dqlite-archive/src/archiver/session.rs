@@ -87,6 +87,11 @@ fn receive(
         }
         pipeline.push(&event);
     }
+    // The next session has a new follower, which would ask for the same copy at once.
+    if let Some(server) = follower.damaged_server() {
+        context.status.fail(Activity::Follow, format_args!("{server} cannot read a page from its disk"));
+        context.status.pause(RETRY * 10);
+    }
     Ok(timeline)
 }
 

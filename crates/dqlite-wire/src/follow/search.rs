@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
-use dqlite_protocol::{Position, code};
+use dqlite_protocol::{Position, code, failure};
 
 use super::FollowError;
 use super::stream::RecordStream;
@@ -18,6 +18,9 @@ const SERVERS_MAX: usize = 64;
 /// How long a server may take to connect and to name the members.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a server that could not read a page is passed over. It would accept again, and fail at the same page.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(15);
+
 /// The servers that were given, and the members that they named.
 pub(super) struct Servers {
     cluster: Cluster,
@@ -26,6 +29,8 @@ pub(super) struct Servers {
     suspect: Option<String>,
     /// Servers that accepted a position but could not go on from it, with their reasons.
     dead_ends: Vec<(String, Position, String)>,
+    /// Servers that could not read a page, and when.
+    damaged: Vec<(String, Instant)>,
 }
 
 /// One attempt at each server.
@@ -40,7 +45,7 @@ struct Round {
 
 impl Servers {
     pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, members: Vec::new(), suspect: None, dead_ends: Vec::new() }
+        Self { cluster, members: Vec::new(), suspect: None, dead_ends: Vec::new(), damaged: Vec::new() }
     }
 
     pub(super) fn note_failure(&mut self, address: &str, position: Option<Position>, error: &Error) {
@@ -51,10 +56,18 @@ impl Servers {
         {
             self.dead_ends.push((address.to_owned(), position, text.clone()));
         }
+        if matches!(error, Error::Refused { code, .. } if *code == failure::UNREADABLE.code) {
+            self.damaged.push((address.to_owned(), Instant::now()));
+        }
+    }
+
+    pub(super) fn damaged(&self) -> Option<&str> {
+        self.damaged.last().map(|(server, _)| server.as_str())
     }
 
     /// Asks each server once, until one accepts.
     pub(super) fn subscribe(&mut self, subscription: &Subscription) -> Result<RecordStream, FollowError> {
+        self.damaged.retain(|(_, since)| since.elapsed() < DAMAGE_PAUSE);
         let mut waiting: VecDeque<String> =
             self.cluster.servers().iter().chain(&self.members).cloned().collect();
         waiting.make_contiguous().sort_by_key(|address| Some(address) == self.suspect.as_ref());
@@ -65,6 +78,10 @@ impl Servers {
                 |(server, at, _): &&(_, _, _)| *server == address && Some(*at) == subscription.after;
             let opened = match self.dead_ends.iter().find(is_here) {
                 Some((.., text)) => Err(Error::Refused { code: TOO_OLD, text: text.clone() }),
+                None if self.damaged.iter().any(|(server, _)| *server == address) => Err(Error::Refused {
+                    code: failure::UNREADABLE.code,
+                    text: "it cannot read a page from its disk".to_owned(),
+                }),
                 None => {
                     connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
                     match self.cluster.foreign_to(&mut connection) {
