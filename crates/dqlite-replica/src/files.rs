@@ -1,6 +1,8 @@
 //! The databases as plain files in a directory. Nothing is synced.
 //!
 //! A database's name is no path, so files have numbers, and the file `names` lists the names in that order.
+//!
+//! Invariant: a read gives a page as it was written, or as it was when the copy was opened, or fails.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -11,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 use dqlite_wire::follow::{FollowEvent, PageImages};
 use twox_hash::XxHash3_64;
+
+use crate::digests::PageDigests;
 
 const NAMES: &str = "names";
 
@@ -25,6 +29,7 @@ struct DatabaseFile {
     page_size: u32,
     /// 0 for a database that was deleted.
     page_count: u32,
+    digests: PageDigests,
 }
 
 /// A copy of databases, without a position.
@@ -38,7 +43,7 @@ pub struct DatabaseFiles {
 }
 
 impl DatabaseFiles {
-    /// Opens or creates the copy. It owns `directory`: a new copy deletes all that is in it.
+    /// Opens or creates the copy, and reads all its pages. It owns `directory`: a new copy deletes all that is in it.
     pub fn open(directory: &Path) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let (directory, open) = (directory.to_owned(), RefCell::default());
@@ -51,7 +56,14 @@ impl DatabaseFiles {
             let number = files.databases.len();
             let pages = files.with_file(number, File::metadata)?.len().div_ceil(page_size.into());
             let page_count = u32::try_from(pages).unwrap_or(u32::MAX);
-            files.databases.push(DatabaseFile { name: name.to_vec(), page_size, page_count });
+            // A kill may have left half a page.
+            files.with_file(number, |file| file.set_len(pages * u64::from(page_size)))?;
+            let mut digests = PageDigests::default();
+            files.scan(number, (page_size, page_count), |page, image| {
+                digests.set(page, page_digest(number, page, image));
+                Ok(())
+            })?;
+            files.databases.push(DatabaseFile { name: name.to_vec(), page_size, page_count, digests });
             files.numbers.insert(name.to_vec(), number);
             rest = after;
         }
@@ -82,6 +94,14 @@ impl DatabaseFiles {
     pub fn paths(&self) -> impl Iterator<Item = (&[u8], PathBuf)> {
         let existing = self.databases.iter().enumerate().filter(|(_, database)| database.page_count > 0);
         existing.map(|(number, database)| (database.name.as_slice(), self.path(number)))
+    }
+
+    /// Checks that the files still have what was written. Call it before they are read through their [`Self::paths`].
+    pub fn verify(&self) -> io::Result<()> {
+        self.databases.iter().enumerate().try_for_each(|(number, database)| {
+            let size = (database.page_size, database.page_count);
+            self.scan(number, size, |page, image| self.verify_page(number, page, image))
+        })
     }
 
     /// Fills `image` with a page. Pages that do not exist are zeros.
@@ -127,7 +147,12 @@ impl DatabaseFiles {
         self.with_file(number, |file| file.set_len(0))?;
         let mut list = File::options().append(true).open(self.directory.join(NAMES))?;
         list.write_all(&[&page_size.to_le_bytes(), &length.to_le_bytes(), name].concat())?;
-        self.databases.push(DatabaseFile { name: name.to_vec(), page_size, page_count: 0 });
+        self.databases.push(DatabaseFile {
+            name: name.to_vec(),
+            page_size,
+            page_count: 0,
+            digests: PageDigests::default(),
+        });
         self.numbers.insert(name.to_vec(), number);
         Ok(number)
     }
@@ -144,19 +169,35 @@ impl DatabaseFiles {
         if self.page_count(number) != page_count {
             let bytes = u64::from(page_count) * u64::from(self.page_size(number));
             self.with_file(number, |file| file.set_len(bytes))?;
-            self.databases.get_mut(number).into_iter().for_each(|database| database.page_count = page_count);
+            if let Some(database) = self.databases.get_mut(number) {
+                database.page_count = page_count;
+                database.digests.truncate(page_count);
+            }
         }
         Ok(())
     }
 
-    /// Fills `images` with the pages from `page` on. If that lies beyond the end, they are zeros.
-    pub(crate) fn read(&self, number: usize, page: u32, images: &mut [u8]) -> io::Result<()> {
+    /// Fills `image` with a page. One beyond the end is zeros.
+    pub(crate) fn read(&self, number: usize, page: u32, image: &mut [u8]) -> io::Result<()> {
         if page > self.page_count(number) {
-            images.fill(0);
+            image.fill(0);
             return Ok(());
         }
         let offset = self.offset(number, page)?;
-        self.with_file(number, |file| file.read_exact_at(images, offset))
+        self.with_file(number, |file| file.read_exact_at(image, offset))?;
+        self.verify_page(number, page, image)
+    }
+
+    fn verify_page(&self, number: usize, page: u32, image: &[u8]) -> io::Result<()> {
+        let expected = self.databases.get(number).map_or(0, |database| database.digests.get(page));
+        let found = page_digest(number, page, image);
+        if found == expected {
+            return Ok(());
+        }
+        Err(invalid(&format!(
+            "the local copy is damaged: page {page} of {}: checksum {expected:016x} expected, found {found:016x}",
+            self.path(number).display()
+        )))
     }
 
     /// Writes the pages `first` to `last`.
@@ -170,6 +211,9 @@ impl DatabaseFiles {
         self.with_file(number, |file| file.write_all_at(images, offset))?;
         if let Some(database) = self.databases.get_mut(number) {
             database.page_count = database.page_count.max(last);
+            for (page, image) in (first..=last).zip(images.chunks(database.page_size as usize)) {
+                database.digests.set(page, page_digest(number, page, image));
+            }
         }
         Ok(())
     }
@@ -189,20 +233,25 @@ impl DatabaseFiles {
     }
 
     /// The sum of [`page_digest`] over all pages.
-    pub(crate) fn digest(&self) -> io::Result<u64> {
-        let (mut sum, mut buffer) = (0u64, vec![0; SCAN_BYTES]);
-        for (number, database) in self.databases.iter().enumerate() {
-            let (size, count) = (database.page_size as usize, database.page_count);
-            for first in (1..=count).step_by(SCAN_BYTES / size) {
-                let pages = (SCAN_BYTES / size).min((count - first) as usize + 1);
-                let images = buffer.get_mut(..pages * size).unwrap_or_default();
-                self.read(number, first, images)?;
-                let digests =
-                    images.chunks(size).zip(first..).map(|(image, page)| page_digest(number, page, image));
-                sum = digests.fold(sum, u64::wrapping_add);
-            }
+    pub(crate) fn digest(&self) -> u64 {
+        self.databases.iter().map(|database| database.digests.sum()).fold(0, u64::wrapping_add)
+    }
+
+    /// Visits all pages of a file as the disk has them.
+    fn scan(
+        &self,
+        number: usize,
+        (page_size, count): (u32, u32),
+        mut visit: impl FnMut(u32, &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (size, mut images) = (page_size as usize, Vec::new());
+        for first in (1..=count).step_by(SCAN_BYTES / size) {
+            images.resize((SCAN_BYTES / size).min((count - first) as usize + 1) * size, 0);
+            let offset = u64::from(first - 1) * u64::from(page_size);
+            self.with_file(number, |file| file.read_exact_at(&mut images, offset))?;
+            (first..=count).zip(images.chunks(size)).try_for_each(|(page, image)| visit(page, image))?;
         }
-        Ok(sum)
+        Ok(())
     }
 
     fn offset(&self, number: usize, page: u32) -> io::Result<u64> {

@@ -1,12 +1,13 @@
 //! A copy on disk of a cluster's databases, which the events of [`dqlite_wire::follow`] keep up to date.
 //!
 //! [`DatabaseFiles`] is the plain copy: one file for each database. [`Replica`] adds a journal. With it the copy survives
-//! kills, shows the pages before and after an entry, and steps back to an earlier position. Memory holds a few words for
-//! each page of one entry.
+//! kills, shows the pages before and after an entry, and steps back to an earlier position. Memory holds one word for
+//! each page, and a few for each page of one entry.
 
 #![forbid(unsafe_code)]
 
 pub mod diff;
+mod digests;
 mod files;
 mod journal;
 mod replica;

@@ -161,7 +161,7 @@ impl Replica {
         self.phase = match (std::mem::replace(&mut self.phase, Phase::Empty), event) {
             (_, FollowEvent::CopyBegin { .. }) => self.erase().map(|()| Phase::Empty)?,
             (Phase::Empty, FollowEvent::CopyEnd { position, time }) => {
-                let cursor = Cursor { entry: *position, digest: self.files.digest()?, offset: 0 };
+                let cursor = Cursor { entry: *position, digest: self.files.digest(), offset: 0 };
                 let entry = self.journal.begin(None, 0, self.journal_bytes)?;
                 Phase::Complete(self.finish(cursor, entry, cursor.digest, (*position, *time))?.0, None)
             }
@@ -260,7 +260,7 @@ impl Replica {
             Ok(true)
         })?;
         let Some(cursor) = last else { return Ok(self.erase()?) };
-        if self.files.digest()? != cursor.digest {
+        if self.files.digest() != cursor.digest {
             return Err(ReplicaError::Damaged);
         }
         self.journal.truncate(cursor.offset)?;

@@ -165,3 +165,47 @@ fn a_lost_write_a_second_process_and_a_foreign_directory_are_refused() {
     assert!(matches!(Replica::open(directory.path(), 0), Err(ReplicaError::Damaged)));
     assert!(matches!(Replica::open(path.parent().unwrap(), 0), Err(ReplicaError::NotEmpty)));
 }
+
+#[test]
+fn a_flipped_bit_in_the_pages_or_the_journal_never_gives_a_wrong_page() {
+    let mut refused = 0;
+    for seed in 0..200 {
+        println!("seed {seed}");
+        let (directory, mut random) = (tempfile::tempdir().unwrap(), Rng::with_seed(seed));
+        let (mut replica, mut state) = (copied(directory.path(), 1 << 20), State::new());
+        let mut states = BTreeMap::from([(10, State::new())]);
+        for index in 11..15 {
+            entry(&mut random, &mut state, index).iter().for_each(|event| replica.apply(event).unwrap());
+            states.insert(index, state.clone());
+        }
+        let journal = directory.path().join("journal-0");
+        let paths: Vec<_> = replica.files().paths().map(|(_, path)| path).chain([journal.clone()]).collect();
+        let path = random.choice(paths).unwrap();
+        let mut bytes = fs::read(&path).unwrap();
+        *random.choice(&mut bytes).unwrap() ^= 1 << random.u8(..8);
+        fs::write(&path, bytes).unwrap();
+        assert_eq!(replica.files().verify().is_ok(), path == journal);
+
+        let mut read_all = |replica: &Replica| {
+            let Some(position) = replica.position() else { return };
+            for (name, pages) in &states[&position.index] {
+                for (page, image) in (1..).zip(pages) {
+                    match replica.state(name).read(page) {
+                        Ok(found) => assert_eq!(*found, **image),
+                        Err(_) => refused += 1,
+                    }
+                }
+            }
+        };
+        read_all(&replica);
+        if random.bool() && replica.rewind_to(at(12)).is_ok() {
+            read_all(&replica);
+        }
+        drop(replica);
+        match Replica::open(directory.path(), 1 << 20) {
+            Ok(replica) => read_all(&replica),
+            Err(error) => assert!(matches!(error, ReplicaError::Damaged), "{error}"),
+        }
+    }
+    assert!(refused > 0);
+}

@@ -110,6 +110,28 @@ def damage_is_an_error(scene):
     expect(feed.fails(1, "damaged"), [], "the events of a commit that shares a page between tables")
 
 
+def a_flipped_bit_in_the_state_gives_no_wrong_row(scene):
+    def flip(name, old, new):
+        with (scene.folder / "state/replica/databases" / name).open("r+b") as file:
+            file.seek(file.read().index(old))
+            file.write(new)
+
+    node, db = scene.first_node()
+    db.execute("INSERT INTO t VALUES(1, 'written')")
+    feed = scene.feed(node.address)
+    feed.commit()
+    flip("0", b"written", b"vritten")
+    db.execute("INSERT INTO t VALUES(2, 'next')")
+    expect(feed.fails(1, "the local copy is damaged"), [], "the events from a damaged page")
+    scene.feed(node.address, "--after", feed.position).fails(POSITION_LOST, "the local copy is damaged")
+
+    feed = scene.feed(node.address, "--initial")
+    expect([event["new"]["a"] for event in feed.changes() if event["op"] != "schema"], ["written", "next"], "the rows of a new copy")
+    feed.kill()
+    flip("names", b"app", b"aqp")
+    scene.feed(node.address, "--after", feed.position).fails(POSITION_LOST, "the local copy is damaged")
+
+
 def a_lost_position_has_its_own_status(scene):
     node, db = scene.first_node()
     feed = scene.feed(node.address, "--journal", "1")
@@ -233,5 +255,6 @@ ALL = [
     values_lose_nothing,
     vacuum_load_virtual_tables_and_deletion,
     damage_is_an_error,
+    a_flipped_bit_in_the_state_gives_no_wrong_row,
     a_certificate_limits_the_databases,
 ]

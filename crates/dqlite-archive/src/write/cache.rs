@@ -101,3 +101,19 @@ fn slot_of(database: u64, page: u32, slots: usize) -> usize {
     let first = database.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     (first + u64::from(page)).checked_rem(slots as u64).and_then(|slot| slot.try_into().ok()).unwrap_or(0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_with_a_flipped_bit_is_a_miss() {
+        let (file, image) = (tempfile::tempfile().unwrap(), [2; SLOT_BYTES]);
+        let mut cache = PageCache::new(file.try_clone().unwrap(), SLOT_BYTES as u64);
+        cache.select(b"a", None);
+        assert_eq!(cache.replace(1, &image, false), None);
+        assert_eq!(cache.replace(1, &image, false), Some(&image[..]));
+        file.write_all_at(&[3], 100).unwrap();
+        assert_eq!(cache.replace(1, &image, false), None);
+    }
+}

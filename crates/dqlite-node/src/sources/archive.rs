@@ -105,6 +105,7 @@ pub fn replay(
             progress.add(done - std::mem::replace(&mut shown, done));
         }
     }
+    files.verify()?;
     replay
         .bypassed()
         .iter()

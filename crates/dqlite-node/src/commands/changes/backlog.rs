@@ -6,12 +6,13 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use anyhow::ensure;
 use dqlite_wire::follow::FollowEvent;
+use twox_hash::XxHash3_64;
 
 /// How much a backlog holds.
 #[derive(Clone, Copy)]
@@ -34,8 +35,8 @@ pub struct Backlog {
 
 struct Queue {
     limits: Limits,
-    /// Each with the offset and the length of its images, if these are in the file.
-    events: VecDeque<(Received, Option<(u64, usize)>)>,
+    /// Each with the place of its images, if these are in the file.
+    events: VecDeque<(Received, Option<Stored>)>,
     memory_bytes: usize,
     file: File,
     /// The offsets of the images in the file, oldest first, and where the newest ones end.
@@ -43,6 +44,13 @@ struct Queue {
     end: u64,
     /// A copy is not put into the file: the node sends it at the client's pace, and needs no log for that.
     is_copying: bool,
+}
+
+/// Images in the file.
+struct Stored {
+    offset: u64,
+    len: usize,
+    checksum: u64,
 }
 
 impl Backlog {
@@ -90,7 +98,8 @@ impl Queue {
             }
             Ok(FollowEvent::Pages(pages)) => {
                 let Some(offset) = self.store(&pages.images) else { return Some(event) };
-                place = Some((offset, std::mem::take(&mut pages.images).len()));
+                let images = std::mem::take(&mut pages.images);
+                place = Some(Stored { offset, len: images.len(), checksum: XxHash3_64::oneshot(&images) });
             }
             Ok(FollowEvent::CopyBegin { .. }) => self.is_copying = true,
             Ok(FollowEvent::CopyEnd { .. }) => self.is_copying = false,
@@ -120,16 +129,21 @@ impl Queue {
         let mut event = event?;
         if let FollowEvent::Pages(pages) = &mut event {
             match place {
-                Some((offset, len)) => pages.images = self.load(offset, len)?,
+                Some(stored) => pages.images = self.load(stored)?,
                 None => self.memory_bytes -= pages.images.len(),
             }
         }
         Ok(Some(event))
     }
 
-    fn load(&mut self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    fn load(&mut self, Stored { offset, len, checksum }: Stored) -> anyhow::Result<Vec<u8>> {
         let mut images = vec![0; len];
         self.file.read_exact_at(&mut images, offset)?;
+        let found = XxHash3_64::oneshot(&images);
+        ensure!(
+            found == checksum,
+            "the buffer file in --state is damaged: checksum {checksum:016x} expected, found {found:016x}"
+        );
         self.offsets.pop_front();
         if self.offsets.is_empty() {
             self.file.set_len(0)?;
@@ -141,6 +155,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
+    use std::os::unix::fs::FileExt;
 
     use dqlite_wire::follow::{FollowEvent, PageImages};
 
@@ -169,5 +184,15 @@ mod tests {
             assert!(queue.memory_bytes < 190 && queue.file.metadata().unwrap().len() <= 1000);
         }
         assert!(refused > 0 && wrapped > 0);
+    }
+
+    #[test]
+    fn a_flipped_bit_in_the_file_is_an_error() {
+        let limits = Limits { events: 1, memory_bytes: 0, file_bytes: 1000 };
+        let backlog = Backlog::new(tempfile::tempfile().unwrap(), limits);
+        backlog.push(Ok(FollowEvent::Pages(PageImages { numbers: vec![1], images: vec![2; 512] })));
+        let mut queue = backlog.lock();
+        queue.file.write_all_at(&[3], 100).unwrap();
+        assert!(queue.pop().unwrap_err().to_string().contains("is damaged"));
     }
 }

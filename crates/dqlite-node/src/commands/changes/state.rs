@@ -25,7 +25,7 @@ pub fn open(directory: &Path, consumer: &Consumer, resumes: bool) -> anyhow::Res
     let (place, name_file) = (directory.join(REPLICA), directory.join(DATABASE));
     let opened = || {
         let journal_bytes = u64::from(consumer.journal) << 20;
-        let replica = match lock(&place, journal_bytes) {
+        let replica = match lock(&place, journal_bytes).and_then(|replica| check_name(replica, &name_file)) {
             Err(error @ ReplicaError::Damaged) if resumes => bail!(PositionLost(error.to_string())),
             Err(ReplicaError::Damaged) => {
                 files::remove(&place)?;
@@ -44,6 +44,12 @@ pub fn open(directory: &Path, consumer: &Consumer, resumes: bool) -> anyhow::Res
         Ok(replica)
     };
     opened().with_context(|| format!("--state {}", directory.display()))
+}
+
+/// No checksum covers the name in the replica. With a damaged one the database would seem empty.
+fn check_name(replica: Replica, name_file: &Path) -> Result<Replica, ReplicaError> {
+    let differs = |stored: Vec<u8>| replica.files().paths().any(|(name, _)| name != stored);
+    if fs::read(name_file).is_ok_and(differs) { Err(ReplicaError::Damaged) } else { Ok(replica) }
 }
 
 fn lock(place: &Path, journal_bytes: u64) -> Result<Replica, ReplicaError> {
