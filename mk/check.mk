@@ -128,6 +128,7 @@ program-test: shared vfs
 	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/changes/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	examples/demo 1
 	$(VFS_CARGO) $(TEST)
