@@ -261,6 +261,9 @@ fn a_sound_directory_starts_as_c_starts_it() {
         let mut after = sizes(&mut disk);
         // A file of this library alone, after the first start with a recovery.
         assert_eq!(after.remove("last-recovery").is_some(), place.ends_with("-recover"), "{place}");
+        // With several members it also gets a provisional identity.
+        let is_provisional = place.ends_with("-recover") && loaded.configuration.servers.len() > 1;
+        assert_eq!(after.remove("cluster-id").is_some(), is_provisional, "{place}");
         assert_eq!(files_json(&before, &after), changes_json(expected), "{place}");
         let databases: BTreeMap<String, Value> = rebuild(&loaded)
             .iter()
