@@ -5,6 +5,7 @@
 
 mod authorities;
 mod configs;
+mod crl_blocks;
 mod explain;
 pub mod front_end;
 mod identity;

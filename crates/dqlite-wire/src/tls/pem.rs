@@ -14,7 +14,10 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// All certificates of a file; at least one.
 pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let parse = |text: &[u8]| {
-        let found: Vec<_> = CertificateDer::pem_slice_iter(text).collect::<Result<_, _>>()?;
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+        // The reader's own error does not say that the broken block is a revocation list.
+        let found =
+            found.map_err(|error| super::crl_blocks::find(text).err().unwrap_or_else(|| error.into()))?;
         ensure!(!found.is_empty(), "a certificate in PEM format expected, found {}", other_content(text));
         Ok(found)
     };
@@ -23,9 +26,7 @@ pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>>
 
 /// All revocation lists of a file.
 pub fn revocation_lists(path: &Path) -> anyhow::Result<Vec<CertificateRevocationListDer<'static>>> {
-    let parse =
-        |text: &[u8]| Ok(CertificateRevocationListDer::pem_slice_iter(text).collect::<Result<_, _>>()?);
-    read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
+    read(path).and_then(|text| super::crl_blocks::find(&text)).with_context(|| path.display().to_string())
 }
 
 /// The first private key of a file.

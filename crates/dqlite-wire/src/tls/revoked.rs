@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
@@ -22,13 +22,23 @@ impl Revoked {
         let mut revoked = Self::default();
         for path in files {
             for der in pem::revocation_lists(path)? {
-                let (_, list) = CertificateRevocationList::from_der(&der)
+                let (rest, list) = CertificateRevocationList::from_der(&der)
                     .with_context(|| format!("{}: a revocation list is malformed", path.display()))?;
+                ensure!(
+                    rest.is_empty(),
+                    "{}: one revocation list in each block expected, found more data",
+                    path.display()
+                );
                 let serials = list.iter_revoked_certificates().map(|entry| entry.serial().clone());
                 revoked.0.entry(list.issuer().as_raw().to_vec()).or_default().extend(serials);
             }
         }
         Ok(revoked)
+    }
+
+    /// How many different certificates the lists name; `None` if there is no list.
+    pub(super) fn count(&self) -> Option<usize> {
+        (!self.0.is_empty()).then(|| self.0.values().map(BTreeSet::len).sum())
     }
 
     /// Whether a list names this certificate in DER.

@@ -1,0 +1,95 @@
+"""Revocation lists as tools and people append them: each takes effect or is an error."""
+
+import base64
+import re
+import textwrap
+
+from harness import Failure, until
+from scene import Scene, expect, files
+
+COUNT = "1 certificate(s) revoked"
+
+
+def revoke(scene: Scene) -> tuple[bytes, bytes, bytes]:
+    """Returns the node's file without a list, and the list that revokes `thief` in PEM and in DER."""
+    scene.tool("certificate", "a")
+    for name in ("thief", "honest"):
+        scene.tool("certificate", "--client", name, "--database", "app")
+    own = (scene.folder / "1.crt").read_bytes()
+    scene.tool("certificate", "--revoke", "thief")
+    pem = scene.run("openssl", "crl", "-in", "ca.crt").encode()
+    return own, pem, base64.b64decode(pem.split(b"-----")[2])
+
+
+def install(scene: Scene, content: bytes) -> None:
+    (scene.folder / "new").write_bytes(content)
+    (scene.folder / "new").replace(scene.folder / "1.crt")
+
+
+def block(der: bytes) -> bytes:
+    return b"-----BEGIN X509 CRL-----\n" + base64.encodebytes(der) + b"-----END X509 CRL-----\n"
+
+
+def a_list_takes_effect_however_it_is_appended(scene: Scene) -> None:
+    own, pem, _ = revoke(scene)
+    # What is no list stays harmless.
+    description = scene.run("openssl", "x509", "-in", "ca.crt", "-text").encode()
+    plain = b"# caf\xe9: append the X509 CRL below\n" + own + description + (scene.folder / "1.key").read_bytes() + b"\x1a\0"
+    install(scene, plain)
+    node = scene.node("node", *files("1"))
+    forms = {
+        "after no line end": own.rstrip() + pem.rstrip(),
+        "twice": own + pem + pem,
+        "first": pem + own,
+        "indented": own + textwrap.indent(pem.decode(), " \t").encode(),
+        "with CR LF": own + pem.replace(b"\n", b"\r\n"),
+        "with CR": own + pem.replace(b"\n", b"\r"),
+        "on one line": own.rstrip() + b" " + pem.replace(b"\n", b" "),
+        "with a short label": own + pem.replace(b"X509 CRL", b"CRL"),
+        "with a description": own + scene.run("openssl", "crl", "-in", "ca.crt", "-text").encode(),
+        **{encoding: own + pem.decode().encode(encoding) for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be")},
+    }
+    for form, listed in forms.items():
+        install(scene, plain)
+        until("the end of the revocation", lambda: scene.admits(node, "thief", "ca"))
+        logged = node.output().count(COUNT)
+        install(scene, listed)
+        if (admitted := [name for name in ("thief", "honest") if scene.admits(node, name, "ca")]) != ["honest"]:
+            raise Failure(f"{form}: admitted {admitted}")
+        node.wait_for(COUNT, logged + 1)
+
+
+def a_list_that_cannot_be_read_is_an_error(scene: Scene) -> None:
+    own, pem, der = revoke(scene)
+    lines = pem.splitlines(keepends=True)
+    # The last UTCTime is that of the entry.
+    entry = list(re.finditer(rb"\x17\x0d\d{12}Z", der))[-1].start()
+    for appended, cause in (
+        (der, "binary data"),
+        (pem + der[:40], "binary data"),
+        (base64.encodebytes(der), "BEGIN line"),
+        (base64.b64encode(pem), "BEGIN line"),
+        (pem.replace(b"-----", "\N{EM DASH}".encode()), "BEGIN line"),
+        (b"".join(lines[2:]), "BEGIN line"),
+        (b"".join(lines[:-1]), "END line"),
+        (b" " + b"".join(lines[:-1]), "END line"),
+        (b"".join(lines[:-1]) + pem, "END line"),
+        (b" " + pem.replace(b"\n", b"\\n"), "malformed"),
+        (block(b""), "malformed"),
+        (block(der[:-9]), "malformed"),
+        (block(der[:entry] + b"\x04" + der[entry + 1 :]), "malformed"),
+        (block(der + der), "more data"),
+        (scene.run("openssl", "crl2pkcs7", "-in", "ca.crt").encode(), "PKCS#7"),
+    ):
+        (scene.folder / "bad.crt").write_bytes(own + appended)
+        for options in (["--cert", "bad.crt", "--key", "1.key"], files("1", "bad")):
+            expect(scene.refused_start(*options), "bad.crt: ", cause)
+    node = scene.node("node", *files("1"))
+    node.wait_for(COUNT)
+    install(scene, own + der)
+    if scene.admits(node, "thief", "ca") or not scene.admits(node, "honest", "ca"):
+        raise Failure("the last good files must stay in use")
+    expect(node.output(), "the last certificate stays in use", "binary data")
+
+
+TESTS = [a_list_takes_effect_however_it_is_appended, a_list_that_cannot_be_read_is_an_error]
