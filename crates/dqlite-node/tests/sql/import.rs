@@ -65,7 +65,6 @@ fn what_is_ambiguous_or_wrong_is_refused_with_its_line_and_nothing_is_kept() {
         (b"id\n1.23457E+15\n", "with all its digits"),
         (b"day\n01/02/2024\n", "a date like"),
         (b"day\n45321\n", "a date like"),
-        (b"day\n2024-31-12\n", "a date like"),
         (b"sold\nmaybe\n", "true, false"),
         (format!("id,name\n{many}7,b\n").as_bytes(), "line 9001: UNIQUE constraint failed"),
     ] {
@@ -74,6 +73,19 @@ fn what_is_ambiguous_or_wrong_is_refused_with_its_line_and_nothing_is_kept() {
         assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
     }
     assert!(quiet(&import(&scene, "--as-is", "day\n01/02/2024\n")).ends_with(",01/02/2024,\n"));
+}
+
+#[test]
+fn dates_that_sqlite_cannot_read_are_imported_unchanged_with_one_warning() {
+    let scene = Scene::new();
+    scene.csv(TABLE);
+    let days = "day\n2024-12-31\n1735689599000\n2024-31-12\n0000-00-00 00:00:00\n";
+    let output = import(&scene, "", days);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warning.lines().count() == 1, "{warning}");
+    assert!(warning.contains("line 3: \"1735689599000\"") && warning.contains("3 such"), "{warning}");
+    assert_eq!(scene.csv("SELECT day FROM t"), days);
+    quiet(&import(&scene, "--as-is", days));
 }
 
 #[test]

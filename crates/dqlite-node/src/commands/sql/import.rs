@@ -115,6 +115,7 @@ fn import(
             ambiguous.or_else(|| (options.null.is_none() && layout.is_ambiguous(&row)).then_some(line));
         labelled = labelled.or_else(|| layout.drops_label(&row).then_some(line));
         outliers.handle_row(&row, options.null.as_deref());
+        dates.begin_row(line);
         let values = layout
             .values(row, options, reader.separator(), &mut dates)
             .with_context(|| format!("line {line}"))?;
@@ -132,6 +133,7 @@ fn import(
             "line {line}: the first field has no name, and is left out as a row label; name it to import it"
         )
     }));
+    warnings.extend(dates.warning());
     warnings.extend(outliers.warning().filter(|_| !options.as_is));
     batch.flush(session)
 }

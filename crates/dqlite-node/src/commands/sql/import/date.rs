@@ -1,7 +1,10 @@
 //! Dates of a CSV file. A local SQLite decides what is one: for any other text its date functions return NULL.
+//! What only looks like a date, such as a time in milliseconds, is imported unchanged with a warning.
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use rusqlite::{Connection, Statement};
+
+use super::column::{excerpt, is_number};
 
 const EXPECTED: &str = "a date like 2024-12-31 or 2024-12-31 23:59 expected: see --null and --as-is";
 
@@ -16,26 +19,73 @@ const IS_NUMERIC_DATE: &str =
 pub struct Dates<'a> {
     text: Statement<'a>,
     number: Statement<'a>,
+    /// The line of the row that is being checked.
+    line: u64,
+    invalid_count: u64,
+    first_invalid: Option<(u64, String)>,
 }
 
 impl<'a> Dates<'a> {
     pub fn new(sqlite: &'a Connection) -> rusqlite::Result<Self> {
-        Ok(Self { text: sqlite.prepare(IS_TEXT_DATE)?, number: sqlite.prepare(IS_NUMERIC_DATE)? })
+        Ok(Self {
+            text: sqlite.prepare(IS_TEXT_DATE)?,
+            number: sqlite.prepare(IS_NUMERIC_DATE)?,
+            line: 0,
+            invalid_count: 0,
+            first_invalid: None,
+        })
     }
 
-    /// The field as SQLite reads dates.
-    pub fn check(&mut self, field: &str) -> anyhow::Result<String> {
-        if let Ok(number) = field.parse::<f64>() {
-            // Spreadsheets count days with five digits, and eight may be a date without dashes.
-            let digits = field.trim_start_matches(['-', '+']).split('.').next().map_or(0, str::len);
-            ensure!(number.is_finite() && !matches!(digits, 2..=6 | 8), EXPECTED);
-            ensure!(self.number.query_row([number], |row| row.get::<_, bool>(0))?, EXPECTED);
-            return Ok(field.to_owned());
-        }
-        let text = with_known_zone(field).context(EXPECTED)?;
-        ensure!(self.text.query_row([&text], |row| row.get::<_, bool>(0))?, EXPECTED);
-        Ok(text)
+    pub fn begin_row(&mut self, line: u64) {
+        self.line = line;
     }
+
+    /// The value to store for the field.
+    pub fn check(&mut self, field: &str) -> anyhow::Result<String> {
+        if let Some(date) = self.valid(field)? {
+            return Ok(date);
+        }
+        ensure!(looks_like_date(field), EXPECTED);
+        self.invalid_count += 1;
+        self.first_invalid.get_or_insert_with(|| (self.line, excerpt(field.as_bytes())));
+        Ok(field.to_owned())
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let (line, text) = self.first_invalid.as_ref()?;
+        Some(format!(
+            "line {line}: {text} is imported unchanged, but is not a valid date for SQLite's date functions; \
+             {} such value(s) in all",
+            self.invalid_count
+        ))
+    }
+
+    /// The field as SQLite reads dates, if it is a valid one.
+    fn valid(&mut self, field: &str) -> rusqlite::Result<Option<String>> {
+        if let Ok(number) = field.parse::<f64>() {
+            let is_valid = number.is_finite()
+                && !is_ambiguous(field.trim_start_matches('+'))
+                && self.number.query_row([number], |row| row.get::<_, bool>(0))?;
+            return Ok(is_valid.then(|| field.to_owned()));
+        }
+        let Some(text) = with_known_zone(field) else { return Ok(None) };
+        Ok(self.text.query_row([&text], |row| row.get::<_, bool>(0))?.then_some(text))
+    }
+}
+
+/// Whether the field has the form of an ISO date or of a timestamp. Release 3 imported exactly these.
+fn looks_like_date(field: &str) -> bool {
+    let shape = field.replace(|found: char| found.is_ascii_digit(), "0");
+    let is_iso = shape.strip_prefix("0000-00-00").is_some_and(|time| {
+        let has_half_day = ["AM", "PM", "am", "pm"].iter().any(|half| time.ends_with(half));
+        time.is_empty() || (time.starts_with(" 00:00") || time.starts_with("T00:00")) && !has_half_day
+    });
+    is_iso || is_number(field.as_bytes()) && !is_ambiguous(field)
+}
+
+/// Spreadsheets count days with five digits, and eight may be a date without dashes.
+fn is_ambiguous(number: &str) -> bool {
+    matches!(number.trim_start_matches('-').split('.').next().map_or(0, str::len), 2..=6 | 8)
 }
 
 /// The text with `+01:00` for the time zones `+01` and `+0100`, and `Z` for `UTC`. `None` if it is too short for a date.
@@ -57,7 +107,7 @@ mod tests {
     use super::{Connection, Dates};
 
     #[test]
-    fn only_what_sqlite_reads_as_that_date_is_accepted() {
+    fn only_what_sqlite_reads_as_that_date_is_accepted_without_a_warning() {
         let sqlite = Connection::open_in_memory().unwrap();
         let mut dates = Dates::new(&sqlite).unwrap();
         let kept = "2024-02-29|2024-12-31T23:59|2024-12-31 23:59:59.123456789-05:30|2024-12-31 00:00Z|0|1735689599.5|2460676.5";
@@ -70,11 +120,23 @@ mod tests {
                 format!("2024-12-31 23:59{expected}")
             );
         }
-        let refused = "2024-13-01|2024-31-12|2023-02-29|0000-00-00|2024-12-31 25:00|2024-12-31 23:60|2024-12-31 11:59 PM|\
-                       2024-12-31 23:59 CET|2024-12-31 23:59:59,5|2024-12-31 23:59+ä|9999-12-31 23:59-05:00|now|23:59:59.000|\
-                       45321|20241231|9999999|1735689599000|inf|NaN";
-        for field in refused.split('|') {
+        for field in "2024-12-31 11:59 PM|31/12/2024|now|23:59:59.000|45321|20241231|inf|NaN".split('|') {
             assert!(dates.check(field).is_err(), "{field}");
+        }
+        assert_eq!(dates.warning(), None);
+    }
+
+    #[test]
+    fn what_release_3_imported_is_kept_unchanged_with_a_warning() {
+        let sqlite = Connection::open_in_memory().unwrap();
+        let fields = "2024-13-01|2024-31-12|2023-02-29|0000-00-00|0000-00-00 00:00:00|2024-12-31 25:00|2024-12-31 23:60|\
+                      2024-12-31 23:59 CET|2024-12-31 23:59:59 +0000 UTC|2024-12-31 23:59:59,5|2024-12-31 23:59+ä|\
+                      2024-12-31T23:59+01:00[Europe/Paris]|9999-12-31 23:59-05:00|9999999|1735689599000|\
+                      1735689599000000000|-1735689599000|1.7e12|+123456";
+        for field in fields.split('|') {
+            let mut dates = Dates::new(&sqlite).unwrap();
+            assert_eq!(dates.check(field).unwrap(), field);
+            assert!(dates.warning().unwrap().contains(field));
         }
     }
 }
