@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import struct
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection
@@ -45,8 +46,10 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
         node.wait_for_leader()
         client = node.open("x")
         client.execute("CREATE TABLE t(a)")
+        # First the requests: those of a front end add keys and metrics.
+        found |= {*_requests(node), *_shell(installation, address), *_waits(installation, node)}
         status = installation.run(installation.node_program, "status", "--servers", address, "--json", check=False)
-        found |= {*_keys(json.loads(status), ""), *_stubs(installation, scratch, address), *_requests(node)}
+        found |= {*_keys(json.loads(status), ""), *_stubs(installation, scratch, address)}
         # Some metrics appear only after a failure, or with a second member.
         with suppress(Failure):
             client.query("SELECT no_such_column")
@@ -115,12 +118,12 @@ def _flags(command: str, usage: str) -> Iterator[str]:
 def _variables(installation: Installation, scratch: Path, candidates: set[str]) -> Iterator[str]:
     """A setting of the node counts if a wrong value is refused under its name.
 
-    Any value is valid for tracing and for the variables of the VFS. They count if their library contains the name.
+    Any value is valid for logging and for the variables of the VFS. They count if their library contains the name.
     """
     vfs, library = ((installation.prefix / "lib" / name).read_bytes() for name in ("libdqlitevfs.so", "libdqlite.so.0"))
     address = free_address()
     for name in candidates:
-        if name.startswith("DQLITE_") or name.endswith("_TRACE"):
+        if name.startswith("DQLITE_") or name.endswith(("_TRACE", "_LOG_FORMAT")):
             binary = vfs if name.startswith("DQLITE_") else library
             # Strings are not terminated, and DQLITE_CA is a part of DQLITE_CACHE_KIB.
             in_longer_names = sum(binary.count(other.encode()) for other in candidates if name in other and name != other)
@@ -161,16 +164,40 @@ def _stubs(installation: Installation, scratch: Path, address: str) -> Iterator[
         yield "pragma dqlite-run dqlite_status"
 
 
+def _shell(installation: Installation, address: str) -> Iterator[str]:
+    text = installation.program.require("sql", "--servers", address, "x", ".help")
+    yield from _lines("dot-command", re.findall(r"^\.[a-z]+", text, re.MULTILINE))
+    yield from _lines("dot-option", re.findall(r"--[a-z][a-z-]+", text))
+
+
+def _waits(installation: Installation, node: Node) -> Iterator[str]:
+    """An unknown PRAGMA returns no row."""
+    sql = "PRAGMA dqlite_wait('0 0')"
+    if node.open("x").query(sql):
+        yield "pragma node dqlite_wait"
+    if "rows 1" in installation.run_python(f"print('rows', len(sqlite3.connect('dqlite://{node.address}/x').execute({sql!r}).fetchall()))"):
+        yield "pragma dqlite-run dqlite_wait"
+
+
 def _requests(node: Node) -> Iterator[str]:
-    """The extensions of the client protocol. Each response has the type of its request."""
+    """The extensions of the client protocol."""
     begin_pages = struct.pack("<6Q", 0, 2**64 - 1, 2**64 - 1, 0, 0, 0)
-    for request_type, name, body in ((64, "report", bytes(8)), (65, "dump_parts", bytes(8)), (66, "pages", begin_pages)):
+    for request_type, name, body, response_type in (
+        (64, "report", bytes(8), 64),
+        (65, "dump_parts", bytes(8), 65),
+        (66, "pages", begin_pages, 66),
+        (67, "restrict", struct.pack("<QQ8s", 0, 1, b"x"), 67),
+        (72, "expiry", struct.pack("<3Q", *[2**33] * 3), 8),
+        (73, "follow", bytes(56), 73),
+        (74, "archived", struct.pack("<3Q", *[int(time.time())] * 3), 8),
+    ):
         client = node.connect()
         if len(client.call_raw(1, b"extends?")[1]) < 16:
             return
         yield "request 1 client-extends?"
-        client.call("open", filename="x")
-        if client.call_raw(request_type, body)[0] == request_type:
+        if request_type <= 66:
+            client.call("open", filename="x")
+        if client.call_raw(request_type, body)[0] == response_type:
             yield f"request {request_type} {name}"
 
 

@@ -7,18 +7,25 @@ A sample is NAME.tar.gz, a data directory or a backup, and NAME.json, which has 
     address       the node's address; id: its ID (library); metrics: the address of its metrics (dqlite-node)
     environments  optional: the sample is opened once with each of these sets of variables
     databases     for each database, queries and their rows; a blob is {"blob": HEX}
+    keeps         optional: options that dqlite-node.toml keeps; the node also archives to `store` for the secret key `identity`
+
+archives.py and feeds.py describe two more kinds.
 """
 
 import json
+import re
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from harness import Cluster, Failure, Installation, Network, Node, Value, require_free, until
+from harness import Cluster, Failure, Installation, Network, Node, NodeProgram, Value, require_free, until
 from interfaces import http_get
 
-Databases = dict[str, dict[str, list[list[object]]]]
+Queries = dict[str, list[list[object]]]
+Databases = dict[str, Queries]
+# The name, the directory and the description of a new sample.
+Made = tuple[str, Path, dict[str, object]]
 
 ADDRESS, METRICS = "127.0.0.1:9001", "127.0.0.1:9100"
 NEW_DATABASE = "written later"
@@ -36,6 +43,9 @@ NAMES = ["app", "second.db", "tenant/ü 1"]
 
 
 class Sample:
+    # Files without which `check_opens` must fail.
+    LOSABLE = "open-*"
+
     def __init__(self, archive: Path, installation: Installation, scratch: Path) -> None:
         self.name = archive.name.removesuffix(".tar.gz")
         self._archive, self._installation, self._scratch = archive, installation, scratch
@@ -66,6 +76,8 @@ class Sample:
             self._compare_with_write(node)
             if self.kind == "dqlite-node":
                 self._check_kept_options()
+            if "keeps" in self._info:
+                self._check_later_options(node, directory)
 
     def check_replicates(self) -> None:
         """Two new nodes get all rows, and go on while the old one is cut off. That one then catches up."""
@@ -83,16 +95,11 @@ class Sample:
     def _start(self, directory: Path, environment: Mapping[str, str]) -> Node:
         if self.kind == "library":
             return self._installation.library.start(directory, self._info["address"], node_id=self._info["id"], environment=environment)
-        return self._installation.serve(directory, self._info["address"])
+        return program_in(self._installation, _working_directory(directory)).serve(directory, self._info["address"])
 
     def _compare(self, node: Node) -> None:
         for database, queries in self._info["databases"].items():
-            client = node.open(database)
-            for sql, expected in {**queries, "PRAGMA integrity_check": [["ok"]]}.items():
-                found = _as_json(client.query(sql))
-                # As text, since 1 == 1.0 in Python.
-                if json.dumps(found) != json.dumps(expected):
-                    raise Failure(f"{database[:30]}: {sql}: the rows differ (found {len(found)}, recorded {len(expected)})")
+            compare(database[:30], node.open(database).query, queries)
 
     def _compare_with_write(self, node: Node) -> None:
         self._compare(node)
@@ -105,6 +112,40 @@ class Sample:
             raise Failure("--memory was not kept")
         self._installation.run_python(f"sqlite3.connect('dqlite://{self._info['address']}/{NEW_DATABASE}').execute('PRAGMA user_version = 1')")
 
+    def _check_later_options(self, node: Node, directory: Path) -> None:
+        """The options that are kept from release 4 on."""
+        client = node.open("nulls")
+        client.execute("CREATE TABLE t(a BOOLEAN); INSERT INTO t VALUES(NULL)")
+        compare("--exact-nulls", client.query, {"SELECT a FROM t": [[None]]})
+        for key, value in self._info["keeps"].items():
+            if not re.search(rf'{key} = "?{value}\b', (directory / "dqlite-node.toml").read_text()):
+                raise Failure(f"--{key} was not kept")
+        folder = _working_directory(directory)
+        (folder / "identity").write_text(self._info["identity"])
+        program, export = program_in(self._installation, folder), ["export", "--from", "store", "nulls", "nulls.db"]
+        until("the kept archive", lambda: program.attempt(*export, "--identity", "identity"))
+        if program.run(*export).returncode == 0:
+            raise Failure("--archive-recipient was not kept")
+
+
+def program_in(installation: Installation, folder: Path) -> NodeProgram:
+    """`dqlite-node` with this working directory. It prints times in UTC."""
+    return NodeProgram(installation.program.command, {**installation.program.environment, "TZ": "UTC"}, folder)
+
+
+def compare(what: str, query: Callable[[str], list[list[Value]]], queries: Queries) -> None:
+    for sql, expected in {**queries, "PRAGMA integrity_check": [["ok"]]}.items():
+        found = _as_json(query(sql))
+        # As text, since 1 == 1.0 in Python.
+        if json.dumps(found) != json.dumps(expected):
+            raise Failure(f"{what}: {sql}: the rows differ (found {len(found)}, recorded {len(expected)})")
+
+
+def _working_directory(data: Path) -> Path:
+    folder = data.with_name(f"{data.name}-cwd")
+    folder.mkdir(exist_ok=True)
+    return folder
+
 
 def _write(node: Node) -> None:
     node.open(NEW_DATABASE).execute("CREATE TABLE IF NOT EXISTS t(a PRIMARY KEY); INSERT OR IGNORE INTO t VALUES(42)")
@@ -114,11 +155,11 @@ def _as_json(rows: list[list[Value]]) -> list[list[object]]:
     return [[{"blob": value.hex()} if isinstance(value, bytes) else value for value in row] for row in rows]
 
 
-def record(release: str, installation: Installation, scratch: Path, folder: Path) -> None:
+def record(release: str, installation: Installation, made: Iterable[Made], folder: Path) -> None:
     """Writes the samples of this installation into `folder`."""
     require_free(ADDRESS)
     require_free(METRICS)
-    for name, directory, info in _make(installation, scratch):
+    for name, directory, info in made:
         files = sorted(path.name for path in directory.iterdir())
         archive = folder / f"{release}-{name}.tar.gz"
         installation.run("tar", "-czf", archive, "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0", "-C", directory, "--", *files)
@@ -126,8 +167,7 @@ def record(release: str, installation: Installation, scratch: Path, folder: Path
         (folder / f"{release}-{name}.json").write_text(text + "\n", encoding="utf-8")
 
 
-def _make(installation: Installation, scratch: Path) -> Iterator[tuple[str, Path, dict[str, object]]]:
-    """Yields the name, the directory and the description of each sample."""
+def make(installation: Installation, scratch: Path) -> Iterator[Made]:
     about = "Snapshots and later entries; killed during a transaction."
     directory = scratch / "killed"
     info = {"kind": "library", "id": 1, "about": about, "databases": _fill_and_kill(installation, directory, {})}
@@ -142,7 +182,7 @@ def _make(installation: Installation, scratch: Path) -> Iterator[tuple[str, Path
     directory, backup = scratch / "dqlite-node", scratch / "backup-all"
     options = ["--address", ADDRESS, "--bind", ADDRESS, "--metrics", METRICS, "--pages", "write", "--memory", "16"]
     with installation.serve(directory, ADDRESS, "--new-cluster", *options) as node:
-        databases = _fill(node, [*NAMES, "x-shm", "long-" + "n" * 300], 4)
+        databases = fill(node, [*NAMES, "x-shm", "long-" + "n" * 300], 4)
         installation.run(installation.node_program, "backup", "--servers", ADDRESS, "--all", backup)
         node.stop()
     about = f"Stopped by SIGTERM. It keeps {' '.join(options)}."
@@ -153,16 +193,16 @@ def _make(installation: Installation, scratch: Path) -> Iterator[tuple[str, Path
 
 def _fill_and_kill(installation: Installation, directory: Path, environment: Mapping[str, str]) -> Databases:
     with installation.library.start(directory, ADDRESS, "snapshot=32,32", environment=environment) as node:
-        _fill(node, NAMES, 11)
+        fill(node, NAMES, 11)
         until("a snapshot", lambda: any(directory.glob("snapshot-*.meta")))
         client = node.open(NAMES[0])
         client.execute("INSERT INTO kv VALUES('after the snapshot', 1)")
-        databases = _read(node, NAMES)
+        databases = read(node, NAMES)
         client.execute("BEGIN; DELETE FROM t")
     return databases
 
 
-def _fill(node: Node, names: list[str], rows: int) -> Databases:
+def fill(node: Node, names: list[str], rows: int) -> Databases:
     """Gives each database values of all types, overflow pages, an update and a deleted row."""
     node.wait_for_leader()
     for name in names:
@@ -173,9 +213,9 @@ def _fill(node: Node, names: list[str], rows: int) -> Databases:
             client.execute("INSERT INTO t(i, f, s, b) VALUES(?, ?, ?, ?)", [(-7) ** row, row / 4, text, bytes([0, 255, row])])
             client.execute("INSERT OR REPLACE INTO kv VALUES(?, ?)", [f"key {row % 3}", row])
         client.execute("UPDATE t SET s = 'changed', b = NULL WHERE k = 2; DELETE FROM t WHERE k = 3")
-    return _read(node, names)
+    return read(node, names)
 
 
-def _read(node: Node, names: list[str]) -> Databases:
+def read(node: Node, names: list[str]) -> Databases:
     clients = {name: node.open(name) for name in names}
     return {name: {sql: _as_json(client.query(sql)) for sql in QUERIES} for name, client in clients.items()}
