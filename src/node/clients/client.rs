@@ -45,8 +45,9 @@ pub(super) struct Client {
     /// Known of a client that runs SQLite itself.
     program: Program,
     gone: bool,
-    /// When the client last sent bytes.
-    last_received: Time,
+    /// When the client last sent bytes. `None` if it has got a large result since, which it may still be reading:
+    /// sockets and proxies buffer megabytes, so the node cannot see its progress.
+    silent_since: Option<Time>,
 }
 
 /// A request that waits until this node serves clients as the leader.
@@ -138,7 +139,7 @@ impl Client {
             confirmation: Confirmation::new(conn),
             program: Program::default(),
             gone: false,
-            last_received: Time::default(),
+            silent_since: None,
         }
     }
 
@@ -159,8 +160,8 @@ impl Client {
         self.statements.prepared.len()
     }
 
-    pub fn last_received(&self) -> Time {
-        self.last_received
+    pub fn silent_since(&self) -> Option<Time> {
+        self.silent_since
     }
 
     /// The last request for pages, if the client runs SQLite itself.
@@ -284,7 +285,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
 
     pub fn handle_bytes(&mut self, bytes: &[u8]) {
         self.client.session.handle_bytes(bytes);
-        (self.client.last_received, self.goes_on) = (self.node.now, true);
+        (self.client.silent_since, self.goes_on) = (Some(self.node.now), true);
     }
 
     pub fn handle_eof(&mut self) {

@@ -60,7 +60,7 @@ impl Clients {
         }
     }
 
-    /// Rolls back the client's idle transaction, if the client has sent nothing after this time.
+    /// Rolls back the client's idle transaction, if the client has sent nothing after this time and reads no rows.
     pub fn roll_back_if_silent(
         &mut self,
         conn: ConnectionId,
@@ -68,7 +68,7 @@ impl Clients {
         since: Time,
         node: &mut Context<'_>,
     ) {
-        if self.is(conn, |client| client.last_received() <= since)
+        if self.is(conn, |client| client.silent_since().is_some_and(|at| at <= since))
             && let Some(state) = node.databases.get_mut(db)
         {
             state.queue.handle_activity(conn);

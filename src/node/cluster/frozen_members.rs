@@ -2,8 +2,8 @@
 //!
 //! Programs usually run beside a node, and a frozen machine closes no connection. Proxies hide where a client runs, so
 //! the evidence is the time: a member and a client fell silent together. Such a client loses the write lock after
-//! seconds instead of the idle timeout. Clients that have sent anything since keep the usual timeout, and so do all
-//! while members answer or are known to be down.
+//! seconds instead of the idle timeout. Clients that have sent anything since, or may be reading a large result, keep the
+//! usual timeout, and so do all while members answer or are known to be down.
 
 use std::time::Duration;
 

@@ -159,6 +159,7 @@ impl ActiveClient<'_, '_> {
     /// A query has paused with full messages of rows.
     fn hold_rows(&mut self, db: DatabaseId, messages: Vec<u8>, read_seq: Option<u64>) {
         self.client.sql = SqlState::HoldsReply(Reply::RowsPart(messages));
+        self.client.silent_since = None;
         let holds_lock = self.node.holds_lock(self.conn, db);
         // Other clients may have to wait for this one from here on, so its idle timeout starts.
         self.on_database(|state, conn, now| state.queue.handle_done(conn, holds_lock, now));

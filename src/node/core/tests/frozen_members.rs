@@ -91,3 +91,35 @@ fn other_holders_keep_the_idle_timeout() {
     world.exec(B, "UPDATE t SET a = 1");
     assert_eq!(world.wait_for_job(20, &[2]), None, "the operator wants no rollbacks");
 }
+
+#[test]
+fn a_holder_that_may_be_reading_rows_keeps_the_idle_timeout_until_its_next_request() {
+    for (is_all_sent, asks_again, expected) in
+        [(false, false, 60_000), (true, false, 60_000), (true, true, 4000)]
+    {
+        let mut world = World::with_holder(Role::Voter);
+        let params = OwnedParams::new(&[] as &[Param<'_>]);
+        world.send(
+            A,
+            &Request::QuerySql { schema: Schema::V0, db: 0, sql: b"SELECT * FROM t", params: params.view() },
+        );
+        let ran = |world: &mut World, progress| {
+            assert_eq!(world.jobs.pop_front().unwrap().0, A);
+            world.core.handle_sql_ran(A, progress, world.now);
+            world.collect();
+        };
+        ran(&mut world, Progress::Batch { messages: vec![0; 8], read_seq: None });
+        if is_all_sent {
+            world.take(A, usize::MAX);
+            let reply = Some(Reply::Message(vec![0; 8]));
+            ran(&mut world, Progress::Done(Outcome { reply, holds_lock: true, ..Outcome::default() }));
+            world.take(A, usize::MAX);
+        }
+        if asks_again {
+            world.exec(A, "UPDATE t SET a = 2");
+            world.run_write(true);
+        }
+        world.exec(B, "UPDATE t SET a = 1");
+        assert_eq!(world.wait_for_job(70, &[2]), Some(expected), "{is_all_sent} {asks_again}");
+    }
+}
