@@ -157,7 +157,7 @@ pub fn command(data: &[u8]) {
     }
     let (first, second) = data.split_at(data.len().min(usize::from(*at) * 64));
     let applied = |payload: fn(&[u8]) -> Payload| {
-        let patience = Timeouts { wait: std::time::Duration::ZERO, idle: None };
+        let patience = Timeouts { wait: std::time::Duration::ZERO, is_wait_set: false, idle: None };
         let mut databases = Databases::new(patience, 4096, 3_040_001);
         let mut applier = Applier::default();
         let mut apply = |(index, part)| applier.apply(&mut databases, Index(index), &payload(part));

@@ -381,7 +381,8 @@ DQLITE_API int dqlite_node_set_snapshot_compression(struct dqlite_node *n, bool 
 /**
  * Set how long a write waits for others on the same database, in milliseconds, before it fails with SQLITE_BUSY.
  *
- * 0 means not at all. Without this call it waits for a few seconds.
+ * 0 means not at all. A write always waits for autocommit statements that have run for less than half a second.
+ * By default it waits 10 seconds for a transaction, and without a limit for an autocommit statement.
  */
 DQLITE_API
 int dqlite_node_set_busy_timeout(struct dqlite_node *n,

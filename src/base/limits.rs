@@ -64,6 +64,10 @@ pub const EARLY_INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 /// How long a writer waits for the write lock when the program set no busy timeout; then code 5.
 pub const BUSY_TIMEOUT: Duration = Duration::from_millis(dqlite_settings::BUSY_TIMEOUT_MS.default);
 
+/// How long an autocommit statement runs before a busy timeout that was set applies behind it. Short writes stay
+/// below it on a busy machine too.
+pub const LONG_STATEMENT: Duration = Duration::from_millis(500);
+
 /// How long the place in the queue of writers is kept for a program that waits by asking again and again.
 pub const WRITER_PLACE_KEPT: Duration = Duration::from_millis(250);
 

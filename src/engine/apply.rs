@@ -110,7 +110,7 @@ mod tests {
 
     fn databases() -> Databases {
         let wait = Duration::from_secs(1);
-        Databases::new(Timeouts { wait, idle: Some(wait) }, 4096, 3_040_001)
+        Databases::new(Timeouts { wait, is_wait_set: false, idle: Some(wait) }, 4096, 3_040_001)
     }
 
     /// A transaction of two pages, encoded as another server sends it.

@@ -3,8 +3,8 @@
 //! Sans-io: time comes in as `now`, decisions go out through [`WriteQueue::poll_effect`].
 //!
 //! Invariants: at most one holder; waiters are served first come, first served; a waiter is refused only
-//! while an explicit transaction has the write lock, or after a long pause. The queue runs nothing and does not know SQLite. The
-//! lock itself is in the page store; this queue only decides which connection may try next.
+//! while an explicit transaction or a long statement has the write lock, or after a long pause. The queue runs nothing and does not
+//! know SQLite. The lock itself is in the page store; this queue only decides which connection may try next.
 //!
 //! A transaction that is only expected to write waits for a *reservation*. It is never refused, causes no rollback, and
 //! gives way before a writer would be refused because of it.
@@ -26,6 +26,8 @@ pub struct ConnectionId(pub u64);
 pub struct Timeouts {
     /// How long a writer waits for an explicit transaction; zero refuses it at once.
     pub wait: Duration,
+    /// Whether `wait` was set, and is not the default. It then applies behind a long autocommit statement too.
+    pub is_wait_set: bool,
     /// How long a transaction may idle with the write lock while others wait; `None` is for ever.
     pub idle: Option<Duration>,
 }
@@ -67,8 +69,9 @@ impl QueueEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Holder {
     Nobody,
-    /// One statement runs; the write lock is free after it, unless it leaves a transaction open.
-    Running(ConnectionId),
+    /// One statement runs; the write lock is free after it, unless it leaves a transaction open. The time is when
+    /// it started; `None` before that, and while a connection is being closed.
+    Running(ConnectionId, Option<Time>),
     /// An explicit transaction has the write lock. The time is when it became idle; `None` while a statement
     /// runs.
     Transaction(ConnectionId, Option<Time>),
@@ -128,7 +131,7 @@ impl WriteQueue {
                 self.effects.push_back(QueueEffect::Grant(conn));
             }
             Holder::Transaction(..) if self.timeouts.wait.is_zero() => self.refuse(conn),
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => {
                 self.waiting.push_back((conn, now.after(self.timeouts.wait)));
                 self.grant_next();
             }
@@ -189,7 +192,14 @@ impl WriteQueue {
     fn reservation_of(&mut self, conn: ConnectionId) -> Option<&mut Reservation> {
         match &mut self.holder {
             Holder::Reserved(owner, reservation) if *owner == conn => Some(reservation),
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => None,
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => None,
+        }
+    }
+
+    /// `conn` starts the statement for which it has got a grant.
+    pub fn handle_started(&mut self, conn: ConnectionId, now: Time) {
+        if self.holder == Holder::Running(conn, None) {
+            self.holder = Holder::Running(conn, Some(now));
         }
     }
 
@@ -198,7 +208,7 @@ impl WriteQueue {
         match &mut self.holder {
             Holder::Transaction(owner, idle_since) if *owner == conn => *idle_since = None,
             Holder::Reserved(owner, reservation) if *owner == conn => reservation.set_idle(None),
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
     }
 
@@ -209,15 +219,15 @@ impl WriteQueue {
         }
         self.hurried.remove(&conn);
         match self.holder {
-            Holder::Running(owner) | Holder::Transaction(owner, _) if owner == conn => {
+            Holder::Running(owner, _) | Holder::Transaction(owner, _) if owner == conn => {
                 self.holder = if holds_lock { Holder::Transaction(conn, Some(now)) } else { Holder::Nobody };
             }
             // The statement did not look like a write, and took the free write lock without a grant.
-            Holder::Nobody | Holder::Running(_) | Holder::Reserved(..) if holds_lock => {
+            Holder::Nobody | Holder::Running(..) | Holder::Reserved(..) if holds_lock => {
                 self.holder = Holder::Transaction(conn, Some(now));
             }
             Holder::Reserved(owner, ref mut reservation) if owner == conn => reservation.set_idle(Some(now)),
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
         if holds_lock && self.timeouts.wait.is_zero() {
             // With a timeout of zero, waiters are refused as soon as a transaction has the write lock.
@@ -241,7 +251,8 @@ impl WriteQueue {
             Some((owner, false)) if matches!(self.holder, Holder::Transaction(it, _) if it == owner) => {
                 self.handle_activity(owner);
             }
-            Some((owner, false)) => self.holder = Holder::Running(owner),
+            Some((owner, false)) if matches!(self.holder, Holder::Running(it, _) if it == owner) => {}
+            Some((owner, false)) => self.holder = Holder::Running(owner, Some(now)),
             None if self.holder() == Some(conn) => self.holder = Holder::Nobody,
             None => {}
         }
@@ -256,7 +267,7 @@ impl WriteQueue {
     /// `conn` is being closed: its write lock will be free soon, so no waiter is refused because of it.
     pub fn handle_closing(&mut self, conn: ConnectionId) {
         if matches!(self.holder, Holder::Transaction(owner, _) if owner == conn) {
-            self.holder = Holder::Running(conn);
+            self.holder = Holder::Running(conn, None);
         }
     }
 
@@ -265,12 +276,12 @@ impl WriteQueue {
         self.forget_request(conn);
         self.effects.retain(|effect| *effect != QueueEffect::RollBack(conn));
         match self.holder {
-            Holder::Running(owner) | Holder::Transaction(owner, _) | Holder::Reserved(owner, _)
+            Holder::Running(owner, _) | Holder::Transaction(owner, _) | Holder::Reserved(owner, _)
                 if owner == conn =>
             {
                 self.holder = Holder::Nobody;
             }
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
         self.grant_next();
     }
@@ -279,13 +290,13 @@ impl WriteQueue {
     pub fn handle_withdrawn(&mut self, conn: ConnectionId, now: Time) {
         self.forget_request(conn);
         match self.holder {
-            Holder::Running(owner) | Holder::Reserved(owner, _) if owner == conn => {
+            Holder::Running(owner, _) | Holder::Reserved(owner, _) if owner == conn => {
                 self.holder = Holder::Nobody
             }
             Holder::Transaction(owner, None) if owner == conn => {
                 self.holder = Holder::Transaction(conn, Some(now));
             }
-            Holder::Nobody | Holder::Running(_) | Holder::Transaction(..) | Holder::Reserved(..) => {}
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => {}
         }
         self.grant_next();
     }
@@ -296,8 +307,8 @@ impl WriteQueue {
         self.grant_next();
     }
 
-    /// Refuses waiters whose deadline has passed while a transaction has the write lock, and rolls back a
-    /// transaction that idled too long. Early or repeated calls are harmless.
+    /// Refuses waiters whose deadline has passed while a transaction or a long statement has the write lock, and
+    /// rolls back a transaction that idled too long. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Time) {
         if let Holder::Reserved(owner, reservation) = self.holder
             && self.reservation_timeout().is_some_and(|end| end <= now)
@@ -317,16 +328,13 @@ impl WriteQueue {
             self.hurried.remove(&conn);
             self.effects.push_back(QueueEffect::Stalled(conn));
         }
-        let Holder::Transaction(owner, idle_since) = self.holder else { return };
-        while let Some(&(conn, deadline)) = self.waiting.front()
-            && deadline <= now
+        while self.busy_timeout().is_some_and(|end| end <= now)
+            && let Some((conn, _)) = self.waiting.pop_front()
         {
-            self.waiting.pop_front();
             self.refuse(conn);
         }
-        if let (Some(since), Some(limit)) = (idle_since, self.timeouts.idle)
-            && !self.waiting.is_empty()
-            && since.after(limit) <= now
+        if let Some(owner) = self.holder()
+            && self.idle_timeout().is_some_and(|end| end <= now)
         {
             self.holder = Holder::Transaction(owner, None);
             self.effects.push_back(QueueEffect::RollBack(owner));
@@ -337,7 +345,8 @@ impl WriteQueue {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         Time::earliest([
-            self.transaction_timeout(),
+            self.busy_timeout(),
+            self.idle_timeout(),
             self.reservation_timeout(),
             self.applicants_timeout(),
             self.hurried_timeout(),
@@ -370,11 +379,21 @@ impl WriteQueue {
         self.applicants.poll_timeout(self.timeouts.wait, idle)
     }
 
-    fn transaction_timeout(&self) -> Option<Time> {
-        let Holder::Transaction(_, idle_since) = self.holder else { return None };
-        let deadline = self.waiting.front().map(|&(_, deadline)| deadline)?;
-        let idle = idle_since.zip(self.timeouts.idle).map(|(since, limit)| since.after(limit));
-        Some(idle.map_or(deadline, |idle| idle.min(deadline)))
+    /// When the first waiter is refused, if the holder keeps the write lock.
+    fn busy_timeout(&self) -> Option<Time> {
+        let &(_, deadline) = self.waiting.front()?;
+        match self.holder {
+            Holder::Transaction(..) => Some(deadline),
+            Holder::Running(_, Some(since)) if self.timeouts.is_wait_set => {
+                Some(deadline.max(since.after(limits::LONG_STATEMENT)))
+            }
+            Holder::Nobody | Holder::Running(..) | Holder::Reserved(..) => None,
+        }
+    }
+
+    fn idle_timeout(&self) -> Option<Time> {
+        let (_, since) = self.idle_holder()?;
+        Some(since.after(self.timeouts.idle?))
     }
 
     /// Frees the memory of an empty queue: a node may have thousands of idle databases.
@@ -401,7 +420,7 @@ impl WriteQueue {
     pub fn holder(&self) -> Option<ConnectionId> {
         match self.holder {
             Holder::Nobody => None,
-            Holder::Running(owner) | Holder::Transaction(owner, _) | Holder::Reserved(owner, _) => {
+            Holder::Running(owner, _) | Holder::Transaction(owner, _) | Holder::Reserved(owner, _) => {
                 Some(owner)
             }
         }
@@ -417,7 +436,7 @@ impl WriteQueue {
     /// Whether a statement outside of an explicit transaction runs or is about to.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        matches!(self.holder, Holder::Running(_))
+        matches!(self.holder, Holder::Running(..))
     }
 
     /// Whether there are no new grants.
@@ -470,7 +489,7 @@ impl WriteQueue {
             self.effects.push_back(QueueEffect::Reserved(conn));
         } else if let Some((conn, deadline)) = self.waiting.pop_front() {
             self.granted.insert(conn, deadline);
-            self.holder = Holder::Running(conn);
+            self.holder = Holder::Running(conn, None);
             self.effects.push_back(QueueEffect::Grant(conn));
         }
     }

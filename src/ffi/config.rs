@@ -166,7 +166,8 @@ pub unsafe extern "C" fn dqlite_node_set_snapshot_compression(n: *mut dqlite_nod
 
 /// Set how long a write waits for others on the same database, in milliseconds, before it fails with SQLITE_BUSY.
 ///
-/// 0 means not at all. Without this call it waits for a few seconds.
+/// 0 means not at all. A write always waits for autocommit statements that have run for less than half a second.
+/// By default it waits 10 seconds for a transaction, and without a limit for an autocommit statement.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_busy_timeout(n: *mut dqlite_node, msecs: c_uint) -> c_int {
     let timeout = Duration::from_millis(u64::from(msecs));

@@ -36,7 +36,6 @@ use crate::base::{NodeId, Prng, lock};
 use crate::consensus;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
-use crate::engine::Timeouts;
 use crate::node::snapshots::policy::SnapshotPolicy;
 use crate::node::{Core, CoreConfig};
 use crate::roles::Targets;
@@ -467,10 +466,7 @@ fn core_config(options: &NodeOptions) -> CoreConfig {
         },
         failure_domain: options.failure_domain,
         snapshots: options.snapshots.relaxed(options.settings.exact_snapshots),
-        timeouts: Timeouts {
-            wait: options.busy_timeout.unwrap_or(options.settings.busy_timeout),
-            idle: options.settings.idle_transaction_timeout,
-        },
+        timeouts: options.settings.timeouts(options.busy_timeout),
         page_size: PAGE_BYTES,
         sqlite_version: crate::sqlite::threads::library_version(),
     }

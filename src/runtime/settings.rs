@@ -10,6 +10,7 @@ use dqlite_settings::{self as table, Setting};
 use super::net::address::parse_bind;
 use crate::base::{SLOT_BYTES, limits};
 use crate::consensus::Reads;
+use crate::engine::Timeouts;
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::pages::MemoryBudget;
@@ -46,7 +47,7 @@ pub struct Settings {
     /// How to deal with SQLite's threading mode.
     pub sqlite_threads: threads::Setting,
     /// Busy timeout of writers when the program set none.
-    pub busy_timeout: Duration,
+    pub busy_timeout: Option<Duration>,
     /// How long a transaction may idle with the write lock while others wait.
     pub idle_transaction_timeout: Option<Duration>,
     /// Limits for readers of old versions.
@@ -99,7 +100,7 @@ impl Settings {
                 .text(&table::SQLITE_THREADS)
                 .and_then(threads::Setting::parse)
                 .unwrap_or_default(),
-            busy_timeout: set.duration(&table::BUSY_TIMEOUT_MS),
+            busy_timeout: set.text(&table::BUSY_TIMEOUT_MS).map(|_| set.duration(&table::BUSY_TIMEOUT_MS)),
             idle_transaction_timeout: (!idle.is_zero()).then_some(idle),
             readers: ReaderLimits {
                 age: set.duration(&table::OLD_READER_GRACE_MS),
@@ -120,6 +121,17 @@ impl Settings {
             never_votes: set.is_on(&table::NEVER_VOTE),
             exact_nulls: set.is_on(&table::EXACT_NULLS),
             failure_domain: set.number(&table::FAILURE_DOMAIN),
+        }
+    }
+
+    /// The timeouts of writers. The program's `busy_timeout` goes before the variable's.
+    #[must_use]
+    pub fn timeouts(&self, busy_timeout: Option<Duration>) -> Timeouts {
+        let wait = busy_timeout.or(self.busy_timeout);
+        Timeouts {
+            wait: wait.unwrap_or(limits::BUSY_TIMEOUT),
+            is_wait_set: wait.is_some(),
+            idle: self.idle_transaction_timeout,
         }
     }
 
@@ -229,9 +241,19 @@ mod tests {
     #[test]
     fn without_variables_the_defaults_hold() {
         let settings = Settings::read(|_| None).unwrap();
-        assert_eq!(settings.busy_timeout, Duration::from_secs(10));
+        assert_eq!(settings.timeouts(None).wait, Duration::from_secs(10));
         assert_eq!(settings.idle_transaction_timeout, Some(Duration::from_secs(60)));
         assert_eq!(settings.sql_workers, 2);
+    }
+
+    #[test]
+    fn a_busy_timeout_is_set_by_the_program_or_the_variable_even_if_it_equals_the_default() {
+        let variable =
+            Settings::read(|name| (name == "LIBDQLITE_BUSY_TIMEOUT_MS").then(|| "10000".to_owned())).unwrap();
+        assert!(variable.timeouts(None).is_wait_set);
+        assert_eq!(variable.timeouts(Some(Duration::ZERO)).wait, Duration::ZERO);
+        assert!(Settings::default().timeouts(Some(Duration::from_secs(10))).is_wait_set);
+        assert!(!Settings::default().timeouts(None).is_wait_set);
     }
 
     #[test]
@@ -303,7 +325,7 @@ mod tests {
             ("LIBDQLITE_READER_OLD_MIB", "3"),
         ])
         .unwrap();
-        assert_eq!(settings.busy_timeout, Duration::from_millis(201));
+        assert_eq!(settings.timeouts(None).wait, Duration::from_millis(201));
         assert_eq!(settings.idle_transaction_timeout, Some(Duration::from_millis(202)));
         assert_eq!((settings.readers.age, settings.readers.bytes), (Duration::from_millis(203), 3 << 20));
         assert_eq!(
@@ -315,7 +337,7 @@ mod tests {
     #[test]
     fn the_current_name_overrides_its_alias() {
         let both = [("LIBDQLITE_WRITER_PATIENCE_MS", "1"), ("LIBDQLITE_BUSY_TIMEOUT_MS", "2")];
-        assert_eq!(read(&both).unwrap().busy_timeout, Duration::from_millis(2));
+        assert_eq!(read(&both).unwrap().timeouts(None).wait, Duration::from_millis(2));
     }
 
     #[test]
@@ -326,7 +348,7 @@ mod tests {
             ["LIBDQLITE_SQL_WORKERS", "LIBDQLITE_BUSY_TIMEOUT_MS"].contains(&name).then(|| "0".to_owned())
         };
         let settings = Settings::complete(&given, lookup).unwrap();
-        assert_eq!((settings.sql_workers, settings.busy_timeout), (3, Duration::ZERO));
+        assert_eq!((settings.sql_workers, settings.busy_timeout), (3, Some(Duration::ZERO)));
     }
 
     #[test]

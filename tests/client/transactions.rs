@@ -127,6 +127,23 @@ fn a_waiter_behind_a_transaction_gets_5_after_the_busy_timeout() {
 }
 
 #[test]
+fn a_busy_timeout_that_was_set_applies_behind_a_long_autocommit_statement() {
+    let endless = "INSERT INTO t WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s) SELECT count(*) FROM s";
+    for (timeout_ms, before) in [(0, ""), (600, ""), (100, "SELECT 1 WHERE 0;")] {
+        let timeout = Duration::from_millis(timeout_ms);
+        let (_node, mut holder, mut waiter) = serve_two(|options| options.busy_timeout = Some(timeout));
+        holder.begin_exec(&format!("{before}{endless}"));
+        // Writes succeed until the statement has started.
+        let refused = (0..10_000)
+            .position(|_| matches!(waiter.exec("INSERT INTO t VALUES(1)", &[]), Answer::Failure { .. }));
+        for sql in ["INSERT INTO t VALUES(1)", "BEGIN IMMEDIATE"] {
+            assert_eq!(waiter.exec(sql, &[]).failure(), (5, LOCKED.to_owned()), "{sql}");
+        }
+        assert_eq!(usize::try_from(count(&mut waiter)).ok(), refused);
+    }
+}
+
+#[test]
 fn waiters_are_served_in_order_when_the_transaction_ends() {
     let (node, mut holder, _) = serve_two(|_| {});
     holder.exec("BEGIN IMMEDIATE", &[]).ok();

@@ -512,6 +512,7 @@ fn config(id: NodeId, address: String, prng: &mut Prng) -> CoreConfig {
         snapshots,
         timeouts: Timeouts {
             wait: Duration::from_millis([0, 300, 10_000][usize::try_from(prng.below(3)).unwrap()]),
+            is_wait_set: true,
             idle: Some(Duration::from_secs(20)),
         },
         page_size: 4096,

@@ -192,7 +192,7 @@ fn write_pages(database: &Database, numbers: std::ops::RangeInclusive<u32>) -> u
 /// Transactions that wait for the disk go together, but not all of them in one entry, however many they are.
 #[test]
 fn a_group_of_many_transactions_has_an_end() {
-    let patience = Timeouts { wait: std::time::Duration::ZERO, idle: None };
+    let patience = Timeouts { wait: std::time::Duration::ZERO, is_wait_set: false, idle: None };
     let mut databases = Databases::new(patience, 4096, 3_040_001);
     let slot = databases.open(b"test");
     databases.set_writable(Ok(()));

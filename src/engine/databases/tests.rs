@@ -7,7 +7,7 @@ use crate::pages::{Changes, CommitOutcome, Database, Page, Version, View, Writer
 
 fn databases() -> Databases {
     let wait = Duration::from_secs(1);
-    Databases::new(Timeouts { wait, idle: Some(wait) }, 4096, 3_040_001)
+    Databases::new(Timeouts { wait, is_wait_set: false, idle: Some(wait) }, 4096, 3_040_001)
 }
 
 /// A database of so many pages, with that count in its header.

@@ -8,7 +8,11 @@ const B: ConnectionId = ConnectionId(2);
 const C: ConnectionId = ConnectionId(3);
 
 fn queue(wait_ns: u64) -> WriteQueue {
-    WriteQueue::new(Timeouts { wait: Duration::from_nanos(wait_ns), idle: Some(Duration::from_nanos(1000)) })
+    WriteQueue::new(Timeouts {
+        wait: Duration::from_nanos(wait_ns),
+        is_wait_set: false,
+        idle: Some(Duration::from_nanos(1000)),
+    })
 }
 
 fn drain(queue: &mut WriteQueue) -> Vec<QueueEffect> {
@@ -272,7 +276,7 @@ fn at(ms: u32) -> Time {
 
 /// A has a reservation since time 0, and B waits to write for at most `wait_ms`.
 fn reserved(wait_ms: u32) -> WriteQueue {
-    let mut queue = WriteQueue::new(Timeouts { wait: MS * wait_ms, idle: None });
+    let mut queue = WriteQueue::new(Timeouts { wait: MS * wait_ms, is_wait_set: false, idle: None });
     queue.handle_reservation_request(A, at(0));
     queue.handle_request(B, at(0));
     assert_eq!(drain(&mut queue), [QueueEffect::Reserved(A)]);
@@ -351,7 +355,7 @@ fn a_reader_that_gets_no_reservation_in_time_reads_without_one_and_has_nobody_ro
     let (idles, works) = (limits::RESERVATION_IDLE_MAX, limits::RESERVATION_WAIT_MAX);
     for (wait, holder_works, waits) in [(10_000, false, idles), (10_000, true, works), (100, true, 100 * MS)]
     {
-        let mut queue = WriteQueue::new(Timeouts { wait: MS * wait, idle: Some(MS) });
+        let mut queue = WriteQueue::new(Timeouts { wait: MS * wait, is_wait_set: false, idle: Some(MS) });
         queue.handle_done(A, true, at(0));
         if holder_works {
             queue.handle_activity(A);
@@ -385,4 +389,61 @@ fn a_paused_writer_is_refused_once_no_write_has_ended_for_a_long_time() {
     queue.handle_timeout(end);
     assert_eq!(drain(&mut queue), [QueueEffect::Stalled(B), QueueEffect::Stalled(C)]);
     assert_eq!(queue.poll_timeout(), None);
+}
+
+/// A has started an autocommit statement at time 0.
+fn running(wait_ms: u32, is_wait_set: bool) -> WriteQueue {
+    let mut queue = WriteQueue::new(Timeouts { wait: MS * wait_ms, is_wait_set, idle: Some(MS) });
+    queue.handle_request(A, at(0));
+    queue.handle_started(A, at(0));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
+    queue
+}
+
+#[test]
+fn a_busy_timeout_that_was_set_applies_behind_a_long_statement() {
+    for (wait, arrival, end) in
+        [(1000, 10, 1010), (100, 10, 500), (100, 700, 800), (0, 10, 500), (0, 700, 700)]
+    {
+        let mut queue = running(wait, true);
+        [B, C].into_iter().for_each(|conn| queue.handle_request(conn, at(arrival)));
+        assert_eq!(queue.poll_timeout(), Some(at(end)));
+        queue.handle_timeout(at(end - 1));
+        assert_eq!(drain(&mut queue), []);
+        queue.handle_timeout(at(end));
+        assert_eq!(drain(&mut queue), [QueueEffect::Busy(B), QueueEffect::Busy(C)]);
+        assert_eq!((queue.poll_timeout(), queue.holder()), (None, Some(A)));
+    }
+}
+
+#[test]
+fn the_default_busy_timeout_does_not_apply_behind_a_long_statement() {
+    let mut queue = running(1000, false);
+    queue.handle_request(B, at(0));
+    queue.handle_timeout(at(60_000));
+    assert_eq!((drain(&mut queue), queue.poll_timeout()), (vec![], None));
+}
+
+#[test]
+fn a_queue_of_short_statements_gets_no_refusals_however_long_it_takes() {
+    for wait in [0, 1, 1000] {
+        let (mut queue, mut now) = (running(wait, true), at(0));
+        (2..50).for_each(|id| queue.handle_request(ConnectionId(id), now));
+        for id in 2..50 {
+            now = now.after(limits::LONG_STATEMENT - MS);
+            queue.handle_timeout(now);
+            queue.handle_done(ConnectionId(id - 1), false, now);
+            assert_eq!(drain(&mut queue), [QueueEffect::Grant(ConnectionId(id))]);
+            queue.handle_started(ConnectionId(id), now);
+        }
+    }
+}
+
+#[test]
+fn a_statement_without_a_grant_is_timed_from_when_it_is_first_found_with_the_write_lock() {
+    let mut queue = running(100, true);
+    queue.handle_refused(A, Some((C, false)), at(10));
+    queue.handle_refused(B, Some((C, false)), at(400));
+    queue.handle_timeout(at(10).after(limits::LONG_STATEMENT));
+    assert_eq!(drain(&mut queue), [QueueEffect::Busy(A), QueueEffect::Busy(B)]);
 }

@@ -86,7 +86,7 @@ fn config(snapshots: SnapshotPolicy, wait: Duration) -> CoreConfig {
         },
         failure_domain: 7,
         snapshots,
-        timeouts: Timeouts { wait, idle: Some(Duration::from_secs(60)) },
+        timeouts: Timeouts { wait, is_wait_set: false, idle: Some(Duration::from_secs(60)) },
         page_size: PAGE,
         sqlite_version: 3_040_001,
     }

@@ -28,7 +28,7 @@ pub fn replay<D: Disk>(
     store: Option<&Arc<PageStore>>,
     cancelled: &AtomicBool,
 ) -> Result<Vec<Arc<Database>>, String> {
-    let no_clients = Timeouts { wait: Duration::ZERO, idle: None };
+    let no_clients = Timeouts { wait: Duration::ZERO, is_wait_set: false, idle: None };
     let page_size = u32::try_from(SLOT_BYTES).unwrap_or_default();
     let mut databases = Databases::new(no_clients, page_size, threads::library_version());
     store.into_iter().for_each(|store| databases.set_page_store(Arc::clone(store)));

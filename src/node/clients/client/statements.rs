@@ -79,6 +79,7 @@ impl ActiveClient<'_, '_> {
             None => Effect::ResumeSql { conn: self.conn },
         });
         self.client.sql = SqlState::Running;
+        self.on_database(|state, conn, now| state.queue.handle_started(conn, now));
         true
     }
 

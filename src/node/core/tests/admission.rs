@@ -59,7 +59,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
         },
         failure_domain: 0,
         snapshots: SnapshotPolicy::Default,
-        timeouts: Timeouts { wait: Duration::from_secs(1), idle: None },
+        timeouts: Timeouts { wait: Duration::from_secs(1), is_wait_set: false, idle: None },
         page_size: 4096,
         sqlite_version: 3_040_001,
     };
