@@ -151,6 +151,7 @@ impl Consensus {
             && !self.is_installing()
             && self.stalls.blockage().is_none()
             && self.lacks().is_none()
+            && self.applied_index() <= self.last_index()
     }
 }
 
@@ -223,6 +224,19 @@ impl Consensus {
     #[must_use]
     pub fn commit_index(&self) -> Index {
         self.replica.raw().map_or(self.application.handed_out(), |raw| Index(raw.raft.raft_log.committed))
+    }
+
+    /// The last entry that is committed, and durable here. A snapshot may cover no more.
+    #[must_use]
+    pub fn durable_commit_index(&self) -> Index {
+        self.replica.durable_commit_index()
+    }
+
+    /// Whether applied entries may never become durable here: their write has failed, and no leader has committed them
+    /// here again. An unavailable node cannot tell.
+    #[must_use]
+    pub fn may_lack_applied(&self) -> bool {
+        self.applied_index() > self.replica.commit_index()
     }
 
     /// The index up to which entries are applied.
@@ -335,7 +349,7 @@ impl Consensus {
     /// an election timeout. For nodes that do not lead.
     #[must_use]
     pub fn up_to_date_at(&self) -> Option<Time> {
-        self.follower.up_to_date_at()
+        self.follower.up_to_date_at().filter(|_| !self.may_lack_applied())
     }
 
     /// The end of the promises that this process has made. A node that stops waits until then: the next process on its

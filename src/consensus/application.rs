@@ -2,18 +2,26 @@
 //!
 //! After a start, or on a follower that lagged at an election, most of them may be on disk only. They are read and
 //! applied in chunks, one after the other. So a start takes no more memory than the entries after it.
+//!
+//! raft-rs hands out what is committed and durable here. A leader also applies *ahead* of its own disk what a majority
+//! of the other voters has on theirs. raft-rs learns of that only once those entries are durable here too.
 
-use super::Effect;
 use super::replica::RaftReplica;
+use super::{Effect, SeededBug};
 use crate::base::{Entry, Index, Time, Unread, limits};
 
 /// How often a chunk that was not found is read again. The log writer renames and cuts segments meanwhile.
 const TRIES: u32 = 5;
 
+/// How far a leader applies ahead of its own disk; further entries wait for that disk. Their payloads cannot leave
+/// the cache.
+pub(super) const AHEAD_ENTRIES_MAX: u64 = 1024;
+pub(super) const AHEAD_BYTES_MAX: usize = limits::LOG_CACHE_BYTES_MAX / 2;
+
 /// How far the committed entries are handed out and applied.
 #[derive(Debug)]
 pub(super) struct Application {
-    /// The last committed entry.
+    /// The last entry that is committed and durable.
     committed: Index,
     /// The last entry of an [`Effect::Apply`].
     handed_out: Index,
@@ -23,28 +31,64 @@ pub(super) struct Application {
     failures: u32,
     /// When to read the chunk again for which there was no descriptor, thread or memory.
     again_at: Option<Time>,
+    may_run_ahead: bool,
 }
 
 impl Application {
     pub(super) fn new(applied: Index) -> Self {
-        Self { committed: Index(0), handed_out: applied, applied, reading: None, failures: 0, again_at: None }
+        Self {
+            committed: Index(0),
+            handed_out: applied,
+            applied,
+            reading: None,
+            failures: 0,
+            again_at: None,
+            may_run_ahead: true,
+        }
     }
 
     /// All up to `last` is committed and durable.
     pub(super) fn handle_committed(&mut self, replica: &mut RaftReplica, last: Index) -> Option<Effect> {
         self.committed = last;
+        replica.advance_applied(self.applied);
         self.hand_out(replica)
+    }
+
+    pub(super) fn allow_running_ahead(&mut self, allows: bool) {
+        self.may_run_ahead = allows;
+    }
+
+    /// Hands out a leader's committed entries that are not durable here yet. They are of its own term, since a
+    /// candidate's log is durable. None is a configuration: the voters that a restart finds are those that were applied.
+    pub(super) fn run_ahead(&mut self, replica: &mut RaftReplica) -> Option<Effect> {
+        let durable = replica.durable_commit_index();
+        let mut committed = replica.commit_index();
+        if replica.has_bug(SeededBug::UnsyncedLeaderCounts) {
+            let has_majority = |index: &Index| replica.is_majority(|id| replica.stored_by(id) >= *index);
+            committed = Some(replica.last_index()).filter(has_majority).unwrap_or(committed);
+        }
+        let is_allowed = self.may_run_ahead && replica.leads() && !replica.configurations().is_pending();
+        if !is_allowed || !(durable..committed).contains(&self.handed_out) {
+            return None;
+        }
+        let (log, mut bytes) = (replica.log()?, 0);
+        let fits = |index: &Index| {
+            bytes = log.shape_at(*index).map_or(usize::MAX, |(_, len)| len.saturating_add(bytes));
+            bytes <= AHEAD_BYTES_MAX
+        };
+        let ahead =
+            (durable.0 + 1..=committed.0.min(durable.0 + AHEAD_ENTRIES_MAX)).map(Index).take_while(fits);
+        let entries: Vec<Entry> =
+            ahead.filter(|index| *index > self.handed_out).map_while(|index| log.entry(index)).collect();
+        replica.handle_applied_ahead(entries.last()?);
+        self.give(replica, entries)
     }
 
     /// The caller has applied everything up to `index`. Returns the new applied index, if it has grown.
     pub(super) fn handle_applied(&mut self, replica: &mut RaftReplica, index: Index) -> Option<Index> {
         let index = Some(index.min(self.handed_out)).filter(|index| *index > self.applied)?;
         self.applied = index;
-        replica.call("applied", |raw| {
-            if index.0 > raw.raft.raft_log.applied() {
-                raw.advance_apply_to(index.0);
-            }
-        });
+        replica.advance_applied(index);
         Some(index)
     }
 

@@ -1,8 +1,8 @@
 //! Stall detection: a leader whose disk hangs or is slow, or that can run no SQL. It still sends heartbeats,
 //! so no other node would be elected.
 //!
-//! - Slow disk: what a majority of the others has stored waits for the leader's own disk, too. If that stays
-//!   much slower than theirs, leadership goes to the voter with the longest log. Where the others are no
+//! - Slow disk: a leader runs only a bounded way ahead of its own disk, and then waits for it. If that stays
+//!   much slower than a majority's, leadership goes to the voter with the longest log. Where the others are no
 //!   faster there is no such majority, and nothing changes.
 //! - Hanging disk: where nothing that the leader accepts becomes durable on any node, it gives up leadership
 //!   without a successor. Until its disk answers it starts no election either.

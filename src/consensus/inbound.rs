@@ -263,13 +263,10 @@ fn skip_committed(append: &mut AppendEntries, committed: Index) {
 /// The first committed entry that has another term in the sender's log, with both terms. Then the two
 /// nodes were never of one cluster, or one of them has lost entries.
 fn find_conflict(replica: &RaftReplica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
-    let committed = replica.raw()?.raft.raft_log.committed;
     let names = append.entries.iter().map(|entry| (entry.index, entry.term));
-    let mut names = std::iter::once((append.prev_index, append.prev_term))
-        .chain(names)
-        .take_while(|(index, _)| index.0 <= committed);
+    let mut names = std::iter::once((append.prev_index, append.prev_term)).chain(names);
     names.find_map(|(index, theirs)| {
-        let ours = replica.term_at(index).filter(|ours| *ours != theirs && index > Index(0))?;
+        let ours = replica.committed_term_at(index).filter(|ours| *ours != theirs && index > Index(0))?;
         Some((index, theirs, ours))
     })
 }

@@ -49,7 +49,8 @@
 //!     again, and [`Effect::BecameLeader`] reports it;
 //!   - any other leader steps down ([`Effect::BecameFollower`]), since others may hold and commit what it
 //!     lost. It starts no election until there may be disk space again. As a follower it acknowledges nothing, and
-//!     the leader sends again.
+//!     the leader sends again. That includes entries which it had applied ahead of its disk: they stay applied,
+//!     and are not handed out twice ([`Consensus::may_lack_applied`]).
 //!
 //! # What is not here
 //!
@@ -176,7 +177,7 @@ pub enum Effect {
         metadata: Option<(Term, NodeId)>,
     },
     /// Apply these committed entries, then call [`Consensus::handle_applied`]. Barriers and configurations
-    /// are among them.
+    /// are among them. A majority has them on disk, which need not include a leader itself.
     Apply {
         /// The entries, without gaps between one effect and the next.
         entries: Vec<Entry>,

@@ -47,6 +47,8 @@ pub(super) struct RaftReplica {
     commit_is_urgent: bool,
     /// Term and index of the last entry that this node had and lost. It had acknowledged entries up to here.
     lacks: Option<(Term, Index)>,
+    /// The last entry that this node applied, as leader, before the entry was durable here.
+    applied_ahead: Option<(Index, Term)>,
     bugs: Bugs,
 }
 
@@ -76,6 +78,7 @@ impl RaftReplica {
             touched: true,
             commit_is_urgent: false,
             lacks: restored.lacks,
+            applied_ahead: None,
             bugs: Bugs::of_this_thread(),
         };
         Ok((replica, start))
@@ -259,6 +262,21 @@ impl RaftReplica {
         appended.ok_or(ConsensusError::Unavailable)?.ok_or(ConsensusError::NotLeader)
     }
 
+    /// Tells raft-rs that the entries up to `applied` are applied, as far as they are durable: it accepts no more.
+    pub(super) fn advance_applied(&mut self, applied: Index) {
+        let Index(index) = applied.min(self.durable_commit_index());
+        self.call("applied", |raw| {
+            if index > raw.raft.raft_log.applied() {
+                raw.advance_apply_to(index);
+            }
+        });
+    }
+
+    /// The entries up to `last` are applied, although a full disk may still remove them from this log.
+    pub(super) fn handle_applied_ahead(&mut self, last: &Entry) {
+        self.applied_ahead = Some((last.index, last.term));
+    }
+
     /// Decodes the configuration in an entry that holds one. If decoding fails, this node becomes unavailable.
     pub(super) fn decode_change(&mut self, entry: &Entry) -> Option<(Term, Placed)> {
         if entry.kind != EntryKind::Change {
@@ -299,7 +317,7 @@ impl RaftReplica {
         let commit = if restart.alone { log.last() } else { known.commit.min(log.last()) };
         let hard_state = HardState { term: known.term, vote: known.vote, commit };
         let members = self.configurations.raft_members(self.config.id, restart.leads, restart.promoted);
-        self.raft_config.applied = restart.handed_out.0;
+        self.raft_config.applied = restart.handed_out.0.min(commit);
         match launch(&self.raft_config, &self.logger, log, hard_state, &members) {
             Ok(mut raw) => {
                 self.election_timeout.set(&mut raw);
@@ -333,6 +351,7 @@ impl RaftReplica {
         });
         if replaced == Some(true) {
             self.configurations = Ownership::new(placed.clone(), placed);
+            self.applied_ahead = None;
         }
         replaced == Some(true)
     }

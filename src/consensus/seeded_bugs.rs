@@ -67,6 +67,8 @@ pub enum SeededBug {
     LastingConfirmation,
     /// An overtaken transaction goes on without a check of its reads.
     UncheckedReads,
+    /// A leader counts itself towards a majority before its own sync.
+    UnsyncedLeaderCounts,
 }
 
 impl SeededBug {

@@ -1,5 +1,6 @@
 //! Consensus driven by a disk that answers late, crashes and runs full, and by peers made of the same code.
 
+mod ahead;
 mod application;
 mod arbitrary_peers;
 mod c_node;

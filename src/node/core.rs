@@ -165,6 +165,7 @@ impl Core {
             self.propose(now);
             let followed = self.follow_consensus(now);
             still_serves &= !followed;
+            self.snapshots.follow_log(&mut self.consensus, &mut self.outbox, now);
             self.follow_disk_space();
             let released = self.with_clients(now, Clients::send_committed);
             let managed = self.membership.manage_roles(&mut self.consensus, &mut self.outbox, now)

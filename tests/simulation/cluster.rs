@@ -20,6 +20,7 @@ use super::page_client::{Commits, Mistake, PageClient};
 pub use faults::Attack;
 use network::{Break, Link};
 
+pub mod ahead;
 mod faults;
 mod network;
 pub mod space;

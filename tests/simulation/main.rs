@@ -32,6 +32,7 @@ mod transactions;
 /// Seeds of a usual run.
 const SEEDS: u64 = 300;
 const CLUSTER_SEEDS: u64 = 60;
+const AHEAD_SEEDS: u64 = 16;
 const SPACE_SEEDS: u64 = 30;
 const CLUSTER_SPACE_SEEDS: u64 = 12;
 
@@ -377,6 +378,35 @@ fn clients_of_a_cluster_are_told_the_truth_while_leaders_die() {
         commits += cluster.commits.history.mark();
     }
     println!("{leaders_lost} leaders lost, {commits} commits of pages");
+}
+
+#[test]
+fn a_leader_that_is_ahead_of_its_disk_loses_no_write_when_it_dies_or_the_disk_fails_or_fills() {
+    let mut counts = cluster::ahead::Counts::default();
+    for seed in seeds(AHEAD_SEEDS) {
+        if let Err(text) = Cluster::new(seed, None).run_with_stalling_leaders(&mut counts) {
+            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
+        }
+    }
+    println!("{counts:?}");
+    let is_one_seed = std::env::var_os("DQLITE_TEST_NODE_SEED").is_some();
+    assert!(is_one_seed || counts.killed.min(counts.failed).min(counts.full) > 0, "{counts:?}");
+}
+
+#[test]
+fn a_leader_with_little_disk_space_waits_for_its_own_log() {
+    let runs_ahead = |segments| Cluster::new(2, None).runs_ahead_on(segments * node::SEGMENT_BYTES);
+    assert_eq!([8, 1000].map(runs_ahead), [Ok(false), Ok(true)]);
+}
+
+#[test]
+fn a_leader_that_runs_ahead_without_a_majority_loses_writes() {
+    let run = |mut cluster: Cluster| cluster.run_with_stalling_leaders(&mut Default::default());
+    let fails =
+        |seed| Some((seed, run(Cluster::new(seed, None).with_bug(SeededBug::UnsyncedLeaderCounts)).err()?));
+    let (seed, text) = (0..100).find_map(fails).expect("the bug is found");
+    println!("seed {seed}: {text}");
+    assert_eq!(run(Cluster::new(seed, None)), Ok(()), "seed {seed} without the bug");
 }
 
 #[test]

@@ -82,6 +82,8 @@ pub struct Node {
     /// The size of the page file when it was last reported as full, and the time for the next report.
     reported_full: Option<(u64, Time)>,
     pub compress: bool,
+    /// The log writer does no work.
+    pub is_log_stalled: bool,
     /// The databases that clients have opened.
     opened: BTreeMap<Vec<u8>, Weak<Database>>,
     page_file: Option<Arc<PageFile>>,
@@ -171,6 +173,7 @@ impl Node {
             snapshot_time,
             reported_full: None,
             compress,
+            is_log_stalled: false,
             opened: BTreeMap::new(),
             page_file,
             mail: VecDeque::new(),
@@ -208,7 +211,10 @@ impl Node {
                 Effect::Persist { ticket, truncate_from, entries, metadata } => {
                     self.work.push_back(DiskWork::Persist { ticket, truncate_from, entries, metadata });
                 }
-                Effect::Snapshot(job) => self.snapshots.push_back(job),
+                Effect::Snapshot(job) => {
+                    assert!(!self.is_unwritten(job.meta.index), "a snapshot ahead of the log");
+                    self.snapshots.push_back(job);
+                }
                 Effect::SendPeer { to, message, .. } => self.mail.push_back((to, message)),
                 Effect::ProbeLeader { probe, id, .. } => self.probes.push_back((probe, id)),
                 Effect::SendSnapshot { to, term, wanted, .. } => {
@@ -282,6 +288,16 @@ impl Node {
         self.mail.iter().any(|(_, message)| matches!(message, Message::TimeoutNow(_)))
     }
 
+    /// Whether an applied entry is not on this disk.
+    pub fn is_ahead(&self) -> bool {
+        self.is_unwritten(self.core.stats().applied)
+    }
+
+    fn is_unwritten(&self, index: Index) -> bool {
+        let is_queued = |work: &DiskWork| matches!(work, DiskWork::Persist { entries, .. } if entries.iter().any(|entry| entry.index == index));
+        index > self.core.stats().last || self.work.iter().any(is_queued)
+    }
+
     pub fn has_jobs(&self) -> bool {
         !self.jobs.is_empty()
     }
@@ -336,7 +352,7 @@ impl Node {
 
     /// The log writer takes at most `count` queued items; its reports are delivered later.
     pub fn run_disk(&mut self, count: usize) {
-        let count = count.min(self.work.len());
+        let count = if self.is_log_stalled { 0 } else { count.min(self.work.len()) };
         let reports = RefCell::new(Vec::new());
         let items: Vec<DiskWork> = self.work.drain(..count).collect();
         self.worker.work(items, &|done| reports.borrow_mut().push(done));

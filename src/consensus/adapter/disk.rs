@@ -88,12 +88,19 @@ impl Consensus {
             let next = self.application.handle_committed(&mut self.replica, last);
             self.emit(next);
         }
+        let ahead = self.application.run_ahead(&mut self.replica);
+        self.effects.extend(ahead);
+    }
+
+    /// Sets whether a leader applies committed entries before they are durable here. At first it does.
+    pub fn allow_running_ahead(&mut self, allows: bool) {
+        self.application.allow_running_ahead(allows);
     }
 
     /// Requests the entries from disk, or the snapshot, that lagging peers need.
     fn read_wanted(&mut self) {
         let Some(log) = self.replica.log_mut() else { return };
-        let (wanted, applied) = (log.take_wanted(), self.application.applied());
+        let (wanted, applied) = (log.take_wanted(), self.application.applied().min(Index(log.last())));
         // A snapshot of the applied entries helps if the entries after the snapshot can be sent.
         let helps = |index: &Index| *index <= applied && log.is_sendable_from(applied.next());
         if let Some(covering) = log.take_uncovered().filter(helps) {

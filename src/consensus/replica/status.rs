@@ -70,6 +70,19 @@ impl RaftReplica {
         Index(self.raw().map_or(0, |raw| raw.raft.raft_log.committed))
     }
 
+    /// The last entry that is committed, and durable here.
+    pub(in crate::consensus) fn durable_commit_index(&self) -> Index {
+        self.commit_index().min(Index(self.raw().map_or(0, |raw| raw.raft.raft_log.persisted)))
+    }
+
+    /// The term of an entry that is known to be committed, even if it was applied ahead and then lost.
+    pub(in crate::consensus) fn committed_term_at(&self, index: Index) -> Option<Term> {
+        if index <= self.commit_index() {
+            return self.term_at(index);
+        }
+        self.applied_ahead.filter(|(last, _)| index <= *last).map(|(_, term)| term)
+    }
+
     pub(in crate::consensus) fn term_at(&self, index: Index) -> Option<Term> {
         let raw = self.raw()?;
         // The store follows raft-rs only with the next Ready, and several messages may come before that.

@@ -232,7 +232,7 @@ impl ArbitraryPeers {
         self.server.disk.jobs.iter().skip(1).any(truncates)
     }
 
-    /// The disk is full: the queued work is lost, and nothing that is applied.
+    /// The disk is full: the queued work is lost, and nothing that was applied as a follower.
     fn fill(&mut self) -> Verdict {
         let first = self.server.disk.jobs.iter().filter_map(|job| match job {
             Job::Write(work, _) => work.truncate_from.or(work.entries.first().map(|entry| entry.index)),
@@ -248,7 +248,7 @@ impl ArbitraryPeers {
             must!(now >= commit.min(kept), "{commit} was committed and {kept} kept, now {now} is committed");
             let (applied, last) = (self.server.consensus.applied_index(), self.server.consensus.last_index());
             must!(
-                applied <= now && last >= kept,
+                applied <= now.max(self.known.led_to) && last >= kept,
                 "{applied} applied, {now} committed, {kept} to be kept of {last}"
             );
             self.known.handle_lost(&self.server);
@@ -416,16 +416,21 @@ impl ArbitraryPeers {
         let consensus = &self.server.consensus;
         let (term, commit) = (consensus.term().0 + 1, consensus.commit_index());
         let before = (commit.0, consensus.term_at(commit).unwrap_or_default().0);
-        let entry =
-            Entry { index: commit.next(), term: Term(term), kind: EntryKind::Command, payload: bytes(1) };
-        self.tell(6, append(term, before, commit.next().0, &[entry]));
+        // Among them are those that the node applied as leader, and then lost on a full disk.
+        let last = commit.max(consensus.applied_index()).next();
+        let entry = |index| {
+            let term = consensus.replica().committed_term_at(index).unwrap_or(Term(term));
+            Entry { index, term, kind: EntryKind::Command, payload: bytes(1) }
+        };
+        let entries: Vec<Entry> = (commit.next().0..=last.0).map(Index).map(entry).collect();
+        self.tell(6, append(term, before, last.0, &entries));
         self.finish_disk()?;
         while !self.server.wanted.is_empty() {
             self.read_entries();
             self.settle()?;
         }
         let applied = self.server.consensus.applied_index();
-        must!(applied == commit.next(), "{} to be applied at the end, found {applied}", commit.next());
+        must!(applied == last, "{last} to be applied at the end, found {applied}");
         Ok(())
     }
 }

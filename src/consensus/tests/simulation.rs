@@ -96,6 +96,8 @@ struct Done {
     leaderships: u64,
     changes: u64,
     fetched: u64,
+    /// Leaders that were ahead of their disks at a kill, a failed write and a full disk.
+    faults_ahead: [u64; 3],
 }
 
 struct Simulation {

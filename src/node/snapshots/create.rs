@@ -1,5 +1,8 @@
 //! Snapshots of this node's databases: starts them when the policy, a peer or the disk space needs one, and handles
 //! their results. Another thread writes the files.
+//!
+//! A leader's databases may be ahead of its log on disk. Its snapshot pins their versions at once, but is written only
+//! when the log has caught up with them.
 
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
 use crate::base::{Entry, Event, FileUsage, Index, Term, Time};
@@ -19,6 +22,10 @@ pub(in crate::node) struct Snapshotter {
     space: DiskSpace,
     /// The snapshot that is being written, and the number of entries that stay before it.
     in_flight: Option<(SnapshotMeta, u64)>,
+    /// The job of that snapshot, until its last entry is durable here.
+    waiting: Option<SnapshotJob>,
+    /// The databases hold entries whose write has failed, so a snapshot would be ahead of the log.
+    lacks_applied: bool,
     /// The node stops, and begins no snapshot any more.
     stops: bool,
     counts: Snapshots,
@@ -32,6 +39,8 @@ impl Snapshotter {
             schedule,
             space: DiskSpace::new(),
             in_flight: None,
+            waiting: None,
+            lacks_applied: false,
             stops: false,
             counts: Snapshots::default(),
         }
@@ -75,7 +84,7 @@ impl Snapshotter {
     /// False within a transaction: a node that starts from such a snapshot would apply the transaction's end without
     /// its beginning.
     fn may_begin(&self, replica: &DataReplica) -> bool {
-        !self.stops && !replica.is_within_transaction()
+        !self.stops && !self.lacks_applied && !replica.is_within_transaction()
     }
 
     pub fn handle_applied(&mut self, entry: &Entry) {
@@ -126,7 +135,28 @@ impl Snapshotter {
         self.in_flight = Some((meta.clone(), self.schedule.trailing(data.bytes)));
         self.space.handle_snapshot_started(form, data);
         self.schedule.handle_started(data);
-        outbox.push(Effect::Snapshot(SnapshotJob { meta, form, databases: versions.collect() }));
+        self.waiting = Some(SnapshotJob { meta, form, databases: versions.collect() });
+        self.write_if_durable(consensus, outbox);
+    }
+
+    /// Has the waiting snapshot written once the log on disk reaches it, or gives it up if that write has failed.
+    pub fn follow_log(&mut self, consensus: &mut Consensus, outbox: &mut Outbox, now: Time) {
+        self.write_if_durable(consensus, outbox);
+        self.lacks_applied = consensus.may_lack_applied();
+        if self.lacks_applied && self.waiting.take().is_some() {
+            self.handle_ended(
+                Err("its last entries could not be written".to_owned()),
+                consensus,
+                outbox,
+                now,
+            );
+        }
+    }
+
+    fn write_if_durable(&mut self, consensus: &Consensus, outbox: &mut Outbox) {
+        if let Some(job) = self.waiting.take_if(|job| job.meta.index <= consensus.durable_commit_index()) {
+            outbox.push(Effect::Snapshot(job));
+        }
     }
 
     /// Number of log entries that must stay before the snapshot that is being written. `followed` has the next
@@ -193,6 +223,6 @@ impl Snapshotter {
     }
 
     pub fn handle_stop(&mut self) {
-        (self.stops, self.in_flight) = (true, None);
+        (self.stops, self.in_flight, self.waiting) = (true, None, None);
     }
 }

@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// The power of a node fails, or its process is killed.
-    fn kill(&mut self, place: usize) -> Result<(), String> {
+    pub(super) fn kill(&mut self, place: usize) -> Result<(), String> {
         if self.places[place].node.is_none() || self.running().len() == 1 {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl Cluster {
         self.move_clients(|at| at == place)
     }
 
-    fn isolate(&mut self, place: usize) {
+    pub(super) fn isolate(&mut self, place: usize) {
         self.leaders_lost += usize::from(self.leads(place));
         let kind = [Break::Silent, Break::Refuses][self.below(2)];
         for other in (0..self.places.len()).filter(|other| *other != place) {

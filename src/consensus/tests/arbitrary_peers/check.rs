@@ -15,6 +15,8 @@ pub(super) struct Known {
     committed: BTreeMap<u64, u64>,
     applied: u64,
     applied_to: Index,
+    /// The last commit index as leader, since the start. A full disk may take applied entries up to here from the log.
+    pub(super) led_to: Index,
     checks: u64,
     led: BTreeSet<u64>,
     /// Sender, its term, index and the term of the entry there.
@@ -41,12 +43,13 @@ impl Known {
             self.commit = 0;
             self.committed.clear();
         }
+        self.led_to = Index(0);
         self.commits_said.clear();
         self.confused = None;
     }
 
-    /// Entries that were not durable are lost. A leader's message may have committed them, but they were not
-    /// applied.
+    /// Entries that were not durable are lost. A leader's message may have committed them, but only their own
+    /// leader has applied them.
     pub(super) fn handle_lost(&mut self, server: &Ours) {
         self.commit = self.commit.min(server.consensus.commit_index().0);
         let commit = self.commit;
@@ -97,7 +100,11 @@ impl Known {
             log.committed
         );
         let (applied, last) = (server.consensus.applied_index().0, log.last_index());
-        must!(applied <= log.committed && log.committed <= last, "applied {applied}, {}", log.committed);
+        must!(
+            applied <= log.committed.max(self.led_to.0) && log.committed <= last,
+            "applied {applied}, {}",
+            log.committed
+        );
         self.term = raft.term;
         // A snapshot may have replaced the log.
         let from = self.commit.saturating_add(1).max(server.consensus.first_index().0.saturating_sub(1));
@@ -119,6 +126,7 @@ impl Known {
         }
         if raft.state == raft::StateRole::Leader {
             self.led.insert(raft.term);
+            self.led_to = self.led_to.max(Index(log.committed));
         }
         self.checks += 1;
         if self.checks.is_multiple_of(64) { self.check_log(server) } else { Ok(()) }

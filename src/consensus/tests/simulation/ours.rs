@@ -264,9 +264,17 @@ impl Ours {
         }
     }
 
+    /// Whether applied entries are not durable here.
+    pub(in crate::consensus::tests) fn is_ahead(&self) -> bool {
+        self.machine.index > self.consensus.durable_commit_index()
+    }
+
     /// Begins a snapshot when there are enough entries for one. Segments are deleted as the node does it.
     pub(in crate::consensus::tests) fn consider_snapshot(&mut self, threshold: u64, trailing: u64) {
         let index = self.machine.index;
+        if self.is_ahead() {
+            return;
+        }
         let Some(term) = self.consensus.term_at(index).filter(|_| self.intake.is_none()) else { return };
         let Placed { configuration, index: configuration_index } =
             self.consensus.committed_configuration().clone();

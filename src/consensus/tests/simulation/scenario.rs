@@ -40,6 +40,8 @@ pub(super) struct Scenario {
     pub(super) transfers: u64,
     /// Connections break while snapshots cross them, and leadership moves on when one did not arrive.
     pub(super) restless: bool,
+    /// Most faults slow down the disk of a leader, or hit one that is ahead of its disk.
+    pub(super) hits_ahead: bool,
     /// Reads and writes only.
     pub(super) quiet: bool,
     pub(super) over: bool,
@@ -75,6 +77,7 @@ impl Scenario {
             changes: prng.below(3) * prng.below(3),
             transfers: prng.below(3),
             restless: seed.is_multiple_of(3),
+            hits_ahead: false,
             quiet: false,
             over: false,
         }
@@ -191,6 +194,9 @@ impl Simulation {
         }
         let next = self.now + 1 + self.prng.below(2 * self.scenario.fault_every);
         self.at(next, Event::Fault);
+        if self.scenario.hits_ahead && self.prng.below(8) > 0 {
+            return self.hit_leader_ahead();
+        }
         let (id, other) = (self.any(), self.any());
         let total: u64 = self.scenario.faults.iter().sum();
         let mut which = self.prng.below(total);
@@ -232,6 +238,28 @@ impl Simulation {
             _ => {}
         }
         Ok(())
+    }
+
+    fn hit_leader_ahead(&mut self) -> Verdict {
+        let Some(&id) = self.leaders().first() else { return Ok(()) };
+        let kind = usize::try_from(self.prng.below(3)).unwrap();
+        (1..=self.count()).for_each(|other| self.place(other).slow_disk = other == id);
+        let place = self.place(id);
+        match &mut place.server {
+            Server::Ours(it) if !it.is_ahead() => return Ok(()),
+            Server::Ours(it) if kind > 0 => {
+                it.run_full(kind == 2);
+                place.disk_busy &= !it.disk.jobs.is_empty();
+                let is_hit = it.consensus.may_lack_applied();
+                self.done.faults_ahead[kind] += u64::from(is_hit);
+            }
+            Server::Ours(_) => {
+                self.done.faults_ahead[kind] += 1;
+                self.kill(id);
+            }
+            Server::CNode(_) | Server::Down(_) => {}
+        }
+        self.settle(id)
     }
 
     /// One way, or a node from all others.

@@ -10,7 +10,8 @@ use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::{PLANTED, SeededBug};
 use crate::consensus::tests::{leases, legacy_peers, reads, wire};
 
-const FOUND_BY_CHANCE: [SeededBug; 13] = [
+const FOUND_BY_CHANCE: [SeededBug; 14] = [
+    SeededBug::UnsyncedLeaderCounts,
     SeededBug::JoinedRound,
     SeededBug::SteppedLabel,
     SeededBug::ShortAppends,
@@ -108,8 +109,25 @@ fn scenario(mistake: SeededBug, seed: u64) -> Scenario {
             Scenario { kinds: vec![Kind::Ours, Kind::New], ..against_leases(scenario) }
         }
         SeededBug::LeaseDuringTransfer => Scenario { transfers: 5, ..against_leases(scenario) },
+        SeededBug::UnsyncedLeaderCounts => against_leaders_ahead(scenario),
         _ => against_leases(scenario),
     }
+}
+
+fn against_leaders_ahead(scenario: Scenario) -> Scenario {
+    Scenario { hits_ahead: true, fault_every: 700 * MS, away: 2000 * MS, ..scenario }
+}
+
+#[test]
+fn a_leader_that_is_ahead_of_its_disk_loses_nothing_when_it_dies_or_the_disk_fails_or_fills() {
+    let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 20));
+    let mut faults = [0; 3];
+    for seed in from..from + seeds {
+        let done = run(seed, None, against_leaders_ahead(Scenario::of(seed)), 8000);
+        let done = done.unwrap_or_else(|text| panic!("seed {seed}: {text}"));
+        faults.iter_mut().zip(done.faults_ahead).for_each(|(all, more)| *all += more);
+    }
+    assert!(faults.iter().all(|count| *count >= seeds / 10), "too few faults: {faults:?}");
 }
 
 /// Connections break often, and nodes come back at once.

@@ -342,7 +342,8 @@ impl Simulation {
         self.check_configuration(id)?;
         self.check_tail(id)?;
         if leads {
-            self.check_leader(id, term, commit)?;
+            let applied = self.place(id).server.machine().map_or(0, |machine| machine.index.0);
+            self.check_leader(id, term, commit.max(applied))?;
         }
         let now = self.now;
         let place = self.place(id);

@@ -53,6 +53,10 @@ impl CommitTimes {
         if applied == self.last_index() {
             return;
         }
+        if applied < self.last_index() {
+            // A snapshot has replaced databases that were ahead of the log. The spans must stay sorted.
+            *self = Self::default();
+        }
         let time = CommitTime { earliest_us: self.complete_until_us.min(wall_us), latest_us: wall_us };
         let span = Span { last: applied, began_us: wall_us, time };
         if self.spans.back_mut().is_some_and(|last| last.absorb(&span, RESOLUTION_US)) {
@@ -109,6 +113,16 @@ mod tests {
             assert!((time.earliest_us..=time.latest_us).contains(&committed), "entry {index}: {time:?}");
             assert!(time.latest_us - committed < 64_000, "entry {index}: {time:?}");
         }
+    }
+
+    #[test]
+    fn entries_that_are_applied_again_after_an_older_snapshot_keep_true_bounds() {
+        let mut times = CommitTimes::default();
+        times.note(Index(10), 1_000_000, Index(1));
+        times.note_current(2_000_000);
+        times.note(Index(8), 3_000_000, Index(9));
+        times.note(Index(10), 4_000_000, Index(9));
+        assert!(times.of(Index(9)).earliest_us <= 1_000_000);
     }
 
     #[test]
