@@ -259,8 +259,9 @@ impl Ours {
         if let Some(ticket) = self.disk.fail() {
             self.consensus.handle_persist_failed(ticket, no_space);
         }
-        if !no_space {
-            self.disk.jobs.clear();
+        // The node may have given that ticket up already, and then learns of a broken disk from a later one.
+        while !no_space && let Some(ticket) = self.disk.fail() {
+            self.consensus.handle_persist_failed(ticket, false);
         }
     }
 
