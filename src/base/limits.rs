@@ -223,6 +223,10 @@ pub const LOG_READ_RETRY: Duration = Duration::from_secs(1);
 /// Memory of all temporary files of the process together; larger ones go to an unlinked file on disk.
 pub const TEMPORARY_BYTES_MAX: usize = 64 << 20;
 
+/// The same for the journals of transactions and savepoints. It holds the largest transaction, so that rows can be deleted
+/// on a full disk.
+pub const UNDO_BYTES_MAX: usize = 2 << 30;
+
 /// Bytes of finished rows messages that a query gathers before it stops for them to be written.
 pub const ROWS_BATCH_BYTES: usize = 64 << 10;
 
@@ -356,15 +360,20 @@ pub const RECLAIM_CLOSES_PER_SECOND: usize = 16;
 /// allocate from there wait meanwhile.
 pub const RECLAIM_PAUSE: Duration = Duration::from_secs(3);
 
-/// Pages that SQLite's own cache of a connection keeps beside the changed ones. It allocates them all with
-/// the first one, and pages are read in place anyhow.
+/// Pages that SQLite allocates for the cache of a new connection. Readers need no more, since they read in place.
 pub const CONNECTION_CACHE_PAGES: u32 = 8;
+
+/// The size to which a writer fills SQLite's cache: SQLite's default, as in the C library.
+pub const WRITER_CACHE_BYTES: usize = 2000 << 10;
+
+/// A larger cache is released when its transaction ends.
+pub const IDLE_CACHE_BYTES_MAX: usize = 128 << 10;
 
 /// The bytes of freed pages that a transaction overwrites with zeros, unless its client sets `secure_delete`. Further
 /// ones stay unwritten, and dumps blank them.
 pub const ERASED_BYTES_MAX: u64 = 16 << 20;
 
-/// Changed pages that a connection collects before it writes the first ones to the page store.
+/// Changed pages that a connection with a smaller cache collects before it writes the first ones to the page store.
 pub const CONNECTION_CHANGED_PAGES: u32 = 64;
 
 /// Threads that look for the leader at the same time, one for each node; more nodes are asked when some of

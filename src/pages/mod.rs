@@ -44,8 +44,8 @@ pub use pins::{Pin, PinCost, Pinned};
 #[cfg(feature = "test-doubles")]
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{
-    Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, PageUsage, Reservation,
-    StoredPage,
+    CacheShare, Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, PageUsage,
+    Reservation, StoredPage,
 };
 pub use version::{PageRef, Version, prefetched_at};
 

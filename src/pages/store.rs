@@ -22,6 +22,7 @@ mod space;
 mod spill;
 #[cfg(test)]
 mod tests;
+mod writer_cache;
 
 use std::fmt;
 use std::io;
@@ -35,6 +36,7 @@ use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_po
 use cache::PageCache;
 pub use reservation::{Import, Reservation, StoredPage};
 use space::{Claim, FreeSpace, Usage};
+pub use writer_cache::CacheShare;
 
 /// The memory budget of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +167,8 @@ pub struct PageStore {
     /// Pages that were committed since the last spill, and so are in memory beside the cache. A page counts
     /// once for each commit.
     unspilled: AtomicUsize,
+    /// The bytes of all [`CacheShare`]s.
+    writer_caches: AtomicUsize,
     /// Writers wait for a spill.
     awaited: AtomicBool,
     /// The last write failed.
@@ -218,6 +222,7 @@ impl PageStore {
             budget,
             cache: PageCache::new(cache_pages(budget)),
             unspilled: AtomicUsize::new(0),
+            writer_caches: AtomicUsize::new(0),
             awaited: AtomicBool::new(false),
             full: AtomicBool::new(false),
             sweep_wanted: AtomicBool::new(false),
@@ -293,7 +298,7 @@ impl PageStore {
     }
 }
 
-/// Three quarters of the budget are for the cache.
+/// Three quarters of the budget are for the cache, and for those of writers.
 fn cache_pages(budget: MemoryBudget) -> usize {
-    budget.bytes / SLOT_BYTES * 3 / 4
+    budget.bytes / SLOT_BYTES * 3 / 4 - budget.writer_cache_bytes() / SLOT_BYTES
 }

@@ -207,6 +207,12 @@ impl Version {
                 || matches!((self.read(no), other.read(no)), (Ok(a), Ok(b)) if a.as_deref() == b.as_deref()))
     }
 
+    /// Whether this is the stored image of a page. `false` also if that cannot be read.
+    #[must_use]
+    pub fn has_image(&self, no: PageNo, image: &[u8]) -> bool {
+        matches!(self.read(no), Ok(Some(page)) if page.as_slice() == image)
+    }
+
     /// A number that stands for the content: equal on all nodes that have the same pages, and never 0. The first call
     /// for a database reads all of its pages in memory, later ones only those that have changed.
     #[must_use]

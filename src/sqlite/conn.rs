@@ -27,11 +27,14 @@ pub use super::hooks::set_progress_hook;
 /// Limit for SQLite's error texts: they quote their input, however long it was.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
+/// From about this release on, SQLite takes no random number for a journal in its own memory.
+const MEMORY_JOURNAL_NOT_RANDOM_SINCE: u32 = 3_045_000;
+
 /// Settings of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnOptions {
-    /// Pages of SQLite's own cache beside changed ones. Pages are read in place, so it needs hardly any.
-    pub cache_pages: u32,
+    /// The size of SQLite's own cache under a memory budget, in bytes.
+    pub cache_budget: Option<usize>,
     /// Whether foreign keys are enforced from the start.
     pub foreign_keys: bool,
     /// Whether clients may have written the pages: cells get more checks.
@@ -44,13 +47,7 @@ pub struct ConnOptions {
 
 impl Default for ConnOptions {
     fn default() -> Self {
-        Self {
-            cache_pages: limits::CONNECTION_CACHE_PAGES,
-            foreign_keys: true,
-            untrusted: false,
-            defensive: false,
-            read_only: false,
-        }
+        Self { cache_budget: None, foreign_keys: true, untrusted: false, defensive: false, read_only: false }
     }
 }
 
@@ -181,10 +178,11 @@ impl Conn {
     /// The settings that clients may not change run before the authorizer is there.
     fn configure(&mut self, options: &ConnOptions) -> Result<(), SqlError> {
         let foreign_keys = u8::from(options.foreign_keys);
+        let journal = journal_mode(options);
         let text = format!(
-            "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA foreign_keys={foreign_keys}; \
+            "PRAGMA journal_mode={journal}; PRAGMA synchronous=OFF; PRAGMA foreign_keys={foreign_keys}; \
              PRAGMA mmap_size=9223372036854775807; PRAGMA cache_size={}; PRAGMA cache_spill={}",
-            options.cache_pages,
+            limits::CONNECTION_CACHE_PAGES,
             limits::CONNECTION_CHANGED_PAGES
         );
         self.run_all(text.as_bytes())?;
@@ -201,10 +199,36 @@ impl Conn {
         if !rules::knows_pragmas() {
             rules::set_known_pragmas(self.run_all(b"PRAGMA pragma_list")?);
         }
-        // With the first page SQLite allocated room for twenty. After this call it respects the size set
-        // above. SAFETY: the handle is open.
+        // With the first page SQLite allocates twenty, or the size of the cache if that is less. So it reads the first
+        // page again before the cache gets its real size.
+        self.release_cache();
+        let kib = options.cache_budget.unwrap_or(limits::WRITER_CACHE_BYTES).div_ceil(1024);
+        self.run_all(format!("PRAGMA schema_version; PRAGMA cache_size=-{kib}").as_bytes()).map(drop)
+    }
+
+    /// The memory of SQLite's page caches.
+    #[must_use]
+    pub fn cache_bytes(&self) -> usize {
+        let _guard = threads::enter();
+        let (mut bytes, mut peak) = (0, 0);
+        // SAFETY: the handle is open, and both numbers have a place.
+        unsafe {
+            ffi::sqlite3_db_status(
+                self.db.as_ptr(),
+                ffi::SQLITE_DBSTATUS_CACHE_USED,
+                &raw mut bytes,
+                &raw mut peak,
+                0,
+            )
+        };
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
+    /// Frees the cached pages that are neither changed nor in use.
+    pub fn release_cache(&mut self) {
+        let _guard = threads::enter();
+        // SAFETY: the handle is open.
         unsafe { ffi::sqlite3_db_release_memory(self.db.as_ptr()) };
-        Ok(())
     }
 
     /// Whether a transaction is open: begun by the client, and not rolled back by an error.
@@ -307,4 +331,13 @@ impl Conn {
         let message = message.to_bytes();
         SqlError { code, message: message.get(..MESSAGE_BYTES_MAX).unwrap_or(message).to_vec() }
     }
+}
+
+/// The journal is a file of our VFS, where undoing costs only what is undone. But SQLite takes a random number for each
+/// such file, and in single-thread mode that races with the host's own use of SQLite. There the journal stays in SQLite's
+/// memory, unless a memory budget cannot afford its copies of all changed and freed pages.
+fn journal_mode(options: &ConnOptions) -> &'static str {
+    let avoids_race = threads::mode().is_some_and(|mode| mode.single)
+        && threads::library_version() >= MEMORY_JOURNAL_NOT_RANDOM_SINCE;
+    if avoids_race && options.cache_budget.is_none() { "MEMORY" } else { "DELETE" }
 }

@@ -112,6 +112,10 @@ impl MainFile {
         self.control.database().page_size()
     }
 
+    pub(super) fn pinned(&self) -> Option<Arc<Version>> {
+        self.pin.clone()
+    }
+
     // -- Locks ---------------------------------------------------------------------------------------------
 
     pub(super) fn lock(&mut self, level: Lock) -> Result<(), Code> {
@@ -252,14 +256,15 @@ impl MainFile {
     /// Lends a page of the pinned version in place, until the lock is released. `None`: SQLite reads it
     /// instead.
     ///
-    /// Nothing is lent while the connection may write, as SQLite must then see its own write set.
+    /// SQLite looks for changed pages in its own cache first. Those that it has written here are not lent.
     pub(super) fn fetch(&mut self, offset: u64, len: usize) -> Option<&[u8]> {
-        if self.holds_lock {
+        self.count_read();
+        let (no, within) = locate(offset, self.page_size());
+        let is_written =
+            |(writes, no): (&Changes, PageNo)| no.0 > writes.n_pages || writes.pages.contains_key(&no);
+        if self.writes.as_ref().zip(no).is_some_and(is_written) {
             return None;
         }
-        self.count_read();
-        let size = self.page_size();
-        let (no, within) = locate(offset, size);
         self.control.note_page_read(no);
         let page = match self.pin.as_ref()?.lendable(no?)? {
             PageRef::Held(page) => page,

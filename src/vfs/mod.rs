@@ -1,7 +1,7 @@
 //! SQLite's files, over [`crate::pages`]: the main database is a pinned version and a private write set;
 //! journals and temporary files are memory that spills to an unlinked file.
 //!
-//! SQLite runs in rollback-journal mode with its journal in memory: taking the SHARED lock pins a version,
+//! SQLite runs in rollback-journal mode: taking the SHARED lock pins a version,
 //! RESERVED takes the write lock, the control call at the commit point publishes. There is no write-ahead
 //! log, no shared memory and no checkpoint; nothing is ever synced here, since durability is the Raft log's.
 //!
@@ -11,6 +11,7 @@
 mod client_file;
 mod control;
 mod growth;
+mod journal;
 mod main_file;
 mod raw;
 mod read_set;

@@ -8,6 +8,7 @@ use std::ptr::null_mut;
 use libsqlite3_sys as ffi;
 
 use super::control::{report_large_erasure, yield_now};
+use super::journal::Journal;
 use super::main_file::{Answer, Lock, MainFile};
 use super::temp::TempFile;
 
@@ -19,6 +20,7 @@ const DEVICE: c_int = ffi::SQLITE_IOCAP_ATOMIC
 /// The state behind SQLite's file pointer.
 pub(super) enum File {
     Main(MainFile),
+    Journal(Journal),
     Temp(TempFile),
 }
 
@@ -46,7 +48,7 @@ impl RawFile {
     pub(super) unsafe fn write_open(to: *mut ffi::sqlite3_file, file: File) {
         let methods = match &file {
             File::Main(_) => &MAIN_METHODS,
-            File::Temp(_) => &TEMP_METHODS,
+            File::Journal(_) | File::Temp(_) => &TEMP_METHODS,
         };
         let base = ffi::sqlite3_file { pMethods: methods };
         // SAFETY: by the contract above.
@@ -103,6 +105,21 @@ unsafe fn with_file(
     catch_unwind(AssertUnwindSafe(|| body(file))).unwrap_or(failure)
 }
 
+/// A new journal for the transaction on this file. `None`: it is a temporary database.
+///
+/// # Safety
+/// `database` is a file of this VFS, open or not, and no other call on it runs.
+pub(super) unsafe fn journal_of(database: *mut ffi::sqlite3_file) -> Option<Journal> {
+    // SAFETY: the caller's contract; `write_open` has filled a file that has methods.
+    let file = unsafe {
+        database.cast::<RawFile>().as_ref().filter(|raw| !raw.base.pMethods.is_null())?.file.as_ref()
+    };
+    match file? {
+        File::Main(file) => file.pinned().map(Journal::new),
+        File::Journal(_) | File::Temp(_) => None,
+    }
+}
+
 /// Yields the SQLite lock, if there is one; no panic gets out.
 fn yield_point() {
     if catch_unwind(yield_now).is_err() {
@@ -147,6 +164,7 @@ unsafe extern "C" fn read(
     let out = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
         File::Main(file) => file.read(offset, out).map_or_else(|code| code, complete),
+        File::Journal(file) => file.read(offset, out).map_or_else(|code| code, complete),
         File::Temp(file) => file.read(offset, out).map_or_else(|code| code, complete),
     };
     // SAFETY: `file` is SQLite's, as `with_file` demands.
@@ -170,6 +188,7 @@ unsafe extern "C" fn write(
         File::Main(file) => {
             code(file.write(offset, bytes).map(|()| erases_too_much = file.erases_too_much()))
         }
+        File::Journal(file) => code(file.write(offset, bytes)),
         File::Temp(file) => code(file.write(offset, bytes)),
     };
     // SAFETY: `file` is SQLite's, as `with_file` demands.
@@ -187,6 +206,7 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int 
     let Ok(size) = u64::try_from(size) else { return ffi::SQLITE_IOERR_TRUNCATE };
     let body = |file: &mut File| match file {
         File::Main(file) => code(file.truncate(size)),
+        File::Journal(file) => code(file.truncate(size)),
         File::Temp(file) => code(file.truncate(size)),
     };
     // SAFETY: `file` is SQLite's, as `with_file` demands.
@@ -204,6 +224,7 @@ unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, size: *mut i64) -> 
     let body = |file: &mut File| {
         let bytes = match file {
             File::Main(file) => file.size(),
+            File::Journal(file) => file.size(),
             File::Temp(file) => file.size(),
         };
         i64::try_from(bytes).map_or(ffi::SQLITE_IOERR_FSTAT, |bytes| {
@@ -219,7 +240,7 @@ unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, level: c_int) -> c_int {
     let body = |file: &mut File| match (file, Lock::from_code(level)) {
         (File::Main(file), Some(level)) => code(file.lock(level)),
         (File::Main(_), None) => ffi::SQLITE_IOERR_LOCK,
-        (File::Temp(_), _) => ffi::SQLITE_OK,
+        (File::Journal(_) | File::Temp(_), _) => ffi::SQLITE_OK,
     };
     // SAFETY: `file` is SQLite's, as `with_file` demands.
     unsafe { with_file(file, ffi::SQLITE_IOERR_LOCK, body) }
@@ -300,7 +321,7 @@ unsafe extern "C" fn sector_size(file: *mut ffi::sqlite3_file) -> c_int {
     // More than a page would make SQLite write pages that did not change.
     let body = |file: &mut File| match file {
         File::Main(file) => c_int::try_from(file.page_size()).unwrap_or(4096),
-        File::Temp(_) => 4096,
+        File::Journal(_) | File::Temp(_) => 4096,
     };
     // SAFETY: `file` is SQLite's, as `with_file` demands.
     unsafe { with_file(file, 4096, body) }

@@ -15,8 +15,8 @@ use libsqlite3_sys as ffi;
 
 use super::control::{Staged, staging, take_binding};
 use super::main_file::MainFile;
-use super::raw::{File, RawFile};
-use super::temp::{BUDGET, TempFile};
+use super::raw::{File, RawFile, journal_of};
+use super::temp::{BUDGET, TempFile, UNDO_BUDGET};
 
 /// The name under which SQLite knows this VFS.
 pub const VFS_NAME: &CStr = c"dqlite-rs";
@@ -32,7 +32,6 @@ const TEMPORARY: c_int = ffi::SQLITE_OPEN_TEMP_DB
     | ffi::SQLITE_OPEN_TRANSIENT_DB
     | ffi::SQLITE_OPEN_MAIN_JOURNAL
     | ffi::SQLITE_OPEN_TEMP_JOURNAL
-    | ffi::SQLITE_OPEN_SUBJOURNAL
     | ffi::SQLITE_OPEN_SUPER_JOURNAL;
 
 /// Registers the VFS with SQLite, once per process; not as the default one.
@@ -80,7 +79,7 @@ fn table() -> ffi::sqlite3_vfs {
 
 unsafe extern "C" fn open(
     _vfs: *mut ffi::sqlite3_vfs,
-    _name: ffi::sqlite3_filename,
+    name: ffi::sqlite3_filename,
     file: *mut ffi::sqlite3_file,
     flags: c_int,
     out_flags: *mut c_int,
@@ -90,6 +89,14 @@ unsafe extern "C" fn open(
     let opened = catch_unwind(|| {
         if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
             take_binding().map(|control| File::Main(MainFile::new(control)))
+        } else if flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0
+            && !name.is_null()
+            // SAFETY: SQLite has made this name for a journal, and opens that between calls on its database's file.
+            && let Some(journal) = unsafe { journal_of(ffi::sqlite3_database_file_object(name)) }
+        {
+            Some(File::Journal(journal))
+        } else if flags & ffi::SQLITE_OPEN_SUBJOURNAL != 0 {
+            Some(File::Temp(TempFile::new(&UNDO_BUDGET)))
         } else if flags & TEMPORARY != 0 {
             let staged_for = match flags & TEMPORARY {
                 ffi::SQLITE_OPEN_TEMP_JOURNAL => staging(Staged::Index),

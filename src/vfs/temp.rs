@@ -16,7 +16,7 @@ use libsqlite3_sys as ffi;
 
 use super::control::Control;
 use super::main_file::Code;
-use crate::base::limits::{TEMPORARY_BYTES_MAX, is_reserved_descriptor};
+use crate::base::limits::{TEMPORARY_BYTES_MAX, UNDO_BYTES_MAX, is_reserved_descriptor};
 use crate::base::memory;
 use crate::platform;
 
@@ -41,6 +41,9 @@ pub(super) struct Budget {
 
 /// The budget of the process.
 pub(super) static BUDGET: Budget = Budget::new(TEMPORARY_BYTES_MAX, platform::free_space);
+
+/// The budget of the journals of transactions and savepoints.
+pub(super) static UNDO_BUDGET: Budget = Budget::new(UNDO_BYTES_MAX, platform::free_space);
 
 impl Budget {
     pub(super) const fn new(limit: usize, free: fn(&File) -> io::Result<u64>) -> Self {

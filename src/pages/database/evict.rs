@@ -4,13 +4,19 @@ use std::sync::Arc;
 
 use super::Database;
 use crate::pages::chain::Chain;
-use crate::pages::store::Lease;
+use crate::pages::store::{CacheShare, Lease};
 use crate::pages::tree::Written;
 use crate::pages::{Version, View, WriterId};
 
 impl Database {
     pub(in crate::pages) fn has_store(&self) -> bool {
         self.store.get().is_some()
+    }
+
+    /// For a new connection, if there is a memory budget.
+    #[must_use]
+    pub fn cache_share(&self) -> Option<CacheShare> {
+        self.store.get().cloned().map(CacheShare::new)
     }
 
     /// Lets the store evict pages from now on. The first store stays.

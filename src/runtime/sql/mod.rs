@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::base::limits::IDLE_CACHE_BYTES_MAX;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
-use crate::pages::{Database, FirstPageUse, View, WriterId};
+use crate::pages::{CacheShare, Database, FirstPageUse, View, WriterId};
 use crate::session::{Reply, Sql};
 use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, codes, threads};
 use crate::vfs::{ClientFile, Control};
@@ -68,6 +69,7 @@ pub struct SqlConn {
     changed_from: Option<u64>,
     /// The file of a client that runs SQLite itself.
     pages: Option<ClientFile>,
+    cache_share: Option<CacheShare>,
     _first_page: FirstPageUse,
 }
 
@@ -131,7 +133,9 @@ impl SqlConn {
             database.use_first_page().map_err(|error| SqlError::new(codes::IOERR_READ, error.0))?;
         let control = Control::new(Arc::clone(database), WriterId(who));
         let (untrusted, schema_epoch) = (database.takes_pages(), database.schema_epoch());
-        let conn = Conn::open(&control, &ConnOptions { untrusted, ..options })?;
+        let cache_share = database.cache_share();
+        let cache_budget = cache_share.as_ref().map(CacheShare::cache_bytes);
+        let conn = Conn::open(&control, &ConnOptions { untrusted, cache_budget, ..options })?;
         let _nobodys_answer = (control.read_seq(), control.last_published(), control.refusal());
         Ok(Self {
             conn,
@@ -150,6 +154,7 @@ impl SqlConn {
             read: None,
             changed_from: None,
             pages: None,
+            cache_share,
             _first_page: first_page,
         })
     }
@@ -288,6 +293,9 @@ impl SqlConn {
             self.note_lost_transaction(failure);
         }
         let (released_lock, stage) = (self.control.has_released_lock(), self.stage());
+        if released_lock || stage == Stage::Writing {
+            self.limit_cache(stage == Stage::Writing);
+        }
         let (observed, refreshed) = self.refresh.take_report();
         Progress::Done(Outcome {
             reply,
@@ -304,6 +312,16 @@ impl SqlConn {
             observed,
             refreshed,
         })
+    }
+
+    /// Releases a large cache, unless its transaction `writes_on` and the memory budget allows it.
+    fn limit_cache(&mut self, writes_on: bool) {
+        let excess = self.conn.cache_bytes().saturating_sub(IDLE_CACHE_BYTES_MAX);
+        let wanted = if writes_on { excess } else { 0 };
+        let fits = self.cache_share.as_mut().is_none_or(|share| share.keep(wanted));
+        if wanted < excess || !fits {
+            self.conn.release_cache();
+        }
     }
 
     /// Ends a request that is no longer needed.

@@ -15,7 +15,7 @@ use crate::vfs::{Control, VFS_NAME, register, with_binding};
 pub const PAGE_SIZE: u32 = 4096;
 
 /// The first statements of every connection of an engine; the last one sets whether pages are fetched.
-const OPENING: &str = "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA foreign_keys=1; \
+const OPENING: &str = "PRAGMA journal_mode=DELETE; PRAGMA synchronous=OFF; PRAGMA foreign_keys=1; \
                        PRAGMA cache_size=8; PRAGMA cache_spill=64; PRAGMA mmap_size=";
 
 pub fn database() -> Arc<Database> {
