@@ -25,8 +25,22 @@ impl Freelist {
     /// The freelist of `version`, of which nothing is read yet.
     #[must_use]
     pub fn of(version: &Version) -> Self {
+        Self::unread(version.n_pages())
+    }
+
+    /// The whole freelist of a database whose pages `image` returns. A damaged or unreadable list counts as empty.
+    #[must_use]
+    pub fn read_from(n_pages: u32, image: impl Fn(PageNo) -> Option<Vec<u8>>) -> Self {
+        let mut list = Self::unread(n_pages);
+        while let Some(no) = list.next.take() {
+            list.add_page(no, image(no).as_deref());
+        }
+        list
+    }
+
+    fn unread(n_pages: u32) -> Self {
         let (trunks, leaves) = Default::default();
-        Self { next: Some(PageNo(1)), missing: 0, n_pages: version.n_pages(), trunks, leaves }
+        Self { next: Some(PageNo(1)), missing: 0, n_pages, trunks, leaves }
     }
 
     /// The page that has to be in memory for [`Self::read`] to go on; `None` when all is read.
@@ -42,9 +56,13 @@ impl Freelist {
                 self.next = Some(no);
                 return;
             }
-            if version.held(no).and_then(|page| self.read_page(no, page.as_slice())).is_none() {
-                (self.trunks, self.leaves) = Default::default();
-            }
+            self.add_page(no, version.held(no).map(Page::as_slice));
+        }
+    }
+
+    fn add_page(&mut self, no: PageNo, image: Option<&[u8]>) {
+        if image.and_then(|image| self.read_page(no, image)).is_none() {
+            (self.trunks, self.leaves) = Default::default();
         }
     }
 

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
-use super::erasure::{self, Erasure};
 use super::hooks::{self, Shared};
 use super::recursion::Guard;
 use super::rules;
@@ -56,7 +55,6 @@ pub struct Conn {
     pub(super) db: NonNull<ffi::sqlite3>,
     pub(super) statements: Statements,
     pub(super) guard: Guard,
-    pub(super) erasure: Erasure,
     /// The callbacks point to it: dropped after the connection is closed.
     pub(super) shared: Arc<Shared>,
     failed_rollback: Option<SqlError>,
@@ -117,7 +115,6 @@ impl Conn {
         let _guard = threads::enter();
         vfs::register().map_err(|code| SqlError::new(code, "cannot register the VFS"))?;
         vfs::set_read_hook(super::interrupt::handle_many_reads);
-        vfs::set_erasure_hook(erasure::suspend);
         vfs::with_binding(Arc::clone(control), |name, vfs| Self::open_file(name, Some(vfs), options))
     }
 
@@ -146,7 +143,6 @@ impl Conn {
             db,
             statements: Statements::default(),
             guard: Guard::default(),
-            erasure: Erasure::Fixed,
             shared,
             failed_rollback: None,
         };
@@ -186,9 +182,6 @@ impl Conn {
             limits::CONNECTION_CHANGED_PAGES
         );
         self.run_all(text.as_bytes())?;
-        if self.run_all(b"PRAGMA secure_delete")? == [b"1"] {
-            self.erasure = Erasure::Limited;
-        }
         if options.untrusted {
             self.run_all(b"PRAGMA cell_size_check=ON")?;
         }

@@ -8,7 +8,6 @@ pub mod codes;
 mod columns;
 mod conn;
 mod depth;
-mod erasure;
 mod heard;
 mod hooks;
 mod interrupt;

@@ -9,7 +9,6 @@ use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
 use super::depth::Depth;
-use super::erasure::Erasure;
 use super::heard::{self, Boundary, Heard};
 use super::recursion::Kind;
 use super::{Conn, ValueRef, interrupt, threads};
@@ -168,9 +167,6 @@ impl Conn {
         let text =
             text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
         let heard = Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, depth, ..heard::take() };
-        if heard.sets_secure_delete {
-            self.erasure = Erasure::Fixed;
-        }
         let statement = Statement { raw, text: text.map(Box::from), followed, heard };
         let id = match statement.heard.ignored_setting {
             Some(name) => {
@@ -264,6 +260,12 @@ impl Conn {
         self.heard(id).is_some_and(|heard| heard.indexes)
     }
 
+    /// Whether the statement sets `PRAGMA secure_delete` for the replicated database.
+    #[must_use]
+    pub fn sets_secure_delete(&self, id: StmtId) -> bool {
+        self.heard(id).is_some_and(|heard| heard.sets_secure_delete)
+    }
+
     /// Whether the statement is a VACUUM.
     #[must_use]
     pub fn vacuums(&self, id: StmtId) -> bool {
@@ -348,7 +350,7 @@ impl Conn {
             ffi::SQLITE_DONE => Ok(Step::Done),
             _ => Err(conn.last_error()),
         };
-        let outcome = self.with_erasure_limit(|conn| conn.guarded(kind, step));
+        let outcome = self.guarded(kind, step);
         if rolls_back && let Err(error) = &outcome {
             self.note_rollback_error(error);
         }

@@ -43,6 +43,8 @@ pub struct Control {
     read_set: Mutex<ReadSet>,
     /// Whether SQLite fetches pages in place.
     fetches: AtomicBool,
+    /// The client has set `secure_delete` itself.
+    erases_all: AtomicBool,
 }
 
 impl Control {
@@ -69,6 +71,7 @@ impl Control {
             records_reads: AtomicBool::new(false),
             read_set: Mutex::default(),
             fetches: AtomicBool::new(false),
+            erases_all: AtomicBool::new(false),
         })
     }
 
@@ -134,6 +137,15 @@ impl Control {
 
     pub(super) fn note_fetches(&self, fetches: bool) {
         self.fetches.store(fetches, Ordering::Release);
+    }
+
+    /// From now on all pages that SQLite erases are committed, however many they are.
+    pub fn lift_erasure_limit(&self) {
+        self.erases_all.store(true, Ordering::Release);
+    }
+
+    pub(super) fn erases_all(&self) -> bool {
+        self.erases_all.load(Ordering::Acquire)
     }
 
     /// Takes the version that the last commit made.
@@ -381,20 +393,6 @@ pub fn set_read_hook(hook: fn()) {
 
 pub(super) fn report_many_reads() {
     if let Some(hook) = READ_HOOK.get() {
-        hook();
-    }
-}
-
-static ERASURE_HOOK: OnceLock<fn()> = OnceLock::new();
-
-/// Sets the function that is called after each write of a transaction that has overwritten too many pages with zeros.
-/// It may call the files again. The first one of the process stays.
-pub fn set_erasure_hook(hook: fn()) {
-    ERASURE_HOOK.get_or_init(|| hook);
-}
-
-pub(super) fn report_large_erasure() {
-    if let Some(hook) = ERASURE_HOOK.get() {
         hook();
     }
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use libsqlite3_sys as ffi;
 
 use super::control::{Control, report_many_reads};
+use super::erasure::Erasure;
 use super::growth::commit_bytes;
 use super::write_set::{fill, grow, locate, untouched};
-use crate::base::limits::ERASED_BYTES_MAX;
 use crate::base::{PageNo, memory};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View};
 use crate::pages::{page1, pending_page};
@@ -74,8 +74,7 @@ pub(super) struct MainFile {
     kept: Vec<Arc<Version>>,
     holds_lock: bool,
     writes: Option<Changes>,
-    /// Bytes of pages that the transaction has overwritten with zeros.
-    erased: u64,
+    erasure: Erasure,
     /// Pages that are lent now.
     lent: usize,
     /// Lent pages that no version holds.
@@ -98,7 +97,7 @@ impl MainFile {
             kept: Vec::new(),
             holds_lock: false,
             writes: None,
-            erased: 0,
+            erasure: Erasure::default(),
             lent: 0,
             borrowed: Vec::new(),
             counter_seen: 0,
@@ -159,7 +158,7 @@ impl MainFile {
             return;
         }
         if level <= Lock::Shared {
-            (self.writes, self.erased) = (None, 0);
+            (self.writes, self.erasure) = (None, Erasure::default());
             self.control.set_deletes(false);
             if self.holds_lock {
                 self.holds_lock = false;
@@ -197,7 +196,11 @@ impl MainFile {
             let (no, within) = locate(at, version.page_size());
             let part_len = rest.len().min((version.page_size() as usize).saturating_sub(within));
             let (part, next) = rest.split_at_mut(part_len);
-            complete &= fill(version, self.writes.as_ref(), no, within, part)?;
+            if self.erasure.is_deferred(no) {
+                part.fill(0);
+            } else {
+                complete &= fill(version, self.writes.as_ref(), no, within, part)?;
+            }
             self.control.note_page_read(no);
             at = at.saturating_add(part_len as u64);
             rest = next;
@@ -262,7 +265,7 @@ impl MainFile {
         let (no, within) = locate(offset, self.page_size());
         let is_written =
             |(writes, no): (&Changes, PageNo)| no.0 > writes.n_pages || writes.pages.contains_key(&no);
-        if self.writes.as_ref().zip(no).is_some_and(is_written) {
+        if self.writes.as_ref().zip(no).is_some_and(is_written) || self.erasure.is_deferred(no) {
             return None;
         }
         self.control.note_page_read(no);
@@ -314,22 +317,26 @@ impl MainFile {
                 Page::from_slice(part)
             } else {
                 let mut whole = vec![0; size as usize];
-                let _complete = fill(pin, Some(writes), Some(no), 0, &mut whole)?;
+                if !self.erasure.is_deferred(Some(no)) {
+                    let _complete = fill(pin, Some(writes), Some(no), 0, &mut whole)?;
+                }
                 whole.iter_mut().skip(within).zip(part).for_each(|(to, from)| *to = *from);
                 Page::from_slice(&whole)
             };
             // A page that replaces one of this transaction takes no more memory, and SQLite needs it to roll
             // back.
-            if memory::is_short() && !writes.pages.contains_key(&no) {
+            let is_first = || !writes.pages.contains_key(&no);
+            if memory::is_short() && is_first() && !self.erasure.is_deferred(Some(no)) {
                 return Err(ffi::SQLITE_IOERR_NOMEM);
             }
+            // A rollback brings back the pages that were erased.
+            let is_restored = self.erasure.remove(no) && pin.has_image(no, page.as_slice());
+            let is_erased = || no.0 <= pin.n_pages().min(writes.n_pages) && page.is_zeroed() && is_first();
+            let is_left_out = is_restored || (is_erased() && self.erasure.defers(no, &self.control));
             // The lock page exists in the numbering only.
-            if no != pending_page(size) {
+            if !is_left_out && no != pending_page(size) {
                 grow(writes, pin, no.0);
-                let is_erased = no.0 <= pin.n_pages() && page.is_zeroed();
-                if writes.pages.insert(no, page).is_none() && is_erased {
-                    self.erased += u64::from(size);
-                }
+                writes.pages.insert(no, page);
             }
             at = at.saturating_add(part_len as u64);
             rest = next;
@@ -342,13 +349,6 @@ impl MainFile {
         }
     }
 
-    /// Whether the transaction has overwritten more pages with zeros than it should: also where they are a quarter of
-    /// all that it may change.
-    pub(super) fn erases_too_much(&self) -> bool {
-        let fits = |bytes| self.control.database().check_commit(self.control.who(), bytes).is_ok();
-        self.erased > ERASED_BYTES_MAX || (self.erased > 0 && !fits(4 * self.erased))
-    }
-
     pub(super) fn truncate(&mut self, bytes: u64) -> Result<(), Code> {
         let (true, Some(pin)) = (self.holds_lock, &self.pin) else { return Err(ffi::SQLITE_IOERR_TRUNCATE) };
         let n_pages = u32::try_from(bytes.div_ceil(u64::from(pin.page_size())));
@@ -357,6 +357,7 @@ impl MainFile {
         if n_pages < writes.n_pages {
             let _above_the_end = writes.pages.split_off(&PageNo(n_pages + 1));
             writes.n_pages = n_pages;
+            self.erasure.truncate(n_pages);
         } else {
             grow(writes, pin, n_pages);
         }
@@ -364,7 +365,10 @@ impl MainFile {
     }
 
     /// The last moment to refuse the commit.
-    pub(super) fn before_commit(&self) -> Result<(), Code> {
+    pub(super) fn before_commit(&mut self) -> Result<(), Code> {
+        if let Some((pin, writes)) = self.pin.as_ref().zip(self.writes.as_mut()) {
+            self.erasure.settle(pin, writes);
+        }
         self.check_writes()?;
         let Some((pin, writes)) = self.pin.as_ref().zip(self.writes.as_ref()) else { return Ok(()) };
         if writes.n_pages <= pin.n_pages() {
@@ -414,7 +418,7 @@ impl MainFile {
         // The store reuses the nodes of a version without other users, so the pin is dropped first.
         self.pin = None;
         let version = database.publish(who, pin, writes);
-        self.spoil |= written != Some(version.counter());
+        self.spoil |= std::mem::take(&mut self.erasure).has_deferred() || written != Some(version.counter());
         self.counter_seen = self.counter_seen.max(version.full_counter());
         self.control.note_pinned(&version);
         self.control.note_published(&version);

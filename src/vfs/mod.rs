@@ -10,6 +10,7 @@
 
 mod client_file;
 mod control;
+mod erasure;
 mod growth;
 mod journal;
 mod main_file;
@@ -23,9 +24,7 @@ mod write_set;
 mod tests;
 
 pub use client_file::{ClientFile, CommitError};
-pub use control::{
-    Control, Staged, set_erasure_hook, set_read_hook, set_yield_hook, while_staging, with_binding,
-};
+pub use control::{Control, Staged, set_read_hook, set_yield_hook, while_staging, with_binding};
 pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
 pub use temp::unlinked_file;

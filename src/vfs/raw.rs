@@ -7,7 +7,7 @@ use std::ptr::null_mut;
 
 use libsqlite3_sys as ffi;
 
-use super::control::{report_large_erasure, yield_now};
+use super::control::yield_now;
 use super::journal::Journal;
 use super::main_file::{Answer, Lock, MainFile};
 use super::temp::TempFile;
@@ -183,22 +183,13 @@ unsafe extern "C" fn write(
     };
     // SAFETY: SQLite gives `amount` bytes that do not change during the call.
     let bytes = unsafe { std::slice::from_raw_parts(buffer.cast::<u8>(), amount) };
-    let mut erases_too_much = false;
     let body = |file: &mut File| match file {
-        File::Main(file) => {
-            code(file.write(offset, bytes).map(|()| erases_too_much = file.erases_too_much()))
-        }
+        File::Main(file) => code(file.write(offset, bytes)),
         File::Journal(file) => code(file.write(offset, bytes)),
         File::Temp(file) => code(file.write(offset, bytes)),
     };
     // SAFETY: `file` is SQLite's, as `with_file` demands.
-    let written = unsafe { with_file(file, ffi::SQLITE_IOERR_WRITE, body) };
-    // Only now that the file is not borrowed any more.
-    if erases_too_much && catch_unwind(report_large_erasure).is_err() {
-        ffi::SQLITE_IOERR_WRITE
-    } else {
-        written
-    }
+    unsafe { with_file(file, ffi::SQLITE_IOERR_WRITE, body) }
 }
 
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int {

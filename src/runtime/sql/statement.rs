@@ -115,13 +115,17 @@ impl SqlConn {
     /// statement for that would be a read, which later writes of others would make stale within a transaction.
     pub(super) fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         self.leave_old_schema()?;
-        match self.conn.prepare(sql, cached) {
+        let prepared = match self.conn.prepare(sql, cached) {
             Err(error) if error.code == codes::ERROR => {
                 let _no_such_table = compare_cookies(&mut self.conn);
                 self.conn.prepare(sql, cached)
             }
             other => other,
+        }?;
+        if prepared.id.is_some_and(|id| self.conn.sets_secure_delete(id)) {
+            self.control.lift_erasure_limit();
         }
+        Ok(prepared)
     }
 
     /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.

@@ -205,3 +205,35 @@ fn a_connection_whose_rollback_fails_is_closed_and_frees_the_write_lock() {
         assert_eq!((database.lock_holder(), database.head_seq()), (None, database.committed_seq()));
     }
 }
+
+#[test]
+fn pages_that_are_erased_beyond_the_limit_are_restored_reused_and_committed_as_in_plain_sqlite() {
+    let content =
+        "SELECT count(*) || ' ' || total(length(b)) || ' ' || total(length(replace(hex(b), '0', ''))) FROM t";
+    for (vacuum, script) in ["NONE", "FULL"].into_iter().flat_map(|vacuum| {
+        [
+            "DELETE FROM t",
+            "BEGIN; DELETE FROM t; ROLLBACK",
+            "BEGIN; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s; DELETE FROM t WHERE rowid = 1; COMMIT",
+            // The last overflow page of each new row is all zeros, and in use.
+            "BEGIN; DELETE FROM t; INSERT INTO t SELECT zeroblob(9000) FROM json_each('[1,2,3,4,5,6,7,8]'); COMMIT",
+        ]
+        .map(|script| (vacuum, script))
+    }) {
+        let (database, plain) = (database(), rusqlite::Connection::open_in_memory().unwrap());
+        let mut conn = open(&database, 1);
+        let fill = format!(
+            "PRAGMA cache_size = 10; PRAGMA auto_vacuum = {vacuum}; VACUUM;
+             CREATE TABLE t AS {} SELECT printf('%.*c', 20000, 'Z') AS b FROM n",
+            numbers(200)
+        );
+        commit(&database, &mut conn, &fill);
+        database.limit_transactions(1 << 20);
+        commit(&database, &mut conn, script);
+        plain.execute_batch(&format!("{fill}; {script}")).unwrap();
+        for (conn, sql) in [(&mut conn, content), (&mut open(&database, 2), content), (&mut open(&database, 3), "PRAGMA integrity_check")] {
+            let expected: String = plain.query_row(sql, [], |row| row.get(0)).unwrap();
+            assert_eq!(query(conn, sql)[0][0].1, Value::Text(expected.into()), "{vacuum}: {script}");
+        }
+    }
+}
