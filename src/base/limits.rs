@@ -158,11 +158,11 @@ pub const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
 /// Bytes of pages that an inspection of a data directory keeps in memory, once for the snapshot and once for the log.
 pub const INSPECTION_BYTES: usize = 8 << 20;
 
-/// Bytes of prepared statements' text kept per connection for reuse, and how many statements.
-pub const STATEMENT_CACHE_BYTES_MAX: usize = 64 << 10;
+/// Memory of the compiled statements that a connection keeps for reuse; beyond it the least recently used ones go.
+pub const STATEMENT_CACHE_BYTES_MAX: usize = 512 << 10;
 
 /// Statements kept per connection for reuse.
-pub const STATEMENT_CACHE_COUNT_MAX: usize = 32;
+pub const STATEMENT_CACHE_COUNT_MAX: usize = 128;
 
 /// The stack of threads that run SQL, in bytes. Only the part that was used takes memory. Beside
 /// [`SQL_STACK_COMPILING_MAX`] it holds 3,500 levels, or a pattern of 25,000 wildcards, which takes 3.1 MiB.

@@ -16,7 +16,7 @@ use super::codes::{self, SqlError};
 use super::hooks::{self, Shared};
 use super::recursion::Guard;
 use super::rules;
-use super::stmt::{Statements, StmtId};
+use super::statements::{Statements, StmtId};
 use super::threads;
 use crate::base::limits;
 use crate::vfs::{self, Control};
@@ -58,6 +58,8 @@ pub struct Conn {
     /// The callbacks point to it: dropped after the connection is closed.
     pub(super) shared: Arc<Shared>,
     failed_rollback: Option<SqlError>,
+    /// The statement of [`Self::check_schema`].
+    pub(super) schema_probe: Option<StmtId>,
 }
 
 // SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows it to change in
@@ -92,7 +94,7 @@ impl fmt::Debug for Conn {
 impl Drop for Conn {
     fn drop(&mut self) {
         let _guard = threads::enter();
-        self.freeing(Self::finalize_all);
+        self.freeing(|conn| conn.statements = Statements::default());
         // SAFETY: the last use of the handle; no statement is left.
         let code = self.freeing(|conn| unsafe { ffi::sqlite3_close(conn.db.as_ptr()) });
         if code != ffi::SQLITE_OK {
@@ -145,6 +147,7 @@ impl Conn {
             guard: Guard::default(),
             shared,
             failed_rollback: None,
+            schema_probe: None,
         };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());

@@ -17,6 +17,8 @@ pub(super) struct Heard {
     pub(super) vacuums: bool,
     /// It is a ROLLBACK, of the transaction or to a savepoint.
     pub(super) rolls_back: bool,
+    /// It is of a kind that is cached, so it changes neither a definition nor a setting.
+    pub(super) is_reusable: bool,
     /// It writes rows of the replicated database.
     pub(super) writes_rows: bool,
     /// It reads a table that shows the database's header.

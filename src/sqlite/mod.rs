@@ -3,6 +3,7 @@
 //! Only one thread at a time uses a connection. Nothing here touches SQLite before the first node of the
 //! process is created: a Go program configures SQLite at its start, and could not any more.
 
+mod bindings;
 mod cache_limit;
 pub mod codes;
 mod columns;
@@ -18,6 +19,7 @@ mod recursion;
 mod repeatable;
 mod rules;
 mod stack;
+mod statements;
 mod stmt;
 pub mod threads;
 mod value;
@@ -27,7 +29,8 @@ pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
 pub use heard::Boundary;
 pub use repeatable::HostFunctions;
 pub use stack::set_stack;
-pub use stmt::{Prepared, Step, StmtId};
+pub use statements::StmtId;
+pub use stmt::{Prepared, Step};
 pub use value::{Value, ValueRef};
 
 #[cfg(test)]

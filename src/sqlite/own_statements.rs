@@ -1,9 +1,29 @@
 //! The library's own statements, which run from their text to their end in one call.
 
+use libsqlite3_sys as ffi;
+
 use super::codes::SqlError;
-use super::{Conn, Step, StmtId, ValueRef};
+use super::{Conn, Step, StmtId, ValueRef, threads};
 
 impl Conn {
+    /// Pins a version, and makes SQLite read the schema again if it has changed.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn check_schema(&mut self) -> Result<(), SqlError> {
+        let _guard = threads::enter();
+        if self.schema_probe.is_none() {
+            self.statements.outdate();
+            self.schema_probe = self.prepare(b"SELECT 1 FROM sqlite_master WHERE 0", false)?.id;
+        }
+        let Some(id) = self.schema_probe else { return Ok(()) };
+        let outcome = self.step(id).and(self.reset(id));
+        if self.statements.get(id).is_some_and(|it| it.status(ffi::SQLITE_STMTSTATUS_REPREPARE, true) != 0) {
+            self.statements.outdate();
+        }
+        outcome
+    }
+
     /// Runs one statement, and keeps it compiled for the next call. Its rows are ignored.
     ///
     /// # Errors

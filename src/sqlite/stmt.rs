@@ -1,7 +1,6 @@
-//! Prepared statements of a connection, and the cache that keeps those prepared from text.
+//! Compiling, running and releasing statements.
 #![expect(unsafe_code, reason = "calls SQLite")]
 
-use std::collections::VecDeque;
 use std::ffi::{c_char, c_int};
 use std::ptr::{self, NonNull};
 
@@ -11,31 +10,9 @@ use super::codes::{self, SqlError};
 use super::depth::Depth;
 use super::heard::{self, Boundary, Heard};
 use super::recursion::Kind;
+use super::statements::{self, Statement, StmtId};
 use super::{Conn, ValueRef, interrupt, threads};
-use crate::base::limits;
 use crate::base::sql_tokens::Tokens;
-
-/// The first words of the statements that are cached. SQLite compiles these again when the schema has changed, and
-/// compiling them has no effect. Neither holds for all others, such as EXPLAIN and PRAGMA.
-const REUSABLE: &[&str] = &[
-    "SELECT",
-    "VALUES",
-    "WITH",
-    "INSERT",
-    "REPLACE",
-    "UPDATE",
-    "DELETE",
-    "BEGIN",
-    "COMMIT",
-    "END",
-    "ROLLBACK",
-    "SAVEPOINT",
-    "RELEASE",
-];
-
-/// A statement of one connection, valid until it is finalized.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StmtId(usize);
 
 /// The result of preparing a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,66 +32,6 @@ pub enum Step {
     Done,
 }
 
-#[derive(Debug)]
-struct Statement {
-    raw: NonNull<ffi::sqlite3_stmt>,
-    /// Its own text, without the text after it, if it may go back to the cache.
-    text: Option<Box<[u8]>>,
-    /// Whether text followed it. Then it ended with its `;`, and is the first statement of every text that
-    /// begins like this.
-    followed: bool,
-    heard: Heard,
-}
-
-impl Statement {
-    fn begins(&self, sql: &[u8]) -> bool {
-        self.text.as_deref().is_some_and(|own| if self.followed { sql.starts_with(own) } else { sql == own })
-    }
-}
-
-/// The statements of a connection: those in use by their id, and those cached for reuse.
-#[derive(Debug, Default)]
-pub(super) struct Statements {
-    slots: Vec<Option<Statement>>,
-    free: Vec<usize>,
-    /// Least recently used first.
-    cache: VecDeque<Statement>,
-    cache_bytes: usize,
-}
-
-impl Statements {
-    /// The number of statements that exist in SQLite.
-    pub(super) fn count(&self) -> usize {
-        self.slots.len() - self.free.len() + self.cache.len()
-    }
-
-    fn insert(&mut self, statement: Statement) -> StmtId {
-        if let Some(index) = self.free.pop()
-            && let Some(slot) = self.slots.get_mut(index)
-        {
-            *slot = Some(statement);
-            return StmtId(index);
-        }
-        self.slots.push(Some(statement));
-        StmtId(self.slots.len().saturating_sub(1))
-    }
-
-    fn remove(&mut self, id: StmtId) -> Option<Statement> {
-        let statement = self.slots.get_mut(id.0)?.take()?;
-        self.free.push(id.0);
-        Some(statement)
-    }
-
-    /// Takes the cached statement with which `sql` begins, and returns where the text goes on.
-    fn take_cached(&mut self, sql: &[u8]) -> Option<(Statement, usize)> {
-        let position = self.cache.iter().rposition(|known| known.begins(sql))?;
-        let statement = self.cache.remove(position)?;
-        let tail = statement.text.as_ref().map_or(0, |own| own.len());
-        self.cache_bytes = self.cache_bytes.saturating_sub(tail);
-        Some((statement, tail))
-    }
-}
-
 impl Conn {
     /// Compiles the first statement of `sql`. With `cached`, a statement prepared from the same text before
     /// is used again, and [`Self::finalize`] keeps it for the next time.
@@ -126,12 +43,26 @@ impl Conn {
     /// [`SqlError`] when the text does not compile, there is no stack for it, or the authorizer refuses it.
     pub fn prepare(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         let text = sql.strip_suffix(b"\0").unwrap_or(sql);
-        if cached && let Some((statement, tail)) = self.statements.take_cached(text) {
-            return Ok(Prepared { id: Some(self.statements.insert(statement)), tail });
+        if cached && let Some((id, tail)) = self.statements.reuse(text) {
+            return Ok(Prepared { id: Some(id), tail });
+        }
+        if text.is_empty() {
+            return Ok(Prepared { id: None, tail: 0 });
         }
         let _guard = threads::enter();
         self.forget_stale_schema();
         self.compile(sql, cached)
+    }
+
+    /// Drops the cached statements for this text that may not compile any more. With `is_checked`,
+    /// [`Self::check_schema`] has just succeeded; without, nothing is known.
+    pub fn drop_outdated(&mut self, sql: &[u8], is_checked: bool) {
+        while let Some((id, _)) = self.statements.reuse(sql.strip_suffix(b"\0").unwrap_or(sql)) {
+            if is_checked && !self.statements.is_outdated(id) {
+                return self.finalize(id);
+            }
+            self.discard(id);
+        }
     }
 
     fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
@@ -161,18 +92,14 @@ impl Conn {
         let tail = if end.is_null() { text.len() } else { end.addr().saturating_sub(start.addr()) };
         let tail = tail.min(text.len());
         let Some(raw) = NonNull::new(raw) else { return Ok(Prepared { id: None, tail }) };
-        // A NUL within the text would end it for SQLite, whatever the statement ended with.
-        let followed = text.get(tail).is_some_and(|next| *next != 0);
-        let cached = cached && begins_with(REUSABLE);
-        let text =
-            text.get(..tail).filter(|own| cached && own.len() <= limits::STATEMENT_CACHE_BYTES_MAX / 2);
-        let heard = Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, depth, ..heard::take() };
-        let statement = Statement { raw, text: text.map(Box::from), followed, heard };
+        let is_reusable = statements::is_reusable(sql);
+        let heard =
+            Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, is_reusable, depth, ..heard::take() };
+        // SAFETY: the statement is new, and the connection drops its statements before it closes.
+        let statement = unsafe { Statement::new(raw, heard) };
         let id = match statement.heard.ignored_setting {
-            Some(name) => {
-                finalize_raw(&statement);
-                self.prepare_reading(name)?
-            }
+            Some(name) => self.prepare_reading(name)?,
+            None if cached && is_reusable => Some(self.statements.insert_reusable(statement, text, tail)),
             None => Some(self.statements.insert(statement)),
         };
         Ok(Prepared { id, tail })
@@ -180,8 +107,8 @@ impl Conn {
 
     /// Compiles the statement that reads a PRAGMA, in place of one that sets it.
     fn prepare_reading(&mut self, pragma: &'static str) -> Result<Option<StmtId>, SqlError> {
-        let id = self.prepare(format!("PRAGMA {pragma}").as_bytes(), false)?.id;
-        if let Some(Some(statement)) = id.and_then(|id| self.statements.slots.get_mut(id.0)) {
+        let id = self.compile(format!("PRAGMA {pragma}").as_bytes(), false)?.id;
+        if let Some(statement) = id.and_then(|id| self.statements.get_mut(id)) {
             statement.heard.ignored_setting = Some(pragma);
         }
         Ok(id)
@@ -203,7 +130,7 @@ impl Conn {
     }
 
     pub(super) fn raw(&self, id: StmtId) -> Option<*mut ffi::sqlite3_stmt> {
-        self.statements.slots.get(id.0)?.as_ref().map(|statement| statement.raw.as_ptr())
+        self.statements.get(id).map(Statement::raw)
     }
 
     /// An `int` property of the statement, from a getter without other arguments.
@@ -245,7 +172,7 @@ impl Conn {
     }
 
     pub(super) fn heard(&self, id: StmtId) -> Option<&Heard> {
-        Some(&self.statements.slots.get(id.0)?.as_ref()?.heard)
+        Some(&self.statements.get(id)?.heard)
     }
 
     /// Whether the statement undoes the changes after a savepoint, and leaves the transaction open.
@@ -281,10 +208,7 @@ impl Conn {
     /// Whether SQLite has executed an instruction of the statement since the last call.
     pub fn has_executed(&mut self, id: StmtId) -> bool {
         let _guard = threads::enter();
-        // SAFETY: `raw` gives live statements only.
-        self.raw(id).is_some_and(|raw| unsafe {
-            ffi::sqlite3_stmt_status(raw, ffi::SQLITE_STMTSTATUS_VM_STEP, 1) != 0
-        })
+        self.statements.get(id).is_some_and(|it| it.status(ffi::SQLITE_STMTSTATUS_VM_STEP, true) != 0)
     }
 
     /// Whether the statement is between its first step and its last.
@@ -299,30 +223,16 @@ impl Conn {
     /// [`SqlError`] when there is no such parameter, the value is too long, or the statement runs.
     pub fn bind(&mut self, id: StmtId, index: usize, value: ValueRef<'_>) -> Result<(), SqlError> {
         let _guard = threads::enter();
-        let raw = self.raw(id).ok_or_else(no_statement)?;
-        let index = c_int::try_from(index).unwrap_or(c_int::MAX);
-        // SAFETY: the statement is live; SQLite copies texts and blobs before it returns.
-        let code = unsafe {
-            let copy = ffi::SQLITE_TRANSIENT();
-            match value {
-                ValueRef::Integer(value) => ffi::sqlite3_bind_int64(raw, index, value),
-                ValueRef::Float(value) => ffi::sqlite3_bind_double(raw, index, value),
-                ValueRef::Text(text) => {
-                    let (start, utf8) = (text.as_ptr().cast(), UTF8);
-                    ffi::sqlite3_bind_text64(raw, index, start, text.len() as u64, copy, utf8)
-                }
-                ValueRef::Blob(blob) => {
-                    ffi::sqlite3_bind_blob64(raw, index, blob.as_ptr().cast(), blob.len() as u64, copy)
-                }
-                ValueRef::Null => ffi::sqlite3_bind_null(raw, index),
-            }
-        };
-        if code == ffi::SQLITE_OK { Ok(()) } else { Err(self.last_error()) }
+        let statement = self.statements.get_mut(id).ok_or_else(no_statement)?;
+        if statement.bindings.bind(index, value) { Ok(()) } else { Err(self.last_error()) }
     }
 
-    /// Sets all parameters to NULL.
+    /// Sets all parameters to NULL. The statement must not be running.
     pub fn clear_bindings(&mut self, id: StmtId) {
-        self.number(id, ffi::sqlite3_clear_bindings);
+        let _guard = threads::enter();
+        if let Some(statement) = self.statements.get_mut(id) {
+            statement.bindings.clear();
+        }
     }
 
     /// Runs the statement to its next row, or to its end.
@@ -337,8 +247,8 @@ impl Conn {
             Some(heard) if heard.alters || heard.vacuums => Kind::Reparse(raw, heard.depth),
             heard => Kind::Start(raw, heard.map(|heard| heard.depth).unwrap_or_default()),
         };
-        if kind != Kind::Continued && !self.is_explain(id) {
-            self.forget_stale_schema();
+        if kind != Kind::Continued {
+            self.begin_run(id);
         }
         let rolls_back = self.heard(id).is_some_and(|heard| heard.rolls_back);
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
@@ -357,11 +267,22 @@ impl Conn {
         // SQLite may have compiled the statement again, with other views.
         if kind != Kind::Continued
             && heard::take().reads_header
-            && let Some(Some(statement)) = self.statements.slots.get_mut(id.0)
+            && let Some(statement) = self.statements.get_mut(id)
         {
             statement.heard.reads_header = true;
         }
         outcome
+    }
+
+    fn begin_run(&mut self, id: StmtId) {
+        let Some(statement) = self.statements.get_mut(id) else { return };
+        statement.bindings.complete();
+        if !statement.heard.is_reusable {
+            self.statements.outdate();
+        }
+        if !self.is_explain(id) {
+            self.forget_stale_schema();
+        }
     }
 
     /// Ends a run of the statement; its transaction too, if it has one of its own. The step has already
@@ -377,61 +298,23 @@ impl Conn {
 
     /// Releases the statement; one from a cached text is kept for the next caller with that text.
     pub fn finalize(&mut self, id: StmtId) {
-        self.freeing(|conn| conn.cache_or_finalize(id));
-    }
-
-    fn cache_or_finalize(&mut self, id: StmtId) {
-        let Some(statement) = self.statements.remove(id) else { return };
         let _guard = threads::enter();
-        let Some(text) = statement.text.as_ref() else { return finalize_raw(&statement) };
-        let bytes = text.len();
-        // SAFETY: the statement is live. The step has already returned the reset's error.
-        unsafe {
-            ffi::sqlite3_reset(statement.raw.as_ptr());
-            ffi::sqlite3_clear_bindings(statement.raw.as_ptr());
-        }
-        self.statements.cache_bytes = self.statements.cache_bytes.saturating_add(bytes);
-        self.statements.cache.push_back(statement);
-        while self.statements.cache.len() > limits::STATEMENT_CACHE_COUNT_MAX
-            || self.statements.cache_bytes > limits::STATEMENT_CACHE_BYTES_MAX
-        {
-            let Some(oldest) = self.statements.cache.pop_front() else { break };
-            let oldest_bytes = oldest.text.as_ref().map_or(0, |text| text.len());
-            self.statements.cache_bytes = self.statements.cache_bytes.saturating_sub(oldest_bytes);
-            finalize_raw(&oldest);
-        }
+        self.freeing(|conn| conn.statements.release(id));
     }
 
     /// Releases the statement for good, as one that failed.
     pub fn discard(&mut self, id: StmtId) {
-        if let Some(statement) = self.statements.remove(id) {
-            let _guard = threads::enter();
-            self.freeing(|_| finalize_raw(&statement));
-        }
+        let _guard = threads::enter();
+        self.freeing(|conn| drop(conn.statements.remove(id)));
     }
 
-    pub(super) fn finalize_all(&mut self) {
-        let in_use = self.statements.slots.drain(..).flatten();
-        in_use.chain(self.statements.cache.drain(..)).for_each(|statement| finalize_raw(&statement));
-        self.statements = Statements::default();
-    }
-
-    /// The number of cached statements, and the bytes of their texts.
+    /// The number of cached statements, and their memory.
     #[must_use]
     pub fn cached_statements(&self) -> (usize, usize) {
-        (self.statements.cache.len(), self.statements.cache_bytes)
+        self.statements.cached()
     }
 }
-
-/// `SQLITE_UTF8` in the type that the call wants.
-const UTF8: u8 = 1;
 
 fn no_statement() -> SqlError {
     SqlError::new(codes::MISUSE, "no such statement")
-}
-
-/// The statement was taken out of its table: it cannot be used after this.
-fn finalize_raw(statement: &Statement) {
-    // SAFETY: made by `prepare`, owned by the caller, and not used again. The code repeats the last step's.
-    unsafe { ffi::sqlite3_finalize(statement.raw.as_ptr()) };
 }

@@ -195,13 +195,15 @@ fn a_text_prepared_again_uses_the_cached_statement_while_it_is_free() {
     assert_ne!(first.id, second.id, "one that is in use is not shared");
     conn.finalize(first.id.unwrap());
     conn.finalize(second.id.unwrap());
-    assert_eq!(conn.cached_statements(), (2, 2 * own));
+    let (count, bytes) = conn.cached_statements();
+    assert_eq!(count, 2);
     let third = conn.prepare(text, true).expect("prepare");
-    assert_eq!((third.tail, conn.cached_statements()), (own, (1, own)));
+    assert_eq!((third.tail, conn.cached_statements().0), (own, 1));
+    assert!((500..bytes).contains(&conn.cached_statements().1), "the compiled form counts");
     assert_eq!(conn.step(third.id.unwrap()), Ok(Step::Row));
     assert_eq!(conn.column(third.id.unwrap(), 0).unwrap(), ValueRef::Null, "bindings do not survive");
     conn.discard(third.id.unwrap());
-    assert_eq!(conn.cached_statements(), (1, own), "a statement that is discarded is not kept");
+    assert_eq!(conn.cached_statements().0, 1, "a statement that is discarded is not kept");
 }
 
 #[test]
@@ -231,7 +233,7 @@ fn the_statement_cache_is_bounded_in_number_and_in_bytes() {
         one(&mut conn, &format!("SELECT {number}"));
     }
     assert_eq!(conn.cached_statements().0, limits::STATEMENT_CACHE_COUNT_MAX);
-    let padding = " ".repeat(limits::STATEMENT_CACHE_BYTES_MAX / 4);
+    let padding = " ".repeat(limits::STATEMENT_CACHE_BYTES_MAX / 8);
     for number in 0..10 {
         one(&mut conn, &format!("SELECT {number}{padding}"));
         assert!(conn.cached_statements().1 <= limits::STATEMENT_CACHE_BYTES_MAX);
@@ -240,6 +242,40 @@ fn the_statement_cache_is_bounded_in_number_and_in_bytes() {
     let before = conn.cached_statements();
     one(&mut conn, &huge);
     assert_eq!(conn.cached_statements(), before, "a huge text does not push the others out");
+}
+
+#[test]
+fn short_texts_with_large_programs_count_by_their_memory() {
+    let mut conn = open();
+    for length in 900..932 {
+        one(&mut conn, &format!("SELECT 1 IN (?{})", ",?".repeat(length)));
+    }
+    assert!((1..8).contains(&conn.cached_statements().0), "{:?}", conn.cached_statements());
+}
+
+#[test]
+fn an_unchanged_integer_does_not_make_sqlite_compile_again() {
+    let mut conn = open();
+    for sql in [
+        "CREATE TABLE t(a, b)",
+        "CREATE INDEX i ON t(b) WHERE a = 5",
+        "INSERT INTO t VALUES(5, 'x'), (6, 'x')",
+    ] {
+        rows(&mut conn, sql).expect(sql);
+    }
+    // Whether the partial index fits depends on the value.
+    let id = prepare(&mut conn, "SELECT total(a) FROM t WHERE a = ? AND b = 'x'");
+    let runs = [Some(5), Some(5), Some(6), None, Some(6)].map(|value| {
+        if let Some(value) = value {
+            conn.bind(id, 1, ValueRef::Integer(value)).unwrap();
+        }
+        conn.step(id).unwrap();
+        let Ok(ValueRef::Float(total)) = conn.column(id, 0) else { panic!("no number") };
+        conn.reset(id).unwrap();
+        conn.clear_bindings(id);
+        (total, conn.statements.get(id).unwrap().status(ffi::SQLITE_STMTSTATUS_REPREPARE, true))
+    });
+    assert_eq!(runs, [(5.0, 1), (5.0, 0), (6.0, 1), (0.0, 1), (6.0, 1)]);
 }
 
 #[test]

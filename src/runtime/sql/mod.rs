@@ -333,16 +333,10 @@ impl SqlConn {
 
     fn prepare_kept(&mut self, schema: Schema, stmt: u32, sql: &[u8]) -> Result<(Reply, bool), Failure> {
         self.set_prepare_view(View::Committed);
-        // Tables in the text may have been dropped since it was compiled. Within a transaction the
-        // compilation would be the first read; there the error shows when the statement runs.
-        if !self.conn.in_transaction()
-            && let Err(error) = self.check_schema()
-            // A malformed schema still lets its repair compile; other statements get this error again.
-            && error.primary() != codes::CORRUPT
-        {
-            return Err(statement::failure_of(error));
-        }
-        let prepared = self.compile(sql, false).map_err(statement::failure_of)?;
+        // Tables in the text may have been dropped. If that cannot be checked, the error shows when the statement runs.
+        let is_checked = self.check_schema().map_err(statement::failure_of)?;
+        self.conn.drop_outdated(sql, is_checked);
+        let prepared = self.compile(sql, true).map_err(statement::failure_of)?;
         let Some(id) = prepared.id else { return Err(failure::EMPTY_STATEMENT) };
         self.record_compiled(id);
         if schema == Schema::V0 && !self.has_blank_tail(sql, prepared.tail) {

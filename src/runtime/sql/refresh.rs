@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::SqlConn;
 use super::reads::{Query, Read, Reads, Rows};
-use super::statement::{READ_SCHEMA, TooMany};
+use super::statement::TooMany;
 use crate::base::limits::{REFRESH_CPU_MAX, REFRESH_PROGRESS_CALLS_MAX};
 use crate::codec::client::OwnedParams;
 use crate::engine::jobs::Observation;
@@ -224,8 +224,9 @@ impl SqlConn {
         let boundaries = reads.boundaries().iter().map(Vec::as_slice);
         // Compiling may pin a version as well.
         self.control.pin_only(Some(version));
-        let statements = [&b"ROLLBACK"[..]].into_iter().chain(boundaries).chain(deferral);
-        let moved = statements.chain([READ_SCHEMA]).try_for_each(|sql| self.conn.run_cached(sql));
+        let mut statements = [&b"ROLLBACK"[..]].into_iter().chain(boundaries).chain(deferral);
+        let moved =
+            statements.try_for_each(|sql| self.conn.run_cached(sql)).and_then(|()| self.conn.check_schema());
         self.control.pin_only(None);
         moved.map_err(|error| self.abandon(error))
     }

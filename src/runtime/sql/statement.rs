@@ -11,9 +11,6 @@ use crate::vfs::{self, ClientFile};
 /// the write lock.
 const RESTARTS_MAX: usize = 3;
 
-/// Returns no row, but pins a version and makes SQLite check its schema against that version.
-pub(super) const READ_SCHEMA: &[u8] = b"SELECT 1 FROM sqlite_master WHERE 0";
-
 /// Reason why a statement did not run to its end.
 pub(super) enum Halt {
     /// Another connection has the write lock; the statement had no effect.
@@ -142,11 +139,19 @@ impl SqlConn {
         compiled
     }
 
-    /// Makes SQLite read the schema again if it has changed.
-    pub(super) fn check_schema(&mut self) -> Result<(), SqlError> {
-        let outcome = self.conn.run_cached(READ_SCHEMA);
+    /// Makes SQLite read the schema again if it has changed. Returns whether it could: not in a transaction for which this
+    /// would be the first read.
+    pub(super) fn check_schema(&mut self) -> Result<bool, SqlError> {
+        if self.conn.in_transaction() && self.control.pinned_seq().is_none() {
+            return Ok(false);
+        }
+        let outcome = self.leave_old_schema().and_then(|()| self.conn.check_schema());
         self.note_versions();
-        outcome
+        match outcome {
+            // A malformed schema still lets its repair compile; other statements get this error again.
+            Err(error) if error.primary() == codes::CORRUPT => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
     }
 
     /// The client's prepared statement, which runs next. An EXPLAIN is compiled for each run: SQLite does not do that

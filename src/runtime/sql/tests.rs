@@ -13,6 +13,7 @@ use crate::pages::{CommitDenied, Database, View};
 use crate::session::{Reply, Sql};
 use crate::sqlite::Value;
 
+mod caches;
 mod deltas;
 mod integrity;
 mod load;

@@ -1,0 +1,67 @@
+//! The caches of a connection: for pages, and for statements.
+
+use super::*;
+use crate::pages::{MemoryBudget, MemoryFile, PageStore};
+
+const FILL: &str = "CREATE TABLE u AS WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000) SELECT zeroblob(3000) FROM n";
+
+#[test]
+fn a_writer_has_a_large_cache_until_its_transaction_ends() {
+    for end in ["COMMIT", "ROLLBACK"] {
+        let (_database, mut conn) = with_table();
+        exec(&mut conn, &format!("BEGIN; {FILL}"));
+        assert!(conn.conn.cache_bytes() > limits::WRITER_CACHE_BYTES / 2);
+        exec(&mut conn, end);
+        assert!(conn.conn.cache_bytes() <= limits::IDLE_CACHE_BYTES_MAX, "{end}");
+    }
+}
+
+#[test]
+fn the_caches_of_all_writers_share_a_part_of_the_memory_budget() {
+    let store = Arc::new(PageStore::new(Arc::new(MemoryFile::default()), MemoryBudget::new(16 << 20)));
+    let writer = || {
+        let database = database();
+        store.attach(&database);
+        let mut conn = open(&database, 1);
+        exec(&mut conn, &format!("{FILL}; BEGIN; DELETE FROM u WHERE +rowid = 0"));
+        conn
+    };
+    let is_large = |conn: &SqlConn| conn.conn.cache_bytes() > limits::IDLE_CACHE_BYTES_MAX;
+    let mut writers = [(); 4].map(|()| writer());
+    assert_eq!(writers.each_ref().map(is_large), [true, true, false, false]);
+    exec(&mut writers[0], "COMMIT");
+    assert!(is_large(&writer()));
+}
+
+#[test]
+fn prepare_reuses_a_statement_only_while_it_still_compiles() {
+    for (before, change, is_own) in [
+        ("CREATE TABLE u(a)", "DROP TABLE u", false),
+        ("CREATE TABLE u(a)", "BEGIN; DROP TABLE u", true),
+        ("CREATE TABLE u(a)", "DROP TABLE u; BEGIN", true),
+        ("BEGIN; CREATE TABLE u(a)", "ROLLBACK", true),
+        ("BEGIN; SAVEPOINT s; CREATE TABLE u(a)", "ROLLBACK TO s", true),
+        ("CREATE TEMP TABLE u(a)", "DROP TABLE u", true),
+        ("ATTACH '' AS x; CREATE TABLE x.u(a)", "DROP TABLE u", true),
+    ] {
+        let (database, mut conn) = with_table();
+        exec(&mut conn, before);
+        database.commit_to(database.head_seq());
+        let has_run = [(); 2].map(|()| {
+            prepare(&mut conn, 0, "SELECT a FROM u");
+            let has_run = conn.conn.has_executed(conn.kept[&0]);
+            done(start(&mut conn, Sql::Query { stmt: 0, params: OwnedParams::default() }));
+            done(start(&mut conn, Sql::Finalize { stmt: 0 }));
+            has_run
+        });
+        assert_eq!(has_run, [false, true], "{before}");
+        let mut other = open(&database, 2);
+        exec(if is_own { &mut conn } else { &mut other }, change);
+        database.commit_to(database.head_seq());
+        assert_eq!(
+            told(failure_of(prepare(&mut conn, 0, "SELECT a FROM u"))).1,
+            "no such table: u",
+            "{before}; {change}"
+        );
+    }
+}

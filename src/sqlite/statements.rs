@@ -1,0 +1,214 @@
+//! The statements of a connection: those in use, and a cache of those that were compiled from text.
+//!
+//! Callers hold SQLite's lock, also when they drop a [`Statement`].
+#![expect(unsafe_code, reason = "calls SQLite")]
+
+use std::collections::VecDeque;
+use std::ffi::c_int;
+use std::ptr::NonNull;
+
+use libsqlite3_sys as ffi;
+
+use super::bindings::Bindings;
+use super::heard::Heard;
+use crate::base::limits::{STATEMENT_CACHE_BYTES_MAX, STATEMENT_CACHE_COUNT_MAX};
+use crate::base::sql_tokens::Tokens;
+
+/// The first words of the statements that are cached. SQLite compiles these again when the schema has changed, and
+/// compiling them has no effect. Neither holds for all others, such as EXPLAIN and PRAGMA.
+const REUSABLE: &[&str] = &[
+    "SELECT",
+    "VALUES",
+    "WITH",
+    "INSERT",
+    "REPLACE",
+    "UPDATE",
+    "DELETE",
+    "BEGIN",
+    "COMMIT",
+    "END",
+    "ROLLBACK",
+    "SAVEPOINT",
+    "RELEASE",
+];
+
+/// A larger statement would push too many others out of the cache.
+const STATEMENT_BYTES_MAX: usize = STATEMENT_CACHE_BYTES_MAX / 2;
+
+/// A statement of one connection, valid until it is finalized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StmtId(usize);
+
+/// Whether the first statement of this text is of a kind that is cached.
+pub(super) fn is_reusable(sql: &[u8]) -> bool {
+    Tokens::new(sql).accept(REUSABLE)
+}
+
+/// A compiled statement. Dropping it finalizes it.
+#[derive(Debug)]
+pub(super) struct Statement {
+    raw: NonNull<ffi::sqlite3_stmt>,
+    pub(super) heard: Heard,
+    pub(super) bindings: Bindings,
+    /// `None`: it does not go to the cache.
+    entry: Option<Entry>,
+}
+
+/// What the cache knows of a statement.
+#[derive(Debug)]
+struct Entry {
+    /// Its own text, without the text after it.
+    text: Box<[u8]>,
+    /// Whether text followed it. Then it ended with its `;`, and is the first statement of every text that
+    /// begins like this.
+    followed: bool,
+    /// The [`Statements::generation`] in which it was compiled.
+    generation: u64,
+    bytes: usize,
+    /// How often SQLite had compiled it again when `bytes` was measured.
+    measured_at: Option<c_int>,
+}
+
+impl Statement {
+    /// # Safety
+    /// `raw` is a new statement that nothing else finalizes, of a connection that outlives the result.
+    pub(super) unsafe fn new(raw: NonNull<ffi::sqlite3_stmt>, heard: Heard) -> Self {
+        // SAFETY: the caller's contract; the bindings end with the statement.
+        Self { raw, heard, bindings: unsafe { Bindings::new(raw) }, entry: None }
+    }
+
+    pub(super) fn raw(&self) -> *mut ffi::sqlite3_stmt {
+        self.raw.as_ptr()
+    }
+
+    /// One of the counters of `sqlite3_stmt_status`.
+    pub(super) fn status(&self, counter: c_int, resets: bool) -> c_int {
+        // SAFETY: the statement is live.
+        unsafe { ffi::sqlite3_stmt_status(self.raw(), counter, resets.into()) }
+    }
+
+    fn begins(&self, sql: &[u8]) -> bool {
+        self.entry
+            .as_ref()
+            .is_some_and(|own| if own.followed { sql.starts_with(&own.text) } else { *sql == *own.text })
+    }
+
+    fn bytes(&self) -> usize {
+        self.entry.as_ref().map_or(0, |entry| entry.bytes)
+    }
+}
+
+impl Drop for Statement {
+    fn drop(&mut self) {
+        // SAFETY: the statement is live, and not used again. The code repeats the last step's.
+        unsafe { ffi::sqlite3_finalize(self.raw()) };
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Statements {
+    slots: Vec<Option<Statement>>,
+    free: Vec<usize>,
+    /// Least recently used first.
+    cache: VecDeque<Statement>,
+    cache_bytes: usize,
+    /// Grows when the schema or a setting is found to have changed, or may have.
+    generation: u64,
+}
+
+impl Statements {
+    /// The number of statements that exist in SQLite.
+    pub(super) fn count(&self) -> usize {
+        self.slots.len() - self.free.len() + self.cache.len()
+    }
+
+    /// The number of cached statements, and their memory.
+    pub(super) fn cached(&self) -> (usize, usize) {
+        (self.cache.len(), self.cache_bytes)
+    }
+
+    pub(super) fn get(&self, id: StmtId) -> Option<&Statement> {
+        self.slots.get(id.0)?.as_ref()
+    }
+
+    pub(super) fn get_mut(&mut self, id: StmtId) -> Option<&mut Statement> {
+        self.slots.get_mut(id.0)?.as_mut()
+    }
+
+    pub(super) fn insert(&mut self, statement: Statement) -> StmtId {
+        if let Some(index) = self.free.pop()
+            && let Some(slot) = self.slots.get_mut(index)
+        {
+            *slot = Some(statement);
+            return StmtId(index);
+        }
+        self.slots.push(Some(statement));
+        StmtId(self.slots.len().saturating_sub(1))
+    }
+
+    /// Adds the statement that `text` has up to `tail`, so that [`Self::release`] caches it.
+    pub(super) fn insert_reusable(&mut self, mut statement: Statement, text: &[u8], tail: usize) -> StmtId {
+        // A NUL within the text would end it for SQLite, whatever the statement ended with.
+        let followed = text.get(tail).is_some_and(|next| *next != 0);
+        let own = text.get(..tail).filter(|own| own.len() <= STATEMENT_BYTES_MAX);
+        statement.entry = own.map(|own| Entry {
+            text: own.into(),
+            followed,
+            generation: self.generation,
+            bytes: 0,
+            measured_at: None,
+        });
+        self.insert(statement)
+    }
+
+    pub(super) fn remove(&mut self, id: StmtId) -> Option<Statement> {
+        let statement = self.slots.get_mut(id.0)?.take()?;
+        self.free.push(id.0);
+        Some(statement)
+    }
+
+    /// Takes the cached statement with which `sql` begins into use, and returns where the text goes on.
+    pub(super) fn reuse(&mut self, sql: &[u8]) -> Option<(StmtId, usize)> {
+        let position = self.cache.iter().rposition(|known| known.begins(sql))?;
+        let statement = self.take_cached(position)?;
+        let tail = statement.entry.as_ref()?.text.len();
+        Some((self.insert(statement), tail))
+    }
+
+    /// Ends the use of a statement: it is cached or finalized.
+    pub(super) fn release(&mut self, id: StmtId) {
+        let Some(mut statement) = self.remove(id) else { return };
+        let Some(mut entry) = statement.entry.take() else { return };
+        // SAFETY: the statement is live. The step has already returned the reset's error.
+        unsafe { ffi::sqlite3_reset(statement.raw()) };
+        statement.bindings.clear();
+        let compilations = statement.status(ffi::SQLITE_STMTSTATUS_REPREPARE, false);
+        if entry.measured_at.replace(compilations) != Some(compilations) {
+            let in_sqlite = statement.status(ffi::SQLITE_STMTSTATUS_MEMUSED, false).unsigned_abs() as usize;
+            entry.bytes = in_sqlite + entry.text.len() + size_of::<Statement>();
+        }
+        if entry.bytes > STATEMENT_BYTES_MAX {
+            return;
+        }
+        self.cache_bytes += entry.bytes;
+        statement.entry = Some(entry);
+        self.cache.push_back(statement);
+        while self.cache.len() > STATEMENT_CACHE_COUNT_MAX || self.cache_bytes > STATEMENT_CACHE_BYTES_MAX {
+            self.take_cached(0);
+        }
+    }
+
+    /// The statements so far may not compile any more.
+    pub(super) fn outdate(&mut self) {
+        self.generation += 1;
+    }
+
+    /// Whether the statement was compiled before the last [`Self::outdate`].
+    pub(super) fn is_outdated(&self, id: StmtId) -> bool {
+        self.get(id).and_then(|it| it.entry.as_ref()).is_some_and(|entry| entry.generation != self.generation)
+    }
+
+    fn take_cached(&mut self, position: usize) -> Option<Statement> {
+        self.cache.remove(position).inspect(|statement| self.cache_bytes -= statement.bytes())
+    }
+}
