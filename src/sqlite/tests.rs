@@ -337,7 +337,10 @@ fn a_large_transaction_hands_its_pages_over_before_it_ends() {
                 INSERT INTO t SELECT i, zeroblob(4000) FROM n";
     rows(&mut conn, fill).expect("a thousand pages");
     let cached = cached_bytes(&conn);
-    assert!(cached < 1 << 20, "{cached} bytes of 4 MB are still in SQLite's cache");
+    assert!(
+        usize::try_from(cached).unwrap() < limits::WRITER_CACHE_BYTES * 11 / 10,
+        "{cached} bytes of 4 MB are still in SQLite's cache"
+    );
     rows(&mut conn, "COMMIT").expect("commit");
     assert_eq!(one(&mut conn, "SELECT count(*) FROM t WHERE length(b) = 4000"), Value::Integer(1000));
 }

@@ -41,7 +41,7 @@ fn pragmas_answer_as_in_the_c_library() {
     let answers = pragmas.map(|name| sql.run(&format!("PRAGMA {name}")));
     assert_eq!(answers, ["wal", "1000", "0", "4096", "0", "UTF-8"]);
     assert_eq!(sql.run("PRAGMA page_count; PRAGMA main.journal_mode"), "1;wal");
-    assert_eq!(sql.run("PRAGMA journal_mode=WAL"), "memory", "there is no shared memory to do that with");
+    assert_eq!(sql.run("PRAGMA journal_mode=WAL"), "delete", "there is no shared memory to do that with");
 }
 
 #[test]

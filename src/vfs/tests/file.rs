@@ -42,7 +42,10 @@ impl File {
             let words = usize::try_from((*vfs).szOsFile).unwrap().div_ceil(8);
             let mut file = Self { memory: vec![u64::MAX; words], control: Arc::clone(control) };
             let mut out_flags = 0;
-            let code = (*vfs).xOpen.unwrap()(vfs, c"x".as_ptr(), file.raw(), flags, &mut out_flags);
+            // Only SQLite can make the name of a journal.
+            let name =
+                if flags & ffi::SQLITE_OPEN_MAIN_JOURNAL == 0 { c"x".as_ptr() } else { std::ptr::null() };
+            let code = (*vfs).xOpen.unwrap()(vfs, name, file.raw(), flags, &mut out_flags);
             if code != 0 {
                 assert!((*file.raw()).pMethods.is_null(), "SQLite would close it");
                 file.memory.clear();

@@ -217,8 +217,9 @@ fn a_fetched_page_stays_as_it_is_until_the_lock_is_given_up() {
     let own = Arc::downgrade(&db.pin(View::Head).held(PageNo(2)).unwrap().shared());
     assert_eq!(a.fetch(P, 1), Some(&[19][..]));
     assert_eq!(a.lock(ffi::SQLITE_LOCK_RESERVED), 0);
-    assert_eq!(a.fetch(P, 10), None, "reads go through the write set");
+    assert_eq!(a.fetch(P, 1), Some(&[19][..]), "an unchanged page is lent to a writer too");
     a.write(P, &[77; SIZE]);
+    assert_eq!(a.fetch(P, 10), None, "reads go through the write set");
     assert_eq!((a.sync(), a.commit(), a.unlock(ffi::SQLITE_LOCK_SHARED)), (0, 0, 0));
     db.commit_to(db.head_seq());
     assert_eq!(a.fetch(P, 1), Some(&[77][..]));
