@@ -13,7 +13,7 @@ use libsqlite3_sys as ffi;
 use super::codes::SqlError;
 use super::conn::ConnOptions;
 use super::hooks::Function;
-use super::{heard, recursion};
+use super::{heard, interrupt, recursion};
 use crate::base::limits;
 
 /// Switches that keep SQL from running code of its choice in the process.
@@ -176,8 +176,8 @@ pub(super) unsafe fn impose(db: *mut ffi::sqlite3, options: &ConnOptions) -> Res
         (true, false) => authorize::<true, false>,
         (false, false) => authorize::<false, false>,
     };
-    // SAFETY: the caller's contract; the authorizer takes no data.
-    match unsafe { ffi::sqlite3_set_authorizer(db, Some(authorizer), null_mut()) } {
+    // SAFETY: the caller's contract; the authorizer gets the connection only while that is open.
+    match unsafe { ffi::sqlite3_set_authorizer(db, Some(authorizer), db.cast()) } {
         ffi::SQLITE_OK => Ok(()),
         code => Err(SqlError::new(code, "cannot set the authorizer")),
     }
@@ -238,7 +238,7 @@ fn verdict(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) -> c_int 
 }
 
 unsafe extern "C" fn authorize<const DEFENSIVE: bool, const READ_ONLY: bool>(
-    _data: *mut c_void,
+    db: *mut c_void,
     action: c_int,
     first: *const c_char,
     second: *const c_char,
@@ -257,6 +257,14 @@ unsafe extern "C" fn authorize<const DEFENSIVE: bool, const READ_ONLY: bool>(
     };
     // In defensive mode SQLite would allow this or ignore it, depending on its release.
     if DEFENSIVE && sets(b"schema_version") {
+        return ffi::SQLITE_DENY;
+    }
+    // While a statement runs, as one of FTS5 or R-tree may until the transaction ends, SQLite cannot replace `like()`. It
+    // changes the built-in one instead, and LIKE then loses rows in all databases of the process.
+    // SAFETY: SQLite compiles on this connection, in this thread.
+    if sets(b"case_sensitive_like")
+        && unsafe { interrupt::statements_of(db.cast()).any(|it| ffi::sqlite3_stmt_busy(it) != 0) }
+    {
         return ffi::SQLITE_DENY;
     }
     if READ_ONLY && sets(b"query_only") {

@@ -288,6 +288,14 @@ impl SqlConn {
             log::trace!("a statement ended: {error}");
         }
         self.record_end(id);
+        // After a failed write to FTS5, older releases of SQLite keep their read lock until another statement ends. That
+        // one would miss later commits.
+        if self.control.pinned_seq().is_some()
+            && !self.conn.in_transaction()
+            && let Err(error) = self.conn.check_schema()
+        {
+            log::trace!("a read lock ended: {error}");
+        }
         self.note_versions();
     }
 

@@ -237,3 +237,28 @@ fn pages_that_are_erased_beyond_the_limit_are_restored_reused_and_committed_as_i
         }
     }
 }
+
+#[test]
+fn after_a_failed_write_to_a_full_text_index_the_next_read_sees_later_commits() {
+    let (database, mut conn) = with_table();
+    let schema =
+        "CREATE TABLE log(a); CREATE VIRTUAL TABLE f USING fts5(a); CREATE TRIGGER g AFTER INSERT ON t BEGIN
+                  INSERT INTO f VALUES(new.b); INSERT INTO log SELECT value FROM json_each(new.b); END";
+    commit(&database, &mut conn, schema);
+    refused(&mut conn, "INSERT INTO t VALUES(1, 'bad')");
+    commit(&database, &mut open(&database, 2), "INSERT INTO t VALUES(2, '3')");
+    assert_eq!(count(&mut conn), 1);
+}
+
+#[test]
+fn no_client_changes_like_for_other_databases() {
+    let (_database, mut conn) = with_table();
+    exec(&mut conn, "CREATE VIRTUAL TABLE r USING rtree(a, b, c); CREATE VIRTUAL TABLE f USING fts5(a)");
+    exec(&mut conn, "BEGIN; INSERT INTO r VALUES(1, 1, 2); INSERT INTO f VALUES('x')");
+    run(&mut conn, "PRAGMA case_sensitive_like = 1");
+    exec(&mut conn, "ROLLBACK; PRAGMA case_sensitive_like = 1");
+    assert_eq!(query(&mut conn, "SELECT 'a' LIKE 'A'"), [integer(0)]);
+    let (database, mut other) = with_table();
+    commit(&database, &mut other, "CREATE TABLE u(a TEXT UNIQUE); INSERT INTO u VALUES('apple')");
+    assert_eq!(query(&mut other, "SELECT count(*) FROM u WHERE a LIKE 'Apple%'"), [integer(1)]);
+}
