@@ -123,6 +123,9 @@ fn check_cut(
     if essence(&again) != essence(reference.0) {
         return Err(format!("another state, up to {}", again.last_index));
     }
+    if disk.content("cluster-id") != reference.1.content("cluster-id") {
+        return Err("another cluster identity".to_owned());
+    }
     if !aside(disk).is_superset(&aside(reference.1)) {
         return Err("bytes that were to be put aside are lost".to_owned());
     }
