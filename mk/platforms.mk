@@ -85,7 +85,7 @@ system-test: system-clippy all programs
 
 # Each function of the platform modules, then nodes that use them: with TLS, a backup, and through `@NAME`.
 portable-test: system-clippy all
-	$(CARGO) $(TEST) --lib -- platform:: disk:: runtime::net runtime::peers runtime::snapshot::send vfs::tests::temporary
+	$(CARGO) $(TEST) -p dqlite --lib -- platform:: disk:: runtime::net runtime::peers runtime::snapshot::send vfs::tests::temporary
 	DQLITE_TEST_VALGRIND= DQLITE_TEST_ONLY=bind ffi-tests/run
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib -- platform:: transport::
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --test tls

@@ -261,8 +261,8 @@ unsafe extern "C" fn authorize<const DEFENSIVE: bool, const READ_ONLY: bool>(
     }
     // While a statement runs, as one of FTS5 or R-tree may until the transaction ends, SQLite cannot replace `like()`. It
     // changes the built-in one instead, and LIKE then loses rows in all databases of the process.
-    // SAFETY: SQLite compiles on this connection, in this thread.
     if sets(b"case_sensitive_like")
+        // SAFETY: SQLite compiles on this connection, in this thread.
         && unsafe { interrupt::statements_of(db.cast()).any(|it| ffi::sqlite3_stmt_busy(it) != 0) }
     {
         return ffi::SQLITE_DENY;
