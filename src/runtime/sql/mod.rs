@@ -293,9 +293,7 @@ impl SqlConn {
             self.note_lost_transaction(failure);
         }
         let (released_lock, stage) = (self.control.has_released_lock(), self.stage());
-        if released_lock || stage == Stage::Writing {
-            self.limit_cache(stage == Stage::Writing);
-        }
+        self.limit_cache(stage == Stage::Writing);
         let (observed, refreshed) = self.refresh.take_report();
         Progress::Done(Outcome {
             reply,

@@ -65,3 +65,13 @@ fn prepare_reuses_a_statement_only_while_it_still_compiles() {
         );
     }
 }
+
+#[test]
+fn a_reader_that_does_not_read_in_place_keeps_no_large_cache() {
+    let (database, mut conn) = with_table();
+    exec(&mut conn, FILL);
+    database.commit_to(database.head_seq());
+    query(&mut conn, "PRAGMA mmap_size = 0");
+    assert_eq!(query(&mut conn, "SELECT count(*) FROM u"), [integer(1000)]);
+    assert!(conn.conn.cache_bytes() <= limits::IDLE_CACHE_BYTES_MAX);
+}
