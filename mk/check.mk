@@ -209,7 +209,7 @@ crash-test: shared
 	tests/system/crash/deaf '$(abspath $(DIST))'
 	tests/system/crash/identities '$(abspath $(DIST))' --short
 	tests/system/histories/checker_test.py
-	tests/system/histories/run '$(abspath $(DIST))' --seconds 5 --nodes 3 --plant
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 5 --nodes 3 --plant --delay 20
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --delay 4 --reads lease
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --delay 4 --reads quorum
