@@ -32,7 +32,7 @@ enum Bound {
 #[derive(Debug)]
 pub(super) struct Bindings {
     statement: NonNull<ffi::sqlite3_stmt>,
-    /// Empty beyond [`KEPT_MAX`].
+    /// One for each parameter, or none if the statement has too many to keep track of.
     values: Box<[Bound]>,
 }
 

@@ -19,18 +19,21 @@ fn a_writer_has_a_large_cache_until_its_transaction_ends() {
 #[test]
 fn the_caches_of_all_writers_share_a_part_of_the_memory_budget() {
     let store = Arc::new(PageStore::new(Arc::new(MemoryFile::default()), MemoryBudget::new(16 << 20)));
-    let writer = || {
+    let writer = |sql: &str| {
         let database = database();
         store.attach(&database);
         let mut conn = open(&database, 1);
-        exec(&mut conn, &format!("{FILL}; BEGIN; DELETE FROM u WHERE +rowid = 0"));
+        exec(&mut conn, sql);
         conn
     };
-    let is_large = |conn: &SqlConn| conn.conn.cache_bytes() > limits::IDLE_CACHE_BYTES_MAX;
-    let mut writers = [(); 4].map(|()| writer());
-    assert_eq!(writers.each_ref().map(is_large), [true, true, false, false]);
+    // Changed pages stay cached also where SQLite has one pool for all connections, which other tests empty.
+    let mut writers = [(); 2].map(|()| writer(&format!("BEGIN; {FILL}")));
+    let mut third = writer(&format!("{FILL}; BEGIN; DELETE FROM u WHERE +rowid = 0"));
+    assert!(third.conn.cache_bytes() < 450 << 10, "a full cache does not fit beside two others");
+    let share = third.cache_share.as_mut().unwrap();
+    assert!(!share.keep(500 << 10));
     exec(&mut writers[0], "COMMIT");
-    assert!(is_large(&writer()));
+    assert!(share.keep(500 << 10));
 }
 
 #[test]
