@@ -34,7 +34,7 @@ platforms-short:
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
 shipped-check:
 	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test' \
-		'package-test shipped-library-test sqlite-releases-test newest-sqlite-test' 'crash-test locked-test oracle-test older-go-test' \
+		'package-test shipped-library-test sqlite-releases-test oracle-test newest-sqlite-test' 'crash-test locked-test older-go-test' \
 		then 'interop-test operator-test'
 
 older-go-test:
