@@ -10,7 +10,7 @@ use dqlite_wire::follow::{CopyReason, FollowEvent};
 
 use super::prefetch::Prefetch;
 use super::record::RecordReader;
-use super::{Span, Target};
+use super::{NotKept, Span, Target};
 use crate::format::header::{Base, RecordHeader};
 use crate::format::payload::EntryEnd;
 use crate::format::{Decrypt, Flaw};
@@ -212,7 +212,7 @@ impl Replay {
             if let Some(next) =
                 self.plan.after.filter(|_| !self.plan.until.ends_at(end) && self.plan.until.includes(end))
             {
-                bail!("the archive has a gap from {end} to {next}");
+                bail!(NotKept(format!("the archive has a gap from {end} to {next}")));
             }
             return Ok(());
         };

@@ -171,6 +171,14 @@ impl Archive {
         &self.timelines
     }
 
+    /// A timeline that began after the last commit of this one, as that of a restored or recovered cluster does.
+    #[must_use]
+    pub fn successor(&self, timeline: u64) -> Option<&Timeline> {
+        let end = self.timelines.iter().find(|it| it.id() == timeline)?.spans().last()?.end();
+        let mut others = self.timelines.iter().filter(|it| it.id() != timeline);
+        others.find(|it| it.spans().first().is_some_and(|span| span.start().time_us >= end.time_us))
+    }
+
     /// The replay that gives the target, for one database or for all.
     pub fn replay(&self, target: Target, database: Option<&[u8]>) -> anyhow::Result<Replay> {
         let (timeline, number, span) = self.select(target)?;
