@@ -358,4 +358,20 @@ mod tests {
                 .unwrap();
         assert_eq!(settings.idle_transaction_timeout, None);
     }
+
+    #[test]
+    fn sizes_and_durations_take_units() {
+        for setting in dqlite_settings::ALL {
+            for (unit, text, number) in [("_MS", "2s", "2000"), ("_MIB", "1G", "1024")] {
+                if setting.variable.contains(unit) {
+                    let settings = |value| format!("{:?}", read(&[(setting.variable, value)]).unwrap());
+                    assert_eq!(settings(text), settings(number));
+                }
+            }
+        }
+        assert_eq!(
+            read(&[("LIBDQLITE_MEMORY_MIB", "5s")]).unwrap_err(),
+            "LIBDQLITE_MEMORY_MIB: a number of MiB or a size in K, M, G or T expected, found '5s'"
+        );
+    }
 }

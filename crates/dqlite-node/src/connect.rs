@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
+use dqlite_settings::Unit;
 use dqlite_wire::{Cluster, Connection, Error, Server};
 
 use crate::directory;
@@ -22,9 +23,9 @@ pub struct Options {
     config: Option<PathBuf>,
     #[command(flatten)]
     tls: tls::Options,
-    /// How long to look for the leader: elections take a few seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
-    timeout: u64,
+    /// How long to look for the leader (seconds, or as in 2m): elections take a few seconds
+    #[arg(long, value_name = "DURATION", default_value = "10", value_parser = |text: &str| Unit::Seconds.duration(text))]
+    timeout: Duration,
 }
 
 impl Options {
@@ -60,7 +61,7 @@ impl Options {
 
     /// How long to look for the leader.
     pub fn patience(&self) -> Duration {
-        Duration::from_secs(self.timeout)
+        self.timeout
     }
 
     /// Connects to the leader.
@@ -98,7 +99,7 @@ pub fn explain_search(error: Error, patience: Duration) -> anyhow::Error {
     match error {
         Error::NoLeader(reports) => anyhow!(
             "no leader found in {} s, for which more than half of the voters must run and reach each other: {}",
-            patience.as_secs(),
+            patience.as_secs_f64(),
             reports.join("; ")
         ),
         other => other.into(),

@@ -7,10 +7,12 @@
 #![forbid(unsafe_code)]
 
 mod setting;
+mod unit;
 
 use Stored::{Always, Key, Release3, Release4};
 pub use setting::{Flag, Setting, Stored, Values};
 use setting::{name, number, odd, switch, text, words, zero_or};
+pub use unit::Unit;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -35,20 +37,21 @@ macro_rules! table {
 
 table! {
     SQLITE_THREADS = words(&["auto", "keep", "lock", "free"]).variable("LIBDQLITE_SQLITE_THREADS");
-    BUSY_TIMEOUT_MS = number(0, HOUR_MS).default(10_000)
+    BUSY_TIMEOUT_MS = number(0, HOUR_MS).unit(Unit::Milliseconds).default(10_000)
         .variable("LIBDQLITE_BUSY_TIMEOUT_MS").alias("LIBDQLITE_WRITER_PATIENCE_MS");
-    IDLE_TRANSACTION_TIMEOUT_MS = number(0, DAY_MS).default(60_000)
+    IDLE_TRANSACTION_TIMEOUT_MS = number(0, DAY_MS).unit(Unit::Milliseconds).default(60_000)
         .variable("LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS").alias("LIBDQLITE_SLOT_IDLE_MS");
-    OLD_READER_GRACE_MS = number(100, DAY_MS).default(60_000)
+    OLD_READER_GRACE_MS = number(100, DAY_MS).unit(Unit::Milliseconds).default(60_000)
         .variable("LIBDQLITE_OLD_READER_GRACE_MS").alias("LIBDQLITE_READER_AGE_MS");
-    OLD_READER_MIB_MAX = number(1, 1 << 20).default(64)
+    OLD_READER_MIB_MAX = number(1, 1 << 20).unit(Unit::Mib).default(64)
         .variable("LIBDQLITE_OLD_READER_MIB_MAX").alias("LIBDQLITE_READER_OLD_MIB");
     SQL_WORKERS = number(1, 64).default(2).variable("LIBDQLITE_SQL_WORKERS");
     /// For tests, in place of [`MEMORY_MIB`]: the pages of the cache. All snapshots then have page tables.
     TEST_CACHE_PAGES = number(8, 1 << 16).variable("LIBDQLITE_TEST_CACHE_PAGES");
     EXACT_SNAPSHOTS = switch().variable("LIBDQLITE_EXACT_SNAPSHOTS");
-    SERVER_REFRESH_MS = number(1, DAY_MS).default(30_000).variable("LIBDQLITE_SERVER_REFRESH_MS");
-    ROLE_GRACE_MS = number(0, DAY_MS).variable("LIBDQLITE_ROLE_GRACE_MS");
+    SERVER_REFRESH_MS = number(1, DAY_MS).unit(Unit::Milliseconds).default(30_000)
+        .variable("LIBDQLITE_SERVER_REFRESH_MS");
+    ROLE_GRACE_MS = number(0, DAY_MS).unit(Unit::Milliseconds).variable("LIBDQLITE_ROLE_GRACE_MS");
     FAILURE_DOMAIN = number(0, u64::MAX).variable("LIBDQLITE_FAILURE_DOMAIN");
 
     INSECURE = switch().option("insecure", "BOOL", Always,
@@ -58,9 +61,9 @@ table! {
     PAGES = words(&["off", "read", "write"]).variable("LIBDQLITE_PAGES").option("pages", "ACCESS", Always,
         "Access for programs that run SQLite themselves, as with dqlite-run; off by default. With write they can \
          write anything into a database, bypassing SQL's checks. Set it on all nodes: the leader serves them");
-    MEMORY_MIB = zero_or(MEMORY_MIB_MIN, MEMORY_MIB_MAX).unit("MiB")
-        .variable("LIBDQLITE_MEMORY_MIB").option("memory", "MIB", Always,
-        "Let databases be larger than memory: keep up to this many MiB of pages in memory (at least 16) and read \
+    MEMORY_MIB = zero_or(MEMORY_MIB_MIN, MEMORY_MIB_MAX).unit(Unit::Mib)
+        .variable("LIBDQLITE_MEMORY_MIB").option("memory", "SIZE", Always,
+        "Let databases be larger than memory: keep this much in memory (MiB, or as in 1G; at least 16M) and read \
          the rest from disk. 0 keeps all pages in memory again. Under a cgroup's memory limit the default is \
          nearly half of that");
     READS = words(&["lease", "quorum"]).variable("LIBDQLITE_READS").option("reads", "MODE", Key,
@@ -82,12 +85,14 @@ table! {
          are spread over the domains");
     /// The library gets [`ROLE_GRACE_MS`]. The default allows for a reboot; a longer time would leave a cluster
     /// without a reserve for longer after a real loss.
-    ROLE_GRACE = number(0, DAY_MS / 1000).unit("seconds").default(60).option("role-grace", "SECONDS", Release3,
-        "How long a node may be down before another one gets its role; 60 by default. Set it on all nodes");
-    NETWORK_LATENCY_MS = number(0, HOUR_MS).unit("ms")
-        .variable("LIBDQLITE_NETWORK_LATENCY_MS").option("network-latency", "MS", Release4,
-        "The one-way latency between nodes, for slow links; the election timeout becomes 15 times this, but at \
-         least the default of 3 s. Set it on all nodes");
+    ROLE_GRACE = number(0, DAY_MS / 1000).unit(Unit::Seconds).default(60)
+        .option("role-grace", "DURATION", Release3,
+        "How long a node may be down before another one gets its role (seconds, or as in 5m); 60 by default. \
+         Set it on all nodes");
+    NETWORK_LATENCY_MS = number(0, HOUR_MS).unit(Unit::Milliseconds)
+        .variable("LIBDQLITE_NETWORK_LATENCY_MS").option("network-latency", "DURATION", Release4,
+        "The one-way latency between nodes (ms, or as in 0.5s), for slow links; the election timeout becomes \
+         15 times this, but at least the default of 3 s. Set it on all nodes");
     NEVER_VOTE = switch().variable("LIBDQLITE_NEVER_VOTE").option("never-vote", "BOOL", Release4,
         "Keep this node a stand-by or a spare, as for a remote site or a weak machine. The cluster needs enough \
          other nodes for its --voters");

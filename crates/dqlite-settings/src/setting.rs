@@ -1,5 +1,7 @@
 //! A row of the table, and the checks of a value against its row.
 
+use crate::Unit;
+
 /// One setting of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
@@ -12,8 +14,8 @@ pub struct Setting {
     alias: Option<&'static str>,
     /// Another spelling of a word in options, and that word.
     pub synonym: Option<(&'static str, &'static str)>,
-    /// The unit of numbers, in errors about the option.
-    unit: &'static str,
+    /// The unit of a bare number, for a size or a duration.
+    unit: Option<Unit>,
     pub flag: Option<Flag>,
 }
 
@@ -44,8 +46,8 @@ pub struct Flag {
     pub help: &'static str,
 }
 
-/// How an option is stored in the data directory. A release refuses unknown keys, also in the comments that it reads,
-/// so each release hides its new options behind a prefix of its own.
+/// How an option is stored in the data directory. Releases up to 4 refuse unknown keys, also in the comments that they
+/// read, so newer options are hidden behind a longer prefix.
 ///
 /// Only [`Self::Always`] stores a default, which then overrides the library's variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,8 @@ pub enum Stored {
     Release3,
     /// As a comment that release 4 and later ones read.
     Release4,
+    /// As a comment that release 5 and later ones read. They keep keys that they do not know, so this is for all new options.
+    Release5,
 }
 
 impl Stored {
@@ -66,12 +70,13 @@ impl Stored {
             Self::Always | Self::Key => "",
             Self::Release3 => "#+ ",
             Self::Release4 => "#++ ",
+            Self::Release5 => "#+++ ",
         }
     }
 }
 
 const fn with_values(values: Values) -> Setting {
-    Setting { values, default: 0, variable: "", alias: None, synonym: None, unit: "", flag: None }
+    Setting { values, default: 0, variable: "", alias: None, synonym: None, unit: None, flag: None }
 }
 
 pub(crate) const fn switch() -> Setting {
@@ -119,8 +124,8 @@ impl Setting {
         Self { synonym: Some((spelling, word)), ..self }
     }
 
-    pub(crate) const fn unit(self, unit: &'static str) -> Self {
-        Self { unit, ..self }
+    pub(crate) const fn unit(self, unit: Unit) -> Self {
+        Self { unit: Some(unit), ..self }
     }
 
     pub(crate) const fn option(
@@ -139,9 +144,16 @@ impl Setting {
     }
 
     /// Reads the variable or its alias through `lookup`. An error names the one that was set, and the valid values.
+    /// A size or a duration is returned as a bare number.
     pub fn read(&self, lookup: impl Fn(&str) -> Option<String>) -> Result<Option<String>, String> {
         let mut names = [self.variable].into_iter().chain(self.alias).filter(|name| !name.is_empty());
         let Some((name, value)) = names.find_map(|name| Some((name, lookup(name)?))) else { return Ok(None) };
+        let number = match self.unit {
+            Some(unit) => {
+                Some(unit.parse(&value).map_err(|error| format!("{name}: {error}, found '{value}'"))?)
+            }
+            None => value.parse().ok(),
+        };
         let expected = match self.values {
             Values::Name(_) | Values::Text => return Ok(Some(value)),
             Values::Words(words) if words.contains(&value.as_str()) => return Ok(Some(value)),
@@ -149,7 +161,7 @@ impl Setting {
                 let (last, others) = words.split_last().unwrap_or((&"", &[]));
                 format!("{} or {last}", others.join(", "))
             }
-            _ if value.parse().is_ok_and(|number| self.allows(number)) => return Ok(Some(value)),
+            _ if number.is_some_and(|it| self.allows(it)) => return Ok(number.map(|it| it.to_string())),
             Values::Switch => "a number from 0 to 1".to_owned(),
             Values::Number(min, max) => format!("a number from {min} to {max}"),
             Values::ZeroOr(min, max) => format!("0 or a number from {min} to {max}"),
@@ -158,9 +170,17 @@ impl Setting {
         Err(format!("{name}: {expected} expected, found '{value}'"))
     }
 
+    /// Reads the option's number, which may have a unit if it is a size or a duration.
+    pub fn parse_option(&self, text: &str) -> Result<u32, String> {
+        match self.unit {
+            Some(unit) => unit.parse_within(text, 0..=u32::MAX),
+            None => text.parse::<u32>().map_err(|error| error.to_string()),
+        }
+    }
+
     /// Checks the number that was given to the option, or the length of the name.
     pub fn check_option(&self, found: u64) -> Result<(), String> {
-        let unit = self.unit;
+        let unit = self.unit.map_or("", Unit::name);
         let expected = match self.values {
             Values::Switch | Values::Words(_) | Values::Text => return Ok(()),
             _ if self.allows(found) => return Ok(()),

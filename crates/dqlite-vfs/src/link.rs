@@ -15,6 +15,7 @@ use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use dqlite_settings::Unit;
 use dqlite_wire::{Access, Cluster, Connection, Error, PageSet};
 
 use crate::cache::Cache;
@@ -110,7 +111,9 @@ impl Link {
 
     /// A link of the process `pid`, without a connection.
     fn new(target: &Target, pid: u32) -> Result<Self, Trouble> {
-        let kib = std::env::var("DQLITE_CACHE_KIB").ok().and_then(|kib| kib.parse::<usize>().ok());
+        let kib = std::env::var("DQLITE_CACHE_KIB")
+            .ok()
+            .and_then(|kib| Unit::Kib.parse_within(&kib, 0..=usize::MAX).ok());
         let certificate = target.certificate.clone().or_environment();
         let (connector, only_reads) =
             certificate.connector().map_err(|text| Trouble::new(code::CANTOPEN, text))?;

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dqlite_settings::Unit;
 use percent_encoding::percent_decode_str;
 
 use crate::certificate::Certificate;
@@ -69,13 +70,16 @@ impl Target {
     fn set(&mut self, option: &str, folder: &Path) -> Result<(), String> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         let expected = |what: &str| format!("{name}: {what} expected, found {value:?}");
-        let ms = |what: &str| value.parse().map(Duration::from_millis).map_err(|_| expected(what));
+        let ms = |what: &str| {
+            Unit::Milliseconds.parse(value).map(Duration::from_millis).map_err(|_| expected(what))
+        };
         match (name, value) {
-            ("stale", _) => self.stale = ms("milliseconds")?,
-            ("wait", _) => self.wait = ms("milliseconds")?,
+            ("stale", _) => self.stale = ms("milliseconds or a duration such as 5s")?,
+            ("wait", _) => self.wait = ms("milliseconds or a duration such as 5s")?,
             ("connect", "forever") => self.connect = CONNECT_RANGE.1,
             ("connect", _) => {
-                self.connect = ms("milliseconds or 'forever'")?.clamp(CONNECT_RANGE.0, CONNECT_RANGE.1);
+                self.connect = ms("milliseconds, a duration such as 5s, or 'forever'")?
+                    .clamp(CONNECT_RANGE.0, CONNECT_RANGE.1);
             }
             ("mode", "ro" | "rw") => self.is_read_only = value == "ro",
             ("mode", _) => return Err(expected("'ro' or 'rw'")),
@@ -180,8 +184,11 @@ mod tests {
             ("dqlite:///app", "no server"),
             ("dqlite://a:1/", "no database"),
             ("dqlite://a:1/ # app", "no database"),
-            ("dqlite://a:1/app?stale=x", "stale: milliseconds expected"),
-            ("dqlite://a:1/app?connect=-1", "connect: milliseconds or 'forever' expected"),
+            ("dqlite://a:1/app?stale=x", "stale: milliseconds or a duration such as 5s expected"),
+            (
+                "dqlite://a:1/app?connect=-1",
+                "connect: milliseconds, a duration such as 5s, or 'forever' expected",
+            ),
             ("dqlite://a:1/app?mode=r", "mode: 'ro' or 'rw' expected"),
             ("dqlite://a:1/app?old=1", "stale, wait, connect, mode, cert, key or ca expected"),
             ("http://a", "something else"),
@@ -189,5 +196,12 @@ mod tests {
             let error = parse(text).unwrap_err();
             assert!(error.contains(missing), "{error}");
         }
+    }
+
+    #[test]
+    fn durations_take_units() {
+        let parse =
+            |options| super::Target::parse(&format!("dqlite://a:1/app?{options}"), Path::new("")).unwrap();
+        assert_eq!(parse("stale=0.5s&wait=1m&connect=2000ms"), parse("stale=500&wait=60000&connect=2000"));
     }
 }

@@ -197,4 +197,18 @@ mod tests {
             assert!(error.contains(name) && error.contains("much"), "{error}");
         }
     }
+
+    #[test]
+    fn every_size_and_duration_of_every_command_takes_a_unit() {
+        let program = Cli::command();
+        for option in program.get_subcommands().chain([&program]).flat_map(Command::get_arguments) {
+            let value = match option.get_value_names().and_then(<[_]>::first).map(|name| name.as_str()) {
+                Some("SIZE" | "MIB" | "BYTES") => "1G",
+                Some("DURATION" | "SECONDS" | "MS") => "5m",
+                _ if option.get_id() == "days" => "2w",
+                _ => continue,
+            };
+            assert!(argument(option, "", value.as_ref()).is_ok(), "{}", option.get_id());
+        }
+    }
 }

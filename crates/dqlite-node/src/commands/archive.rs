@@ -5,8 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::{Args, value_parser};
+use clap::Args;
 use dqlite_archive::{Archiver, ArchiverOptions};
+use dqlite_settings::Unit;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::archive::report::{Audience, Reporter};
@@ -39,8 +40,8 @@ pub struct Options {
     /// Encrypt for these public keys, which age-keygen makes
     #[arg(long, value_name = "KEY,...")]
     recipient: Vec<String>,
-    /// Disk space in TMPDIR for recent pages. A change to one of them is stored as a difference
-    #[arg(long, value_name = "MIB", default_value_t = CACHE_MIB, value_parser = value_parser!(u64).range(..=4096))]
+    /// Disk space in TMPDIR for recent pages (MiB, or as in 1G). A change to one of them is stored as a difference
+    #[arg(long, value_name = "SIZE", default_value_t = CACHE_MIB, value_parser = |text: &str| Unit::Mib.parse_within(text, 0..=4096_u64))]
     cache: u64,
 }
 

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use dqlite_settings::Unit;
 use dqlite_wire::tls::{AUTHORITY_NAME, Limits};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -40,7 +41,7 @@ pub struct Options {
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// How long the new certificates are valid
-    #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
+    #[arg(long, value_name = "N", default_value_t = 3650, value_parser = |text: &str| Unit::Days.parse_within(text, 1..=AUTHORITY_DAYS))]
     days: u32,
     /// The address or name of each machine. An existing certificate for it in DIR is replaced
     #[arg(required_unless_present_any = ["client", "revoke"], conflicts_with_all = ["client", "databases", "read_only"], value_name = "MACHINE")]

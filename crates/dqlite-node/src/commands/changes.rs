@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use dqlite_settings::Unit;
 use dqlite_wire::follow::Position;
 
 use crate::sources::archive::{Access, parse_time};
@@ -65,8 +66,8 @@ struct Consumer {
     /// Print one line for each commit, with counts instead of rows
     #[arg(long)]
     summary: bool,
-    /// How much of the newest changes the local copy keeps at least, to step back to --after
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
+    /// How much of the newest changes the local copy keeps at least, to step back to --after (MiB, or as in 1G)
+    #[arg(long, value_name = "SIZE", default_value_t = 256, value_parser = |text: &str| Unit::Mib.parse_within(text, 1..=u32::MAX))]
     journal: u32,
     /// The database to follow
     database: String,

@@ -34,7 +34,7 @@ pub struct Options {
     address: String,
     /// For databases larger than memory: the memory budget for their pages in MiB, during the restore and when the node
     /// runs
-    #[arg(long, value_name = "MIB")]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| dqlite_settings::MEMORY_MIB.parse_option(text))]
     memory: Option<u32>,
     /// A directory that `dqlite-node backup --all` made (after --keep, the newest backup in it), or databases with their SQLite files: app=app.db
     #[arg(value_name = "DIR|NAME=FILE", required_unless_present = "from")]

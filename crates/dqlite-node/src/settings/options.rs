@@ -110,6 +110,11 @@ fn code(name: &str) -> u64 {
 fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
     Ok(match (setting.values, value) {
         (Values::Switch, value) => value.try_into::<bool>()?.into(),
+        // Stored as a bare number, which all releases read.
+        (Values::Number(..) | Values::ZeroOr(..), Value::String(text)) => {
+            let refuse = |error| toml::de::Error::custom(format!("{error}, found {text:?}"));
+            setting.parse_option(&text).map_err(refuse)?.into()
+        }
         (Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_), value) => value.try_into::<u32>()?.into(),
         (Values::Text, value) => value.try_into::<String>()?.trim().into(),
         (Values::Words(words), value) => {
@@ -158,7 +163,7 @@ impl Args for Options {
                     .default_missing_value("true")
                     .require_equals(true),
                 Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_) => {
-                    option.value_parser(value_parser!(u32))
+                    option.value_parser(|text: &str| setting.parse_option(text))
                 }
                 Values::Words(words) => {
                     option.value_parser(PossibleValuesParser::new(words.iter().map(possible)))
@@ -265,5 +270,17 @@ mod tests {
         ] {
             assert_eq!(parse(text).check().unwrap_err().to_string(), reason);
         }
+    }
+
+    #[test]
+    fn sizes_and_durations_take_units_and_are_stored_without() {
+        let line = "node --memory 1G --role-grace 5m --network-latency 0.5s";
+        let matches = Options::augment_args(Command::new("node")).get_matches_from(line.split(' '));
+        let file = parse("memory = '1 GiB'\nrole-grace = '300'\nnetwork-latency = '500ms'");
+        assert_eq!(Options::from_arg_matches(&matches).unwrap(), file);
+        assert_eq!(
+            file.stored_lines().unwrap(),
+            "memory = 1024\n#+ role-grace = 300\n#++ network-latency = 500\n"
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use dqlite::admin::SettingValues;
-use dqlite_settings::{MEMORY_MIB, Setting};
+use dqlite_settings::{MEMORY_MIB, Setting, Unit};
 
 pub const NODE_PREFIX: &str = "DQLITE_NODE_";
 
@@ -47,8 +47,8 @@ pub fn variable(prefix: &str, option: &str) -> String {
 /// Sets the memory budget of nodes, in MiB.
 pub fn set_memory(values: &mut SettingValues, mib: u64) -> anyhow::Result<()> {
     MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
-    let (name, value) = (MEMORY_MIB.variable, mib.to_string());
-    if std::env::var(name).is_ok_and(|other| other != value) {
+    let name = MEMORY_MIB.variable;
+    if env::var(name).is_ok_and(|other| Unit::Mib.parse(&other) != Ok(mib)) {
         crate::terminal::print_error(format_args!(
             "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"
         ));
