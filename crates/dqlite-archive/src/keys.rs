@@ -12,7 +12,8 @@ use crate::format::{Decrypt, Encrypt};
 /// Limit for recipients: each one adds to every object.
 const RECIPIENTS_MAX: usize = 16;
 
-const IDENTITY_FILE_BYTES_MAX: u64 = 1 << 20;
+/// How every secret key begins.
+const SECRET: &str = "AGE-SECRET-KEY-";
 
 /// Public keys, of which each can read what is written.
 pub struct Recipients {
@@ -21,10 +22,15 @@ pub struct Recipients {
 }
 
 impl Recipients {
-    /// Parses keys as `age-keygen` prints them, with commas or spaces between them.
+    /// Parses keys as `age-keygen` prints them, with or without its label. Any punctuation may separate them.
     #[expect(deprecated, reason = "X25519 keys are what age-keygen makes by default")]
     pub fn parse(list: &str) -> anyhow::Result<Self> {
-        let mut texts: Vec<&str> = list.split([',', ' ', '\n']).filter(|text| !text.is_empty()).collect();
+        ensure!(
+            !list.to_uppercase().contains(SECRET),
+            "a public key expected, found a secret key: see age-keygen -y"
+        );
+        let list = list.replace("Public key:", "").replace("# public key:", "");
+        let mut texts: Vec<&str> = words(&list).collect();
         texts.sort_unstable();
         let count = texts.len();
         ensure!(
@@ -64,15 +70,41 @@ impl Encrypt for Recipients {
 pub struct Identities(Vec<Box<dyn Identity + Send + Sync>>);
 
 impl Identities {
-    /// Reads a file as `age-keygen` writes it. It may have several keys.
+    /// Reads a file as `age-keygen` writes it, or as an editor or a password manager has saved it. It may have several keys.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        let read = || -> anyhow::Result<Self> {
-            let text = std::io::BufReader::new(std::fs::File::open(path)?.take(IDENTITY_FILE_BYTES_MAX));
-            let keys = IdentityFile::from_buffer(text)?.into_identities()?;
-            ensure!(!keys.is_empty(), "a secret key of age expected");
-            Ok(Self(keys))
+        let bytes = dqlite_wire::read_small_file(path);
+        ensure!(
+            bytes.is_ok() || !path.to_string_lossy().to_uppercase().contains(SECRET),
+            "the name of a file expected, found a secret key: save it in a file, or pipe it to /dev/stdin"
+        );
+        bytes.map_err(Into::into).and_then(Self::parse).with_context(|| path.display().to_string())
+    }
+
+    /// A key has a prefix and a checksum, so it is safe to ignore whatever surrounds it.
+    fn parse(mut bytes: Vec<u8>) -> anyhow::Result<Self> {
+        // Keys are ASCII, so this is all that UTF-16 needs.
+        bytes.retain(|byte| *byte != 0);
+        let (text, mut keys) = (String::from_utf8_lossy(&bytes).to_ascii_uppercase(), Vec::new());
+        for (number, line) in (1u32..).zip(text.lines()) {
+            // Comments too: a field for one line joins the key to them.
+            for (start, _) in line.match_indices(SECRET) {
+                let key = line.get(start..).and_then(|rest| words(rest).next()).unwrap_or_default();
+                match IdentityFile::from_buffer(key.as_bytes()) {
+                    Ok(file) => keys.extend(file.into_identities()?),
+                    Err(_) if line.starts_with('#') => {}
+                    Err(_) => bail!("line {number}: the secret key is incomplete or mistyped"),
+                }
+            }
+        }
+        let is_encrypted =
+            text.starts_with("AGE-ENCRYPTION.ORG") || text.contains("BEGIN AGE ENCRYPTED FILE");
+        let found = match (is_encrypted, text.contains("AGE1")) {
+            (true, _) => "an encrypted file: decrypt it with age -d",
+            (_, true) => "only a public key",
+            _ => "none",
         };
-        read().with_context(|| path.display().to_string())
+        ensure!(!keys.is_empty(), "a secret key of age expected, found {found}");
+        Ok(Self(keys))
     }
 }
 
@@ -84,5 +116,62 @@ impl Decrypt for Identities {
         let mut plain = Vec::with_capacity(encrypted.len());
         reader.read_to_end(&mut plain)?;
         Ok(plain)
+    }
+}
+
+/// `#` stays part of a word: a recipient that was commented out must not be taken.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_ascii_alphanumeric() && !"-#".contains(it)).filter(|word| !word.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Decrypt, Encrypt, Identities, Recipients, SECRET};
+
+    const FILE: &str = include_str!("../recorded/key");
+
+    fn key(prefix: &str) -> &'static str {
+        FILE.split_whitespace().find(|word| word.starts_with(prefix)).unwrap()
+    }
+
+    #[test]
+    fn a_secret_key_is_read_as_people_save_it() {
+        let encrypted = Recipients::parse(key("age1")).unwrap().encrypt(b"x").unwrap();
+        let (secret, marked) = (key(SECRET), format!("\u{feff}{FILE}"));
+        let utf16 =
+            [u16::to_le_bytes, u16::to_be_bytes].map(|unit| marked.encode_utf16().flat_map(unit).collect());
+        let line_ends =
+            ["\r\n", "\r", " \n\t", "\u{a0}\n", " ", "", "\\n"].map(|end| FILE.replace('\n', end));
+        let others =
+            [marked, format!("KEY=\"{secret}\""), secret.to_lowercase(), format!("# {SECRET}1...\n{FILE}")];
+        for bytes in line_ends.into_iter().chain(others).map(String::into_bytes).chain(utf16) {
+            assert_eq!(Identities::parse(bytes).unwrap().decrypt(&encrypted).unwrap(), b"x");
+        }
+    }
+
+    #[test]
+    fn a_public_key_is_the_same_however_it_was_pasted() {
+        let parse =
+            |form: &str| Recipients::parse(&form.replace('K', key("age1"))).map(|it| it.fingerprint());
+        for form in ["K\r\n", "\u{feff}K", "[\"K\"]", "Public key: K", "# public key: K"] {
+            assert_eq!(parse(form).unwrap(), parse("K").unwrap(), "{form}");
+        }
+        assert!(parse("K\n#K").is_err() && parse("K\n# K").is_err());
+    }
+
+    #[test]
+    fn an_error_names_the_mistake_and_never_the_secret() {
+        let secret = key(SECRET);
+        for (error, expected) in [
+            (Identities::read(secret.as_ref()).err(), "found a secret key"),
+            (Identities::read(FILE.as_ref()).err(), "found a secret key"),
+            (Recipients::parse(FILE).err(), "found a secret key"),
+            (Identities::parse(secret[..60].into()).err(), "line 1: the secret key is incomplete"),
+            (Identities::parse(key("age1").into()).err(), "only a public key"),
+            (Identities::parse("age-encryption.org/v1\n".into()).err(), "age -d"),
+        ] {
+            let found = format!("{:#}", error.unwrap());
+            assert!(found.contains(expected) && !found.contains(&secret[20..40]), "{found}");
+        }
     }
 }
