@@ -2,9 +2,10 @@
 
 mod directory;
 #[cfg(feature = "s3")]
-mod http;
-#[cfg(feature = "s3")]
 mod s3;
+
+use std::fmt;
+use std::time::Duration;
 
 pub use directory::Directory;
 #[cfg(feature = "s3")]
@@ -27,4 +28,45 @@ pub trait Store: Send + Sync {
 
     /// The path or URL of an object or folder, for messages.
     fn describe(&self, name: &str) -> String;
+}
+
+/// How long a remote store may fail before its caller learns of it.
+#[derive(Clone, Copy)]
+pub struct Patience {
+    /// How long a request is repeated while the store is busy or unreachable.
+    pub retry_for: Duration,
+    /// How long a connection may be silent before its request counts as failed.
+    pub silence: Duration,
+    /// Tells the operator of a long wait, or of a setting that is ignored.
+    pub warn: fn(&str),
+}
+
+impl Patience {
+    const BRIEF: Duration = Duration::from_secs(3);
+
+    /// An archiver must report an outage, and tries again itself.
+    #[must_use]
+    pub fn of_archiver(warn: fn(&str)) -> Self {
+        Self { retry_for: Self::BRIEF, silence: Duration::from_secs(15), warn }
+    }
+
+    /// A restore takes thousands of requests, and cannot resume.
+    #[must_use]
+    pub fn of_reader(warn: fn(&str)) -> Self {
+        Self { retry_for: Duration::from_secs(120), ..Self::of_archiver(warn) }
+    }
+}
+
+/// The error of a store that refuses conditional writes, with its location.
+#[derive(Debug)]
+pub struct Unconditional(pub String);
+
+impl fmt::Display for Unconditional {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: a store with conditional writes (If-None-Match) expected, found one that refuses them",
+            self.0
+        )
+    }
 }

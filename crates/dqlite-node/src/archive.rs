@@ -1,58 +1,22 @@
 //! Continuous backup: what the commands and the server share. `report` tells the nodes how current the archive is.
 
+mod location;
 pub mod optional;
 pub mod report;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
-use dqlite_archive::store::Directory;
-use dqlite_archive::{Archiver, Encrypt, Notice, Store};
+use anyhow::{Context, anyhow};
+use dqlite_archive::{Archiver, Encrypt, Notice};
 use jiff::{Span, SpanRelativeTo};
 
+pub use self::location::Location;
 use crate::terminal::log;
 
 pub const INTERVAL: &str = "1s";
 pub const KEEP_FOR: &str = "7d";
 pub const CACHE_MIB: u64 = 256;
-
-/// Where an archive is.
-pub enum Location<'a> {
-    Directory(&'a Path),
-    /// The bucket and the prefix.
-    S3(&'a str),
-}
-
-impl<'a> Location<'a> {
-    pub fn parse(text: &'a Path) -> anyhow::Result<Self> {
-        match text.to_str().and_then(|text| text.split_once("://")) {
-            Some(("s3", place)) => Ok(Self::S3(place)),
-            None if !text.as_os_str().is_empty() => Ok(Self::Directory(text)),
-            _ => bail!("a directory or s3://BUCKET/PREFIX expected, found '{}'", text.display()),
-        }
-    }
-
-    /// The store, which is not touched yet.
-    pub fn store(&self) -> anyhow::Result<Arc<dyn Store>> {
-        match self {
-            Self::Directory(path) => Ok(Arc::new(Directory::open(path))),
-            Self::S3(place) => optional::open_s3(place),
-        }
-    }
-
-    /// Creates a directory to write to.
-    pub fn prepare(&self) -> anyhow::Result<()> {
-        let Self::Directory(path) = self else { return Ok(()) };
-        ensure!(
-            !path.join("metadata1").exists(),
-            "{}: a directory without a node's data expected",
-            path.display()
-        );
-        Directory::prepare(path)
-    }
-}
 
 pub fn stop(archiver: &Archiver, limit: Duration) -> anyhow::Result<()> {
     archiver.stop();

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use dqlite_archive::store::Patience;
 use dqlite_archive::{Decrypt, Encrypt, Store};
 
 #[cfg(feature = "s3")]
-pub fn open_s3(place: &str) -> anyhow::Result<Arc<dyn Store>> {
+pub fn open_s3(place: &str, patience: Patience) -> anyhow::Result<Arc<dyn Store>> {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    Ok(Arc::new(dqlite_archive::store::S3::open(place, &variables.collect::<Vec<_>>())?))
+    Ok(Arc::new(dqlite_archive::store::S3::open(place, &variables.collect::<Vec<_>>(), patience)?))
 }
 
 #[cfg(feature = "encryption")]
@@ -23,7 +24,7 @@ pub fn read_identities(file: &Path) -> anyhow::Result<Arc<dyn Decrypt>> {
 }
 
 #[cfg(not(feature = "s3"))]
-pub fn open_s3(_: &str) -> anyhow::Result<Arc<dyn Store>> {
+pub fn open_s3(_: &str, _: Patience) -> anyhow::Result<Arc<dyn Store>> {
     Err(left_out("S3"))
 }
 

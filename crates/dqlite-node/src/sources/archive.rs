@@ -24,7 +24,7 @@ pub struct Access {
 impl Access {
     pub fn open(&self, location: impl AsRef<Path>) -> anyhow::Result<Archive> {
         let keys = self.identity.as_deref().map(optional::read_identities).transpose()?;
-        Archive::open(Location::parse(location.as_ref())?.store()?, keys, self.timeline)
+        Archive::open(Location::parse(location.as_ref())?.patient_store()?, keys, self.timeline)
     }
 
     /// Whether any of the options is given.

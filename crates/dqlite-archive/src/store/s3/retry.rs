@@ -1,0 +1,55 @@
+//! Retries with exponential backoff and jitter.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use super::failure::{Failure, Kind};
+use crate::store::Patience;
+
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+pub struct Retries {
+    patience: Patience,
+    has_answered: AtomicBool,
+    has_warned: AtomicBool,
+}
+
+impl Retries {
+    pub fn new(patience: Patience) -> Self {
+        Self { patience, has_answered: AtomicBool::new(false), has_warned: AtomicBool::new(false) }
+    }
+
+    /// Repeats `attempt` while it fails for a reason that may pass: at least once, and then up to the time limit.
+    pub fn run<T>(&self, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+        let (begun, mut pause) = (Instant::now(), PAUSE_MIN);
+        loop {
+            let outcome = attempt();
+            let is_answer = !outcome.as_ref().is_err_and(|failure| failure.kind() == Kind::Unreachable);
+            self.has_answered.fetch_or(is_answer, Relaxed);
+            let Err(failure) = &outcome else { return outcome };
+            let Some(limit) = self.limit(failure.kind()) else { return outcome };
+            let waited = begun.elapsed();
+            if waited >= limit && pause > PAUSE_MIN {
+                return outcome;
+            }
+            if (Patience::BRIEF..limit).contains(&waited) && !self.has_warned.swap(true, Relaxed) {
+                (self.patience.warn)(&format!("{failure}; trying again for up to {} s", limit.as_secs()));
+            }
+            let random = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
+            std::thread::sleep(pause.mul_f64(0.5 + random / 2.0).max(failure.retry_after().min(limit)));
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    fn limit(&self, kind: Kind) -> Option<Duration> {
+        let limit = self.patience.retry_for;
+        match kind {
+            // The endpoint is probably mistyped.
+            Kind::Unreachable if !self.has_answered.load(Relaxed) => Some(limit.min(Patience::BRIEF)),
+            Kind::Unreachable | Kind::Busy => Some(limit),
+            Kind::Conflict => Some(Duration::ZERO),
+            Kind::Missing | Kind::Exists | Kind::Unsupported | Kind::Unexpected | Kind::Refused => None,
+        }
+    }
+}

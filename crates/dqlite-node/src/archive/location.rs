@@ -1,0 +1,104 @@
+//! Where an archive is. A mistyped remote place must not become a folder on the node's own disk.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{bail, ensure};
+use dqlite_archive::Store;
+use dqlite_archive::store::{Directory, Patience};
+
+use super::optional;
+use crate::terminal::{self, log};
+
+pub enum Location<'a> {
+    Directory(&'a Path),
+    /// The bucket and the prefix.
+    S3(&'a str),
+}
+
+impl<'a> Location<'a> {
+    pub fn parse(text: &'a Path) -> anyhow::Result<Self> {
+        let refusal = format!("a directory or s3://BUCKET/PREFIX expected, found '{}'", text.display());
+        match (text.to_str().and_then(|text| text.split_once("://")), doubt(text)) {
+            (Some(("s3", place)), _) => Ok(Self::S3(place)),
+            (Some(("http" | "https", _)), _) => bail!("{refusal}: the server belongs in AWS_ENDPOINT_URL"),
+            // Release 4 made such directories, and they may have backups.
+            (None, Some(doubt)) if !text.is_dir() => {
+                bail!("{refusal}, which {doubt}: for a directory, give its absolute path")
+            }
+            (None, _) if !text.as_os_str().is_empty() => Ok(Self::Directory(text)),
+            _ => bail!(refusal),
+        }
+    }
+
+    /// The store for an archiver. It is not touched yet.
+    pub fn store(&self) -> anyhow::Result<Arc<dyn Store>> {
+        self.open(Patience::of_archiver(|text| log::warn(text)))
+    }
+
+    /// The store for work that cannot resume.
+    pub fn patient_store(&self) -> anyhow::Result<Arc<dyn Store>> {
+        self.open(Patience::of_reader(|text| terminal::warn(text)))
+    }
+
+    /// Creates a directory to write to.
+    pub fn prepare(&self) -> anyhow::Result<()> {
+        let Self::Directory(path) = self else { return Ok(()) };
+        ensure!(
+            !path.join("metadata1").exists(),
+            "{}: a directory without a node's data expected",
+            path.display()
+        );
+        // A node makes its option absolute.
+        let typed = std::env::current_dir().ok().and_then(|here| path.strip_prefix(here).ok());
+        if let Some(doubt) = doubt(typed.unwrap_or(path)) {
+            log::warn(format_args!(
+                "the archive {} is a local directory, although it {doubt}",
+                path.display()
+            ));
+        }
+        Directory::prepare(path)
+    }
+
+    fn open(&self, patience: Patience) -> anyhow::Result<Arc<dyn Store>> {
+        match self {
+            Self::Directory(path) => Ok(Arc::new(Directory::open(path))),
+            Self::S3(place) => optional::open_s3(place, patience),
+        }
+    }
+}
+
+/// Why the path was probably meant as something else.
+fn doubt(path: &Path) -> Option<&'static str> {
+    let text = path.to_string_lossy();
+    let first = text.split('/').next()?;
+    if first.starts_with(['~', '$', '"', '\'']) {
+        return Some("needs a shell to expand it");
+    }
+    let has_host = first.split_once(':').is_some_and(|(before, after)| {
+        let hours = before.bytes().rev().take_while(u8::is_ascii_digit).count();
+        let minutes = after.bytes().take_while(u8::is_ascii_digit).count();
+        (hours, minutes) != (2, 2) || before.parse::<std::net::Ipv4Addr>().is_ok()
+    });
+    let server = text.strip_prefix("//").and_then(|rest| rest.split('/').next());
+    let is_share = first.starts_with(r"\\") || server.is_some_and(|it| !Path::new("/").join(it).exists());
+    let is_bucket = text.starts_with("s3//") || first.ends_with(".amazonaws.com");
+    (has_host || is_share || is_bucket).then_some("looks like a remote place")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Location;
+
+    #[test]
+    fn only_what_is_meant_as_a_directory_becomes_one() {
+        let refused = r"s3:b/a s3:/b/a s3//b S3://b nas:/b me@nas:b 192.0.2.10:80/b b.s3.amazonaws.com/a //no-such-host/b
+                        \\nas\b ~ ~/b ~me/b $HOME/b '/b' https://host/b";
+        for text in refused.split_whitespace().chain([""]) {
+            assert!(Location::parse(text.as_ref()).is_err(), "{text}");
+        }
+        for text in "b s3/b ./nas:/b /mnt/a:b b/~ //dev/b example.com/b copy-2026-01-31T14:02".split(' ') {
+            assert!(matches!(Location::parse(text.as_ref()), Ok(Location::Directory(_))), "{text}");
+        }
+    }
+}
