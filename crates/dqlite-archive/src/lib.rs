@@ -13,6 +13,7 @@ pub mod keys;
 mod log;
 mod read;
 pub mod store;
+pub mod succession;
 #[cfg(test)]
 mod tests;
 pub mod time;
