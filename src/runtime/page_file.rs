@@ -10,6 +10,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::os::clock::{self, Clock};
 use super::os::threads;
+use super::sql::group;
 use crate::base::Time;
 use crate::base::counters::PageCounters;
 use crate::base::limits::DISK_SPACE_RETRY;
@@ -45,7 +46,7 @@ impl PageThreads for NodeThreads {
         sqlite::threads::while_waiting(|| {
             // Letting others go on is no time of the disk.
             let began = self.now_ns().saturating_sub(asking);
-            let done = read();
+            let done = group::while_blocked(&mut *read);
             self.counters.waits.record(Duration::from_nanos(self.now_ns().saturating_sub(began)));
             done
         })

@@ -224,10 +224,8 @@ impl EventLoop {
     pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
         match kind {
             StatementKind::Short => self.ready.push_back(work),
-            StatementKind::LongRead { is_large } if !others_wait => {
-                self.pool.submit_long_read(work, is_large, now)
-            }
-            StatementKind::Long | StatementKind::LongRead { .. } => self.pool.submit(work, now),
+            StatementKind::LongRead(read) if !others_wait => self.pool.submit_long_read(work, read, now),
+            StatementKind::Long | StatementKind::LongRead(_) => self.pool.submit(work, now),
         }
     }
 

@@ -8,6 +8,7 @@ use super::parked::ParkedLoop;
 use super::{EventLoop, LoopHandle, Message, Poller};
 use crate::base::Time;
 use crate::runtime::os::clock::Clock;
+use crate::runtime::os::threads::processors;
 use crate::runtime::sql::cost::SHORT;
 use crate::runtime::sql::pool::{self, SqlDone, SqlWork};
 use crate::runtime::sql::yielding;
@@ -27,13 +28,16 @@ thread_local! {
 }
 
 /// SQLite's progress callback: yields to commits, or releases the event loop early when the statement is long.
+/// Without a free processor that would only add threads, so the loop is then taken over when it is overdue.
 pub fn handle_progress() {
     yielding::handle_progress();
     RUNNING.with(|running| {
         let Ok(mut running) = running.try_borrow_mut() else { return };
-        let given = running
-            .as_ref()
-            .is_some_and(|now| now.clock.now() >= now.until && now.parked.release_early(now.ticket));
+        let given = running.as_ref().is_some_and(|now| {
+            now.clock.now() >= now.until
+                && now.parked.has_fewer_blocked(processors())
+                && now.parked.release_early(now.ticket)
+        });
         if given {
             *running = None;
         }

@@ -196,6 +196,11 @@ impl<T, D> ParkedLoop<T, D> {
         true
     }
 
+    /// Whether fewer than `count` threads are still in calls whose loop was taken over. False if that is not known at once.
+    pub fn has_fewer_blocked(&self, count: usize) -> bool {
+        self.inner.try_lock().is_ok_and(|inner| inner.blocked < count)
+    }
+
     /// Registers the calling thread as a loop thread.
     pub fn join(&self) -> LoopThread<'_, T, D> {
         self.lock().threads += 1;

@@ -14,6 +14,9 @@ use crate::engine::class::StatementClass;
 /// Statements with a longer average go to an SQL thread.
 pub const SHORT: Duration = Duration::from_micros(200);
 
+/// So many clients may try a new query on the loop thread at once. If it is long, each of them takes a thread.
+const TRIALS_MAX: u32 = 2;
+
 /// Expected cost of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatementKind {
@@ -22,11 +25,17 @@ pub enum StatementKind {
     /// Long or unknown; other clients may wait for its end.
     Long,
     /// Long, and writes nothing.
-    LongRead {
-        /// Its last result took more than one message. The C library waits for the network between those, which leaves
-        /// the processors to writers; with smaller results it reads at full speed.
-        is_large: bool,
-    },
+    LongRead(LongRead),
+}
+
+/// What earlier runs say about a long read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LongRead {
+    /// Its last result took more than one message. The C library waits for the network between those, which leaves
+    /// the processors to writers; with smaller results it reads at full speed.
+    pub is_large: bool,
+    /// Its average processor time. `None`: no run has ended yet.
+    pub cost: Option<Duration>,
 }
 
 /// Duration of a run.
@@ -53,6 +62,24 @@ struct Cost {
     /// Number of runs in a row in which the event loop was taken over.
     taken_over: u32,
     is_large: bool,
+    /// The runs that have begun, until the first one ends.
+    trials: Option<u32>,
+}
+
+impl Cost {
+    fn kind(self, text: StatementClass) -> StatementKind {
+        let is_crowded = text.is_query && self.trials > Some(TRIALS_MAX);
+        if !text.is_long && self.average <= SHORT && self.taken_over < 2 && !is_crowded {
+            StatementKind::Short
+        } else if text.is_query {
+            StatementKind::LongRead(LongRead {
+                is_large: self.is_large,
+                cost: self.trials.is_none().then_some(self.average),
+            })
+        } else {
+            StatementKind::Long
+        }
+    }
 }
 
 impl StatementCosts {
@@ -62,34 +89,35 @@ impl StatementCosts {
             Some(text) => self.running.insert(conn, (text, 0)),
             None => self.running.remove(&conn),
         };
-        self.kind_of_rest(conn)
+        statement.map_or(StatementKind::Short, |text| {
+            let known = self.entry(text);
+            known.trials = known.trials.map(|trials| trials.saturating_add(1));
+            known.kind(text)
+        })
+    }
+
+    fn entry(&mut self, text: StatementClass) -> &mut Cost {
+        let key = text.fingerprint.exact();
+        if self.known.len() >= limits::STATEMENT_COSTS_MAX && !self.known.contains_key(&key) {
+            // Long statements are measured again.
+            self.known.clear();
+        }
+        self.known.entry(key).or_insert(Cost { trials: Some(0), ..Cost::default() })
     }
 
     /// Expected cost of the rest of a paused request.
     pub fn kind_of_rest(&self, conn: ConnectionId) -> StatementKind {
         let Some((text, _)) = self.running.get(&conn) else { return StatementKind::Short };
-        let known = self.known.get(&text.fingerprint.exact()).copied().unwrap_or_default();
-        if !text.is_long && known.average <= SHORT && known.taken_over < 2 {
-            StatementKind::Short
-        } else if text.is_query {
-            StatementKind::LongRead { is_large: known.is_large }
-        } else {
-            StatementKind::Long
-        }
+        self.known.get(&text.fingerprint.exact()).copied().unwrap_or_default().kind(*text)
     }
 
     /// The client's request ended or paused, with so many more bytes of rows.
     pub fn handle_ran(&mut self, conn: ConnectionId, spent: Elapsed, rows_bytes: usize) {
         let Some((text, sent)) = self.running.get_mut(&conn) else { return };
         *sent = sent.saturating_add(rows_bytes);
-        if self.known.len() >= limits::STATEMENT_COSTS_MAX
-            && !self.known.contains_key(&text.fingerprint.exact())
-        {
-            // Long statements are measured again.
-            self.known.clear();
-        }
-        let known = self.known.entry(text.fingerprint.exact()).or_default();
-        known.is_large = *sent > limits::ROWS_MESSAGE_BYTES;
+        let (text, is_large) = (*text, *sent > limits::ROWS_MESSAGE_BYTES);
+        let known = self.entry(text);
+        (known.is_large, known.trials) = (is_large, None);
         if let Some(cpu) = spent.cpu {
             known.average = if known.average.is_zero() { cpu } else { (known.average * 7 + cpu) / 8 };
             if spent.taken_over && cpu > SHORT {
@@ -110,13 +138,16 @@ impl StatementCosts {
 mod tests {
     use std::time::Duration;
 
-    use super::{Elapsed, SHORT, StatementCosts, StatementKind};
+    use super::{Elapsed, LongRead, SHORT, StatementCosts, StatementKind};
     use crate::base::limits;
     use crate::engine::ConnectionId;
     use crate::engine::class::StatementClass;
 
     const A: ConnectionId = ConnectionId(1);
-    const SMALL_READ: StatementKind = StatementKind::LongRead { is_large: false };
+
+    fn read(micros: u64, is_large: bool) -> StatementKind {
+        StatementKind::LongRead(LongRead { is_large, cost: Some(Duration::from_micros(micros)) })
+    }
 
     fn text(sql: &str) -> Option<StatementClass> {
         Some(StatementClass::of_text(sql.as_bytes()))
@@ -143,9 +174,9 @@ mod tests {
         let query = text("SELECT slow(?)");
         assert_eq!(costs.kind(A, query), StatementKind::Short);
         costs.handle_ran(A, spent(5_000, true), 0);
-        assert_eq!(costs.kind_of_rest(A), SMALL_READ);
+        assert_eq!(costs.kind_of_rest(A), read(5_000, false));
         let other = ConnectionId(2);
-        assert_eq!(costs.kind(other, query), SMALL_READ);
+        assert_eq!(costs.kind(other, query), read(5_000, false));
         let mut runs = 0;
         while costs.kind(other, query) != StatementKind::Short {
             costs.handle_ran(other, spent(10, false), 0);
@@ -158,7 +189,7 @@ mod tests {
     #[test]
     fn one_that_waits_rather_than_works_is_long_when_overtaken_twice() {
         let mut costs = StatementCosts::default();
-        for expected in [StatementKind::Short, StatementKind::Short, SMALL_READ] {
+        for expected in [StatementKind::Short, StatementKind::Short, read(20, false)] {
             assert_eq!(costs.kind(A, text("SELECT waits()")), expected);
             costs.handle_ran(A, spent(20, true), 0);
         }
@@ -179,8 +210,18 @@ mod tests {
         for (parts, is_large) in [([limits::ROWS_BATCH_BYTES, 10], true), ([0, 10], false)] {
             costs.kind(A, list);
             parts.into_iter().for_each(|bytes| costs.handle_ran(A, spent(5_000, false), bytes));
-            assert_eq!(costs.kind(A, list), StatementKind::LongRead { is_large });
+            assert_eq!(costs.kind(A, list), read(5_000, is_large));
         }
+    }
+
+    #[test]
+    fn only_two_clients_try_a_new_query_on_the_loop_thread() {
+        let (mut costs, query) = (StatementCosts::default(), text("SELECT new()"));
+        let queued = StatementKind::LongRead(LongRead { is_large: false, cost: None });
+        let kinds = [1, 2, 3].map(|conn| costs.kind(ConnectionId(conn), query));
+        assert_eq!(kinds, [StatementKind::Short, StatementKind::Short, queued]);
+        costs.handle_ran(A, spent(10, false), 0);
+        assert!((4..100).all(|conn| costs.kind(ConnectionId(conn), query) == StatementKind::Short));
     }
 
     #[test]

@@ -23,6 +23,7 @@ use crate::vfs::{ClientFile, Control};
 pub use crate::engine::jobs::Progress;
 
 pub mod cost;
+pub mod group;
 pub mod load;
 mod pages;
 pub mod pool;

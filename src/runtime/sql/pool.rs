@@ -1,26 +1,22 @@
 //! SQL threads: a connection moves to one of them with its request, and back with the result.
 //!
-//! A few threads are enough while statements are short. When work waits and no statement finishes, another
-//! thread starts, so that no client waits for another one's long statement. Idle threads end again.
-//!
 //! Long reads have threads of their own, so that no write is queued behind them, and those with large results yield to
-//! commits. All threads keep the priority of the program: with a lower one, reads would starve beside the program's
-//! busy threads, and sandboxes forbid the system call.
+//! commits. Reads of similar cost share a queue, so that short ones pass long ones without a thread for each client.
+//!
+//! All threads keep the priority of the program: with a lower one, reads would starve beside the program's busy threads,
+//! and sandboxes forbid the system call.
 
 use std::cell::Cell;
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::thread::available_parallelism;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
-
 use super::SqlConn;
-use super::cost::{Elapsed, SHORT};
-use super::yielding::{self, WriteActivity};
+use super::cost::{Elapsed, LongRead, SHORT};
+use super::group::{CHECK_INTERVAL, Report, Rules, ThreadGroup};
+use super::yielding::WriteActivity;
 use crate::base::Time;
+use crate::base::limits::{READ_THREADS_MAX, SQL_THREADS_MAX};
 use crate::codec::client::RowDetail;
 use crate::engine::ConnectionId;
 use crate::engine::jobs::{Progress, SqlRequest};
@@ -30,14 +26,9 @@ use crate::runtime::os::{memory, threads};
 use crate::session::Access;
 use crate::sqlite::{ConnOptions, SqlError};
 
-/// How long work may wait without any finished statement before another thread starts.
-const GROW_DELAY: Duration = Duration::from_millis(2);
-
-/// How long an additional thread stays without work.
-const IDLE: Duration = Duration::from_secs(5);
-
-/// Limit for threads; beyond it, work waits for a statement to end.
-const THREADS_MAX: usize = crate::base::limits::SQL_THREADS_MAX;
+/// The patience of each group of readers, in milliseconds. The first is for reads of unknown cost. Each other one takes
+/// those that cost at most its patience, and the last one all that are left.
+const READERS_MS: [u64; 5] = [16, 2, 16, 128, 256];
 
 /// Work on a connection.
 pub enum SqlWork {
@@ -100,16 +91,10 @@ pub enum SqlDone {
     Closed { conn: ConnectionId },
 }
 
-/// Work in a queue, and the writes to which it yields.
-type Queued = (SqlWork, Option<Arc<WriteActivity>>);
-
-/// Receives the results.
-type Report = Arc<dyn Fn(SqlDone) + Send + Sync>;
-
 /// The event loop's end of the SQL threads.
 pub struct SqlPool {
     normal: ThreadGroup,
-    readers: ThreadGroup,
+    readers: [ThreadGroup; READERS_MS.len()],
     writes: Arc<WriteActivity>,
 }
 
@@ -126,11 +111,25 @@ impl SqlPool {
         report: impl Fn(SqlDone) + Send + Sync + 'static,
         post: impl Fn(SqlDone) + Send + Sync + 'static,
     ) -> std::io::Result<Self> {
-        let normal =
-            ThreadGroup::new(Rules { name: "dqlite-sql", usual: threads, kept: threads }, Arc::new(report));
-        let processors = available_parallelism().map_or(1, NonZero::get);
-        let readers =
-            ThreadGroup::new(Rules { name: "dqlite-read", usual: processors, kept: 0 }, Arc::new(post));
+        let rules = Rules {
+            name: "dqlite-sql",
+            usual: threads,
+            kept: threads,
+            most: SQL_THREADS_MAX,
+            patience: CHECK_INTERVAL,
+        };
+        let normal = ThreadGroup::new(rules, Arc::new(report));
+        let post: Report = Arc::new(post);
+        let readers = READERS_MS.map(Duration::from_millis).map(|patience| {
+            let rules = Rules {
+                name: "dqlite-read",
+                usual: threads::processors(),
+                kept: 0,
+                most: READ_THREADS_MAX,
+                patience,
+            };
+            ThreadGroup::new(rules, Arc::clone(&post))
+        });
         // Started now: later the system may refuse a thread, and the work would wait for ever.
         for _ in 0..threads {
             normal.add_thread()?;
@@ -143,14 +142,18 @@ impl SqlPool {
         self.normal.submit((work, None), now);
     }
 
-    /// Queues a long read for which no other client waits. With `yields`, commits get its processor first.
-    pub fn submit_long_read(&mut self, work: SqlWork, yields: bool, now: Time) {
-        if self.readers.threads() == 0 {
-            self.readers.grow();
+    /// Queues a long read for which no other client waits.
+    pub fn submit_long_read(&mut self, work: SqlWork, read: LongRead, now: Time) {
+        let [unknown, bounded @ .., longest] = &mut self.readers;
+        let readers = read.cost.map_or(unknown, |cost| {
+            bounded.iter_mut().find(|group| cost <= group.patience()).unwrap_or(longest)
+        });
+        if readers.threads() == 0 {
+            readers.grow();
         }
         // At the limit for threads or memory, long reads share the other threads.
-        let group = if self.readers.threads() == 0 { &mut self.normal } else { &mut self.readers };
-        group.submit((work, yields.then(|| Arc::clone(&self.writes))), now);
+        let group = if readers.threads() == 0 { &mut self.normal } else { readers };
+        group.submit((work, read.is_large.then(|| Arc::clone(&self.writes))), now);
     }
 
     /// A client writes.
@@ -161,151 +164,13 @@ impl SqlPool {
     /// When [`Self::handle_timeout`] wants to be called.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
-        Time::earliest([&self.normal, &self.readers].map(|group| group.check.map(|(at, _)| at)))
+        self.readers.iter().chain([&self.normal]).filter_map(ThreadGroup::poll_timeout).min()
     }
 
-    /// Starts another thread when work waits and nothing has finished for a while.
+    /// Starts the threads that waiting work needs.
     pub fn handle_timeout(&mut self, now: Time) {
         self.normal.handle_timeout(now);
-        self.readers.handle_timeout(now);
-    }
-}
-
-/// Threads that share one queue.
-struct ThreadGroup {
-    rules: Rules,
-    work: Sender<Queued>,
-    shared: Arc<Shared>,
-    receiver: Receiver<Queued>,
-    report: Report,
-    submitted: u64,
-    check: Option<(Time, u64)>,
-    /// Whether the last attempt to start a thread failed.
-    refused: bool,
-}
-
-#[derive(Clone, Copy)]
-struct Rules {
-    /// The name of the threads.
-    name: &'static str,
-    /// Up to this number, threads start as soon as there is work for them.
-    usual: usize,
-    /// This number of threads stays without work.
-    kept: usize,
-}
-
-#[derive(Default)]
-struct Shared {
-    threads: AtomicUsize,
-    finished: AtomicU64,
-}
-
-impl ThreadGroup {
-    fn new(rules: Rules, report: Report) -> Self {
-        let (work, receiver) = unbounded();
-        Self {
-            // A 32-bit process may see more processors than it has addresses for stacks.
-            rules: Rules { usual: rules.usual.min(THREADS_MAX), ..rules },
-            work,
-            shared: Arc::default(),
-            receiver,
-            report,
-            submitted: 0,
-            check: None,
-            refused: false,
-        }
-    }
-
-    fn submit(&mut self, work: Queued, now: Time) {
-        self.submitted += 1;
-        // This value holds a receiver itself, so the channel cannot be closed.
-        if self.work.send(work).is_err() {
-            log::error!("the SQL threads have ended");
-        }
-        if self.threads() < self.rules.usual.min(self.running()) {
-            self.grow();
-        }
-        if self.check.is_none() {
-            self.check = Some((now.after(GROW_DELAY), self.shared.finished.load(Ordering::Acquire)));
-        }
-    }
-
-    fn handle_timeout(&mut self, now: Time) {
-        let Some((at, finished_then)) = self.check else { return };
-        if now < at {
-            return;
-        }
-        let finished = self.shared.finished.load(Ordering::Acquire);
-        if self.has_waiting() && finished == finished_then && self.threads() < THREADS_MAX {
-            self.grow();
-        }
-        self.check = self.has_waiting().then(|| (now.after(GROW_DELAY), finished));
-    }
-
-    fn has_waiting(&self) -> bool {
-        self.running() > self.threads()
-    }
-
-    fn threads(&self) -> usize {
-        self.shared.threads.load(Ordering::Acquire)
-    }
-
-    fn running(&self) -> usize {
-        let finished = self.shared.finished.load(Ordering::Acquire);
-        usize::try_from(self.submitted.saturating_sub(finished)).unwrap_or(usize::MAX)
-    }
-
-    fn grow(&mut self) {
-        let added = self.add_thread();
-        if let Err(error) = &added
-            && !self.refused
-        {
-            log::warn!("no further SQL thread: {error}");
-        }
-        self.refused = added.is_err();
-    }
-
-    fn add_thread(&self) -> std::io::Result<()> {
-        let (receiver, report, shared, rules) =
-            (self.receiver.clone(), Arc::clone(&self.report), Arc::clone(&self.shared), self.rules);
-        shared.threads.fetch_add(1, Ordering::AcqRel);
-        let result = threads::start_for_sql(rules.name, move || {
-            serve(&receiver, &*report, &shared, rules.kept);
-        });
-        if result.is_err() {
-            self.shared.threads.fetch_sub(1, Ordering::AcqRel);
-        }
-        result.map(drop)
-    }
-}
-
-fn serve(work: &Receiver<Queued>, report: &dyn Fn(SqlDone), shared: &Shared, kept: usize) {
-    loop {
-        match work.recv_timeout(IDLE) {
-            Ok((work, writes)) => {
-                yielding::yield_to(writes);
-                let done = execute(work);
-                yielding::yield_to(None);
-                shared.finished.fetch_add(1, Ordering::AcqRel);
-                report(done);
-            }
-            Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) => {
-                let leave = shared
-                    .threads
-                    .fetch_update(Ordering::AcqRel, Ordering::Acquire, |threads| {
-                        (threads > kept).then(|| threads - 1)
-                    })
-                    .is_ok();
-                if leave && work.is_empty() {
-                    return;
-                }
-                if leave {
-                    // Work came in this moment, and counts on this thread.
-                    shared.threads.fetch_add(1, Ordering::AcqRel);
-                }
-            }
-        }
+        self.readers.iter_mut().for_each(|group| group.handle_timeout(now));
     }
 }
 
@@ -390,12 +255,11 @@ fn ran(conn: ConnectionId, sql: Box<SqlConn>, progress: Progress, spent: Elapsed
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::Ordering;
+    use std::time::Duration;
 
     use crossbeam_channel::unbounded;
 
-    use super::{Clock, Rules, SqlConn, SqlDone, SqlPool, SqlWork, THREADS_MAX, ThreadGroup};
+    use super::{Clock, LongRead, SqlConn, SqlDone, SqlPool, SqlWork, ThreadGroup};
     use crate::base::Time;
     use crate::codec::client::OwnedParams;
     use crate::engine::ConnectionId;
@@ -404,8 +268,8 @@ mod tests {
     use crate::session::Sql;
     use crate::sqlite::Interrupter;
 
-    /// Submits a statement that runs until it is interrupted.
-    fn submit_endless(pool: &mut SqlPool, who: u64, now: Time) -> Interrupter {
+    /// A statement that runs until it is interrupted.
+    fn endless(who: u64) -> (SqlWork, Interrupter) {
         let database = Database::new(b"test", 4096, 3_040_001);
         let sql = Box::new(SqlConn::open(&database, who).unwrap());
         let endless =
@@ -413,8 +277,7 @@ mod tests {
         let request =
             SqlRequest::Client(Sql::QuerySql { sql: endless.to_vec(), params: OwnedParams::default() });
         let interrupter = sql.interrupter();
-        pool.submit(SqlWork::Run { conn: ConnectionId(who), sql, request }, now);
-        interrupter
+        (SqlWork::Run { conn: ConnectionId(who), sql, request }, interrupter)
     }
 
     #[test]
@@ -428,7 +291,9 @@ mod tests {
         let mut interrupters = Vec::new();
         let mut now = Time(0);
         for who in [1, 2] {
-            interrupters.push(submit_endless(&mut pool, who, now));
+            let (work, interrupter) = endless(who);
+            pool.submit(work, now);
+            interrupters.push(interrupter);
             now = pool.poll_timeout().expect("it may have to wait");
             pool.handle_timeout(now);
             assert_eq!(pool.poll_timeout(), None, "it has a thread");
@@ -441,14 +306,26 @@ mod tests {
     }
 
     #[test]
-    fn more_processors_than_the_limit_give_no_more_threads() {
-        let rules = Rules { name: "dqlite-read", usual: 2 * THREADS_MAX, kept: 1 };
-        let mut group = ThreadGroup::new(rules, Arc::new(|_| {}));
-        // As if the largest number of threads were busy.
-        group.shared.threads.store(THREADS_MAX, Ordering::Release);
-        group.submitted = THREADS_MAX as u64;
-        let sql = Box::new(SqlConn::open(&Database::new(b"test", 4096, 3_040_001), 1).unwrap());
-        group.submit((SqlWork::Close { conn: ConnectionId(1), sql }, None), Time(0));
-        assert_eq!(group.threads(), THREADS_MAX);
+    fn long_reads_queue_for_the_processors_and_shorter_ones_pass_them() {
+        let (report, reported) = unbounded();
+        let done = move |done| match done {
+            SqlDone::Ran { conn, .. } => report.send(conn).unwrap(),
+            _ => panic!("only statements were submitted"),
+        };
+        let mut pool = SqlPool::start(1, Clock::start(), |_| {}, done).unwrap();
+        let mut interrupters = Vec::new();
+        for (who, expected_ms) in (1..=100).map(|who| (who, 100)).chain([(0, 1)]) {
+            let (work, interrupter) = endless(who);
+            let read = LongRead { is_large: false, cost: Some(Duration::from_millis(expected_ms)) };
+            pool.submit_long_read(work, read, Time(0));
+            interrupters.push(interrupter);
+        }
+        (0..100).for_each(|ms| pool.handle_timeout(Time(0).after(Duration::from_millis(ms))));
+        let threads: usize = pool.readers.iter().map(ThreadGroup::threads).sum();
+        assert!(threads <= super::threads::processors() + 1, "{threads}");
+        interrupters.pop().unwrap().interrupt();
+        assert_eq!(reported.recv(), Ok(ConnectionId(0)));
+        interrupters.iter().for_each(Interrupter::interrupt);
+        assert_eq!(reported.iter().take(100).count(), 100);
     }
 }

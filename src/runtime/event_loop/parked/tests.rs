@@ -122,6 +122,7 @@ fn a_duty_given_up_is_taken_over_exactly_once() {
         assert!(parked.release_early(ticket));
         until_standing_by(&parked, 1);
         assert_eq!(parked.lock().blocked, 1);
+        assert!(!parked.has_fewer_blocked(1));
         assert_eq!(parked.exit_blocking(ticket), None);
         assert_eq!(parked.lock().blocked, 0);
         parked.close(false);
