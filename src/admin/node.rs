@@ -77,6 +77,9 @@ impl Node {
         let phase = if failure.is_some() { Phase::Failed } else { Phase::Created(None) };
         // The earliest moment: the host has configured SQLite before it creates a node.
         let settings = Settings::with_environment(given).and_then(|settings| {
+            if !settings.keeps_memory_statistics && !threads::disable_memory_statistics() {
+                log::warn!("SQLite's memory statistics cannot be turned off: the program has used SQLite already");
+            }
             let mode = threads::initialise(settings.sqlite_threads).map_err(|error| error.to_string())?;
             if mode.single {
                 log::info!(

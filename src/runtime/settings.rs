@@ -46,6 +46,8 @@ impl MemorySetting {
 pub struct Settings {
     /// How to deal with SQLite's threading mode.
     pub sqlite_threads: threads::Setting,
+    /// Whether SQLite's memory statistics stay as the host has them.
+    pub keeps_memory_statistics: bool,
     /// Busy timeout of writers when the program set none.
     pub busy_timeout: Option<Duration>,
     /// How long a transaction may idle with the write lock while others wait.
@@ -100,6 +102,7 @@ impl Settings {
                 .text(&table::SQLITE_THREADS)
                 .and_then(threads::Setting::parse)
                 .unwrap_or_default(),
+            keeps_memory_statistics: set.text(&table::SQLITE_MEMORY_STATISTICS) != Some("off"),
             busy_timeout: set.text(&table::BUSY_TIMEOUT_MS).map(|_| set.duration(&table::BUSY_TIMEOUT_MS)),
             idle_transaction_timeout: (!idle.is_zero()).then_some(idle),
             readers: ReaderLimits {

@@ -110,6 +110,17 @@ pub fn initialise(setting: Setting) -> Result<Mode, ThreadsError> {
     Ok(*MODE.get_or_init(|| mode))
 }
 
+/// Turns SQLite's memory statistics off for the process, and with them its heap limits and the mutex in each allocation.
+/// Returns whether that was done, now or before: it is impossible once SQLite is in use.
+pub fn disable_memory_statistics() -> bool {
+    static IS_DONE: OnceLock<bool> = OnceLock::new();
+    let _alone = lock(&DECIDING);
+    let off: c_int = 0;
+    // SAFETY: this option takes an int. If SQLite is in use after all, it returns 21 and changes nothing.
+    let configure = || unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MEMSTATUS, off) };
+    *IS_DONE.get_or_init(|| !is_in_use() && configure() == ffi::SQLITE_OK)
+}
+
 /// The mode in force, if it was decided already.
 #[must_use]
 pub fn mode() -> Option<Mode> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::thread;
 
+use dqlite::admin::{Node, NodeId, SettingValues};
 use dqlite::codec::client::OwnedParams;
 use dqlite::engine::jobs::{Progress, SqlRequest};
 use dqlite::pages::{Database, View, WriterId};
@@ -77,6 +78,13 @@ const CASES: &[(&str, fn())] = &[
         }
         decides(Setting::Keep, false, false);
     }),
+    ("a node keeps the host's memory statistics", || assert!(counts_memory_after_node(None))),
+    ("memory statistics can be turned off", || assert!(!counts_memory_after_node(Some("off")))),
+    ("memory statistics stay once SQLite is in use", || {
+        use_sqlite();
+        assert!(counts_memory_after_node(Some("off")));
+        assert!(!threads::disable_memory_statistics());
+    }),
     ("the lock can be asked for", || decides(Setting::Lock, false, true)),
     ("the lock can be refused", || {
         single_thread();
@@ -121,6 +129,22 @@ const CASES: &[(&str, fn())] = &[
         many_connections();
     }),
 ];
+
+fn counts_memory_after_node(setting: Option<&str>) -> bool {
+    let (folder, mut given) = (tempfile::tempdir().unwrap(), SettingValues::default());
+    if let Some(value) = setting {
+        given.set_text(&dqlite_settings::SQLITE_MEMORY_STATISTICS, value);
+    }
+    let path = folder.path().as_os_str().as_encoded_bytes();
+    let (_node, failure) = Node::create_with(NodeId(1), Some(b"1"), Some(path), &given);
+    assert!(failure.is_none());
+    // SAFETY: these take and return numbers; the process ends without the allocation.
+    unsafe {
+        let before = ffi::sqlite3_memory_used();
+        assert!(!ffi::sqlite3_malloc(1000).is_null());
+        ffi::sqlite3_memory_used() > before
+    }
+}
 
 fn main() -> ExitCode {
     if let Ok(wanted) = std::env::var(CASE) {

@@ -37,6 +37,7 @@ macro_rules! table {
 
 table! {
     SQLITE_THREADS = words(&["auto", "keep", "lock", "free"]).variable("LIBDQLITE_SQLITE_THREADS");
+    SQLITE_MEMORY_STATISTICS = words(&["keep", "off"]).variable("LIBDQLITE_SQLITE_MEMORY_STATISTICS");
     BUSY_TIMEOUT_MS = number(0, HOUR_MS).unit(Unit::Milliseconds).default(10_000)
         .variable("LIBDQLITE_BUSY_TIMEOUT_MS").alias("LIBDQLITE_WRITER_PATIENCE_MS");
     IDLE_TRANSACTION_TIMEOUT_MS = number(0, DAY_MS).unit(Unit::Milliseconds).default(60_000)
