@@ -104,11 +104,12 @@ impl<'a> Tokens<'a> {
 impl<'a> Iterator for Tokens<'a> {
     type Item = Token<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Token<'a>> {
         loop {
             let (end, is_word) = match *self.0 {
                 [] | [0, ..] => return None,
-                [byte, ..] if is_blank(byte) => (1, false),
+                [byte, ..] if is_blank(byte) => (self.end_of(1, is_blank), false),
                 // A byte order mark.
                 [0xef, 0xbb, 0xbf, ..] => (3, false),
                 [b'-', b'-', ..] => (self.end_of(2, |byte| byte != b'\n'), false),
@@ -138,5 +139,19 @@ fn is_blank(byte: u8) -> bool {
 }
 
 fn is_of_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
+    // One bit for each byte: comparisons would be branches, which are mispredicted in names.
+    const LETTERS: u128 = (1 << 26) - 1;
+    const ASCII: u128 = (LETTERS << b'a') | (LETTERS << b'A') | (0x3ff << b'0') | (1 << b'_') | (1 << b'$');
+    !byte.is_ascii() || (ASCII >> byte) & 1 == 1
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn words_have_the_bytes_of_sqlites_identifiers() {
+        for byte in 0..=u8::MAX {
+            let expected = byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
+            assert_eq!(super::is_of_word(byte), expected, "{byte}");
+        }
+    }
 }

@@ -10,9 +10,11 @@ use crate::pages::{Changes, PAGE_NO_MAX, Page, Version, page1, pending_page};
 
 /// The page at a file offset, and the place within it; no page when the number is beyond SQLite's.
 pub(super) fn locate(offset: u64, page_size: u32) -> (Option<PageNo>, usize) {
-    let size = u64::from(page_size.max(1));
-    let no = u32::try_from(offset / size + 1).ok().filter(|no| *no <= PAGE_NO_MAX).map(PageNo);
-    (no, usize::try_from(offset % size).unwrap_or_default())
+    debug_assert!(page_size.is_power_of_two());
+    // Each fetch of a page comes here, so a division would show.
+    let bits = page_size.max(1).ilog2();
+    let no = u32::try_from((offset >> bits) + 1).ok().filter(|no| *no <= PAGE_NO_MAX).map(PageNo);
+    (no, usize::try_from(offset & ((1 << bits) - 1)).unwrap_or_default())
 }
 
 /// Fills `out` from within one page; returns whether the page exists.

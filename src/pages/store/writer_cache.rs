@@ -33,6 +33,9 @@ impl CacheShare {
 
     /// Asks to keep so many bytes, in place of those so far. `false`: they do not fit, and none are counted.
     pub fn keep(&mut self, bytes: usize) -> bool {
+        if bytes == self.bytes {
+            return true;
+        }
         let (used, limit) = (&self.store.writer_caches, self.store.budget.writer_cache_bytes());
         used.fetch_sub(self.bytes, Ordering::Relaxed);
         let add = |others: usize| others.checked_add(bytes).filter(|sum| *sum <= limit);
