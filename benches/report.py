@@ -47,7 +47,25 @@ def bars(charts: list[Chart], labels: list[str]) -> str:
         parts.append(f'<rect x="{left}" y="{y - 11}" width="12" height="12" fill="{colour(label)}"/>')
         parts.append(f'<text x="{left + 18}" y="{y}">{html.escape(label)}</text>')
         y += 18
-    size = f'width="{left + LONGEST_BAR + 70}" height="{y}"'
+    return picture(parts, left, y)
+
+
+def ratio_bars(title: str, ratios: dict[str, float]) -> str:
+    """An SVG picture of sorted ratios, with a line at 1. A bar has the colour of the faster library."""
+    left, scale = 6 * max(map(len, ratios)) + 40, LONGEST_BAR / max(1, *ratios.values())
+    parts, y = [f'<text x="10" y="22" font-weight="bold">{html.escape(title)} (shorter is better)</text>'], 46
+    parts.append(f'<text x="{left + 35 + scale:.1f}" y="{y - 8}" text-anchor="middle">C</text>')
+    for name, ratio in sorted(ratios.items(), key=lambda item: item[1]):
+        parts.append(f'<text x="{left - 10}" y="{y + 10}" text-anchor="end">{html.escape(name)}</text>')
+        parts.append(f'<text x="{left}" y="{y + 10}">{ratio:.2f}</text>')
+        parts.append(f'<rect x="{left + 35}" y="{y}" width="{ratio * scale:.1f}" height="12" fill="{YELLOW if round(ratio, 2) > 1 else BLUE}"/>')
+        y += 15
+    parts.append(f'<path d="M{left + 35 + scale:.1f} 42V{y}" stroke="black"/>')
+    return picture(parts, left, y + 10)
+
+
+def picture(parts: list[str], left: int, height: int) -> str:
+    size = f'width="{left + LONGEST_BAR + 70}" height="{height}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
