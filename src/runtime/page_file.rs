@@ -10,7 +10,6 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::os::clock::{self, Clock};
 use super::os::threads;
-use super::sql::group;
 use crate::base::Time;
 use crate::base::counters::PageCounters;
 use crate::base::limits::DISK_SPACE_RETRY;
@@ -27,11 +26,13 @@ pub fn offline(budget: MemoryBudget) -> PageFileOptions {
     PageFileOptions { budget, new_id, threads: Box::new(()), counters: Arc::default() }
 }
 
+/// Runs a read that waits for the disk, and lets other threads do the work of this one meanwhile.
+type Blocking = fn(&mut dyn FnMut() -> io::Result<()>) -> io::Result<()>;
+
 #[derive(Clone)]
 struct NodeThreads {
     requests: Sender<()>,
-    /// Lets another thread run the event loop, if this one should.
-    release_loop: fn(),
+    blocking: Blocking,
     counters: Arc<PageCounters>,
 }
 
@@ -42,14 +43,14 @@ impl PageThreads for NodeThreads {
 
     fn wait(&self, asked_ns: u64, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         let asking = self.now_ns().saturating_sub(asked_ns);
-        (self.release_loop)();
-        sqlite::threads::while_waiting(|| {
+        let mut timed = || {
             // Letting others go on is no time of the disk.
             let began = self.now_ns().saturating_sub(asking);
-            let done = group::while_blocked(&mut *read);
+            let done = read();
             self.counters.waits.record(Duration::from_nanos(self.now_ns().saturating_sub(began)));
             done
-        })
+        };
+        (self.blocking)(&mut || sqlite::threads::while_waiting(&mut timed))
     }
 
     fn wake(&self) {
@@ -65,11 +66,11 @@ pub struct PageThread {
 }
 
 impl PageThread {
-    /// `release_loop` is called by each thread before it waits for a page.
+    /// Each thread waits for its pages within `blocking`.
     #[must_use]
-    pub fn new(release_loop: fn(), counters: &Arc<PageCounters>) -> Self {
+    pub fn new(blocking: Blocking, counters: &Arc<PageCounters>) -> Self {
         let (requests, requested) = bounded(1);
-        Self { threads: NodeThreads { requests, release_loop, counters: Arc::clone(counters) }, requested }
+        Self { threads: NodeThreads { requests, blocking, counters: Arc::clone(counters) }, requested }
     }
 
     /// Options for the file that this thread will serve.
@@ -156,7 +157,7 @@ mod tests {
 
     #[test]
     fn writers_that_wait_are_told_of_a_full_disk_and_the_thread_tries_again_by_itself() {
-        let (mut disk, thread) = (SimulatedDisk::new(1), PageThread::new(|| {}, &Arc::default()));
+        let (mut disk, thread) = (SimulatedDisk::new(1), PageThread::new(|read| read(), &Arc::default()));
         let file = Arc::new(PageFile::open(&mut disk, thread.options(MemoryBudget::new(1 << 20))).unwrap());
         let database = Database::new(b"test", 4096, 3_040_001);
         file.store().attach(&database);

@@ -11,7 +11,7 @@ use crate::runtime::os::clock::Clock;
 use crate::runtime::os::threads::processors;
 use crate::runtime::sql::cost::SHORT;
 use crate::runtime::sql::pool::{self, SqlDone, SqlWork};
-use crate::runtime::sql::yielding;
+use crate::runtime::sql::{group, yielding};
 use crate::sqlite::threads;
 
 /// The statement that this thread runs while the event loop is parked.
@@ -44,14 +44,15 @@ pub fn handle_progress() {
     });
 }
 
-/// This thread is about to wait for the disk: releases the event loop at once.
-pub fn handle_wait() {
+/// Runs a `read` that waits for the disk. The event loop is released at once, and an SQL thread counts as blocked.
+pub fn handle_wait<R>(read: &mut dyn FnMut() -> R) -> R {
     RUNNING.with(|running| {
         let Ok(mut running) = running.try_borrow_mut() else { return };
         if running.as_ref().is_some_and(|now| now.parked.release_early(now.ticket)) {
             *running = None;
         }
     });
+    group::while_blocked(read)
 }
 
 /// Runs a statement between two steps of the event loop. `None`: it was long, and another thread has taken
