@@ -294,7 +294,7 @@ impl Core {
                 self.report_changes(now);
             }
             self.clients.handle_applied(entry, &self.databases);
-            self.snapshots.handle_applied(entry);
+            self.snapshots.handle_applied(entry, now);
         }
         if let Some(last) = last {
             self.consensus.handle_applied(last);

@@ -176,6 +176,15 @@ impl DiskSpace {
         !self.is_short && holdings.files.free / 2 >= holdings.wanted()
     }
 
+    /// The space for entries that only clients need, after a snapshot that begins now: half of what the disk would have
+    /// without them, beyond the ample amount. The other half is for the host, and for the databases to grow.
+    #[must_use]
+    pub fn spare(&self, data: DataSize) -> u64 {
+        let holdings = self.holdings(data);
+        let without = holdings.files.free.saturating_add(holdings.files.obsolete);
+        if self.is_short { 0 } else { (without / 2).saturating_sub(holdings.wanted()) }
+    }
+
     /// An entry of so many bytes was applied.
     pub fn handle_applied(&mut self, bytes: u64) {
         self.growth.uncovered = self.growth.uncovered.saturating_add(bytes);

@@ -197,6 +197,7 @@ impl RunningNode {
         let memory = NodeMemory::begin();
         core.set_cluster_files(files, options.founds_cluster, clock.now());
         core.set_reader_limits(options.settings.readers);
+        core.set_keep_log(options.settings.keep_log);
         core.set_pages_access(options.settings.pages);
         if let Some(file) = &page_file {
             core.set_page_store(Arc::clone(file.store()));

@@ -13,6 +13,7 @@ use crate::consensus::Reads;
 use crate::engine::Timeouts;
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
+use crate::node::snapshots::retention::KeepLog;
 use crate::pages::MemoryBudget;
 use crate::sqlite::threads;
 
@@ -65,6 +66,8 @@ pub struct Settings {
     pub defensive: bool,
     /// Whether the program's threshold counts exactly for large snapshots too.
     pub exact_snapshots: bool,
+    /// How much log stays for feeds and archivers.
+    pub keep_log: KeepLog,
     /// The network latency in milliseconds, unless the program sets one.
     pub network_latency_ms: Option<u32>,
     /// Address of the metrics endpoint.
@@ -115,6 +118,10 @@ impl Settings {
             reads: if set.text(&table::READS) == Some("quorum") { Reads::Quorum } else { Reads::Lease },
             defensive: set.is_on(&table::DEFENSIVE),
             exact_snapshots: set.is_on(&table::EXACT_SNAPSHOTS),
+            keep_log: KeepLog {
+                bytes: set.number(&table::KEEP_LOG_MIB) << 20,
+                time: Duration::from_secs(set.number(&table::KEEP_LOG_FOR)),
+            },
             network_latency_ms: u32::try_from(set.number(&table::NETWORK_LATENCY_MS))
                 .ok()
                 .filter(|ms| *ms > 0),

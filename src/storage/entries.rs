@@ -83,8 +83,8 @@ pub fn read_each<D: Disk>(
 }
 
 /// A closed segment of `size` bytes as the heads of its batches describe it. `None`: it has to be read whole, since
-/// it has a defect or a configuration.
-pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64) -> Option<SegmentFile> {
+/// it has a defect or a configuration. With `checks`, the data is verified too, a chunk at a time.
+pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64, checks: bool) -> Option<SegmentFile> {
     let file = disk.open(name).ok()?;
     let mut reader = Batches { disk, file, at: SEGMENT_HEADER.len() as u64, buffer: Vec::new() };
     if reader.read(0, SEGMENT_HEADER.len()).ok()? != SEGMENT_HEADER {
@@ -93,6 +93,9 @@ pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64) -> Option<Segme
     let (mut entries, mut batches) = (Vec::new(), Vec::new());
     while reader.at < size {
         let Next::Batch(head) = reader.next().ok()? else { return None };
+        if checks && !reader.is_good(&head).ok()? {
+            return None;
+        }
         let (len, count) = (head.head_bytes + head.data_bytes, head.entries.len() as u64);
         batches.push(BatchInfo { offset: reader.at, len, count, mark: head.mark });
         let stored = |(term, kind, len)| StoredEntry { term, kind, payload: Payload::on_disk(len) };

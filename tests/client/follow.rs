@@ -71,6 +71,31 @@ fn a_client_that_does_not_read_loses_its_entries_and_is_told_of_the_gap() {
 }
 
 #[test]
+fn a_position_outlasts_large_commits_snapshots_and_restarts() {
+    let mut node = TestNode::start();
+    connect(&node).exec("CREATE TABLE t(a)", &[]).ok();
+    let old = Subscription { after: Some(present(&node)), ..Subscription::default() };
+    let cause_snapshot = |node: &TestNode| {
+        let sql = "INSERT INTO t VALUES(zeroblob(18000000)); DELETE FROM t; VACUUM";
+        let before = node.stats().snapshots.taken;
+        connect(node).exec(sql, &[]).ok();
+        wait_for("a snapshot", || (node.stats().snapshots.taken > before).then_some(()));
+    };
+    for _ in 0..2 {
+        cause_snapshot(&node);
+        assert_eq!(refusal(&node, &old), None);
+        node.restart();
+    }
+    let mut client = subscribe(&node, &old);
+    while !matches!(Record::decode(&message(&mut client).1).unwrap(), Record::EntryEnd { .. }) {}
+    drop(client);
+    node.change_options(|options| options.settings.keep_log.bytes = 0);
+    node.restart();
+    cause_snapshot(&node);
+    assert_eq!(refusal(&node, &old), Some(TOO_OLD));
+}
+
+#[test]
 fn requests_beyond_the_limits_are_refused() {
     let node = TestNode::start();
     for request in [

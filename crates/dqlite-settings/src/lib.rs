@@ -9,7 +9,7 @@
 mod setting;
 mod unit;
 
-use Stored::{Always, Key, Release3, Release4};
+use Stored::{Always, Key, Release3, Release4, Release5};
 pub use setting::{Flag, Setting, Stored, Values};
 use setting::{name, number, odd, switch, text, words, zero_or};
 pub use unit::Unit;
@@ -100,6 +100,11 @@ table! {
     EXACT_NULLS = switch().variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
         "Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C \
          library does. Set it on all nodes");
+    KEEP_LOG_MIB = number(0, 1 << 20).unit(Unit::Mib).default(256).variable("LIBDQLITE_KEEP_LOG_MIB");
+    KEEP_LOG_FOR = number(0, 365 * DAY_MS / 1000).unit(Unit::Seconds)
+        .variable("LIBDQLITE_KEEP_LOG_FOR").option("keep-log-for", "DURATION", Release5,
+        "Keep commits in the log for this long, such as 12h, while disk space is ample, so that a stopped feed or \
+         archiver can resume. By default the last 8,192 stay, up to 256 MiB. Set it on all nodes");
     ARCHIVE = text().option("archive", "LOCATION", Release4,
         "Store every commit in this directory or in s3://BUCKET/PREFIX, or off. Set it on all nodes: one writes, \
          and the others stand by");

@@ -201,3 +201,13 @@ fn without_new_entries_a_page_table_replaces_the_snapshot_once_and_then_readers_
     node.files.snapshot = 0;
     assert_eq!((node.run(), node.refuse(), node.space.take_ends_readers()), (None, None, true));
 }
+
+#[test]
+fn half_of_the_space_beyond_the_ample_amount_is_spare_also_once_the_log_has_taken_it() {
+    for (free, obsolete, spare) in [(1000, 0, 368), (632, 368, 368), (264, 0, 0), (100, 0, 0)] {
+        let mut node = Fixed::new(100, free, false);
+        node.files.obsolete = obsolete * MIB;
+        node.apply(8 * MIB);
+        assert_eq!(node.space.spare(node.data), spare * MIB, "{free} MiB free");
+    }
+}

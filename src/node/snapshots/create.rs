@@ -5,6 +5,7 @@
 //! when the log has caught up with them.
 
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
+use super::retention::{Compaction, KeepLog, Retention};
 use crate::base::{Entry, Event, FileUsage, Index, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::Consensus;
@@ -19,6 +20,7 @@ use crate::pages::{MemoryBudget, View};
 /// See the module's description.
 pub(in crate::node) struct Snapshotter {
     schedule: SnapshotSchedule,
+    retention: Retention,
     space: DiskSpace,
     /// The snapshot that is being written, and the number of entries that stay before it.
     in_flight: Option<(SnapshotMeta, u64)>,
@@ -37,6 +39,7 @@ impl Snapshotter {
         let schedule = SnapshotSchedule::new(policy, index, term);
         Self {
             schedule,
+            retention: Retention::new(policy),
             space: DiskSpace::new(),
             in_flight: None,
             waiting: None,
@@ -49,6 +52,10 @@ impl Snapshotter {
     pub fn set_budget(&mut self, budget: MemoryBudget) {
         self.schedule.set_budget(budget);
         self.space.set_budget(budget);
+    }
+
+    pub fn set_keep_log(&mut self, keep: KeepLog) {
+        self.retention.set_keep(keep);
     }
 
     pub fn space(&self) -> &DiskSpace {
@@ -87,7 +94,8 @@ impl Snapshotter {
         !self.stops && !self.lacks_applied && !replica.is_within_transaction()
     }
 
-    pub fn handle_applied(&mut self, entry: &Entry) {
+    pub fn handle_applied(&mut self, entry: &Entry, now: Time) {
+        self.retention.handle_applied(entry.index, now);
         self.schedule.handle_applied(entry.index, entry.payload.len());
         self.space.handle_applied(entry.payload.len() as u64);
     }
@@ -132,11 +140,18 @@ impl Snapshotter {
         let Placed { configuration, index: configuration_index } =
             consensus.committed_configuration().clone();
         let meta = SnapshotMeta { index, term, configuration, configuration_index };
-        self.in_flight = Some((meta.clone(), self.schedule.trailing(data.bytes)));
+        self.in_flight = Some((meta.clone(), self.retained(index, consensus, data)));
         self.space.handle_snapshot_started(form, data);
         self.schedule.handle_started(data);
         self.waiting = Some(SnapshotJob { meta, form, databases: versions.collect() });
         self.write_if_durable(consensus, outbox);
+    }
+
+    /// The number of entries that the retention keeps before a snapshot at `index`.
+    fn retained(&self, index: Index, consensus: &Consensus, data: DataSize) -> u64 {
+        let (is_table, spare_bytes) = (self.schedule.has_table(data.bytes), self.space.spare(data));
+        let at = Compaction { index, data_bytes: data.bytes, is_table, spare_bytes };
+        self.retention.trailing(at, |index| consensus.entry_shape(index).map(|(_, bytes)| bytes as u64))
     }
 
     /// Has the waiting snapshot written once the log on disk reaches it, or gives it up if that write has failed.

@@ -1,10 +1,8 @@
-//! Snapshot policy: when a snapshot is due, and how much of the log before it stays.
+//! Snapshot policy: when a snapshot is due.
 //!
-//! By default both depend on bytes, so that an unchanged database is not written again and again. Numbers
+//! By default that depends on bytes, so that an unchanged database is not written again and again. Numbers
 //! that the program set through the C API take precedence. They count exactly, as in C, while snapshots are
 //! small. Programs choose a small threshold to bound C's memory; with much data it would only wear out the disk.
-
-use std::collections::VecDeque;
 
 use crate::base::{Index, Term, Time};
 use crate::consensus::snapshot_pause;
@@ -17,19 +15,6 @@ const BYTES_MIN: u64 = 16 << 20;
 
 /// Up to this size a snapshot is due at the program's threshold. A larger one waits for the log to grow.
 const SMALL_SNAPSHOT_BYTES: u64 = 16 << 20;
-
-/// Limit for entries kept before a snapshot, by default: C's number.
-const TRAILING_MAX: u64 = 8192;
-
-/// The same before a page table. Those are taken often, so the log behind the newest one is too short for a peer that
-/// restarts. A start reads the head of each entry.
-const TABLE_TRAILING_MAX: u64 = 65_536;
-
-/// Limit for the bytes of entries kept before a page table, by default.
-const TABLE_TRAILING_BYTES_MAX: u64 = 1 << 30;
-
-/// Limit for entries whose sizes are remembered, eight bytes each, whatever the program wants to keep.
-const SIZES_MAX: u64 = 1 << 20;
 
 /// Settings of `dqlite_node_set_snapshot_params` and `_v2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +57,6 @@ pub struct SnapshotSchedule {
     bytes_since: u64,
     /// The size of the last snapshot that was started; 0 before the first.
     last_bytes: u64,
-    sizes: VecDeque<u64>,
     newest: Index,
     running: bool,
     /// The last entry that the newest snapshot covers.
@@ -93,7 +77,6 @@ impl SnapshotSchedule {
             term_min: term,
             bytes_since: 0,
             last_bytes: 0,
-            sizes: VecDeque::new(),
             newest: last,
             running: false,
             covered: last,
@@ -107,7 +90,9 @@ impl SnapshotSchedule {
         self.budget = Some(budget);
     }
 
-    fn has_table(&self, database_bytes: u64) -> bool {
+    /// Whether a snapshot of so much data is a page table, where the disk has the space.
+    #[must_use]
+    pub fn has_table(&self, database_bytes: u64) -> bool {
         self.budget.is_some_and(|budget| budget.wants_table(database_bytes))
     }
 
@@ -122,20 +107,6 @@ impl SnapshotSchedule {
         let bytes = bytes as u64;
         self.newest = index;
         self.bytes_since = self.bytes_since.saturating_add(bytes);
-        self.sizes.push_back(bytes);
-        if self.sizes.len() as u64 > self.sizes_max() {
-            self.sizes.pop_front();
-        }
-    }
-
-    fn sizes_max(&self) -> u64 {
-        match self.policy {
-            SnapshotPolicy::Default if self.budget.is_some() => TABLE_TRAILING_MAX,
-            SnapshotPolicy::Default => TRAILING_MAX,
-            SnapshotPolicy::Given { trailing, dynamic: true, .. }
-            | SnapshotPolicy::AtLeast { trailing, dynamic: true, .. } => u64::from(trailing).min(SIZES_MAX),
-            SnapshotPolicy::Given { .. } | SnapshotPolicy::AtLeast { .. } => 0,
-        }
     }
 
     /// Whether a snapshot at the applied entry `index` of `term` should start now. One of a lower term than
@@ -220,28 +191,6 @@ impl SnapshotSchedule {
         (self.failures, self.rests_until) = (0, Time::default());
         (self.last, self.newest, self.covered, self.term_min) = (index, index, index, term);
         self.bytes_since = 0;
-        self.sizes.clear();
-    }
-
-    /// Number of entries that stay before a snapshot of `snapshot_bytes`.
-    #[must_use]
-    pub fn trailing(&self, snapshot_bytes: u64) -> u64 {
-        let fitting = |budget: u64| {
-            let mut left = budget;
-            let fits = |bytes: &&u64| left.checked_sub(**bytes).map(|rest| left = rest).is_some();
-            self.sizes.iter().rev().take_while(fits).count() as u64
-        };
-        match self.policy {
-            SnapshotPolicy::Default if self.has_table(snapshot_bytes) => {
-                fitting(snapshot_bytes.clamp(BYTES_MIN, TABLE_TRAILING_BYTES_MAX))
-            }
-            SnapshotPolicy::Default => fitting(snapshot_bytes.max(BYTES_MIN)).min(TRAILING_MAX),
-            SnapshotPolicy::Given { trailing, dynamic: false, .. }
-            | SnapshotPolicy::AtLeast { trailing, dynamic: false, .. } => u64::from(trailing),
-            SnapshotPolicy::Given { threshold, trailing, dynamic: true }
-            | SnapshotPolicy::AtLeast { threshold, trailing, dynamic: true } => fitting(snapshot_bytes)
-                .clamp(u64::from(threshold).min(u64::from(trailing)), u64::from(trailing)),
-        }
     }
 }
 
@@ -266,7 +215,6 @@ mod tests {
         assert!(!schedule.is_due(Index(18), Term(1), size(0)));
         schedule.handle_ended(Some((Index(18), Term(1))), Time(0));
         assert!(!schedule.is_due(Index(25), Term(1), size(0)));
-        assert_eq!(schedule.trailing(0), 16);
     }
 
     #[test]
@@ -286,7 +234,6 @@ mod tests {
             [(7, 80), (9, 80), (9, 81)].map(|(at, mib)| is_due(&schedule, at, mib)),
             [false, true, false]
         );
-        assert_eq!(schedule.trailing(80 << 20), 16);
         schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
         assert!(is_due(&schedule, 9, 1000), "a page table is small");
     }
@@ -337,7 +284,6 @@ mod tests {
         (2001..=5000).for_each(|index| schedule.handle_applied(Index(index), 4096));
         assert!(schedule.is_due(Index(5000), Term(1), size(1 << 20)));
         assert!(!schedule.is_due(Index(5000), Term(1), size(1 << 30)), "less log than database");
-        assert_eq!(schedule.trailing(0), 4096, "16 MiB of entries stay");
     }
 
     #[test]
@@ -349,24 +295,6 @@ mod tests {
         assert!(!schedule.is_due(Index(10_000), Term(1), size(0)), "one at a time");
         schedule.handle_ended(Some((Index(5000), Term(1))), Time(0));
         assert!(schedule.is_due(Index(10_000), Term(1), size(0)));
-    }
-
-    #[test]
-    fn the_memory_of_sizes_is_bounded_whatever_is_asked() {
-        let given = SnapshotPolicy::Given { threshold: 4, trailing: u32::MAX, dynamic: true };
-        let mut schedule = SnapshotSchedule::new(given, Index(0), Term(0));
-        (1..=super::SIZES_MAX + 10).for_each(|index| schedule.handle_applied(Index(index), 1));
-        assert_eq!(schedule.sizes.len() as u64, super::SIZES_MAX);
-    }
-
-    #[test]
-    fn the_dynamic_strategy_keeps_what_fits_between_its_bounds() {
-        let given = SnapshotPolicy::Given { threshold: 4, trailing: 100, dynamic: true };
-        let mut schedule = SnapshotSchedule::new(given, Index(0), Term(0));
-        (1..=200).for_each(|index| schedule.handle_applied(Index(index), 10));
-        assert_eq!(schedule.trailing(95), 9);
-        assert_eq!(schedule.trailing(5), 4);
-        assert_eq!(schedule.trailing(1 << 30), 100);
     }
 
     #[test]
@@ -402,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn with_page_tables_the_log_is_bounded_by_their_bytes_and_a_gigabyte_of_it_stays() {
+    fn with_page_tables_the_log_is_bounded_by_their_bytes() {
         let mut schedule = SnapshotSchedule::new(SnapshotPolicy::Default, Index(0), Term(1));
         schedule.set_budget(crate::pages::MemoryBudget::DEFAULT);
         schedule.handle_applied(Index(1), 20 << 20);
@@ -410,7 +338,5 @@ mod tests {
         assert_eq!([40, 41, 500, 501, 20_480, 20_481].map(is_due), [true, false, false, true, true, false]);
         let many = DataSize { bytes: 501 << 20, databases: 20_000 };
         assert!(!schedule.is_due(Index(1), Term(1), many), "the table has the first page of each");
-        (2..50_000).for_each(|index| schedule.handle_applied(Index(index), 32 << 10));
-        assert_eq!([500 << 20, 10 << 30].map(|bytes| schedule.trailing(bytes)), [8192, 32_768]);
     }
 }

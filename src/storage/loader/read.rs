@@ -39,11 +39,12 @@ pub fn log<D: Disk>(disk: &mut D, listing: &Listing, files: &[(String, u64)]) ->
     // Before page tables up to a gigabyte of log stays for peers that lag. It is checked when they need it.
     let has_tables = table_snapshots(disk).is_ok_and(|tables| !tables.is_empty());
     let oldest = listing.snapshots.iter().map(|files| files.name.index).min();
-    let only_for_peers = oldest.filter(|_| has_tables);
     for (number, (name, first, last)) in listing.closed.iter().enumerate() {
-        let skims = Some(*last) <= only_for_peers && !kept.compared.contains(&number);
-        let size = files.iter().find(|(file, _)| file == name).filter(|_| skims);
-        let file = match size.and_then(|(_, size)| entries::skim(disk, name, *size)) {
+        let is_old = Some(*last) <= oldest && !kept.compared.contains(&number);
+        // A large transaction that only stays for clients must not take its size in memory at each start.
+        let skims = |size: u64| is_old && (has_tables || size > limits::LOG_CACHE_BYTES_MAX as u64);
+        let size = files.iter().find(|(file, _)| file == name).filter(|(_, size)| skims(*size));
+        let file = match size.and_then(|(_, size)| entries::skim(disk, name, *size, !has_tables)) {
             Some(file) => file,
             None => segment_file(disk, name)?,
         };

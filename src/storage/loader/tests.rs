@@ -259,3 +259,16 @@ fn of_segments_that_overlap_only_those_stay_in_memory() {
     assert_eq!(here.collect::<Vec<_>>(), [1, 4, 5, 7, 8]);
     assert_eq!(disk.content(&closed_name(Index(4), Index(4))), None);
 }
+
+#[test]
+fn a_skimmed_segment_shows_damaged_data_if_it_is_checked() {
+    let (mut disk, name) = (SimulatedDisk::new(1), closed_name(Index(2), Index(3)));
+    put_segment(&disk, 2, &[1, 1], &[1]);
+    let mut bytes = disk.content(&name).unwrap();
+    let size = bytes.len() as u64;
+    assert!(crate::storage::entries::skim(&mut disk, &name, size, true).is_some());
+    *bytes.last_mut().unwrap() ^= 1;
+    disk.put(&name, &bytes);
+    let is_skimmed = |checks| crate::storage::entries::skim(&mut disk, &name, size, checks).is_some();
+    assert_eq!([false, true].map(is_skimmed), [true, false]);
+}
