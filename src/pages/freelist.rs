@@ -19,6 +19,8 @@ pub struct Freelist {
     n_pages: u32,
     trunks: PageSet,
     leaves: PageSet,
+    /// The pages that later versions have written, if the list is used for those.
+    written: PageSet,
 }
 
 impl Freelist {
@@ -39,8 +41,8 @@ impl Freelist {
     }
 
     fn unread(n_pages: u32) -> Self {
-        let (trunks, leaves) = Default::default();
-        Self { next: Some(PageNo(1)), missing: 0, n_pages, trunks, leaves }
+        let (trunks, leaves, written) = Default::default();
+        Self { next: Some(PageNo(1)), missing: 0, n_pages, trunks, leaves, written }
     }
 
     /// The page that has to be in memory for [`Self::read`] to go on; `None` when all is read.
@@ -58,6 +60,26 @@ impl Freelist {
             }
             self.add_page(no, version.held(no).map(Page::as_slice));
         }
+    }
+
+    /// Reads on with the image of the wanted page.
+    pub fn read_wanted(&mut self, image: Option<&[u8]>) {
+        if let Some(no) = self.next.take() {
+            self.add_page(no, image);
+        }
+    }
+
+    /// A later version has written this page. It may be in use there, so it is not blanked.
+    pub fn note_written(&mut self, no: PageNo) {
+        if no.0 <= self.n_pages {
+            self.written.insert(no.0);
+        }
+    }
+
+    /// Whether later versions no longer have the wanted page as this list needs it.
+    #[must_use]
+    pub fn is_overtaken(&self) -> bool {
+        self.next.is_some_and(|no| self.written.contains(no.0))
     }
 
     fn add_page(&mut self, no: PageNo, image: Option<&[u8]>) {
@@ -102,6 +124,9 @@ impl Freelist {
     /// The image of a page without deleted data. One that SQLite has erased itself stays as it is.
     #[must_use]
     pub fn blank(&self, no: PageNo, page: Page) -> Page {
+        if self.written.contains(no.0) {
+            return page;
+        }
         let image = page.as_slice();
         let used = if self.trunks.contains(no.0) { list_end(image) } else { self.is_leaf(no).then_some(0) };
         // An erased trunk keeps the numbers of leaves that were taken from it.

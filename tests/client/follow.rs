@@ -115,3 +115,17 @@ fn requests_beyond_the_limits_are_refused() {
     followers.pop();
     wait_for("a free place", || refusal(&node, &Subscription::default()).is_none().then_some(()));
 }
+
+#[test]
+fn feeds_leave_places_for_archivers() {
+    let node = TestNode::start();
+    let feed = Subscription { databases: vec![b"a".to_vec()], ..Subscription::default() };
+    let mut clients = Vec::new();
+    for (request, places) in [(feed, 128), (Subscription::default(), 8)] {
+        for _ in 0..places {
+            clients.push(subscribe(&node, &request));
+            assert_eq!(message(clients.last_mut().unwrap()).0, TYPE);
+        }
+        assert_eq!(refusal(&node, &request), Some(5));
+    }
+}

@@ -58,7 +58,7 @@ pub struct Subscription {
 /// When an entry was committed, in microseconds since 1970 by the clock of the node that sent it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommitTime {
-    /// The entry was not committed before this; 0 if the node does not know.
+    /// The entry was not committed before this; 0 if the node does not know, and `latest_us` may be far too late.
     pub earliest_us: u64,
     /// The entry was committed by then.
     pub latest_us: u64,

@@ -38,7 +38,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(1 << 32);
 pub struct FollowOptions {
     /// The state that the caller has. Without one, the first event is [`FollowEvent::CopyBegin`].
     pub after: Option<Position>,
-    /// At most 256 names, which need not exist yet. Empty for all that the certificate may read.
+    /// At most 256 names, which need not exist yet. Empty for all that the certificate may read. A copy of named
+    /// databases has their free pages blanked.
     pub databases: Vec<Vec<u8>>,
     /// Start again with a copy, instead of failing with [`FollowError::TooOld`] or [`FollowError::OtherHistory`].
     pub copy_after_gap: bool,

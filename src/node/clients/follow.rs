@@ -1,6 +1,6 @@
 //! Follow: streams committed pages to clients, in the order of the log.
 //!
-//! A stream is only a position in the log. It pins no version, and its entries outlive at most one snapshot, so a slow
+//! A stream is only a position in the log. It pins no version, and holds entries for at most one snapshot, so a slow
 //! client costs one batch of memory, and is told when the log has moved on without it. Streams advance only in
 //! [`Streams::advance`], which runs after the replies to writers have been sent.
 
@@ -11,6 +11,7 @@ mod stream;
 mod times;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::context::Context;
 use super::follower_reads::{check_follower_reads, not_leader};
@@ -26,11 +27,21 @@ use times::CommitTimes;
 /// Streams per node. Each may hold a batch and a chunk of the log, about 3 MiB.
 const STREAMS_MAX: usize = 128;
 
+/// So many streams of all databases are accepted beyond that limit, so that feeds cannot lock an archiver out. A restricted
+/// client's stream always names its databases.
+const RESERVED_STREAMS: usize = 8;
+
+/// How often a node without commits checks that it is current. It does not wake up for that.
+const CURRENT_CHECK: Duration = Duration::from_millis(500);
+
 /// The streams of all clients, and the times of recent commits.
 #[derive(Default)]
 pub(super) struct Streams {
     by_client: BTreeMap<ConnectionId, Stream>,
     times: CommitTimes,
+    /// When [`Streams::advance`] last ran, and when this node had all committed entries, as known then.
+    advanced_at: Time,
+    current_at: Time,
 }
 
 impl Streams {
@@ -43,9 +54,9 @@ impl Streams {
         self.by_client.values().map(Stream::next_entry)
     }
 
-    /// Whether this entry has its time.
-    pub fn has_time_of(&self, applied: Index) -> bool {
-        self.times.last_index() == applied
+    /// Whether this entry has its time, and the node has recently checked that it is current.
+    pub fn has_times(&self, applied: Index, now: Time) -> bool {
+        self.times.last_index() == applied && now < self.advanced_at.after(CURRENT_CHECK)
     }
 
     /// Accepts a request. On a leader, the caller has confirmed the leadership.
@@ -55,7 +66,9 @@ impl Streams {
         request: Subscription,
         node: &Context<'_>,
     ) -> Result<(), Failure> {
-        if self.by_client.len() >= STREAMS_MAX {
+        let of_all = self.by_client.values().filter(|stream| stream.has_all_databases()).count();
+        let is_reserved = request.databases.is_empty() && of_all < RESERVED_STREAMS;
+        if self.by_client.len() >= STREAMS_MAX && !is_reserved {
             let text = format!("at most {STREAMS_MAX} clients may follow one node");
             return Err(Failure::new(failure::LOCKED.code, text));
         }
@@ -122,13 +135,7 @@ impl Streams {
         node: &mut Context<'_>,
     ) -> Vec<(ConnectionId, Result<Vec<u8>, Failure>)> {
         let applied = node.replica.applied_index();
-        self.times.note(applied, wall_us, node.consensus.first_index());
-        if check_current(node).is_ok() {
-            // A follower's staleness is known only to within an election timeout.
-            let doubt = node.config.read_age_max() + node.config.consensus.election_timeout;
-            self.times
-                .note_current(wall_us.saturating_sub(u64::try_from(doubt.as_micros()).unwrap_or(u64::MAX)));
-        }
+        self.note_times(wall_us, node);
         let mut batches = Vec::new();
         self.by_client.retain(|conn, stream| {
             if stream.due_at(applied).is_none_or(|due| due > node.now) {
@@ -142,6 +149,25 @@ impl Streams {
             goes_on
         });
         batches
+    }
+
+    fn note_times(&mut self, wall_us: u64, node: &Context<'_>) {
+        let (timeout, leads) = (node.config.consensus.election_timeout, node.replica.is_ready());
+        let is_recent = |at: Time| node.now.since(at) <= timeout + CURRENT_CHECK;
+        // A follower that was cut off or frozen applies entries long after their commit.
+        if !leads && !is_recent(self.current_at) {
+            self.times.note_stale();
+        }
+        self.times.note(node.replica.applied_index(), wall_us, node.consensus.first_index());
+        self.advanced_at = node.now;
+        let current_at = if leads { Some(node.now) } else { node.consensus.up_to_date_at() };
+        if let Some(at) = current_at.filter(|at| is_recent(*at) && check_current(node).is_ok()) {
+            self.current_at = at;
+            // A follower's staleness is known only to within an election timeout.
+            let doubt = node.config.read_age_max() + timeout;
+            self.times
+                .note_current(wall_us.saturating_sub(u64::try_from(doubt.as_micros()).unwrap_or(u64::MAX)));
+        }
     }
 }
 

@@ -22,7 +22,7 @@ impl Clients {
     }
 
     pub fn has_work_after_replies(&self, applied: Index, now: Time) -> bool {
-        !self.streams.has_time_of(applied) || self.watchers_due_at().is_some_and(|due| due <= now)
+        !self.streams.has_times(applied, now) || self.watchers_due_at().is_some_and(|due| due <= now)
     }
 
     /// The entry that each stream needs next.

@@ -223,6 +223,38 @@ fn a_large_entry_is_read_from_disk_and_a_copy_of_evicted_pages_takes_in_commits(
 }
 
 #[test]
+fn a_copy_of_a_named_database_has_no_erased_rows_and_has_free_pages_that_are_used_meanwhile() {
+    for budget in ["0", "16"] {
+        let (place, mut command) = (TempDir::new().unwrap(), program());
+        command.env("LIBDQLITE_MEMORY_MIB", budget);
+        let node = Node::start_as(command, place.path(), &["--address", &address(), "--new-cluster"]);
+        let cluster = cluster_of(&node);
+        let mut db = open(&cluster, "a");
+        let fill = insert(240, 0).replace("randomblob(0)", "printf('%.*c', 100000, 'E')");
+        db.execute(&format!("CREATE TABLE t(a); {fill}; DROP TABLE t; CREATE TABLE t(a)")).unwrap();
+        let erased = |mirror: &Mirror| {
+            mirror.databases[&b"a"[..]].chunks(4096).filter(|page| page.ends_with(&[b'E'; 16])).count()
+        };
+        let named = FollowOptions { databases: vec![b"a".to_vec()], ..Default::default() };
+        let (mut copy, mut rows) = (Mirror::new(&cluster, named), 0);
+        copy.until(|event| {
+            if matches!(event, FollowEvent::Pages(_)) && rows < 10 {
+                rows += 1;
+                db.execute("INSERT INTO t VALUES(printf('%.*c', 100000, 'K'))").unwrap();
+            }
+            matches!(event, FollowEvent::CopyEnd { .. })
+        });
+        let exact = Mirror::of(&cluster);
+        while copy.follower.position() != exact.follower.position() {
+            copy.until(|_| true);
+        }
+        assert_eq!(copy.integer("a", "SELECT sum(a = printf('%.*c', 100000, 'K')) FROM t"), 10);
+        // Without `secure_delete`, commits bring the rest of the trunk page that they change.
+        assert!(erased(&copy) <= 2 && erased(&exact) > 1000, "{} and {}", erased(&copy), erased(&exact));
+    }
+}
+
+#[test]
 fn a_follower_goes_on_at_another_member_when_its_server_dies() {
     let place = TempDir::new().unwrap();
     let (first, only_first) = found(&place.path().join("1"));

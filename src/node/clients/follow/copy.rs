@@ -2,10 +2,14 @@
 //!
 //! Invariant: pages are taken only while the client has all applied entries, and reach it before any later entry. So
 //! each page that it has is current, and after the last one it has the state at its position.
+//!
+//! Free pages may have erased rows, so a client that names its databases gets them blanked, as in a dump. An entry that takes
+//! such a page into use has its whole image. An archive is compared with the cluster, and gets all pages as they are.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::entry::OutgoingEntry;
 use super::stream::{BATCH_BYTES, Selection};
 use crate::base::PageNo;
 use crate::codec::client::follow::{IMAGE_BYTES_MAX, Record};
@@ -13,7 +17,7 @@ use crate::codec::client::{Failure, failure};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::clients::context::Context;
 use crate::node::effect::Effect;
-use crate::pages::{Page, PageError, View, page1};
+use crate::pages::{Freelist, Page, PageError, Version, View, page1};
 
 /// Consecutive pages of one version.
 struct PageRun {
@@ -33,6 +37,10 @@ pub(super) struct InitialCopy {
     /// The last page of the first database that was taken.
     taken: u32,
     run: Option<PageRun>,
+    blanks: bool,
+    /// The name of the first database, and its free pages when its copy began. Until they are read, runs have the pages
+    /// of this list, and are not sent.
+    free: Option<(Vec<u8>, Freelist)>,
 }
 
 impl InitialCopy {
@@ -40,7 +48,8 @@ impl InitialCopy {
     pub fn new(conn: ConnectionId, selection: &Selection, databases: &Databases) -> (Self, u64) {
         let selected = || databases.iter().filter(|(_, state)| selection.contains(state.database.name()));
         let bytes = selected().map(|(_, state)| state.committed_bytes()).sum();
-        (Self { conn, waiting: selected().map(|(db, _)| db).collect(), taken: 0, run: None }, bytes)
+        let waiting = selected().map(|(db, _)| db).collect();
+        (Self { conn, waiting, taken: 0, run: None, blanks: !selection.is_all(), free: None }, bytes)
     }
 
     pub fn is_reading(&self) -> bool {
@@ -57,6 +66,13 @@ impl InitialCopy {
         }
     }
 
+    /// The client is about to get this entry.
+    pub fn handle_entry(&mut self, entry: &OutgoingEntry) {
+        if let Some((name, free)) = &mut self.free {
+            entry.pages_of(name).for_each(|no| free.note_written(PageNo(no)));
+        }
+    }
+
     /// Appends the pages that were taken. Returns `false` while they are being read: no entry may overtake them.
     pub fn write_taken(&mut self, out: &mut Vec<u8>) -> Result<bool, Failure> {
         let Some(run) = &self.run else { return Ok(true) };
@@ -64,12 +80,18 @@ impl InitialCopy {
         let pages = pages.as_ref().map_err(|_| failure::UNREADABLE)?;
         let is_empty = |first: &Page| page1::is_base(first.as_slice()) || page1::is_marker(first.as_slice());
         // A database that was only opened, or is deleted, does not exist for the client.
-        if run.page_count > 1 || pages.first().is_some_and(|(_, first)| !is_empty(first)) {
+        let exists = run.page_count > 1 || pages.first().is_some_and(|(_, first)| !is_empty(first));
+        if let Some((_, free)) = self.free.as_mut().filter(|(_, free)| free.wanted().is_some()) {
+            free.read_wanted(pages.first().map(|(_, page)| page.as_slice()));
+        } else if exists {
             let (name, page_size) = (run.name.as_slice(), run.page_size);
             Record::Database { name, page_size, page_count: Some(run.page_count) }.encode(out);
             if !pages.is_empty() {
                 Record::encode_pages_head(out, pages.iter().map(|(no, _)| no.0), page_size as usize);
-                pages.iter().for_each(|(_, page)| out.extend_from_slice(page.as_slice()));
+                for (no, page) in pages {
+                    let blanked = self.free.as_ref().map(|(_, free)| free.blank(*no, page.clone()));
+                    out.extend_from_slice(blanked.as_ref().unwrap_or(page).as_slice());
+                }
             }
         }
         self.run = None;
@@ -93,13 +115,11 @@ impl InitialCopy {
             node.databases.get(db).map(|state| (state.database.name(), state.database.pin(View::Committed)));
         let Some((name, version)) = found.filter(|(_, version)| self.taken < version.n_pages()) else {
             self.waiting.pop_front();
-            self.taken = 0;
+            (self.taken, self.free) = (0, None);
             return;
         };
         let (page_size, page_count) = (version.page_size(), version.n_pages());
-        let numbers = (self.taken + 1..=page_count).take(IMAGE_BYTES_MAX / page_size as usize);
-        let numbers: Vec<PageNo> = numbers.map(PageNo).collect();
-        self.taken = numbers.last().map_or(page_count, |last| last.0);
+        let numbers = self.next_pages(name, &version);
         let pages = if numbers.iter().any(|no| version.address(*no).is_some()) {
             let version = Arc::clone(&version);
             node.outbox.push(Effect::ReadPages { conn: self.conn, db, version, pages: numbers });
@@ -109,5 +129,22 @@ impl InitialCopy {
         };
         self.run =
             Some(PageRun { version: (db, version.seq()), name: name.to_vec(), page_size, page_count, pages });
+    }
+
+    /// The next page of the freelist, or else the next ones to send.
+    fn next_pages(&mut self, name: &[u8], version: &Version) -> Vec<PageNo> {
+        let is_lost =
+            |free: &Freelist| free.is_overtaken() || free.wanted() > Some(PageNo(version.n_pages()));
+        if self.blanks && self.free.as_ref().is_none_or(|(_, free)| is_lost(free)) {
+            self.free = Some((name.to_vec(), Freelist::of(version)));
+        }
+        if let Some(no) = self.free.as_ref().and_then(|(_, free)| free.wanted()) {
+            return vec![no];
+        }
+        let numbers =
+            (self.taken + 1..=version.n_pages()).take(IMAGE_BYTES_MAX / version.page_size() as usize);
+        let numbers: Vec<PageNo> = numbers.map(PageNo).collect();
+        self.taken = numbers.last().map_or(version.n_pages(), |last| last.0);
+        numbers
     }
 }

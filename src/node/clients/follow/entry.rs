@@ -111,6 +111,12 @@ impl OutgoingEntry {
         self.fingerprint
     }
 
+    /// The pages that the entry writes in this database. Ask before any record is sent.
+    pub fn pages_of(&self, name: &[u8]) -> impl Iterator<Item = u32> {
+        let pages = if self.name.as_deref() == Some(name) { self.pages.as_slice() } else { &[] };
+        pages.iter().map(|(no, _)| *no)
+    }
+
     /// Appends records until the batch is full or a read is needed. Returns whether that was all of the entry.
     pub fn write(
         &mut self,

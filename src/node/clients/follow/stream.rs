@@ -29,8 +29,12 @@ const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS);
 pub(super) struct Selection(BTreeSet<Vec<u8>>);
 
 impl Selection {
+    pub fn is_all(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn contains(&self, name: &[u8]) -> bool {
-        self.0.is_empty() || self.0.contains(name)
+        self.is_all() || self.0.contains(name)
     }
 }
 
@@ -96,6 +100,10 @@ impl Stream {
             Phase::Live if Index(self.position.index) >= applied => Some(heartbeat),
             _ => Some(self.paused_until),
         }
+    }
+
+    pub fn has_all_databases(&self) -> bool {
+        self.selection.is_all()
     }
 
     pub fn next_entry(&self) -> Index {
@@ -246,6 +254,9 @@ impl Stream {
                 match OutgoingEntry::open(index, &self.selection, &mut self.log, node)? {
                     Loaded::Reading => break,
                     Loaded::Ready(entry) => self.entry = entry,
+                }
+                if let (Phase::Copying(copy), Some(entry)) = (&mut self.phase, &self.entry) {
+                    copy.handle_entry(entry);
                 }
             }
             if let Some(entry) = &mut self.entry

@@ -1,15 +1,18 @@
 //! Commit times: when this node applied recent entries. The log itself has no times.
 //!
 //! Invariant: an entry's latest time was read after the entry was applied, so it is never before the commit. A full
-//! table merges neighbours, which only widens the bounds.
+//! table merges neighbours, which only widens the bounds. An earliest time of 0 says that the latest may be far too late.
 
 use std::collections::VecDeque;
 
 use crate::base::Index;
 use crate::codec::client::follow::CommitTime;
 
-/// Spans in the table: 128 KiB.
-const SPANS_MAX: usize = 4096;
+/// Spans in the table: at most 512 KiB, and enough for each entry of the default log.
+const SPANS_MAX: usize = 16_384;
+
+/// The entries of a longer span have only an upper bound.
+const PRECISE_US: u64 = 1_000_000;
 
 /// The length of a span until the table is full.
 const RESOLUTION_US: u64 = 1000;
@@ -26,8 +29,11 @@ struct Span {
 impl Span {
     /// Adds the entries of the next span, if all of them were applied within `resolution_us`.
     fn absorb(&mut self, next: &Self, resolution_us: u64) -> bool {
-        let fits = next.time.latest_us.abs_diff(self.began_us) < resolution_us;
+        let length_us = next.time.latest_us.abs_diff(self.began_us);
+        let fits = length_us < resolution_us;
         if fits {
+            let earliest_us = self.time.earliest_us.min(next.time.earliest_us);
+            self.time.earliest_us = if length_us > PRECISE_US { 0 } else { earliest_us };
             (self.last, self.time.latest_us) = (next.last, self.time.latest_us.max(next.time.latest_us));
         }
         fits
@@ -71,6 +77,11 @@ impl CommitTimes {
     /// Entries that are not applied yet were committed after this time.
     pub fn note_current(&mut self, wall_us: u64) {
         self.complete_until_us = wall_us;
+    }
+
+    /// Entries that are not applied yet may have been committed long ago.
+    pub fn note_stale(&mut self) {
+        self.complete_until_us = 0;
     }
 
     /// The bounds of an applied entry.
@@ -123,6 +134,22 @@ mod tests {
         times.note(Index(8), 3_000_000, Index(9));
         times.note(Index(10), 4_000_000, Index(9));
         assert!(times.of(Index(9)).earliest_us <= 1_000_000);
+    }
+
+    #[test]
+    fn a_time_that_merging_or_catching_up_makes_late_has_only_an_upper_bound() {
+        let (mut times, minute) = (CommitTimes::default(), 60_000_000);
+        for index in 1..=20_000 {
+            times.note_current(index * minute - 1);
+            times.note(Index(index), index * minute, Index(1));
+        }
+        for index in 1..=20_000 {
+            let time = times.of(Index(index));
+            assert!(time.latest_us == index * minute || time.earliest_us == 0, "entry {index}: {time:?}");
+        }
+        times.note_stale();
+        times.note(Index(20_001), 30_000 * minute, Index(1));
+        assert_eq!([20_000, 20_001].map(|index| times.of(Index(index)).earliest_us == 0), [false, true]);
     }
 
     #[test]
