@@ -162,6 +162,8 @@ pub enum Effect {
     MeasureSpace { conn: ConnectionId },
     /// The pending moves have ended: delete their record.
     EndMoves,
+    /// Store whether an archive is expected.
+    ExpectArchive(bool),
     /// Write this warning to standard error if the log is off: only an operator can help.
     Alert(String),
     /// Drop these values where that delays no client.

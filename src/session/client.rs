@@ -4,6 +4,7 @@
 
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
 use crate::base::{NodeId, Role, memory};
+use crate::codec::client::archived::ArchiveHealth;
 use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
     NOT_LEADER, REQUEST_TYPE, too_many_statements,
@@ -126,7 +127,9 @@ impl Client {
             Request::Load { .. } if !self.extensions => Err(REQUEST_TYPE),
             Request::Load { body } => leader_only.and_then(|()| self.pages(body, decode_load)),
             Request::Restrict { body } => self.restrict(body),
-            Request::Archived(archived) => Next::other(SessionEvent::Archived(archived)),
+            Request::Archived { times, health } => {
+                Next::other(SessionEvent::Archived(times, ArchiveHealth::decode(health).map(Box::new)))
+            }
             Request::Expiry(expiry) => Next::other(SessionEvent::Expiry(expiry)),
             // As a request, an interrupt has nothing to stop: no statement runs.
             Request::Interrupt { .. } => Ok(Next::Answer(Response::Empty.encode())),

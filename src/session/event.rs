@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::base::{DecodeError, NodeId, Role};
-use crate::codec::client::archived::Archived;
+use crate::codec::client::archived::{ArchiveHealth, Archived};
 use crate::codec::client::follow::Subscription;
 use crate::codec::client::front_end::Expiry;
 use crate::codec::client::pages::{PageSet, PagesRequest};
@@ -52,7 +52,7 @@ pub enum SessionEvent {
     /// Keep these dates for reports and metrics: [`Reply::Empty`].
     Expiry(Expiry),
     /// Keep these times for reports and metrics: [`Reply::Empty`].
-    Archived(Archived),
+    Archived(Archived, Option<Box<ArchiveHealth>>),
     /// Send a database, or all if the name is empty, as they are now: parts of them, replied as for
     /// [`SessionEvent::Dump`], or a failure.
     DumpParts { name: Vec<u8> },

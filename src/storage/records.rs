@@ -30,6 +30,9 @@ use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 /// The file that names the history of the records. No release of the C library reads or deletes it.
 const LAST_RECOVERY: &str = "last-recovery";
 
+/// The empty file that says that an archiver should report to this node. A recovery does not change that.
+const ARCHIVE_EXPECTED: &str = "archive-expected";
+
 /// Limit for what is read of a record: more than two of the longest identities.
 const RECORD_BYTES_MAX: usize = 16 << 10;
 
@@ -179,7 +182,7 @@ impl History {
 /// # Errors
 /// When the disk fails.
 pub fn forget<D: Disk>(disk: &mut D) -> io::Result<()> {
-    let records = [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY];
+    let records = [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY, ARCHIVE_EXPECTED];
     delete(disk, |name| records.contains(&name)).map(drop)
 }
 
@@ -204,6 +207,26 @@ pub fn end_moves<D: Disk>(disk: &mut D) -> io::Result<()> {
     delete(disk, |name| name == MOVED_MEMBERS)?;
     // Else a crash brings back moves that would undo a later change of address.
     disk.sync_dir()
+}
+
+/// Stores whether an archive is expected.
+///
+/// # Errors
+/// When the disk fails.
+pub fn expect_archive<D: Disk>(disk: &mut D, is_expected: bool) -> io::Result<()> {
+    if is_expected {
+        write(disk, ARCHIVE_EXPECTED, "")
+    } else {
+        delete(disk, |name| name == ARCHIVE_EXPECTED).map(drop)
+    }
+}
+
+/// Whether an archive is expected.
+///
+/// # Errors
+/// When the disk fails.
+pub fn is_archive_expected<D: Disk>(disk: &mut D) -> io::Result<bool> {
+    Ok(disk.list()?.iter().any(|(name, _)| name == ARCHIVE_EXPECTED))
 }
 
 /// Returns whether there was such a file.

@@ -249,6 +249,7 @@ impl Node {
                 | Effect::Handover(_)
                 | Effect::Identity(_)
                 | Effect::EndMoves
+                | Effect::ExpectArchive(_)
                 | Effect::Alert(_)
                 | Effect::MeasureSpace { .. }
                 | Effect::Drop(_) => {}

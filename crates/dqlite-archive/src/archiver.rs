@@ -1,13 +1,17 @@
 //! The archiver: follows a cluster and appends to its timeline, until it is stopped.
 //!
-//! Any number of archivers may share a store. One that is overtaken stands by: it waits for a commit, and takes over only
-//! if the archive has not grown some seconds later. So an idle cluster causes no requests.
+//! Any number of archivers may share a store: the conditional write of a record is the fence, and one that is overtaken
+//! stands by. Safety depends on nothing else.
 //!
-//! `session` is the time in which this archiver is the one that writes, `pipeline` what the threads of a session share,
-//! `upkeep` the thread for bases and retention, and `status` what outlives a session.
+//! `session` is the time in which this archiver is the one that writes, and `stand_by` the time between. `pipeline` is what
+//! the threads of a session share, `upkeep` the thread for audits, retention and `base`. `status` is what outlives a session,
+//! and `report` tells it to the nodes.
 
+mod base;
 mod pipeline;
+mod report;
 mod session;
+mod stand_by;
 mod status;
 mod upkeep;
 
@@ -21,11 +25,13 @@ use anyhow::{anyhow, bail};
 use dqlite_wire::Cluster;
 use dqlite_wire::follow::{CopyReason, FollowError, FollowEvent, FollowOptions, Follower, Position};
 
-use self::status::{Activity, Status};
-pub use self::status::{Health, Notice};
+pub use self::report::forget_archive;
+pub use self::status::Notice;
+use self::status::{Activity, Duty, Status};
 use crate::log::{self, Log, Overwrites};
-use crate::write::{Appender, Overtaken};
-use crate::{Encrypt, Store};
+use crate::store::Unconditional;
+use crate::write::{Appender, EndLost, Overtaken};
+use crate::{Encrypt, Store, succession};
 
 /// The least time between two batches of entries. Fewer batches cost the node less.
 const PACE: Duration = Duration::from_millis(50);
@@ -39,6 +45,15 @@ const TAKEOVER: Duration = Duration::from_secs(4);
 /// The time between two attempts after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// Where an archiver runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Host {
+    /// A command of its own. It fails if the cluster refuses from the start or the store overwrites.
+    Command,
+    /// The node with this ID, which is the cluster's only given server. It writes while that node leads, and never gives up.
+    Node(u64),
+}
+
 #[derive(Clone)]
 pub struct ArchiverOptions {
     /// The time within which a commit is stored.
@@ -49,8 +64,6 @@ pub struct ArchiverOptions {
     /// Where to keep the page cache, in a file without a name.
     pub cache_directory: PathBuf,
     pub cache_bytes: u64,
-    /// Whether to fail if the cluster refuses from the start or the store overwrites, instead of trying again.
-    pub fails_if_refused: bool,
 }
 
 /// A handle to an archiver's threads.
@@ -65,21 +78,23 @@ impl Archiver {
         store: Arc<dyn Store>,
         cluster: Cluster,
         options: ArchiverOptions,
+        host: Host,
         log: fn(Notice),
     ) -> std::io::Result<Self> {
-        let status = Status::new(options.interval, log);
-        let (context, (sender, outcome)) = (Arc::new(Context { store, cluster, options, status }), channel());
+        let status = Status::new(
+            &options,
+            getrandom::u64().map_err(|error| std::io::Error::other(error.to_string()))?,
+            log,
+        );
+        let (context, (sender, outcome)) =
+            (Arc::new(Context { store, cluster, options, host, status }), channel());
         let shared = Arc::clone(&context);
         std::thread::Builder::new()
             .name("archive-follow".to_owned())
             .spawn(move || sender.send(run(&shared)))?;
+        let shared = Arc::clone(&context);
+        std::thread::Builder::new().name("archive-report".to_owned()).spawn(move || report::run(&shared))?;
         Ok(Self { context, outcome })
-    }
-
-    /// A function that tells how current the archive is, for any thread.
-    pub fn health(&self) -> impl Fn() -> Health + Send + use<> {
-        let context = Arc::clone(&self.context);
-        move || context.status.health()
     }
 
     /// Has the archiver store what it has received, and end.
@@ -103,6 +118,7 @@ struct Context {
     store: Arc<dyn Store>,
     cluster: Cluster,
     options: ArchiverOptions,
+    host: Host,
     status: Status,
 }
 
@@ -141,7 +157,7 @@ impl Context {
             Ok(None) => {}
             Ok(Some(_)) => self.status.succeed(Activity::Follow),
             Err(FollowError::Unavailable(_)) => {}
-            Err(_) if self.options.fails_if_refused && !self.status.has_followed() => return event,
+            Err(_) if self.host == Host::Command && !self.status.has_followed() => return event,
             Err(_) => self.status.pause(RETRY),
         }
         Ok(event.unwrap_or_else(|error| {
@@ -150,46 +166,69 @@ impl Context {
         }))
     }
 
-    /// Waits for the first event that is no heartbeat of this timeline. `None` if the archiver is stopped first.
-    fn first_change(
-        &self,
-        follower: &mut Follower,
-        timeline: Option<u64>,
-    ) -> Result<Option<FollowEvent>, FollowError> {
+    /// Waits for the first change, or for the news that there is none. `None` if the archiver is stopped first.
+    fn first_event(&self, follower: &mut Follower) -> Result<Option<FollowEvent>, FollowError> {
         loop {
             let is_last = self.status.is_stopped();
             match self.poll(follower)? {
-                Some(FollowEvent::Heartbeat { position, now_us, is_newest })
-                    if Some(position.history) == timeline =>
-                {
-                    self.status.note_complete(if is_newest { now_us } else { 0 });
-                    if is_last && is_newest {
-                        return Ok(None);
-                    }
-                }
+                // The node may still turn out to lack the next entry.
+                Some(FollowEvent::Heartbeat { is_newest: false, .. }) => {}
                 None if !is_last => {}
                 event => return Ok(event),
             }
         }
     }
+
+    /// Reports a cluster that began empty beside other data, until the operator confirms it.
+    fn check_succession(&self, timeline: u64) -> anyhow::Result<()> {
+        self.status.note_unconfirmed(succession::check(&self.store, &self.cluster, timeline)?);
+        Ok(())
+    }
+
+    fn log(&self, timeline: u64) -> Log {
+        Log { store: Arc::clone(&self.store), timeline }
+    }
+
+    /// A file without a name, for pages. The archiver can do without, at the cost of larger uploads.
+    fn temporary_file(&self) -> Option<std::fs::File> {
+        let directory = &self.options.cache_directory;
+        let warn = |error: &std::io::Error| {
+            let place = directory.display();
+            self.status
+                .warn(format_args!("the archive grows faster without a page cache in {place}: {error}"));
+        };
+        tempfile::tempfile_in(directory).inspect_err(warn).ok()
+    }
 }
 
 fn run(context: &Arc<Context>) -> anyhow::Result<()> {
     let (mut role, status) = (Role::Start, &context.status);
+    let (place, keep_for) = (context.store.describe(""), crate::time::spell(context.options.keep_for));
+    status.inform(format_args!("the archive in {place} keeps every moment for {keep_for}"));
     loop {
         let next = match role {
             Role::Start => start(context),
-            Role::Write(timeline) => take_turn(context, timeline, false),
-            Role::StandBy(timeline) => take_turn(context, timeline, true),
+            Role::Write(timeline) => take_turn(context, timeline),
+            Role::StandBy(timeline) => {
+                stand_by::wait(context, &context.log(timeline)).map(|()| Role::Write(timeline))
+            }
         };
         role = match (next, role) {
             (Ok(next), _) => next,
             (Err(error), Role::Write(timeline)) if error.is::<Overtaken>() => {
                 status.inform("another archiver writes the archive, so this one stands by");
+                status.set_duty(Duty::StandingBy);
+                // The leader's archiver tries again, and two nodes may take themselves for the leader.
+                status.pause(POLL);
                 Role::StandBy(timeline)
             }
             (Err(error), _) if status.is_stopped() || error.is::<FollowError>() => return Err(error),
-            (Err(error), _) if error.is::<Overwrites>() && context.options.fails_if_refused => {
+            (Err(error), role) if error.is::<EndLost>() => {
+                status.fail(Activity::Repair, error);
+                status.pause(POLL);
+                role
+            }
+            (Err(error), _) if lacks_fence(&error) && context.host == Host::Command => {
                 return Err(error);
             }
             (Err(error), role) if error.is::<Conflict>() => {
@@ -199,7 +238,7 @@ fn run(context: &Arc<Context>) -> anyhow::Result<()> {
             }
             (Err(error), role) => {
                 status.fail(Activity::Store, format_args!("{error:#}"));
-                status.pause(if error.is::<Overwrites>() { RETRY * 60 } else { RETRY });
+                status.pause(if lacks_fence(&error) { RETRY * 60 } else { RETRY });
                 role
             }
         };
@@ -209,36 +248,38 @@ fn run(context: &Arc<Context>) -> anyhow::Result<()> {
     }
 }
 
+/// Whether the store has no conditional writes.
+fn lacks_fence(error: &anyhow::Error) -> bool {
+    error.is::<Overwrites>() || error.is::<Unconditional>()
+}
+
 fn start(context: &Context) -> anyhow::Result<Role> {
     log::mark(context.store.as_ref())?;
     context.status.succeed(Activity::Store);
-    let first = context.first_change(&mut context.follower(None), None)?;
-    Ok(first.as_ref().and_then(history_of).map_or(Role::Start, Role::Write))
+    let first = context.first_event(&mut context.follower(None))?;
+    let role = if stand_by::starts_at_once(context) { Role::Write } else { Role::StandBy };
+    Ok(first.as_ref().and_then(history_of).map_or(Role::Start, role))
 }
 
-/// Waits for what the archive lacks. Then it writes, or sees whether another archiver does.
-fn take_turn(context: &Arc<Context>, timeline: u64, is_standing_by: bool) -> anyhow::Result<Role> {
-    let (log, status) = (Log { store: Arc::clone(&context.store), timeline }, &context.status);
+/// Continues the timeline, for one session.
+fn take_turn(context: &Arc<Context>, timeline: u64) -> anyhow::Result<Role> {
+    let (log, status) = (context.log(timeline), &context.status);
+    status.set_duty(Duty::Preparing);
     let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
     if context.options.keys.is_none() && appender.last().is_some_and(|last| last.base.keys != 0) {
         bail!(Conflict("the archive is encrypted: give its recipients, or another location".to_owned()));
     }
     let last = appender.last().map(|last| last.to);
     status.succeed(Activity::Store);
-    status.note_stored(last);
+    status.note_end(appender.last());
     let mut follower = context.follower(last.map(|last| last.position));
-    let Some(first) = context.first_change(&mut follower, Some(timeline))? else { return Ok(Role::Start) };
+    let Some(first) = context.first_event(&mut follower)? else { return Ok(Role::Start) };
     if let Some(other) = history_of(&first).filter(|history| *history != timeline) {
         return Ok(Role::Write(other));
     }
-    if is_standing_by {
-        drop(follower);
-        status.pause(context.options.interval + TAKEOVER);
-        return Ok(if appender.is_at_end()? { Role::Write(timeline) } else { Role::StandBy(timeline) });
-    }
     match (&first, last, damage) {
         (FollowEvent::CopyBegin { .. }, ..) if !appender.is_at_end()? => return Ok(Role::Write(timeline)),
-        (_, _, Some(damage)) => status.warn(format_args!("{damage}: the archive goes on with a new copy")),
+        (_, _, Some(damage)) => status.fail(Activity::Repair, damage),
         (FollowEvent::CopyBegin { reason: CopyReason::TooOld, .. }, Some(last), _) => {
             status.warn(format_args!(
                 "the archive gets a gap after {last}: no node's log reaches back that far"
@@ -253,6 +294,7 @@ fn take_turn(context: &Arc<Context>, timeline: u64, is_standing_by: bool) -> any
         _ => {}
     }
     status.succeed(Activity::Resume);
+    context.check_succession(timeline)?;
     session::run(context, log, appender, (follower, first)).map(Role::Write)
 }
 

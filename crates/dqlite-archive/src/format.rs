@@ -16,6 +16,14 @@ pub use self::body::{Decrypt, Encrypt};
 
 const CLOCK_DIFFERENCE_MAX_US: u64 = 60_000_000;
 
+/// A smaller step back is what the clocks of two leaders differ by anyway.
+const CLOCK_STEP_MIN_US: u64 = 1_000_000;
+
+/// Whether a clock was set back between two times, which are given in the order of the log.
+pub fn is_step_back(first_us: u64, next_us: u64) -> bool {
+    first_us.saturating_sub(next_us) > CLOCK_STEP_MIN_US
+}
+
 /// A state of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moment {

@@ -19,7 +19,7 @@ mod tests;
 pub mod time;
 mod write;
 
-pub use archiver::{Archiver, ArchiverOptions, Health, Notice};
+pub use archiver::{Archiver, ArchiverOptions, Host, Notice, forget_archive};
 pub use format::{Decrypt, Encrypt, Moment};
 pub use log::{Damage, is_archive};
 pub use read::{Archive, NotKept, Place, Replay, Span, Target, Timeline};

@@ -3,20 +3,26 @@
 //! Records have consecutive numbers, and each is created only if its number is free. So writers need no election: of two
 //! that append after the same record, one fails. A folder has 1,000 records, so two lists find the newest.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{anyhow, ensure};
 
 use crate::Store;
-use crate::format::Flaw;
 use crate::format::body::{self, Decrypt, OBJECT_BYTES_MAX};
 use crate::format::header::{RecordHeader, UploadId, check_part_header, part_header};
+use crate::format::{Flaw, Moment};
 
 /// An empty object that tells an archive from other directories.
 const MARKER: &str = "dqlite-archive";
 
-const FOLDER_RECORDS: u64 = 1000;
+pub const FOLDER_RECORDS: u64 = 1000;
+
+/// Only so many of the newest clock steps are read: each takes two requests.
+const CLOCK_STEPS_MAX: usize = 1000;
+
+pub const MISSING: Flaw = Flaw::Damaged("it is missing");
 
 /// An object that is missing, corrupt, or not what its name says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +103,14 @@ impl Log {
         self.decode(&self.record_name(number), RecordHeader::BYTES, |object| self.header_of(number, object))
     }
 
+    /// As [`Self::header`], but `None` if it is missing or damaged.
+    pub fn intact_header(&self, number: u64) -> anyhow::Result<Option<RecordHeader>> {
+        match self.header(number) {
+            Err(error) if error.is::<Damage>() => Ok(None),
+            header => header.map(Some),
+        }
+    }
+
     /// As [`Self::header`], but it checks the whole object.
     pub fn checked_header(&self, number: u64) -> anyhow::Result<RecordHeader> {
         self.decode(&self.record_name(number), OBJECT_BYTES_MAX, |object| {
@@ -154,13 +168,39 @@ impl Log {
         }
     }
 
-    /// Deletes the records below `limit`.
+    /// Deletes the records below `limit`, oldest first: what an interruption leaves has no holes.
     pub fn delete_below(&self, limit: u64) -> anyhow::Result<()> {
         for folder in self.folders()?.into_iter().filter(|first| *first < limit) {
             let numbers = self.numbers_in(folder)?.into_iter().filter(|number| *number < limit);
             self.store.delete(&numbers.map(|number| self.record_name(number)).collect::<Vec<_>>())?;
         }
-        Ok(())
+        let steps = self.clock_step_numbers()?.into_iter().filter(|number| *number < limit);
+        let names: Vec<String> = steps.map(|number| self.clock_step_name(number)).collect();
+        if names.is_empty() { Ok(()) } else { self.store.delete(&names) }
+    }
+
+    /// Notes that this record has an earlier time than the one before it. Readers could otherwise find that out only by
+    /// reading all records.
+    pub fn mark_clock_step(&self, number: u64) -> anyhow::Result<()> {
+        self.store.create(&self.clock_step_name(number), &[]).map(drop)
+    }
+
+    /// The records on both sides of each clock step, by their numbers and last moments.
+    pub fn clock_steps(&self) -> anyhow::Result<Vec<(u64, Moment)>> {
+        let (steps, mut found) = (self.clock_step_numbers()?, Vec::new());
+        for number in steps.into_iter().rev().take(CLOCK_STEPS_MAX).flat_map(|it| [it.saturating_sub(1), it])
+        {
+            found.extend(self.intact_header(number)?.map(|header| (number, header.to)));
+        }
+        Ok(found)
+    }
+
+    fn clock_step_name(&self, number: u64) -> String {
+        format!("{:016x}/clock/{number:012}", self.timeline)
+    }
+
+    fn clock_step_numbers(&self) -> anyhow::Result<Vec<u64>> {
+        Ok(numbered(&self.store.list(&format!("{:016x}/clock", self.timeline))?, 12))
     }
 
     /// The uploads that have parts.
@@ -172,23 +212,31 @@ impl Log {
         Ok(self.store.list(&format!("{:016x}/parts", self.timeline))?.iter().filter_map(parse).collect())
     }
 
+    /// The parts that an upload has in the store.
+    pub fn parts_of(&self, upload: UploadId) -> anyhow::Result<BTreeSet<u64>> {
+        Ok(self
+            .store
+            .list(&self.upload_folder(upload))?
+            .iter()
+            .filter_map(|name| name.parse().ok())
+            .collect())
+    }
+
     pub fn delete_upload(&self, upload: UploadId) -> anyhow::Result<()> {
-        let indexes =
-            self.store.list(&self.upload_folder(upload))?.into_iter().filter_map(|name| name.parse().ok());
+        let indexes = self.parts_of(upload)?.into_iter();
         self.store.delete(&indexes.map(|index| self.part_name(upload, index)).collect::<Vec<_>>())
     }
 
     /// The first number of each folder of records, ascending.
     fn folders(&self) -> anyhow::Result<Vec<u64>> {
         let names = self.store.list(&format!("{:016x}/log", self.timeline))?;
-        let mut folders: Vec<u64> = numbered(&names, 9).map(|folder| folder * FOLDER_RECORDS).collect();
-        folders.sort_unstable();
-        Ok(folders)
+        Ok(numbered(&names, 9).into_iter().map(|folder| folder * FOLDER_RECORDS).collect())
     }
 
-    fn numbers_in(&self, first: u64) -> anyhow::Result<Vec<u64>> {
+    /// The records in the folder that begins with `first`, ascending.
+    pub fn numbers_in(&self, first: u64) -> anyhow::Result<Vec<u64>> {
         let names = self.store.list(&format!("{:016x}/log/{:09}", self.timeline, first / FOLDER_RECORDS))?;
-        Ok(numbered(&names, 3).map(|number| first + number).collect())
+        Ok(numbered(&names, 3).into_iter().map(|number| first + number).collect())
     }
 
     fn header_of(&self, number: u64, object: &[u8]) -> Result<RecordHeader, Flaw> {
@@ -205,13 +253,15 @@ impl Log {
         limit: usize,
         decode: impl FnOnce(&[u8]) -> Result<T, Flaw>,
     ) -> anyhow::Result<T> {
-        let object = self.store.read(name, limit)?.ok_or(Flaw::Damaged("it is missing"));
+        let object = self.store.read(name, limit)?.ok_or(MISSING);
         object.and_then(|object| decode(&object)).map_err(|flaw| self.error(name, flaw))
     }
 }
 
-/// The names that are numbers of so many digits.
-fn numbered(names: &[String], digits: usize) -> impl Iterator<Item = u64> {
+/// The names that are numbers of so many digits, ascending.
+fn numbered(names: &[String], digits: usize) -> Vec<u64> {
     let is_number = move |name: &&String| name.len() == digits && name.bytes().all(|it| it.is_ascii_digit());
-    names.iter().filter(is_number).filter_map(|name| name.parse().ok())
+    let mut numbers: Vec<u64> = names.iter().filter(is_number).filter_map(|name| name.parse().ok()).collect();
+    numbers.sort_unstable();
+    numbers
 }

@@ -2,6 +2,9 @@
 
 #![allow(clippy::cast_possible_truncation, reason = "the numbers are small")]
 
+mod audits;
+mod bases;
+mod clocks;
 mod damage;
 mod model;
 #[cfg(feature = "encryption")]

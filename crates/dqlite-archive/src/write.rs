@@ -1,14 +1,21 @@
 //! From follow events to objects, without threads or a clock.
 //!
 //! `batch` cuts the events into chunks, with the previous images that `cache` has. `appender` stores the chunks, and
-//! `retention` deletes what has expired.
+//! `retention` deletes what has expired by the time that `clock` trusts. `spool` keeps commits from holding up a base, and
+//! `audit` checks that what was stored still exists.
 
 mod appender;
+mod audit;
 mod batch;
 mod cache;
+mod clock;
 mod retention;
+mod spool;
 
-pub use appender::{Appender, Overtaken, Upload, UploadedBase};
+pub use appender::{Appender, EndLost, Overtaken, Upload, UploadedBase};
+pub use audit::{Audit, Auditor, Depth};
 pub use batch::{Batcher, Chunk};
 pub use cache::PageCache;
+pub use clock::SteadyClock;
 pub use retention::{Retention, is_base_due};
+pub use spool::Spool;

@@ -1,8 +1,7 @@
-//! Continuous backup: what the commands and the server share. `report` tells the nodes how current the archive is.
+//! Continuous backup: what the commands and the server share.
 
 mod location;
 pub mod optional;
-pub mod report;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -71,6 +71,8 @@ struct Plan {
     settings: Settings,
     identity: Option<Arc<Identity>>,
     archive: Option<ArchivePlan>,
+    /// This start has `--archive off`, and the last one had a location.
+    ends_archive: bool,
     /// Lines for the log, about kept options.
     notes: Vec<String>,
 }
@@ -132,7 +134,9 @@ impl Plan {
         if content != Content::Nothing && rustix::process::geteuid().is_root() {
             directory::check_owner(&directory)?;
         }
-        let (mut settings, notes) = sources.merge(&Settings::read(&directory.join(KEPT), true)?)?;
+        let kept = Settings::read(&directory.join(KEPT), true)?;
+        let (mut settings, notes) = sources.merge(&kept)?;
+        let ends_archive = archiver::is_turned_off(&settings, &kept);
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
         }
@@ -158,7 +162,7 @@ impl Plan {
         }
         let archive = ArchivePlan::new(&mut settings, &directory)?;
         let settings = Settings { address: Some(address.clone()), ..settings };
-        Ok(Self { directory, address, bind, start, settings, identity, archive, notes })
+        Ok(Self { directory, address, bind, start, settings, identity, archive, ends_archive, notes })
     }
 }
 

@@ -207,7 +207,10 @@ pub enum Request<'a> {
     /// Tells this node when its certificates expire.
     Expiry(Expiry),
     /// Tells this node how current the archive is.
-    Archived(Archived),
+    Archived {
+        times: Archived,
+        health: &'a [u8],
+    },
 }
 
 /// The reason why a message is not a request.
@@ -286,7 +289,7 @@ impl<'a> Request<'a> {
             LOAD => Self::Load { body: frame.body },
             FOLLOW => Self::Follow { body: frame.body },
             RESTRICT => Self::Restrict { body: frame.body },
-            ARCHIVED => Self::Archived(Archived::decode(&mut r)?),
+            ARCHIVED => Self::Archived { times: Archived::decode(&mut r)?, health: r.rest() },
             EXPIRY => Self::Expiry(Expiry::decode(&mut r)?),
             _ => return Err(RequestError::Answer(REQUEST_TYPE)),
         })
@@ -341,7 +344,9 @@ impl<'a> Request<'a> {
             Self::Pages { body } | Self::Load { body } | Self::Follow { body } | Self::Restrict { body } => {
                 w.bytes(body)
             }
-            Self::Archived(Archived { commit, complete, due }) => w.u64(commit).u64(complete).u64(due),
+            Self::Archived { times, health } => {
+                w.u64(times.commit).u64(times.complete).u64(times.due).bytes(health)
+            }
             Self::Expiry(Expiry { certificate, ca, renew_by }) => w.u64(certificate).u64(ca).u64(renew_by),
         };
     }
@@ -373,7 +378,7 @@ impl<'a> Request<'a> {
             Self::Load { .. } => LOAD,
             Self::Follow { .. } => FOLLOW,
             Self::Restrict { .. } => RESTRICT,
-            Self::Archived(_) => ARCHIVED,
+            Self::Archived { .. } => ARCHIVED,
             Self::Expiry(_) => EXPIRY,
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use dqlite_protocol::archived::Archived;
+use dqlite_protocol::archived::{ArchiveHealth, Archived};
 use dqlite_protocol::{
     Context, DecodeError, Frame, Header, NodeId, Params, Request, Response, Schema, ServerEntry, VERSION,
     extension, open,
@@ -259,9 +259,10 @@ impl Connection {
     }
 
     /// Tells the server how current the archive is. Releases before 4 refuse that, and the C library is not asked.
-    pub fn tell_archived(&mut self, archived: Archived) -> Result<(), Error> {
+    pub fn tell_archived(&mut self, times: Archived, health: Option<&ArchiveHealth>) -> Result<(), Error> {
         if self.has_extensions()? {
-            self.ask_shortly(Request::Archived(archived), answer::EMPTY)?;
+            let health = &health.map(ArchiveHealth::encode).unwrap_or_default();
+            self.ask_shortly(Request::Archived { times, health }, answer::EMPTY)?;
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ pub mod pages;
 pub mod reader_limits;
 pub mod report;
 mod requests;
+mod told;
 mod waits;
 mod watchers;
 
@@ -32,7 +33,6 @@ use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 use crate::engine::{ConnectionId, DatabaseId, Databases, QueueEffect};
 use crate::node::stats::ClientCounters;
-use crate::node::stats::ReportedDates;
 use crate::pages::WriterId;
 use crate::session::{Reply, Session, SessionEvent};
 use client::{ActiveClient, Client};
@@ -43,6 +43,7 @@ use follow::Streams;
 use linearizable_reads::ReadQueue;
 use pages::PagesAccess;
 use reader_limits::{ReaderLimits, Readers};
+use told::Told;
 use waits::Waits;
 
 /// All clients of the node.
@@ -58,7 +59,7 @@ pub(in crate::node) struct Clients {
     /// Interrupts that arrived together with their statements, in the order of the times when they take effect.
     early_interrupts: VecDeque<(Time, ConnectionId, u64)>,
     pages_access: PagesAccess,
-    dates: ReportedDates,
+    told: Told,
     counters: ClientCounters,
     events: VecDeque<ClientEvent>,
 }
@@ -124,8 +125,12 @@ impl Clients {
         self.reads.counts()
     }
 
-    pub fn dates(&self) -> ReportedDates {
-        self.dates
+    pub fn told(&self) -> &Told {
+        &self.told
+    }
+
+    pub fn expect_archive(&mut self, now: Time) {
+        self.told.expect_archive(now);
     }
 
     /// The session of a client that has not left.

@@ -1,6 +1,7 @@
 //! The node's state, for clients that look after the cluster.
 
 use crate::base::Role;
+use crate::codec::client::archived::PROBLEM_ITEM;
 use crate::codec::client::extension;
 use crate::codec::client::front_end::Expiry;
 use crate::codec::identity::{ClusterIdentity, REPORT_ITEM};
@@ -30,6 +31,7 @@ pub(in crate::node) struct NodeReport<'a> {
     pub targets: Option<Targets>,
     pub identity: Option<&'a ClusterIdentity>,
     pub space: DirectorySpace,
+    pub archive: Vec<(&'static str, String)>,
 }
 
 impl NodeReport<'_> {
@@ -40,6 +42,7 @@ impl NodeReport<'_> {
         if session.access() != Access::Full {
             // Sizes tell of the databases of others.
             items.retain(|(name, _)| !name.contains("bytes"));
+            items.retain(|(name, _)| *name != PROBLEM_ITEM);
         }
         Reply::Message(extension::encode_report(&items))
     }
@@ -103,6 +106,7 @@ impl NodeReport<'_> {
             ("archive_due", archive.due),
         ];
         items.extend(dates.into_iter().filter(|(_, at)| *at > 0).map(|(name, at)| (name, at.to_string())));
+        items.extend_from_slice(&self.archive);
         items
     }
 }

@@ -50,11 +50,13 @@ impl Clients {
             // Another thread looks at the disk, which may hang.
             SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
             SessionEvent::Expiry(expiry) => {
-                self.dates.expiry = expiry;
+                self.told.handle_expiry(expiry);
                 self.reply(conn, Reply::Empty, node);
             }
-            SessionEvent::Archived(archive) => {
-                self.dates.archive = archive;
+            SessionEvent::Archived(times, health) => {
+                if let Some(is_expected) = self.told.handle_archived(times, health.map(|it| *it), node.now) {
+                    node.outbox.push(Effect::ExpectArchive(is_expected));
+                }
                 self.reply(conn, Reply::Empty, node);
             }
             SessionEvent::Interrupt => _ = self.with(conn, node, |client| client.interrupt()),

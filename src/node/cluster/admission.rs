@@ -37,6 +37,7 @@ const ASKED_MAX: usize = 8;
 pub struct ClusterFiles {
     pub identity: Option<ClusterIdentity>,
     pub moves: Moves,
+    pub expects_archive: bool,
 }
 
 /// What other threads find out for admission.

@@ -135,7 +135,7 @@ impl Core {
             entries,
             entry_bytes,
             snapshots: self.snapshots.counts(),
-            dates: self.clients.dates(),
+            dates: self.clients.told().dates(),
             received: self.peers.received().clone(),
             databases: pinned.collect(),
         }
@@ -153,6 +153,7 @@ impl Core {
             targets: self.membership.targets(),
             identity: self.cluster_identity(),
             space,
+            archive: self.clients.told().archive_items(now),
         };
         let reply = report.reply_for(session);
         self.reply(conn, reply, now);

@@ -224,6 +224,7 @@ impl World {
                 | Effect::DropSnapshot
                 | Effect::Identity(_)
                 | Effect::EndMoves
+                | Effect::ExpectArchive(_)
                 | Effect::Alert(_)
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),

@@ -77,6 +77,13 @@ impl EventLoop {
         });
     }
 
+    pub(super) fn expect_archive(&self, is_expected: bool) {
+        self.change_record(
+            move |disk| records::expect_archive(disk, is_expected),
+            |error| log::info!("the next start will not know whether an archive is expected: {error}"),
+        );
+    }
+
     /// Changes a file on a thread of its own, after all earlier changes.
     fn change_record(
         &self,

@@ -1,4 +1,4 @@
-//! What the directory knows of its cluster beside the log: the identity, and new addresses.
+//! What the directory knows of its cluster beside the log: the identity, new addresses, and whether it is archived.
 
 use std::io::{self, ErrorKind};
 
@@ -11,7 +11,7 @@ use crate::node::cluster::admission::ClusterFiles;
 use crate::storage::identity::{self, LoadedLog};
 use crate::storage::records;
 
-/// Reads both, after the log was loaded.
+/// Reads them, after the log was loaded.
 ///
 /// # Errors
 /// The reason why the node cannot start.
@@ -24,7 +24,7 @@ pub fn load<D: Disk>(disk: &mut D, log: &Restored) -> Result<ClusterFiles, Strin
         LoadedLog { entries: &log.entries, configuration: (&log.configuration, log.configuration_index) };
     let identity = identity::settle(disk, found).map_err(failed)?;
     let moves = moves(disk).map_err(|text| format!("io: {MOVED_MEMBERS}: {text}"))?;
-    Ok(ClusterFiles { identity, moves })
+    Ok(ClusterFiles { identity, moves, expects_archive: records::is_archive_expected(disk).map_err(failed)? })
 }
 
 fn moves<D: Disk>(disk: &mut D) -> Result<Moves, String> {

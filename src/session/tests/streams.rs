@@ -71,7 +71,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         | SessionEvent::Dump { .. }
         | SessionEvent::Weight { .. }
         | SessionEvent::Expiry(_)
-        | SessionEvent::Archived(_)
+        | SessionEvent::Archived(..)
         | SessionEvent::Follow(_)
         | SessionEvent::DumpParts { .. }
         | SessionEvent::Report => Reply::Empty,

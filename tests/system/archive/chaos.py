@@ -14,18 +14,22 @@ VOTER = 0
 class Run:
     """Three nodes, of which the first has `--archive`, and two more archivers."""
 
+    ARCHIVERS = 2
+
     def __init__(self, scene, seed):
         self.scene, self.random = scene, random.Random(seed)
         self.addresses = [free_address() for _ in range(3)]
-        hosted = "--archive", scene.store.location, "--archive-interval", "100ms"
-        self.nodes = [scene.serve("0", self.addresses[0], "--new-cluster", *hosted)]
-        self.nodes += [scene.serve(str(at), self.addresses[at], "--join", self.addresses[0]) for at in (1, 2)]
+        self.nodes = [self.serve(0, "--new-cluster")] + [self.serve(at, "--join", self.addresses[0]) for at in (1, 2)]
         until("three voters", lambda: [it["role"] for it in self.nodes[0].call("cluster", format=1)["servers"]] == [VOTER] * 3)
         self.execute("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a); REPLACE INTO t VALUES(0, 0)")
-        self.archivers = [self.archiver(), self.archiver()]
+        self.archivers = [self.archiver() for _ in range(self.ARCHIVERS)]
         # Row 0 has the number of the state. Each state comes with a time before its commit.
         self.states = [({0: 0}, None)]
         scene.wait_for_rows([[0, 0]])
+
+    def serve(self, at, *options):
+        hosted = ("--archive", self.scene.store.location, "--archive-interval", "100ms") if "--new-cluster" in options else ()
+        return self.scene.serve(str(at), self.addresses[at], *options, *hosted)
 
     def archiver(self):
         return self.scene.archiver(",".join(self.addresses))
@@ -61,7 +65,7 @@ class Run:
         at = self.addresses.index(leader) if leader and self.random.random() < 0.7 else self.random.randrange(3)
         self.nodes[at].kill()
         yield
-        self.nodes[at] = self.scene.serve(str(at), self.addresses[at])
+        self.nodes[at] = self.serve(at)
 
     def kill_archivers(self):
         killed = self.random.choice([[0], [1], [0, 1]])

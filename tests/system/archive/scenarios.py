@@ -4,6 +4,7 @@ import re
 import shutil
 import time
 import urllib.request
+from pathlib import Path
 
 from harness import ROOT, free_address, until
 from scene import check, now
@@ -78,7 +79,8 @@ def old_objects_expire_and_an_idle_cluster_adds_none(scene):
     until("a time without writes", stays_the_same)
     archiver.stop()
     scene.run("history", "--verify", *key, location)
-    check("archive" not in scene.run("status", "--servers", node.address), "status shows an archiver that was stopped")
+    scene.run("archive", "--servers", node.address, "--forget")
+    check("archive" not in scene.run("status", "--servers", node.address), "status shows an archive that was forgotten")
     db.execute("INSERT INTO t VALUES(2, 'secret')")
     objects = scene.store.objects()
     scene.archiver(node.address).wait_for("the archive is encrypted")
@@ -128,6 +130,60 @@ def a_store_that_is_down_shows_in_status_and_loses_nothing(scene):
     until("a healthy cluster", lambda: time.sleep(0.2) or scene.attempt(*status)[0] == 0)
 
 
+def an_archive_is_expected_until_the_operator_says_otherwise(scene):
+    node, _ = scene.first_node()
+    address, mark = node.address, scene.folder / "node/archive-expected"
+    archiver = scene.archiver(address, "--keep-for", "6m")
+    until("the retention in status", lambda: "keeps commits for 6 minutes" in scene.run("status", "--servers", address))
+    archiver.stop()
+    node.stop()
+    node = scene.serve("node", address)
+    until("the missing archiver", lambda: time.sleep(0.5) or "archive --forget" in str(scene.status(address)["problems"]))
+    scene.run("archive", "--servers", address, "--forget")
+    node.stop()
+    check(not mark.exists(), "--forget has not lasted")
+    node = scene.serve("node", address, "--archive", scene.store.location)
+    until("the expectation", mark.exists)
+    node.stop()
+    scene.serve("node", address, "--archive", "off")
+    until("its end", lambda: not mark.exists())
+    check(scene.status(address)["archive"] is None, "status expects an archive that is off")
+
+
+def followers_archive_what_the_leader_does_not(scene):
+    """The leader has another location, and the followers share one."""
+    leader, db = scene.first_node("--archive", "elsewhere")
+    hosted = "--join", leader.address, "--archive", scene.store.location, "--archive-interval", "100ms"
+    followers = [scene.serve(name, free_address(), *hosted) for name in "ab"]
+    scene.wait_for_rows([])
+    until("three voters", lambda: scene.attempt("status", "--servers", leader.address)[1].count(" voter ") == 3)
+    until("a writer", lambda: next((it for it in followers if "archiving to" in it.output()), False)).kill()
+    db.execute("INSERT INTO t VALUES(1, 'later')")
+    scene.wait_for_rows([[1, "later"]])
+    check("gap" not in scene.run("history", scene.store.location), "a gap")
+
+
+def refused_bases_show_in_status(scene):
+    node, db = scene.first_node()
+    db.execute("CREATE TABLE filler AS SELECT zeroblob(2200000)")
+    scene.archiver(node.address, "--keep-for", "1s")
+    scene.wait_for_rows([])
+    # The folder can be listed, as empty, but not written. So the only base is incomplete, and no other can replace it.
+    parts = next(Path(scene.store.location).glob("*/parts"))
+    parts.rename(scene.folder / "lost")
+    parts.symlink_to("nowhere")
+
+    def problems():
+        db.execute("REPLACE INTO t VALUES(1, random())")
+        time.sleep(0.3)
+        return scene.status(node.address)["problems"]
+
+    until("a degraded cluster", lambda: "/parts/" in str(problems()))
+    parts.unlink()
+    until("a healthy cluster", lambda: not problems())
+    scene.wait_for_rows(db.query(ALL_ROWS))
+
+
 def bad_input_is_refused(scene):
     node, _ = scene.first_node()
     archive, location = ("archive", "--servers", node.address, "--to"), scene.store.location
@@ -151,7 +207,10 @@ def bad_input_is_refused(scene):
     scene.refused("for all databases", *archive, location, *limited)
 
 
+IN_DIRECTORIES = [refused_bases_show_in_status]
 ALL = [
+    an_archive_is_expected_until_the_operator_says_otherwise,
+    followers_archive_what_the_leader_does_not,
     a_store_that_is_down_shows_in_status_and_loses_nothing,
     old_objects_expire_and_an_idle_cluster_adds_none,
     a_mistake_is_undone_and_a_lost_site_restored,

@@ -1,6 +1,7 @@
 """What a scenario works with: nodes, archivers and commands that share one store."""
 
 import datetime
+import json
 import re
 import sqlite3
 from contextlib import closing
@@ -24,8 +25,12 @@ class Scene:
         environment = {"LD_LIBRARY_PATH": str(dist), "TMPDIR": str(folder), "LIBDQLITE_SERVER_REFRESH_MS": "200", **store.variables}
         self._program = NodeProgram([program], environment, folder)
 
-    def serve(self, name, address, *options):
-        return self._stack.enter_context(self._program.serve(self.folder / name, address, "--address", address, *options))
+    def serve(self, name, address, *options, environment=None):
+        node = self._program.serve(self.folder / name, address, "--address", address, *options, environment=environment)
+        return self._stack.enter_context(node)
+
+    def status(self, servers):
+        return json.loads(self._program.run("status", "--json", "--servers", servers).stdout)
 
     def first_node(self, *options):
         """A new cluster, and a connection to its database `app`, which has the table `t`."""
@@ -54,9 +59,12 @@ class Scene:
 
     def export(self, *options):
         """The position and the rows of `t` in an export."""
-        output = self.run("export", "--from", self.store.location, *options, "app", "out.db")
+        return self.exported(self.run("export", "--from", self.store.location, *options, "app", "out.db"))
+
+    def exported(self, output):
+        """The same for the export that has printed this."""
         with closing(sqlite3.connect(self.folder / "out.db")) as db:
-            check(db.execute("PRAGMA integrity_check").fetchall() == [("ok",)], f"{options}: the export is corrupt")
+            check(db.execute("PRAGMA integrity_check").fetchall() == [("ok",)], f"{output}: the export is corrupt")
             return re.search(r"position ([-\w]+)", output)[1], [list(row) for row in db.execute("SELECT * FROM t")]
 
     def wait_for_rows(self, rows, *options):

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::follow::FollowEvent;
 
-use crate::format::header::RecordHeader;
-use crate::write::{Batcher, Chunk, PageCache, UploadedBase};
+use crate::format::header::{RecordHeader, UploadId};
+use crate::write::{Batcher, Chunk, UploadedBase};
 
 /// Limit for chunks that wait for the store, about 32 MiB. Beyond it the stream waits, and the node's log has the entries.
 const CHUNKS_MAX: usize = 16;
@@ -16,8 +16,11 @@ struct State {
     batcher: Batcher,
     /// A chunk was taken, and is not stored yet.
     is_storing: bool,
-    /// The newest record that this session has written.
+    /// The newest record that this session has written, or that it continues.
     last: Option<RecordHeader>,
+    first_written: Option<u64>,
+    /// The uploads of the records since [`Pipeline::take_uploads`].
+    uploads: Vec<UploadId>,
     keep_from: u64,
     is_closed: bool,
 }
@@ -28,11 +31,8 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    pub fn new(cache: PageCache) -> Self {
-        Self {
-            state: Mutex::new(State { batcher: Batcher::new(cache), ..State::default() }),
-            changed: Condvar::new(),
-        }
+    pub fn new(batcher: Batcher, last: Option<RecordHeader>) -> Self {
+        Self { state: Mutex::new(State { batcher, last, ..State::default() }), changed: Condvar::new() }
     }
 
     /// Adds an event, and waits while too many chunks do.
@@ -93,6 +93,8 @@ impl Pipeline {
     pub fn note_stored(&self, record: Option<RecordHeader>) {
         let mut state = self.state();
         (state.is_storing, state.last) = (false, record.or(state.last));
+        state.first_written = state.first_written.or(record.map(|it| it.number));
+        state.uploads.extend(record.filter(|it| it.parts > 0).map(|it| it.upload_id()));
         self.changed.notify_all();
     }
 
@@ -101,6 +103,27 @@ impl Pipeline {
         let waits = |state: &mut State| !state.is_closed && !state.last.as_ref().is_some_and(&wanted);
         let state = self.changed.wait_while(self.state(), waits).unwrap_or_else(PoisonError::into_inner);
         state.last.filter(|_| !state.is_closed)
+    }
+
+    /// The session's newest record, once that is a later one than `number` or the time has passed.
+    pub fn wait_for_news(&self, number: u64, time: Duration) -> Option<RecordHeader> {
+        let waits =
+            |state: &mut State| !state.is_closed && state.last.is_none_or(|last| last.number <= number);
+        let state = self
+            .changed
+            .wait_timeout_while(self.state(), time, waits)
+            .unwrap_or_else(PoisonError::into_inner)
+            .0;
+        state.last.filter(|_| !state.is_closed)
+    }
+
+    /// Whether this session has written the record.
+    pub fn is_own(&self, record: &RecordHeader) -> bool {
+        self.state().first_written.is_some_and(|first| first <= record.number)
+    }
+
+    pub fn take_uploads(&self) -> Vec<UploadId> {
+        std::mem::take(&mut self.state().uploads)
     }
 
     /// Waits so long, or until the session ends.

@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::anyhow;
 use dqlite_wire::follow::{FollowEvent, Follower};
 
 use super::pipeline::Pipeline;
-use super::status::Activity;
+use super::status::{Activity, Duty};
 use super::{Context, POLL, RETRY, history_of, upkeep};
 use crate::log::Log;
-use crate::write::{Appender, Chunk, Overtaken, PageCache};
-
-/// How often a busy writer checks that its last record still exists.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+use crate::write::{Appender, Batcher, Chunk, EndLost, Overtaken, PageCache};
 
 /// Stores the stream, of which the first event has come. Returns the timeline of the next session.
 pub fn run(
@@ -23,7 +20,12 @@ pub fn run(
     appender: Appender,
     (mut follower, first): (Follower, FollowEvent),
 ) -> anyhow::Result<u64> {
-    let (timeline, pipeline) = (log.timeline, Arc::new(Pipeline::new(cache(context))));
+    let cache = context.temporary_file().map(|file| PageCache::new(file, context.options.cache_bytes));
+    let continued = appender.last().filter(|_| !matches!(first, FollowEvent::CopyBegin { .. }));
+    let batcher = Batcher::new(cache.unwrap_or_default(), continued.map_or(0, |last| last.to.time_us));
+    let (timeline, pipeline) = (log.timeline, Arc::new(Pipeline::new(batcher, continued)));
+    context.status.set_duty(if continued.is_some() { Duty::Writing } else { Duty::Copying });
+    pipeline.push(&first);
     thread::scope(|scope| {
         let storing = thread::Builder::new().name("archive-store".to_owned()).spawn_scoped(scope, || {
             let _closing = Closing(&pipeline);
@@ -35,7 +37,6 @@ pub fn run(
         thread::Builder::new()
             .name("archive-upkeep".to_owned())
             .spawn(move || upkeep::run(&shared.0, &shared.1, &shared.2))?;
-        pipeline.push(&first);
         let next = receive(context, timeline, &mut follower, &pipeline);
         drop((closing, follower));
         storing.join().map_err(|_| anyhow!("the thread that stores has failed"))?.and(next)
@@ -48,20 +49,6 @@ struct Closing<'a>(&'a Pipeline);
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
         self.0.close();
-    }
-}
-
-fn cache(context: &Context) -> PageCache {
-    let directory = &context.options.cache_directory;
-    match tempfile::tempfile_in(directory) {
-        Ok(file) => PageCache::new(file, context.options.cache_bytes),
-        Err(error) => {
-            let place = directory.display();
-            context
-                .status
-                .warn(format_args!("the archive grows faster without a page cache in {place}: {error}"));
-            PageCache::default()
-        }
     }
 }
 
@@ -80,8 +67,8 @@ fn receive(
         match (history_of(&event), &event) {
             (Some(other), _) if other != timeline => return Ok(other),
             (_, FollowEvent::CopyBegin { .. } | FollowEvent::Abandoned) => break,
-            (_, FollowEvent::Heartbeat { now_us, is_newest: true, .. }) if pipeline.is_stored() => {
-                context.status.note_complete(*now_us);
+            (_, FollowEvent::Heartbeat { is_newest: true, .. }) if pipeline.is_stored() => {
+                context.status.note_complete();
             }
             _ => {}
         }
@@ -104,14 +91,15 @@ fn store(context: &Context, log: &Log, mut appender: Appender, pipeline: &Pipeli
         due = Instant::now() + options.interval * 4 / 5;
         appender.keep_from(keep_from);
         let mut attempt = || {
-            if checked.is_none_or(|checked| checked.elapsed() >= CHECK_INTERVAL.min(options.keep_for)) {
+            // Before each record, unless they follow each other without a pause.
+            if checked.is_none_or(|checked| checked.elapsed() >= options.interval.min(RETRY) / 2) {
                 appender.check_end()?;
                 checked = Some(Instant::now());
             }
             appender.write(&chunk)
         };
         while let Err(error) = attempt() {
-            if error.is::<Overtaken>() || status.is_stopped() {
+            if error.is::<Overtaken>() || error.is::<EndLost>() || status.is_stopped() {
                 return Err(error);
             }
             status.fail(Activity::Store, format_args!("{error:#}"));
@@ -120,7 +108,7 @@ fn store(context: &Context, log: &Log, mut appender: Appender, pipeline: &Pipeli
         status.succeed(Activity::Store);
         let record = appender.last().filter(|_| !matches!(chunk, Chunk::Part(_)));
         if let Some(record) = record {
-            status.note_stored(Some(record.to));
+            status.note_stored(record);
             if std::mem::take(&mut is_first) {
                 let place = log.store.describe("");
                 status.inform(format_args!("archiving to {place}, which has reached {}", record.to));

@@ -119,7 +119,7 @@ impl RecordHeader {
 }
 
 /// The name of the parts of one record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UploadId {
     /// The number that the next record had when the upload began.
     pub begun: u64,

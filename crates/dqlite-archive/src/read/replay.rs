@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{bail, ensure};
 use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
+use super::dates::Dates;
 use super::prefetch::Prefetch;
 use super::record::RecordReader;
 use super::{NotKept, Span, Target};
@@ -38,6 +39,9 @@ pub(super) struct Plan {
     pub last_record: u64,
     pub database: Option<Vec<u8>>,
     pub until: Target,
+    /// Entries up to this index are replayed, whatever their times.
+    pub least_index: u64,
+    pub dates: Dates,
     /// The newest moment of earlier spans.
     pub before: Option<Moment>,
     /// The oldest moment of later spans.
@@ -53,6 +57,7 @@ pub struct Replay {
     covered: u64,
     read_bytes: u64,
     bypassed: Vec<Damage>,
+    /// The first entry that was left out for its time, if that time is only an upper bound.
     undated: Option<Moment>,
 }
 
@@ -88,11 +93,19 @@ impl Replay {
         &self.bypassed
     }
 
-    /// The first entry that was left out for its time, if it may have been committed in time after all. A node that
-    /// restarts knows only that its entries are older than its start.
+    /// Once a replay to a time has ended: the reasons why the cluster may have had another state then.
     #[must_use]
-    pub fn undated(&self) -> Option<Moment> {
-        self.undated
+    pub fn doubts(&self) -> Vec<String> {
+        let (Target::Time(time_us), Some(reached)) = (self.plan.until, self.moment) else {
+            return Vec::new();
+        };
+        let undated = self.undated.map(|next| {
+            format!(
+                "commits from position {} on are left out, but may be older than that time: a pause or a restart has lost their times",
+                next.position
+            )
+        });
+        self.plan.dates.doubts(time_us, reached).into_iter().chain(undated).collect()
     }
 
     /// About how many stored bytes were read, and the most that there are to read.
@@ -119,7 +132,11 @@ impl Replay {
                 Ok(Some(FollowEvent::Abandoned))
             }
             // What is damaged comes after the target.
-            (Some(moment), _) if !is_begun && self.plan.until.ends_at(moment) => {
+            (Some(moment), _)
+                if !is_begun
+                    && moment.position.index >= self.plan.least_index
+                    && self.plan.until.ends_at(moment) =>
+            {
                 self.stage = Stage::Done;
                 Ok(None)
             }
@@ -168,7 +185,7 @@ impl Replay {
                     };
                     until.check(end.0)?;
                     let is_new = self.moment.is_none_or(|moment| end.0.index > moment.position.index);
-                    if is_new && !until.includes(moment_of(end)) {
+                    if is_new && end.0.index > self.plan.least_index && !until.includes(moment_of(end)) {
                         self.stop_before(end)?;
                     } else if let Some(event) = reader.next_event(files, |name| is_new && wanted(name))? {
                         *is_begun = true;
@@ -192,7 +209,7 @@ impl Replay {
         if let Target::Time(_) = self.plan.until {
             let next = moment_of(end);
             ensure!(
-                !next.is_misdated(self.plan.span.end()),
+                !self.plan.dates.is_jump_ahead(self.moment.unwrap_or_default(), next),
                 "a wrong clock has dated the commit of {next}: give a position instead of a time"
             );
             self.undated = (end.1.earliest_us == 0).then_some(next);
@@ -249,8 +266,10 @@ impl Replay {
     fn explain(&self, damage: Damage) -> anyhow::Error {
         let Plan { log, span, base, .. } = &self.plan;
         let newest = log.newest_below(u64::MAX).ok().flatten().and_then(|number| log.header(number).ok());
-        if newest.is_some_and(|newest| newest.keep_from > base.replay_from) {
-            return anyhow!("{}: it has expired meanwhile", damage.object);
+        if newest.is_some_and(|newest| newest.keep_from > base.replay_from)
+            && log.header(base.replay_from).is_err()
+        {
+            return NotKept(format!("{}: it has expired meanwhile", damage.object)).into();
         }
         let before = self.moment.or(self.plan.before).map_or_else(
             || "nothing before it can be restored".to_owned(),

@@ -8,6 +8,7 @@ use anyhow::{anyhow, bail, ensure};
 use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::Position;
 
+use super::dates::Dates;
 use super::replay::{Explained, Plan};
 use super::{Replay, Span, Timeline};
 use crate::format::header::Base;
@@ -182,13 +183,31 @@ impl Archive {
     /// The replay that gives the target, for one database or for all.
     pub fn replay(&self, target: Target, database: Option<&[u8]>) -> anyhow::Result<Replay> {
         let (timeline, number, span) = self.select(target)?;
-        let is_usable =
-            |base: &Base| !matches!(target, Target::Time(_)) || !base.moment.is_misdated(span.end());
-        let mut bases: Vec<Base> =
-            span.bases().filter(is_usable).take_while(|base| target.includes(base.moment)).collect();
+        let anchor = if let Target::Time(time_us) = target { timeline.dates().anchor(time_us) } else { None };
+        let start = anchor.map_or(target, |anchor| Target::At(Place::Index(anchor.index)));
+        let least_index = anchor.filter(|anchor| anchor.follows_misdated).map_or(0, |anchor| anchor.index);
+        let mut bases: Vec<Base> = span.bases().take_while(|base| start.includes(base.moment)).collect();
         let base = bases.pop().ok_or_else(|| self.not_found(target))?;
         let (database, plan) = (database.map(<[u8]>::to_vec), self.plan(timeline, (number, span), base));
-        Ok(Replay::new(Plan { fallbacks: bases, database, until: target, ..plan }))
+        Ok(Replay::new(Plan {
+            fallbacks: bases,
+            database,
+            until: target,
+            least_index,
+            dates: timeline.dates().clone(),
+            ..plan
+        }))
+    }
+
+    /// The timelines beside `chosen` that the target may have meant. A cluster that has stopped looks like an idle one.
+    #[must_use]
+    pub fn alternatives(&self, target: Target, chosen: u64) -> Vec<u64> {
+        let has_begun = |timeline: &&Timeline| match target {
+            Target::Newest => true,
+            Target::Time(_) => timeline.spans().iter().any(|span| target.includes(span.start())),
+            Target::At(_) | Target::Before(_) => false,
+        };
+        self.timelines.iter().filter(has_begun).map(Timeline::id).filter(|id| *id != chosen).collect()
     }
 
     /// Replays every base and every entry into `files`, and returns the damage. `progress` gets the stored bytes so far.
@@ -207,6 +226,8 @@ impl Archive {
                         match replay.next_event(files) {
                             Ok(Some(event)) => files.apply(&event)?,
                             Ok(None) => break,
+                            // It is being deleted.
+                            Err(error) if error.is::<NotKept>() => break,
                             Err(error) => found.push(error.downcast::<Explained>()?.0),
                         }
                         progress(done.saturating_add(replay.progress().0));
@@ -230,6 +251,8 @@ impl Archive {
             last_record: span.last().number,
             database: None,
             until: Target::Newest,
+            least_index: 0,
+            dates: Dates::default(),
             before: neighbour(number.checked_sub(1)).map(Span::end),
             after: neighbour(Some(number + 1)).map(Span::start),
         }
@@ -243,8 +266,10 @@ impl Archive {
 
     /// The timeline of the target, and the span with its number.
     fn select(&self, target: Target) -> anyhow::Result<(&Timeline, usize, &Span)> {
-        let began_us =
-            self.timelines.last().and_then(|it| it.spans().first()).map_or(0, |span| span.start().time_us);
+        let newest = self.timelines.last().map(Timeline::spans).unwrap_or_default();
+        // Under a clock that was set back, a timeline ends before it begins.
+        let bounds = newest.first().zip(newest.last());
+        let began_us = bounds.map_or(0, |(first, last)| first.start().time_us.min(last.end().time_us));
         let mut found = Vec::new();
         for timeline in self.candidates(target) {
             let mut spans =
@@ -253,10 +278,16 @@ impl Archive {
                 Target::Newest if timeline.damaged_end().is_some() => return Err(self.not_found(target)),
                 // A cluster that wrote while the newest one did is no predecessor of it.
                 Target::Newest => found.extend(spans.next_back().filter(|it| it.2.end().time_us >= began_us)),
-                Target::Time(_) => found.extend(spans.rfind(|it| target.is_in(it.2))),
+                Target::Time(time_us) => {
+                    found.extend(timeline.dates().anchor(time_us).and_then(|it| spans.nth(it.span)))
+                }
                 Target::At(_) | Target::Before(_) => found.extend(spans.filter(|it| target.is_in(it.2))),
             }
         }
+        // A copy after damage may have the very state with which the span before it ends.
+        found.reverse();
+        found.dedup_by(|earlier, later| earlier.2.end().position == later.2.start().position);
+        found.reverse();
         match found.as_slice() {
             [] => Err(self.not_found(target)),
             [only] => Ok(*only),

@@ -1,5 +1,9 @@
 //! What one timeline can restore, as its headers tell. This takes one request for each base.
+//!
+//! What has expired counts for as long as it exists: a store may refuse to delete it.
 
+use super::Inventory;
+use super::dates::Dates;
 use crate::format::header::{Base, RecordHeader};
 use crate::log::Log;
 use crate::{Damage, Moment};
@@ -35,6 +39,15 @@ impl Span {
     pub(crate) fn last(&self) -> &RecordHeader {
         &self.last
     }
+
+    /// The moments of its headers, and those of `records` that belong to it.
+    fn moments(&self, records: &[(u64, Moment)]) -> impl Iterator<Item = Moment> {
+        let own = records.iter().filter(|(number, moment)| {
+            (self.last.base.span..=self.last.number).contains(number)
+                && moment.position.index >= self.start().position.index
+        });
+        self.headers().flat_map(|header| [header.base.moment, header.to]).chain(own.map(|it| it.1))
+    }
 }
 
 /// What an archive has of one cluster. A restore or a recovery makes a new cluster.
@@ -43,6 +56,7 @@ pub struct Timeline {
     spans: Vec<Span>,
     damage: Vec<Damage>,
     is_end_damaged: bool,
+    dates: Dates,
 }
 
 impl Timeline {
@@ -53,19 +67,39 @@ impl Timeline {
             None => None,
         };
         let (is_end_damaged, keep_from) = (!damage.is_empty(), next.map_or(0, |newest| newest.keep_from));
-        while let Some(header) = next.filter(|header| header.base.replay_from >= keep_from) {
+        while let Some(header) = next {
+            // Records are deleted oldest first, and before their parts.
+            if header.base.replay_from < keep_from && log.intact_header(header.base.replay_from)?.is_none() {
+                break;
+            }
             match spans.last_mut().filter(|span| span.last.base.span == header.base.span) {
                 Some(span) => span.earlier.push(header),
                 None => spans.push(Span { earlier: Vec::new(), last: header }),
             }
-            if header.base.replay_from == keep_from {
-                break;
-            }
-            next = log.newest_header(header.base.number - 1, keep_from, &mut damage)?;
+            next = match header.base.number.checked_sub(1) {
+                None => None,
+                Some(before) if header.base.replay_from <= keep_from => log.intact_header(before)?,
+                Some(before) => log.newest_header(before, keep_from, &mut damage)?,
+            };
         }
         spans.reverse();
         spans.iter_mut().for_each(|span| span.earlier.reverse());
-        Ok(Self { log, spans, damage, is_end_damaged })
+        let steps = log.clock_steps()?;
+        let dates = spans
+            .iter()
+            .enumerate()
+            .flat_map(|(number, span)| span.moments(&steps).map(move |it| (number, it)));
+        let dates = Dates::new(dates.collect());
+        Ok(Self { log, spans, damage, is_end_damaged, dates })
+    }
+
+    pub(super) fn dates(&self) -> &Dates {
+        &self.dates
+    }
+
+    /// Whether a base and its entries may be deleted at any time.
+    pub(super) fn has_expired(&self, base: Base) -> bool {
+        self.spans.last().is_some_and(|span| base.replay_from < span.last.keep_from)
     }
 
     /// The identity of the cluster.
@@ -93,10 +127,11 @@ impl Timeline {
         &self.damage
     }
 
-    /// The bases whose headers are missing or damaged. This takes another request for each.
-    pub fn damaged_bases(&self) -> anyhow::Result<Vec<Damage>> {
-        let bases = self.spans.iter().flat_map(Span::bases);
-        bases.filter_map(|base| self.log.header(base.number).err()).map(anyhow::Error::downcast).collect()
+    /// The first missing object of each base and its entries. This lists all objects.
+    pub fn holes(&self) -> anyhow::Result<Vec<Damage>> {
+        let mut inventory = Inventory::new(&self.log)?;
+        let kept = self.spans.iter().flat_map(Span::headers).filter(|last| !self.has_expired(last.base));
+        kept.filter_map(|last| inventory.find_hole(last).transpose()).collect()
     }
 
     /// The damage that hides the newest entries.

@@ -82,6 +82,13 @@ fn a_writer_goes_on_with_a_copy_after_a_damaged_end() {
 }
 
 #[test]
+fn a_state_that_was_copied_again_needs_no_choice() {
+    let (store, model) = sample(3);
+    Writer::start(&store, &model, true, None).catch_up(&model);
+    assert_restores(&store, Target::At(crate::Place::Position(model.last().moment.position)), model.last());
+}
+
+#[test]
 fn stated_sizes_and_later_versions_are_refused() {
     let huge = body::seal(Vec::new(), &[0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]);
     assert_eq!(body::open(&huge, 0, None), Err(Flaw::Damaged("it states more than 4 MiB")));

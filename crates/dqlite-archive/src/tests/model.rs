@@ -8,7 +8,9 @@ use dqlite_wire::follow::{CommitTime, CopyReason, FollowEvent, PageImages, Posit
 use fastrand::Rng;
 
 use crate::log::Log;
-use crate::write::{Appender, Batcher, Chunk, Overtaken, PageCache, Retention, Upload, UploadedBase};
+use crate::write::{
+    Appender, Batcher, Chunk, EndLost, Overtaken, PageCache, Retention, Upload, UploadedBase,
+};
 use crate::{Archive, Decrypt, Encrypt, Moment, Store, Target};
 
 const SIZE: usize = 4096;
@@ -58,7 +60,7 @@ impl Store for Memory {
 
 pub struct Commit {
     pub moment: Moment,
-    events: Vec<FollowEvent>,
+    pub events: Vec<FollowEvent>,
     pub state: State,
 }
 
@@ -114,7 +116,7 @@ impl Model {
     }
 
     /// The events of a copy of the newest state.
-    fn copy(&self) -> Vec<FollowEvent> {
+    pub fn copy(&self) -> Vec<FollowEvent> {
         let Commit { moment, state, .. } = self.last();
         let history = moment.position.history;
         let mut events = vec![FollowEvent::CopyBegin { reason: CopyReason::NoPosition, history, bytes: 0 }];
@@ -138,7 +140,7 @@ fn time(moment: Moment) -> CommitTime {
 
 /// One session of an archiver.
 pub struct Writer {
-    log: Log,
+    pub log: Log,
     keys: Option<Arc<dyn Encrypt>>,
     pub appender: Appender,
     batcher: Batcher,
@@ -155,7 +157,10 @@ impl Writer {
         let log = Log { store: store.clone(), timeline: model.last().moment.position.history };
         let appender = Appender::open(log.clone(), keys.clone()).unwrap().0;
         // Fewer slots than pages.
-        let mut batcher = Batcher::new(PageCache::new(tempfile::tempfile().unwrap(), 16 * SIZE as u64));
+        let mut batcher = Batcher::new(
+            PageCache::new(tempfile::tempfile().unwrap(), 16 * SIZE as u64),
+            appender.last().map_or(0, |last| last.to.time_us),
+        );
         let stored = appender.last().map(|last| last.to.position.index).filter(|_| !has_gap);
         if stored.is_none() {
             model.copy().iter().for_each(|event| batcher.handle_event(event));
@@ -182,7 +187,7 @@ impl Writer {
         self.batcher.flush();
         for chunk in std::iter::from_fn(|| self.batcher.poll_chunk()).take(count) {
             while let Err(error) = self.appender.check_end().and_then(|()| self.appender.write(&chunk)) {
-                if error.is::<Overtaken>() {
+                if error.is::<Overtaken>() || error.is::<EndLost>() {
                     return false;
                 }
             }
@@ -220,13 +225,13 @@ impl Writer {
         self.base_begun = Some(last.number + 1);
     }
 
-    pub fn expire(&mut self, since_us: u64) {
+    pub fn expire(&mut self, now_us: u64, keep_us: u64) {
         let Some(last) = self.appender.last().filter(|_| self.has_written && self.base_begun.is_none())
         else {
             return;
         };
         let mut retention = Retention::load(self.log.clone()).unwrap();
-        self.appender.keep_from(retention.keep_from(&last, since_us));
+        self.appender.keep_from(retention.keep_from(&last, now_us, keep_us).unwrap());
         retention.sweep(&last).unwrap();
     }
 }
@@ -251,14 +256,15 @@ pub fn restore_from(
         while let Some(event) = replay.next_event(&files)? {
             files.apply(&event)?;
         }
-        let pages =
-            |path| std::fs::read(path).unwrap().chunks(SIZE).map(|page| Arc::new(page.to_vec())).collect();
-        anyhow::Ok((
-            replay.moment().unwrap(),
-            files.paths().map(|(name, path)| (name.to_vec(), pages(path))).collect(),
-        ))
+        anyhow::Ok((replay.moment().unwrap(), state_of(&files)))
     };
     restore().map_err(|error| format!("{error:#}"))
+}
+
+pub fn state_of(files: &DatabaseFiles) -> State {
+    let pages =
+        |path| std::fs::read(path).unwrap().chunks(SIZE).map(|page| Arc::new(page.to_vec())).collect();
+    files.paths().map(|(name, path)| (name.to_vec(), pages(path))).collect()
 }
 
 /// Fails unless the target gives this commit.

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use super::model::{Memory, Model, Writer, assert_restores, open, restore, verify};
 use crate::format::header::{Base, RecordHeader};
 use crate::log::{Log, Overwrites, mark};
-use crate::write::{Retention, is_base_due};
+use crate::write::{Auditor, Depth, Retention, is_base_due};
 use crate::{Moment, Place, Store, Target};
 
 /// The time to keep, in the model's microseconds.
@@ -40,7 +40,7 @@ fn race(seed: u64) {
             }
             (13..22, Some(writer)) => writer.receive(&model, random.usize(1..4)),
             (22..25, Some(writer)) => writer.add_base(&model),
-            (25..28, Some(writer)) => writer.expire(model.last().moment.time_us.saturating_sub(KEEP_US)),
+            (25..28, Some(writer)) => writer.expire(model.last().moment.time_us, KEEP_US),
             (_, Some(writer)) => {
                 if !writer.store(random.usize(1..4)) {
                     *slot = None;
@@ -51,7 +51,7 @@ fn race(seed: u64) {
     model.commit();
     let mut last = Writer::start(&store, &model, false, None);
     last.catch_up(&model);
-    last.expire(0);
+    last.expire(model.last().moment.time_us, KEEP_US);
 
     assert_eq!(verify(&store), [""; 0]);
     assert_restores(&store, Target::Newest, model.last());
@@ -137,6 +137,11 @@ fn a_later_cluster_gets_its_own_timeline_and_a_simultaneous_one_must_be_chosen()
     assert_restores(&store, Target::Time(3000), &old.commits[2]);
     assert_restores(&store, Target::At(Place::Position(old.commits[1].moment.position)), &old.commits[1]);
     assert!(restore(&store, Target::At(Place::Index(4))).unwrap_err().contains("choose with --timeline"));
+    assert_eq!(
+        [3000, 10_500].map(|us| open(&store).alternatives(Target::Time(us), if us < 10_000 { 8 } else { 7 })),
+        [vec![], vec![8]]
+    );
+    assert_eq!([8, 7].map(|id| open(&store).successor(id).map(|it| it.id())), [Some(7), None]);
     (0..5).for_each(|_| old.commit());
     writer.catch_up(&old);
     for target in [Target::Newest, Target::Time(10_500)] {
@@ -157,12 +162,12 @@ fn a_writer_whose_last_record_is_gone_does_not_append_to_nothing() {
 #[test]
 fn records_whose_base_is_gone_are_reported_and_followed_by_a_copy() {
     let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
-    let mut writer = archive(&store, &mut model, 2);
+    let writer = archive(&store, &mut model, 2);
     store.objects.lock().unwrap().pop_first();
-    assert_eq!(open(&store).timelines()[0].damaged_bases().unwrap().len(), 1);
+    assert_eq!(open(&store).timelines()[0].holes().unwrap().len(), 1);
+    let audit = Auditor::new(writer.log).check(&writer.appender.last().unwrap(), Depth::Newest);
+    assert!(audit.unwrap().hole.is_some());
     model.commit();
-    writer.receive(&model, 1);
-    assert!(!writer.store(1));
     Writer::start(&store, &model, false, None).catch_up(&model);
     assert_restores(&store, Target::Newest, model.last());
 }
@@ -185,11 +190,12 @@ fn a_commit_under_a_clock_that_is_ahead_hides_no_later_ones() {
     for (time_us, has_base) in [(MONTH_US, true), (5000, false), (6000, true), (7000, false), (8000, false)] {
         commit(&mut writer, time_us, has_base);
     }
-    assert!(restore(&store, Target::Time(5500)).unwrap_err().contains("a wrong clock"));
+    assert!(restore(&store, Target::Time(4500)).unwrap_err().contains("a wrong clock"));
+    assert_restores(&store, Target::Time(5500), &model.commits[4]);
     assert_restores(&store, Target::Time(7500), &model.commits[6]);
     let last = writer.appender.last().unwrap();
     let mut retention = Retention::load(Log { store, timeline: 7 }).unwrap();
-    assert_eq!(retention.keep_from(&last, 7500), last.base.replay_from);
+    assert_eq!(retention.keep_from(&last, 8000, 500).unwrap(), last.base.replay_from);
 }
 
 #[test]

@@ -10,12 +10,12 @@ use anyhow::{anyhow, bail, ensure};
 
 use super::Chunk;
 use crate::Damage;
-use crate::format::Moment;
 use crate::format::body::{self, Encrypt};
 use crate::format::header::{Base, RecordHeader, UploadId, part_header};
+use crate::format::{Moment, is_step_back};
 use crate::log::Log;
 
-/// The error after which an appender is of no use: another has written, or the end of the log was deleted.
+/// The error after which an appender is of no use: another has written.
 #[derive(Debug)]
 pub struct Overtaken;
 
@@ -26,6 +26,26 @@ impl fmt::Display for Overtaken {
 }
 
 impl std::error::Error for Overtaken {}
+
+/// The same when its last record is gone. It may have paused while retention freed that number, or the store was emptied
+/// or unmounted.
+#[derive(Debug)]
+pub struct EndLost(String);
+
+impl EndLost {
+    /// Fails with this error unless the store has that record.
+    pub(super) fn check(log: &Log, last: &RecordHeader) -> anyhow::Result<()> {
+        let is_there = log.intact_header(last.number)?.as_ref() == Some(last);
+        ensure!(is_there, Self(log.store.describe(&log.record_name(last.number))));
+        Ok(())
+    }
+}
+
+impl fmt::Display for EndLost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: the store no longer has this record", self.0)
+    }
+}
 
 /// The parts of one future record.
 #[derive(Clone, Copy)]
@@ -106,16 +126,9 @@ impl Appender {
         self.keep_from = self.keep_from.max(number);
     }
 
-    /// Fails with [`Overtaken`] if the last record or its base is gone, so that the writer would append to nothing. It
-    /// may have paused while retention freed their numbers, or the store was emptied or unmounted.
+    /// Fails with [`EndLost`] if the writer would append to nothing.
     pub fn check_end(&self) -> anyhow::Result<()> {
-        let stored =
-            |last: RecordHeader| self.log.header(last.base.number).and_then(|_| self.log.header(last.number));
-        match self.last.map(stored).transpose() {
-            Ok(found) if found == self.last => Ok(()),
-            Err(error) if !error.is::<Damage>() => Err(error),
-            _ => Err(Overtaken.into()),
-        }
+        self.last.map_or(Ok(()), |last| EndLost::check(&self.log, &last))
     }
 
     /// Whether no record was added since [`Self::open`].
@@ -161,6 +174,9 @@ impl Appender {
             to,
             base,
         };
+        if self.last.is_some_and(|last| is_step_back(last.to.time_us, to.time_us)) {
+            self.log.mark_clock_step(number)?;
+        }
         let next = Upload::new(number + 1)?;
         match self.append(header, &packed) {
             Ok(stored) => (self.last, self.upload) = (Some(stored), next),

@@ -4,11 +4,13 @@
 
 use std::collections::VecDeque;
 
+use dqlite_protocol::follow::IMAGE_BYTES_MAX;
 use dqlite_wire::follow::FollowEvent;
 
+use super::cache::Origin;
 use super::{PageCache, UploadedBase};
-use crate::format::Moment;
 use crate::format::payload::{self, END_BYTES, EntryEnd};
+use crate::format::{Moment, is_step_back};
 
 /// The size from which a chunk is full. One more event stays below the limit of a payload.
 const CHUNK_BYTES: usize = if cfg!(test) { 32 << 10 } else { 2 << 20 };
@@ -37,13 +39,16 @@ pub struct Batcher {
     has_parts: bool,
     /// The index of the last entry, copy or heartbeat.
     index: u64,
+    /// The time of the last entry or copy.
+    time_us: u64,
     /// A base that waits for the stream to reach its position.
     early_base: Option<Box<UploadedBase>>,
 }
 
 impl Batcher {
-    pub fn new(cache: PageCache) -> Self {
-        Self { cache, ..Self::default() }
+    /// `time_us` is that of the archive's last record.
+    pub fn new(cache: PageCache, time_us: u64) -> Self {
+        Self { cache, time_us, ..Self::default() }
     }
 
     /// Takes the next event. A copy must be the first, and nothing may follow [`FollowEvent::Abandoned`].
@@ -59,21 +64,27 @@ impl Batcher {
                 payload::push_deleted(&mut self.items, name);
             }
             FollowEvent::Pages(pages) => {
+                let origin = match (self.is_copying, pages.images.len() >= IMAGE_BYTES_MAX) {
+                    (false, _) => Origin::Entry,
+                    (true, false) => Origin::Copy,
+                    (true, true) => Origin::BulkCopy,
+                };
                 payload::push_pages(&mut self.items, pages.numbers.len());
                 for (page, image) in pages.iter() {
-                    payload::push_page(
-                        &mut self.items,
-                        page,
-                        image,
-                        self.cache.replace(page, image, self.is_copying),
-                    );
+                    payload::push_page(&mut self.items, page, image, self.cache.replace(page, image, origin));
                 }
             }
             FollowEvent::CopyEnd { position, time } | FollowEvent::EntryEnd { position, time } => {
+                // Headers must show the times on both sides of a clock step.
+                let is_step =
+                    is_step_back(std::mem::replace(&mut self.time_us, time.latest_us), time.latest_us);
+                if is_step {
+                    self.flush();
+                }
                 payload::push_end(&mut self.items);
                 self.ends.push((*position, *time));
                 self.complete_bytes = self.items.len();
-                if self.is_copying || self.has_parts {
+                if self.is_copying || self.has_parts || is_step {
                     self.flush();
                 }
                 self.reach(position.index);

@@ -12,6 +12,16 @@ use crate::format::body::checksum;
 /// The page size of clusters. Pages of other sizes are not cached.
 const SLOT_BYTES: usize = 4096;
 
+/// How an image has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Entry,
+    /// In a copy, among few others: most likely a commit has changed it meanwhile.
+    Copy,
+    /// In a full run of a copy's pass over a database.
+    BulkCopy,
+}
+
 #[derive(Clone, Copy)]
 struct Slot {
     database: u64,
@@ -75,21 +85,26 @@ impl PageCache {
     }
 
     /// Stores the new image of a page of the selected database, and returns the previous one if it is known.
-    pub fn replace(&mut self, page: u32, image: &[u8], is_copied: bool) -> Option<&[u8]> {
+    pub fn replace(&mut self, page: u32, image: &[u8], origin: Origin) -> Option<&[u8]> {
         let file = self.file.as_ref().filter(|_| image.len() == SLOT_BYTES)?;
         let database = self.databases.get_mut(&self.selected)?;
         let number = slot_of(database.id, page, self.slots.len());
         let (slot, offset) = (self.slots.get_mut(number)?, number as u64 * SLOT_BYTES as u64);
         let known = slot.filter(|slot| (slot.database, slot.page) == (database.id, page));
         // A copy that is larger than the cache would only overwrite itself.
-        if is_copied && slot.is_some() && known.is_none() {
+        if origin == Origin::BulkCopy && slot.is_some() && known.is_none() {
             return None;
         }
         let is_hit = known.is_some_and(|known| {
             file.read_exact_at(&mut self.previous, offset).is_ok()
                 && checksum(&self.previous) == known.checksum
         });
-        let new = Slot { database: database.id, page, checksum: checksum(image), is_copied };
+        let new = Slot {
+            database: database.id,
+            page,
+            checksum: checksum(image),
+            is_copied: origin != Origin::Entry,
+        };
         *slot = file.write_all_at(image, offset).ok().map(|()| new);
         database.last_page = database.last_page.max(page);
         is_hit.then_some(&self.previous)
@@ -111,9 +126,9 @@ mod tests {
         let (file, image) = (tempfile::tempfile().unwrap(), [2; SLOT_BYTES]);
         let mut cache = PageCache::new(file.try_clone().unwrap(), SLOT_BYTES as u64);
         cache.select(b"a", None);
-        assert_eq!(cache.replace(1, &image, false), None);
-        assert_eq!(cache.replace(1, &image, false), Some(&image[..]));
+        assert_eq!(cache.replace(1, &image, Origin::Entry), None);
+        assert_eq!(cache.replace(1, &image, Origin::Entry), Some(&image[..]));
         file.write_all_at(&[3], 100).unwrap();
-        assert_eq!(cache.replace(1, &image, false), None);
+        assert_eq!(cache.replace(1, &image, Origin::Entry), None);
     }
 }

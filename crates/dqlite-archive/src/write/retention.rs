@@ -1,12 +1,14 @@
 //! When a new base is due, and what may be deleted.
 //!
 //! A record first announces what has expired, and only then is that deleted. So a reader can tell an object that has
-//! expired from one that is lost.
+//! expired from one that is lost. An announcement alone deletes nothing: the archiver that made it may have had a wrong
+//! option or clock.
 
-use crate::Damage;
 use crate::format::header::{Base, RecordHeader, UploadId};
+use crate::format::is_step_back;
 use crate::log::Log;
-use crate::read::Timeline;
+use crate::read::{Inventory, Timeline};
+use crate::{Damage, Moment};
 
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 
@@ -33,9 +35,15 @@ pub struct Retention {
     log: Log,
     /// Oldest first.
     bases: Vec<Base>,
+    /// The moments on both sides of clock steps, up to the newest base.
+    steps: Vec<(u64, Moment)>,
+    /// The first record that this archiver has found to be needed.
+    needed_from: u64,
+    /// The last base that was old enough, and incomplete.
+    damaged: Option<u64>,
     /// No damage may have hidden a base.
     knows_all_bases: bool,
-    /// `keep_from` and the base of the header of the last sweep.
+    /// The limit and the newest base of the last sweep.
     swept: Option<(u64, u64)>,
     /// Uploads that began before this record were checked.
     checked: u64,
@@ -44,41 +52,84 @@ pub struct Retention {
 impl Retention {
     pub fn load(log: Log) -> anyhow::Result<Self> {
         let timeline = Timeline::load(log.clone())?;
-        let bases = timeline.spans().iter().flat_map(|span| span.bases()).collect();
-        Ok(Self { log, bases, knows_all_bases: timeline.damage().is_empty(), swept: None, checked: 0 })
+        let bases: Vec<Base> = timeline.spans().iter().flat_map(|span| span.bases()).collect();
+        let (steps, knows_all_bases) = (log.clock_steps()?, timeline.damage().is_empty());
+        Ok(Self {
+            log,
+            bases,
+            steps,
+            needed_from: 0,
+            damaged: None,
+            knows_all_bases,
+            swept: None,
+            checked: 0,
+        })
     }
 
-    /// The first record that is needed to restore every moment from `since_us` on.
-    pub fn keep_from(&mut self, last: &RecordHeader, since_us: u64) -> u64 {
-        self.note(last);
-        let own =
-            self.bases.iter().filter(|base| base.number <= last.number && !base.moment.is_misdated(last.to));
-        own.take_while(|base| base.moment.time_us <= since_us).last().map_or(0, |base| base.replay_from)
+    /// The first record that is needed to restore every moment of the last `keep_us`. `now_us` is the archiver's time.
+    pub fn keep_from(&mut self, last: &RecordHeader, now_us: u64, keep_us: u64) -> anyhow::Result<u64> {
+        self.note(last)?;
+        if let Some(base) =
+            self.newest_old_base(last, now_us, keep_us).filter(|it| it.replay_from > self.needed_from)
+        {
+            // A damaged base cannot replace the ones before it.
+            let alone = RecordHeader { number: base.number, base, ..*last };
+            match Inventory::new(&self.log)?.find_hole(&alone)? {
+                None => self.needed_from = base.replay_from,
+                Some(_) => self.damaged = Some(base.number),
+            }
+        }
+        Ok(self.needed_from)
+    }
+
+    /// The newest base that is older than `keep_us` by both clocks, as is all that precedes it in the log.
+    fn newest_old_base(&self, last: &RecordHeader, now_us: u64, keep_us: u64) -> Option<Base> {
+        let since_us = now_us.min(last.to.time_us).saturating_sub(keep_us);
+        let present = Moment { time_us: now_us.max(last.to.time_us), ..last.to };
+        let is_past = |moment: &Moment| !moment.is_misdated(present);
+        let (mut found, mut latest_us) = (None, 0);
+        for base in self.bases.iter().filter(|base| base.number <= last.number && is_past(&base.moment)) {
+            let steps = self.steps.iter().filter(|(number, moment)| *number < base.number && is_past(moment));
+            latest_us = steps.map(|it| it.1.time_us).fold(latest_us.max(base.moment.time_us), u64::max);
+            if latest_us > since_us {
+                break;
+            }
+            // Under a clock that was behind, a base of any age looks old.
+            if !is_step_back(latest_us, base.moment.time_us) {
+                found = Some(*base);
+            }
+        }
+        found.filter(|base| Some(base.number) != self.damaged)
     }
 
     /// Deletes what has expired, and the parts that no record names. It makes no request unless there is news.
     pub fn sweep(&mut self, last: &RecordHeader) -> anyhow::Result<()> {
-        self.note(last);
-        if self.swept == Some((last.keep_from, last.base.number)) {
+        self.note(last)?;
+        let limit = last.keep_from.min(self.needed_from);
+        if self.swept == Some((limit, last.base.number)) {
             return Ok(());
         }
-        self.log.delete_below(last.keep_from)?;
+        if limit > 0 {
+            self.log.delete_below(limit)?;
+        }
+        self.bases.retain(|base| base.replay_from >= limit);
         for upload in self.log.uploads()? {
             // An upload that began before `last` was written, and has no record yet, never gets one.
             let is_decided = self.knows_all_bases && (self.checked..=last.number).contains(&upload.begun);
-            if upload.begun < last.keep_from || (is_decided && !self.may_have_record(upload)?) {
+            if upload.begun < limit || (is_decided && !self.may_have_record(upload)?) {
                 self.log.delete_upload(upload)?;
             }
         }
-        (self.swept, self.checked) = (Some((last.keep_from, last.base.number)), last.number + 1);
+        (self.swept, self.checked) = (Some((limit, last.base.number)), last.number + 1);
         Ok(())
     }
 
-    fn note(&mut self, last: &RecordHeader) {
-        self.bases.retain(|base| base.replay_from >= last.keep_from);
+    fn note(&mut self, last: &RecordHeader) -> anyhow::Result<()> {
         if self.bases.last().is_none_or(|known| known.number < last.base.number) {
+            self.steps = self.log.clock_steps()?;
             self.bases.push(last.base);
         }
+        Ok(())
     }
 
     fn may_have_record(&self, upload: UploadId) -> anyhow::Result<bool> {

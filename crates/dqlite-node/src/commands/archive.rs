@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dqlite_archive::{Archiver, ArchiverOptions};
+use dqlite_archive::{Archiver, ArchiverOptions, Host, forget_archive};
 use dqlite_settings::Unit;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::archive::report::{Audience, Reporter};
 use crate::archive::{
     CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients, stop,
     write_log,
 };
 use crate::connect;
+use crate::terminal::print;
 
 /// How long the last commits may take to be stored after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,8 +29,11 @@ pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
     /// A directory, or s3://BUCKET/PREFIX with the usual AWS_* variables
-    #[arg(long, value_name = "LOCATION")]
-    to: PathBuf,
+    #[arg(long, value_name = "LOCATION", required_unless_present = "forget")]
+    to: Option<PathBuf>,
+    /// Only tell the nodes that the cluster is no longer archived, so that status stops expecting it
+    #[arg(long, conflicts_with = "to")]
+    forget: bool,
     /// The time within which a commit is stored
     #[arg(long, value_name = "DURATION", default_value = INTERVAL, value_parser = parse_interval)]
     interval: Duration,
@@ -46,7 +49,8 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let (location, cluster) = (Location::parse(&options.to)?, options.cluster.cluster()?);
+    let Some(to) = &options.to else { return forget(options) };
+    let (location, cluster) = (Location::parse(to)?, options.cluster.cluster()?);
     // The other databases would be missing, and with a second archiver they would lack some of their commits.
     ensure!(
         !options.cluster.is_limited()?,
@@ -59,7 +63,6 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         keys: parse_recipients(recipients.as_deref()).context("--recipient")?,
         cache_directory: std::env::temp_dir(),
         cache_bytes: options.cache << 20,
-        fails_if_refused: true,
     };
     let store = location.store()?;
     location.prepare()?;
@@ -68,8 +71,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         let _context = runtime.enter();
         [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]
     };
-    let archiver = Archiver::start(store, cluster.clone(), archiving, write_log)?;
-    let reporter = Reporter::start(&archiver, cluster, Audience::Members)?;
+    let archiver = Archiver::start(store, cluster, archiving, Host::Command, write_log)?;
     // Only the wait is asynchronous: an S3 store has a runtime of its own, which must not end within another.
     runtime.block_on(async {
         loop {
@@ -82,6 +84,13 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         anyhow::Ok(())
     })?;
     stop(&archiver, STOP_TIMEOUT)?;
-    reporter.withdraw();
+    Ok(ExitCode::SUCCESS)
+}
+
+fn forget(options: &Options) -> anyhow::Result<ExitCode> {
+    let errors: Vec<String> =
+        forget_archive(&options.cluster.cluster()?).iter().map(ToString::to_string).collect();
+    ensure!(errors.is_empty(), "some nodes may still expect an archive: {}", errors.join("; "));
+    print("the nodes expect no archive, until an archiver runs again")?;
     Ok(ExitCode::SUCCESS)
 }

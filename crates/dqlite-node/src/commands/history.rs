@@ -34,7 +34,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     } else {
         let mut found = BTreeSet::new();
         for timeline in archive.timelines() {
-            found.extend(timeline.damage().iter().chain(&timeline.damaged_bases()?).map(ToString::to_string));
+            found.extend(timeline.damage().iter().chain(&timeline.holes()?).map(ToString::to_string));
         }
         Vec::from_iter(found)
     };

@@ -189,7 +189,7 @@ impl Status {
             print(cells.collect::<Vec<_>>().join("  ").trim_end())?;
         }
         print("")?;
-        self.archive.iter().try_for_each(|archive| print(archive.line()))?;
+        self.archive.iter().flat_map(ArchiveState::lines).try_for_each(print)?;
         let problems: Vec<String> = self.problems.iter().map(visible).collect();
         match self.state {
             State::Healthy => print("healthy"),

@@ -1,15 +1,14 @@
-//! The archiver inside a server. All nodes run one, and all but one of those stand by.
+//! The archiver inside a server. All nodes run one: the leader's writes, and the others stand by.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use dqlite_archive::{Archiver, ArchiverOptions, Store};
+use dqlite_archive::{Archiver, ArchiverOptions, Host, Store, forget_archive};
 use dqlite_settings::{ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_RECIPIENT};
 use dqlite_wire::Cluster;
 
-use crate::archive::report::{Audience, Reporter};
 use crate::archive::{
     self, CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients,
 };
@@ -43,7 +42,6 @@ impl ArchivePlan {
                 .context("--archive-recipient")?,
             cache_directory: data.to_owned(),
             cache_bytes: CACHE_MIB << 20,
-            fails_if_refused: false,
         };
         let Some(mut location) = text(&ARCHIVE).filter(|it| it != OFF) else { return Ok(None) };
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
@@ -63,20 +61,39 @@ impl ArchivePlan {
     }
 
     /// Starts the archiver. `own` is the cluster with this node as its only known server.
-    pub fn start(&self, own: Cluster) -> anyhow::Result<HostedArchiver> {
+    pub fn start(&self, own: Cluster, id: u64) -> anyhow::Result<HostedArchiver> {
         // A store that is down must not keep the node from serving.
         if let Err(error) = Location::parse(self.location.as_ref())?.prepare() {
             log::warn(format_args!("--archive: {error:#}"));
         }
-        let archiver =
-            Archiver::start(Arc::clone(&self.store), own.clone(), self.options.clone(), archive::write_log)?;
-        Ok(HostedArchiver { _reporter: Reporter::start(&archiver, own, Audience::Given)?, archiver })
+        let archiver = Archiver::start(
+            Arc::clone(&self.store),
+            own,
+            self.options.clone(),
+            Host::Node(id),
+            archive::write_log,
+        )?;
+        Ok(HostedArchiver { archiver })
     }
+}
+
+/// Whether this start takes a kept `--archive` back.
+pub fn is_turned_off(settings: &Settings, kept: &Settings) -> bool {
+    settings.options.text(&ARCHIVE) == Some(OFF) && kept.options.text(&ARCHIVE).is_some_and(|it| it != OFF)
+}
+
+/// Tells the members that no archive is expected. An archiver that still runs tells them otherwise within seconds.
+pub fn forget(own: Cluster) -> std::io::Result<()> {
+    let tell = move || {
+        for error in forget_archive(&own) {
+            log::info(format_args!("a member may still expect an archive: {error}"));
+        }
+    };
+    std::thread::Builder::new().name("archive-forget".to_owned()).spawn(tell).map(drop)
 }
 
 pub struct HostedArchiver {
     archiver: Archiver,
-    _reporter: Reporter,
 }
 
 impl HostedArchiver {

@@ -108,7 +108,10 @@ pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> any
     });
     super::network::renewal::watch(&network)?;
     let own = || cluster::through_own_network(&network, &plan.address);
-    let archiver = plan.archive.as_ref().map(|archive| archive.start(own())).transpose()?;
+    let archiver = plan.archive.as_ref().map(|archive| archive.start(own(), server.id().0)).transpose()?;
+    if plan.ends_archive {
+        super::archiver::forget(own())?;
+    }
     let signals = super::signals::forward();
     // Not before: whoever waits for this may send a signal at once.
     log::notice(format_args!("node {} serves at {}", server.id(), plan.address));

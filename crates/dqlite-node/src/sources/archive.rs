@@ -88,12 +88,6 @@ pub fn replay(
     progress: &Progress,
 ) -> anyhow::Result<(DatabaseFiles, Moment)> {
     let mut replay = archive.replay(target, database)?;
-    if let (Target::Newest, [_, .., newest]) = (target, archive.timelines()) {
-        let (count, id) = (archive.timelines().len(), newest.id());
-        progress.note(format_args!(
-            "warning: the archive has {count} clusters, and {id:016x} is the newest; --timeline takes another"
-        ));
-    }
     let cannot_write = || format!("{}: cannot write there", directory.display());
     let mut files = DatabaseFiles::open(directory).with_context(cannot_write)?;
     progress.stage("replaying", Some(replay.progress().1));
@@ -110,11 +104,17 @@ pub fn replay(
         .bypassed()
         .iter()
         .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
-    if let Some(next) = replay.undated() {
+    replay.doubts().iter().for_each(|doubt| progress.note(format_args!("warning: {doubt}")));
+    let moment = replay.moment().context("the archive has no copy")?;
+    let (count, id) = (archive.timelines().len(), moment.position.history);
+    let others: Vec<String> =
+        archive.alternatives(target, id).iter().map(|id| format!("{id:016x}")).collect();
+    if !others.is_empty() {
+        let reason = if target == Target::Newest { "is the newest" } else { "has commits around that time" };
         progress.note(format_args!(
-            "warning: commits from position {} on are left out, but may be older than that time: a restart has lost their times",
-            next.position
+            "warning: the archive has {count} clusters, and {id:016x} {reason}; --timeline takes another: {}",
+            others.join(", ")
         ));
     }
-    Ok((files, replay.moment().context("the archive has no copy")?))
+    Ok((files, moment))
 }

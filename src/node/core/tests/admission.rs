@@ -65,7 +65,11 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
     };
     let restored = RestoredNode { consensus: log, snapshot: (Index(0), Term(0)), databases: Vec::new() };
     let mut core = Core::new(config, restored, NOW).unwrap();
-    core.set_cluster_files(ClusterFiles { identity, moves: Moves::default() }, false, NOW);
+    core.set_cluster_files(
+        ClusterFiles { identity, moves: Moves::default(), expects_archive: false },
+        false,
+        NOW,
+    );
     core
 }
 

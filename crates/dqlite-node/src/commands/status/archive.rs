@@ -1,49 +1,95 @@
-//! How current the archive is, as its archivers have told the members. The best report counts: the others may be those
-//! of archivers that stand by.
+//! How current the archive is, as its archiver has told the members. The latest report counts: a member may have missed it.
 
-use dqlite_archive::time::show;
+use std::time::Duration;
+
+use dqlite_archive::time::{show, spell};
+use dqlite_protocol::archived::{AGE_ITEM, ArchiveHealth, SECONDS_LEFT_ITEM};
 use serde_json::{Value, json};
 
 use super::member::Member;
+
+/// An archiver whose report is older, in seconds, has ended or stands by.
+const REPORT_AGE_MAX: u64 = 10;
 
 /// Times are seconds since 1970, or 0 if they are not known.
 pub struct ArchiveState {
     commit: u64,
     complete: u64,
-    due: u64,
     now: u64,
+    is_stuck: bool,
+    /// `None` if no archiver reports, or only one of release 4.
+    health: Option<ArchiveHealth>,
 }
 
 impl ArchiveState {
-    /// `None` if no member knows of an archiver.
+    /// `None` if no member expects an archive.
     pub fn of(members: &[Member], now: u64) -> Option<Self> {
-        let latest = |name| members.iter().filter_map(|member| member.number(name)).max();
-        let (commit, complete) =
-            (latest("archive_commit").unwrap_or(0), latest("archive_complete").unwrap_or(0));
-        Some(Self { commit, complete, due: latest("archive_due")?, now })
+        let age = |member: &Member| member.number(AGE_ITEM).filter(|age| *age <= REPORT_AGE_MAX);
+        let informed = members.iter().filter(|it| age(it).is_some()).min_by_key(|it| age(it));
+        let sources = informed.map_or(members, std::slice::from_ref);
+        let latest = |name| sources.iter().filter_map(|member| member.number(name)).max();
+        latest("archive_due")?;
+        let is_in_time = |member: &Member| match member.number(SECONDS_LEFT_ITEM) {
+            Some(seconds) => seconds > 0,
+            None => member.number("archive_due").is_some_and(|due| now <= due),
+        };
+        Some(Self {
+            commit: latest("archive_commit").unwrap_or(0),
+            complete: latest("archive_complete").unwrap_or(0),
+            now,
+            is_stuck: !sources.iter().any(is_in_time),
+            health: informed.and_then(|member| ArchiveHealth::from_report(|name| member.value(name))),
+        })
     }
 
-    pub fn line(&self) -> String {
-        match self.commit {
-            0 => "archive: nothing is stored yet".to_owned(),
-            commit => {
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![match (self.commit, &self.health) {
+            (0, Some(_)) => "archive: nothing is stored yet".to_owned(),
+            (0, None) => "archive: no stored commit is reported yet".to_owned(),
+            (commit, _) => {
                 format!("archive: the newest stored commit is {} s old", self.now.saturating_sub(commit))
             }
-        }
+        }];
+        lines.extend(self.health.as_ref().map(|health| {
+            let since =
+                (health.since_index > 0).then(|| format!(", and has all since {}", date(health.since)));
+            format!(
+                "archive: it keeps commits for {}{}",
+                spell(Duration::from_secs(health.keep_for)),
+                since.unwrap_or_default()
+            )
+        }));
+        lines
     }
 
     pub fn problem(&self) -> Option<String> {
-        (self.now > self.due).then(|| match self.complete {
-            0 => "the archive is stuck, or its first copy is not complete: see the archiver's log".to_owned(),
-            time => format!(
-                "the archive is stuck since {}: see the archiver's log",
-                show(time.saturating_mul(1_000_000))
-            ),
+        let advice = match &self.health {
+            Some(health) if !health.problem.is_empty() => return Some(health.problem.clone()),
+            Some(_) => "see the archiver's log",
+            None => {
+                "see the archiver's log, or start one; if archiving has ended on purpose, run dqlite-node archive --forget"
+            }
+        };
+        self.is_stuck.then(|| match self.complete {
+            0 => format!("the archive is stuck, or its first copy is not complete: {advice}"),
+            time => format!("the archive is stuck since {}: {advice}", date(time)),
         })
     }
 
     pub fn json(&self) -> Value {
-        let known = |time: u64| (time > 0).then_some(time);
-        json!({ "commit": known(self.commit), "complete": known(self.complete), "stuck": self.now > self.due })
+        let (known, health) =
+            (|number: u64| (number > 0).then_some(number), self.health.clone().unwrap_or_default());
+        json!({
+            "commit": known(self.commit),
+            "complete": known(self.complete),
+            "stuck": self.is_stuck,
+            "keep_for": known(health.keep_for),
+            "since": known(health.since),
+            "since_index": known(health.since_index),
+        })
     }
+}
+
+fn date(seconds: u64) -> String {
+    show(seconds.saturating_mul(1_000_000))
 }

@@ -59,7 +59,7 @@ impl Member {
         self.answer.is_ok() && self.foreign.is_none() && self.value("available") != Some("0")
     }
 
-    fn value(&self, name: &str) -> Option<&str> {
+    pub fn value(&self, name: &str) -> Option<&str> {
         self.answer.as_ref().ok()?.get(name).map(String::as_str)
     }
 

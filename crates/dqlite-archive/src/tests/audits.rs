@@ -1,0 +1,80 @@
+//! Lost objects are found, and a new base heals the archive.
+
+use std::sync::Arc;
+
+use super::model::{Memory, Model, Writer, assert_restores, restore};
+use super::writers::archive;
+use crate::write::{Auditor, Depth, EndLost};
+use crate::{Place, Target};
+
+/// Three bases, each with entries.
+fn sample() -> (Arc<Memory>, Model, Writer) {
+    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let mut writer = archive(&store, &mut model, 4);
+    for number in 0..6 {
+        if number % 3 == 0 {
+            writer.add_base(&model);
+        }
+        model.commit();
+        writer.catch_up(&model);
+    }
+    (store, model, writer)
+}
+
+#[test]
+fn whatever_is_lost_all_commits_since_the_reported_moment_are_restored() {
+    let names: Vec<String> = sample().0.objects.lock().unwrap().keys().cloned().collect();
+    assert!(names.iter().any(|name| name.contains("parts")));
+    for lost in 0..names.len() {
+        let (store, model, mut writer) = sample();
+        let (mut auditor, last) = (Auditor::new(writer.log.clone()), writer.appender.last().unwrap());
+        assert_eq!(auditor.check(&last, Depth::Retention).unwrap().hole, None);
+        assert_eq!(auditor.whole_since(), Some(model.commits[0].moment));
+        let name = store.objects.lock().unwrap().keys().nth(lost).unwrap().clone();
+        store.objects.lock().unwrap().remove(&name);
+        let audit = auditor.check(&last, Depth::Retention);
+        if name == writer.log.record_name(last.number) {
+            assert!(audit.is_err_and(|error| error.is::<EndLost>()));
+            continue;
+        }
+        assert!(audit.unwrap().hole.expect(&name).object.ends_with(&name));
+        if auditor.whole_since().is_none() {
+            writer.add_base(&model);
+            writer.catch_up(&model);
+            auditor.check(&writer.appender.last().unwrap(), Depth::Retention).unwrap();
+        }
+        let since = auditor.whole_since().expect(&name);
+        for commit in model.commits.iter().filter(|it| it.moment.position.index >= since.position.index) {
+            assert_restores(&store, Target::At(Place::Position(commit.moment.position)), commit);
+        }
+    }
+}
+
+#[test]
+fn what_a_wrong_retention_has_only_announced_is_restored_and_stays() {
+    let (store, mut model, mut writer) = sample();
+    writer.expire(model.last().moment.time_us, 0);
+    model.commit();
+    writer.catch_up(&model);
+    assert!(writer.appender.last().unwrap().keep_from > 0);
+    writer.expire(model.last().moment.time_us, u64::MAX);
+    assert_restores(&store, Target::Time(2000), &model.commits[1]);
+    writer.expire(model.last().moment.time_us, 0);
+    assert!(restore(&store, Target::Time(2000)).unwrap_err().contains("the oldest moment"));
+}
+
+#[test]
+fn a_lost_base_makes_no_older_one_expire() {
+    let (store, mut model, mut writer) = sample();
+    store
+        .objects
+        .lock()
+        .unwrap()
+        .remove(&writer.log.record_name(writer.appender.last().unwrap().base.number));
+    for _ in 0..2 {
+        writer.expire(model.last().moment.time_us, 0);
+        model.commit();
+        writer.catch_up(&model);
+    }
+    assert_restores(&store, Target::Newest, model.last());
+}

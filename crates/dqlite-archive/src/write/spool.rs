@@ -1,0 +1,113 @@
+//! Holds back the pages that commits change during a copy, until the copy ends.
+//!
+//! A node sends all commits before it goes on with a copy. If each had to be uploaded, a busy cluster would keep the copy
+//! from ending. Only the last image of a page counts, so here a page passes at most twice, while the file has space.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+use anyhow::{Context, ensure};
+use dqlite_wire::follow::{FollowEvent, PageImages};
+
+use crate::format::body::checksum;
+
+#[derive(Default)]
+struct SpooledDatabase {
+    page_size: u32,
+    /// Its first known size. Later pages come from commits.
+    page_count: Option<u32>,
+    /// A bit for each page that has come, by the page's number over 64.
+    seen: HashMap<u32, u64>,
+    /// The offset and the checksum of each image in the file.
+    held: BTreeMap<u32, (u64, u64)>,
+}
+
+#[derive(Default)]
+pub struct Spool {
+    file: Option<File>,
+    bytes: u64,
+    bytes_max: u64,
+    databases: BTreeMap<Vec<u8>, SpooledDatabase>,
+    /// The database of the next pages.
+    selected: Vec<u8>,
+}
+
+impl Spool {
+    /// A spool that fills up to `bytes_max` of an empty file.
+    pub fn new(file: File, bytes_max: u64) -> Self {
+        Self { file: Some(file), bytes_max, ..Self::default() }
+    }
+
+    /// Takes the next event of a copy. `pass` gets the events of an equal copy.
+    pub fn handle_event(
+        &mut self,
+        event: &FollowEvent,
+        mut pass: impl FnMut(&FollowEvent) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        match event {
+            FollowEvent::Database { name, page_size, page_count } => {
+                let database = self.databases.entry(name.clone()).or_default();
+                (database.page_size, database.page_count) = (*page_size, database.page_count.or(*page_count));
+                if let Some(beyond) = page_count.and_then(|count| count.checked_add(1)) {
+                    drop(database.held.split_off(&beyond));
+                }
+                self.selected.clone_from(name);
+            }
+            FollowEvent::Deleted { name } => drop(self.databases.remove(name)),
+            FollowEvent::Pages(pages) => {
+                let mut rest = PageImages { numbers: Vec::new(), images: Vec::new() };
+                for (page, image) in pages.iter().filter(|(page, image)| !self.hold(*page, image)) {
+                    rest.numbers.push(page);
+                    rest.images.extend_from_slice(image);
+                }
+                return if rest.numbers.is_empty() { Ok(()) } else { pass(&FollowEvent::Pages(rest)) };
+            }
+            FollowEvent::CopyEnd { .. } => self.release(&mut pass)?,
+            FollowEvent::CopyBegin { .. }
+            | FollowEvent::EntryEnd { .. }
+            | FollowEvent::Heartbeat { .. }
+            | FollowEvent::Abandoned => {}
+        }
+        pass(event)
+    }
+
+    /// Returns whether the image is held back. An older one is dropped in either case.
+    fn hold(&mut self, page: u32, image: &[u8]) -> bool {
+        let (Some(file), Some(database)) = (&self.file, self.databases.get_mut(&self.selected)) else {
+            return false;
+        };
+        let (seen, bit) = (database.seen.entry(page / 64).or_default(), 1 << (page % 64));
+        let is_changed = *seen & bit != 0 || database.page_count.is_some_and(|count| page > count);
+        *seen |= bit;
+        let offset = database.held.remove(&page).map_or(self.bytes, |(offset, _)| offset);
+        let end = offset + image.len() as u64;
+        let is_held = is_changed && end <= self.bytes_max && file.write_all_at(image, offset).is_ok();
+        if is_held {
+            database.held.insert(page, (offset, checksum(image)));
+            self.bytes = self.bytes.max(end);
+        }
+        is_held
+    }
+
+    fn release(&mut self, pass: &mut impl FnMut(&FollowEvent) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let Some(file) = self.file.take() else { return Ok(()) };
+        for (name, database) in self.databases.iter().filter(|(_, database)| !database.held.is_empty()) {
+            pass(&FollowEvent::Database {
+                name: name.clone(),
+                page_size: database.page_size,
+                page_count: None,
+            })?;
+            for (&page, &(offset, expected)) in &database.held {
+                let mut images = vec![0; database.page_size as usize];
+                file.read_exact_at(&mut images, offset).context("cannot read a temporary file")?;
+                ensure!(
+                    checksum(&images) == expected,
+                    "page {page} in a temporary file has the wrong checksum"
+                );
+                pass(&FollowEvent::Pages(PageImages { numbers: vec![page], images }))?;
+            }
+        }
+        Ok(())
+    }
+}
