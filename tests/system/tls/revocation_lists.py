@@ -69,6 +69,8 @@ def a_list_that_cannot_be_read_is_an_error(scene: Scene) -> None:
         (pem + der[:40], "binary data"),
         (base64.encodebytes(der), "BEGIN line"),
         (base64.b64encode(pem), "BEGIN line"),
+        (base64.b64encode(own + pem), "BEGIN line"),
+        (own.split(b"-----")[2] + base64.encodebytes(der), "BEGIN line"),
         (pem.replace(b"-----", "\N{EM DASH}".encode()), "BEGIN line"),
         (b"".join(lines[2:]), "BEGIN line"),
         (b"".join(lines[:-1]), "END line"),
@@ -92,4 +94,35 @@ def a_list_that_cannot_be_read_is_an_error(scene: Scene) -> None:
     expect(node.output(), "the last certificate stays in use", "binary data")
 
 
-TESTS = [a_list_takes_effect_however_it_is_appended, a_list_that_cannot_be_read_is_an_error]
+def other_appended_data_gets_a_warning(scene: Scene) -> None:
+    own, pem, _ = revoke(scene)
+    certificate = base64.b64decode(own.split(b"-----")[2])
+    bundle = scene.run("openssl", "crl2pkcs7", "-nocrl", "-certfile", "honest.crt").encode()
+    client = (scene.folder / "honest.crt").read_bytes()
+    install(scene, own + b"\x01")
+    node = scene.node("node", *files("1"))
+    forms = (
+        (bytes(range(256)), "binary data"),
+        (certificate, "binary data"),
+        (base64.b64decode(bundle.split(b"-----")[2]), "binary data"),
+        (bundle, "PKCS#7"),
+        (base64.encodebytes(certificate), "base64 without a BEGIN line"),
+        (base64.b64encode(own), "base64 without a BEGIN line"),
+    )
+    for listed in (b"", b"\n" + pem):
+        for appended, kind in forms:
+            logged = node.output().count(warning := f"1.crt: {kind} is ignored")
+            install(scene, own + appended + listed)
+            if scene.admits(node, "thief", "ca") == bool(listed):
+                raise Failure(f"{kind}: only a list after it must lock the client out")
+            node.wait_for(warning, logged + 1)
+    for appended, _ in forms:
+        (scene.folder / "honest.crt").write_bytes(client + appended)
+        expect(scene.sql(node, files("honest"), "SELECT 6 * 7"), "42")
+
+
+TESTS = [
+    a_list_takes_effect_however_it_is_appended,
+    a_list_that_cannot_be_read_is_an_error,
+    other_appended_data_gets_a_warning,
+]

@@ -82,8 +82,8 @@ impl Configs {
             if files.ca == files.cert { implied_trust(&own, intermediates) } else { (Clients::Any, None) };
         let (hint, misuse) = usage_flaws(&own);
         let warnings = shared.into_iter().chain(misuse.map(str::to_owned));
-        let warnings = warnings.map(|warning| format!("{}: {warning}", place())).collect();
-        let revoked = Arc::new(Revoked::read(&[&files.cert, &files.ca])?);
+        let mut warnings = warnings.map(|warning| format!("{}: {warning}", place())).collect();
+        let revoked = Arc::new(Revoked::read(&[&*files.cert, &*files.ca].into(), &mut warnings)?);
         let trust = Trust::new(list, authorities, Arc::clone(&revoked), name.clone(), clients, &provider);
         let (server, client) = rustls_configs(provider, Arc::new(trust), key)?;
         // Only the request needs a host's name: `trust` checks the answer.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Twenty times the CAs of a web browser.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -25,7 +25,7 @@ pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>>
 }
 
 /// All revocation lists of a file.
-pub fn revocation_lists(path: &Path) -> anyhow::Result<Vec<CertificateRevocationListDer<'static>>> {
+pub fn revocation_lists(path: &Path) -> anyhow::Result<super::crl_blocks::Found> {
     read(path).and_then(|text| super::crl_blocks::find(&text)).with_context(|| path.display().to_string())
 }
 

@@ -17,11 +17,18 @@ use super::pem;
 pub struct Revoked(BTreeMap<Vec<u8>, BTreeSet<BigUint>>);
 
 impl Revoked {
-    /// Reads all lists in these PEM files.
-    pub(super) fn read(files: &[&Path]) -> anyhow::Result<Self> {
+    /// Reads all lists in these PEM files, and adds a warning for data that cannot be used.
+    pub(super) fn read(files: &BTreeSet<&Path>, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         let mut revoked = Self::default();
         for path in files {
-            for der in pem::revocation_lists(path)? {
+            let found = pem::revocation_lists(path)?;
+            warnings.extend(found.ignored.iter().map(|kind| {
+                format!(
+                    "{}: {kind} is ignored: certificates and revocation lists must be in PEM format",
+                    path.display()
+                )
+            }));
+            for der in found.lists {
                 let (rest, list) = CertificateRevocationList::from_der(&der)
                     .with_context(|| format!("{}: a revocation list is malformed", path.display()))?;
                 ensure!(
