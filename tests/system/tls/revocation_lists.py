@@ -5,7 +5,7 @@ import re
 import textwrap
 
 from harness import Failure, until
-from scene import Scene, expect, files
+from scene import CA, Scene, expect, files
 
 COUNT = "1 certificate(s) revoked"
 
@@ -121,8 +121,38 @@ def other_appended_data_gets_a_warning(scene: Scene) -> None:
         expect(scene.sql(node, files("honest"), "SELECT 6 * 7"), "42")
 
 
+def a_revoked_intermediate_ca_locks_out_all_below_it(scene: Scene) -> None:
+    for name, issuer in (("root", None), ("good", "root"), ("stolen", "root"), ("below", "stolen")):
+        scene.openssl(name, issuer, CA)
+    # A revoked CA that is sent along, but is not part of the path, does no harm.
+    for name, chain in {"own": ["root"], "honest": ["good", "stolen"], "thief": ["stolen"], "deep": ["below", "stolen"]}.items():
+        scene.openssl(name, chain[0])
+        scene.join(f"{name}.crt", *[f"{it}.crt" for it in (name, *chain)])
+    scene.openssl("bare", "below")
+    (scene.folder / "index").touch()
+    (scene.folder / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n")
+    for action in (["-revoke", "stolen.crt"], ["-gencrl", "-out", "list.crt"]):
+        scene.run("openssl", "ca", "-config", "ca.cnf", "-cert", "root.crt", "-keyfile", "root.key", *action)
+
+    def trust(*names: str) -> None:
+        install(scene, b"".join((scene.folder / f"{name}.crt").read_bytes() for name in names))
+
+    for trusted, thieves in ((["root"], ["thief", "deep"]), (["below", "stolen", "root"], ["thief", "deep", "bare"])):
+        trust(*trusted)
+        node = scene.node(f"node-{trusted[0]}", *files("own", "1"), "--log-level", "info")
+        connections = [scene.connect(node, name, "root") for name in ("honest", *thieves)]
+        for connection in connections:
+            expect(connection.call("leader")["response"], "server")
+        trust(*trusted, "list")
+        if (admitted := [name for name in ("honest", *thieves) if scene.admits(node, name, "root")]) != ["honest"]:
+            raise Failure(f"trusting {trusted}: admitted {admitted}")
+        node.wait_for("is closed: its certificate is revoked", len(thieves))
+        expect(connections[0].call("leader")["response"], "server")
+
+
 TESTS = [
     a_list_takes_effect_however_it_is_appended,
     a_list_that_cannot_be_read_is_an_error,
     other_appended_data_gets_a_warning,
+    a_revoked_intermediate_ca_locks_out_all_below_it,
 ]

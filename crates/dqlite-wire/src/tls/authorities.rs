@@ -1,19 +1,22 @@
 //! The trusted CAs, and the verification of a chain up to one of them. webpki alone ignores a trusted CA's dates and
-//! path length, and the key usage of an intermediate one.
+//! path length, and the key usage of an intermediate one. No path leads through a revoked CA, even a trusted one.
+
+use std::sync::Arc;
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use webpki::KeyUsage;
 use x509_parser::prelude::{ASN1Time, FromDer, Validity, X509Certificate, X509Version};
 
-use super::Limits;
 use super::explain::of_webpki;
 use super::leaf::Leaf;
+use super::{Limits, Revoked};
 
 #[derive(Debug)]
 pub struct Authorities {
     /// The last to expire comes first: a renewed CA has the key and the name of the old one.
     list: Vec<(TrustAnchor<'static>, Terms)>,
+    revoked: Arc<Revoked>,
     algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
 }
 
@@ -23,19 +26,24 @@ struct Terms {
     validity: Validity,
     /// Limit for the CAs between it and a leaf.
     path_length: Option<u32>,
+    is_revoked: bool,
 }
 
 impl Terms {
-    fn of(ca: &X509Certificate<'_>) -> Self {
+    fn of(ca: &X509Certificate<'_>, is_revoked: bool) -> Self {
         let constraints = ca.basic_constraints().ok().flatten();
         Self {
             validity: ca.validity().clone(),
             path_length: constraints.and_then(|it| it.value.path_len_constraint),
+            is_revoked,
         }
     }
 
     /// Checks a path with so many CAs below this one. Returns when this one expires.
     fn check(&self, below: u32, now: UnixTime) -> Result<i64, webpki::Error> {
+        if self.is_revoked {
+            return Err(webpki::Error::CertRevoked);
+        }
         check_dates(&self.validity, now)?;
         if self.path_length.is_some_and(|most| below > most) {
             return Err(webpki::Error::PathLenConstraintViolated);
@@ -48,15 +56,23 @@ impl Authorities {
     /// Those of `certificates` that are CAs.
     pub fn new(
         certificates: &[CertificateDer<'_>],
+        revoked: Arc<Revoked>,
         algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
     ) -> Result<Self, CertificateError> {
         let mut list = Vec::new();
+        let revoked_cas = revoked.among(authorities(certificates).map(|(_, parsed)| parsed));
         for (der, parsed) in authorities(certificates) {
             let anchor = webpki::anchor_from_trusted_cert(der).map_err(of_webpki)?;
-            list.push((anchor.to_owned(), Terms::of(&parsed)));
+            let is_revoked = revoked_cas.iter().any(|ca| ca.as_raw() == parsed.as_raw());
+            list.push((anchor.to_owned(), Terms::of(&parsed, is_revoked)));
         }
         list.sort_by_key(|(_, terms)| std::cmp::Reverse(terms.validity.not_after.timestamp()));
-        Ok(Self { list, algorithms })
+        Ok(Self { list, revoked, algorithms })
+    }
+
+    /// Whether one of the trusted CAs is revoked.
+    pub fn has_revoked(&self) -> bool {
+        self.list.iter().any(|(_, terms)| terms.is_revoked)
     }
 
     /// Verifies the chain of `leaf`. Returns when the first of its CAs expires, in seconds since 1970.
@@ -73,6 +89,9 @@ impl Authorities {
         let anchors: Vec<_> = self.list.iter().map(|(anchor, _)| anchor.clone()).collect();
         // The CAs with the name and key of the path's, and their terms.
         let expiry = |path: &webpki::VerifiedPath<'_>| {
+            if path.intermediate_certificates().any(|ca| self.revoked.contains(&ca.der())) {
+                return Err(webpki::Error::CertRevoked);
+            }
             let below = check_intermediates(path)?;
             let same = self.list.iter().filter(|(anchor, _)| anchor == path.anchor());
             let checked = same.map(|(_, terms)| terms.check(below, now));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ServerConfig};
@@ -44,6 +44,7 @@ pub struct Configs {
     pub(super) hint: Option<&'static str>,
     /// What the operator of a node must know.
     pub(super) warnings: Vec<String>,
+    trust: Arc<Trust>,
 }
 
 /// When a certificate ceases to work, in seconds since 1970.
@@ -74,18 +75,21 @@ impl Configs {
             .with_context(place)?;
         let name = check_own(&own, holder, now).with_context(place)?;
         let key = certified_key(&chain, &own, files, &provider)?;
-        let authorities = Authorities::new(&list, provider.signature_verification_algorithms.all)
-            .map_err(|error| anyhow!("{}: a CA {}", files.ca.display(), flaw(&error)))?;
+        let mut warnings = Vec::new();
+        let revoked = Arc::new(Revoked::read(&[&*files.cert, &*files.ca].into(), &mut warnings)?);
+        let authorities =
+            Authorities::new(&list, Arc::clone(&revoked), provider.signature_verification_algorithms.all)
+                .map_err(|error| anyhow!("{}: a CA {}", files.ca.display(), flaw(&error)))?;
         let expiry =
             expiry(&own, intermediates, &authorities, now).with_context(|| files.ca.display().to_string())?;
         let (clients, shared) =
             if files.ca == files.cert { implied_trust(&own, intermediates) } else { (Clients::Any, None) };
         let (hint, misuse) = usage_flaws(&own);
-        let warnings = shared.into_iter().chain(misuse.map(str::to_owned));
-        let mut warnings = warnings.map(|warning| format!("{}: {warning}", place())).collect();
-        let revoked = Arc::new(Revoked::read(&[&*files.cert, &*files.ca].into(), &mut warnings)?);
+        let flaws = shared.into_iter().chain(misuse.map(str::to_owned));
+        warnings.extend(flaws.map(|flaw| format!("{}: {flaw}", place())));
         let trust = Trust::new(list, authorities, Arc::clone(&revoked), name.clone(), clients, &provider);
-        let (server, client) = rustls_configs(provider, Arc::new(trust), key)?;
+        let trust = Arc::new(trust);
+        let (server, client) = rustls_configs(provider, Arc::clone(&trust), key)?;
         // Only the request needs a host's name: `trust` checks the answer.
         let name =
             ServerName::try_from(name.trim_start_matches("*.")).or_else(|_| "dqlite".try_into())?.to_owned();
@@ -103,7 +107,14 @@ impl Configs {
             revoked,
             hint,
             warnings,
+            trust,
         })
+    }
+
+    /// Whether the certificate or the CA is revoked of a client that presented `chain` at the time `admitted`.
+    #[must_use]
+    pub fn revokes(&self, chain: &[CertificateDer<'_>], admitted: UnixTime) -> bool {
+        self.trust.revokes(chain, admitted)
     }
 }
 

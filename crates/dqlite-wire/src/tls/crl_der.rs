@@ -25,7 +25,7 @@ fn begins_list(bytes: &[u8]) -> Option<bool> {
 /// The content of the sequence at the start, as far as it is there, and the bytes after it.
 fn sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = match bytes {
-        [SEQUENCE, len @ 0..0x80, rest @ ..] => (usize::from(*len), rest),
+        [SEQUENCE, len @ 0..=0x7f, rest @ ..] => (usize::from(*len), rest),
         [SEQUENCE, form @ 0x81..=0x84, rest @ ..] => {
             let (digits, rest) = rest.split_at_checked(usize::from(form & 0x7f))?;
             (digits.iter().fold(0, |len, digit| (len << 8) | usize::from(*digit)), rest)

@@ -10,6 +10,7 @@ use anyhow::{Context, ensure};
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
+use super::authorities::is_self_issued;
 use super::pem;
 
 /// Serial numbers, by the name of their CA in DER.
@@ -46,6 +47,23 @@ impl Revoked {
     /// How many different certificates the lists name; `None` if there is no list.
     pub(super) fn count(&self) -> Option<usize> {
         (!self.0.is_empty()).then(|| self.0.values().map(BTreeSet::len).sum())
+    }
+
+    /// Those of the trusted CAs that a list names, and those whose trusted issuers are all revoked. A root is never
+    /// among them: its serial number may be that of a certificate which it has issued.
+    pub(super) fn among<'a>(
+        &self,
+        cas: impl Iterator<Item = X509Certificate<'a>>,
+    ) -> Vec<X509Certificate<'a>> {
+        let (mut revoked, mut valid): (Vec<_>, Vec<_>) =
+            cas.partition(|ca| !is_self_issued(ca) && self.contains(ca.as_raw()));
+        let has_issuer = |cas: &[X509Certificate<'_>], of: &X509Certificate<'_>| {
+            cas.iter().any(|ca| ca.subject().as_raw() == of.issuer().as_raw())
+        };
+        while let Some(at) = valid.iter().position(|ca| has_issuer(&revoked, ca) && !has_issuer(&valid, ca)) {
+            revoked.push(valid.swap_remove(at));
+        }
+        revoked
     }
 
     /// Whether a list names this certificate in DER.

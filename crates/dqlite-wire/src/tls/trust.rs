@@ -57,6 +57,17 @@ impl Trust {
         }
     }
 
+    /// Whether a handshake at `time` would have refused this client's chain as revoked.
+    pub fn revokes(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+        let Some((leaf, intermediates)) = chain.split_first() else { return false };
+        // Most connections need no second check of their signatures.
+        (self.authorities.has_revoked() || chain.iter().any(|der| self.revoked.contains(der)))
+            && matches!(
+                self.verify_client_cert(leaf, intermediates, time),
+                Err(Error::InvalidCertificate(CertificateError::Revoked))
+            )
+    }
+
     fn lists(&self, leaf: &Leaf<'_>) -> bool {
         self.list.iter().any(|known| known.as_ref() == leaf.parsed.as_raw())
     }
