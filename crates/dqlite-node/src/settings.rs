@@ -2,6 +2,7 @@
 //! option that one source lacks is taken from the next.
 
 pub mod addresses;
+mod later;
 mod options;
 mod origins;
 pub mod tls;
@@ -18,6 +19,7 @@ use toml::{Spanned, Table, Value};
 
 use crate::files;
 use crate::files::text_file;
+use later::LaterOptions;
 pub use options::Options;
 use origins::Origins;
 pub use origins::Sources;
@@ -49,6 +51,9 @@ pub struct Settings {
     #[arg(skip)]
     #[serde(skip)]
     pub origins: Origins,
+    #[arg(skip)]
+    #[serde(skip)]
+    pub later: LaterOptions,
     /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -72,20 +77,24 @@ impl Settings {
             Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let text = if text.starts_with(HEAD) { options::uncomment(&text) } else { text };
         Self::parse(&text).with_context(|| path.display().to_string())
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
+        let known = Self::keys();
+        let (text, later) = if text.starts_with(HEAD) {
+            (&*later::uncomment(text), LaterOptions::find(text, &known))
+        } else {
+            (text, LaterOptions::default())
+        };
         let entries: BTreeMap<Spanned<String>, Value> =
             toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
-        let known = Self::keys();
         // One at a time: an error of the whole does not tell the key.
         for (key, value) in &entries {
             let line = text_file::line_after(text.get(..key.span().start).unwrap_or_default());
             let key = key.get_ref();
             ensure!(
-                known.contains(key),
+                known.contains(key) || later.keys().contains(key),
                 "line {line}: one of {} expected, found '{:.80}'",
                 known.join(", "),
                 key.escape_debug().to_string()
@@ -100,7 +109,7 @@ impl Settings {
                 .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
         }
         let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
-        Self { origins: Origins::parse(text), ..settings }.checked()
+        Self { origins: Origins::parse(text), later, ..settings }.checked()
     }
 
     /// The keys of a configuration file.
@@ -128,6 +137,7 @@ impl Settings {
             join,
             peers,
             origins: self.origins,
+            later: self.later,
             address: self.address.or(other.address),
             bind: self.bind.or(other.bind),
             tls: if self.tls.is_empty() { other.tls } else { self.tls },
@@ -145,7 +155,7 @@ impl Settings {
         // A member needs `peers` no more, since `join` has the addresses, and release 2 refuses the key.
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
-        let options = self.options.stored_lines()?;
+        let options = self.options.stored_lines()? + self.later.stored_lines();
         let text = format!("{HEAD}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
         if text_file::read(&path).is_ok_and(|before| before == text) {

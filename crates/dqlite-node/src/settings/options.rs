@@ -86,15 +86,6 @@ impl Options {
     }
 }
 
-/// The text of a stored file, with all options as keys.
-pub fn uncomment(text: &str) -> String {
-    let key = |line: &'_ str| {
-        let prefixes = rows().map(|(_, flag)| flag.stored.prefix()).filter(|prefix| !prefix.is_empty());
-        prefixes.filter_map(|prefix| line.strip_prefix(prefix)).next().unwrap_or(line).to_owned()
-    };
-    text.split_inclusive('\n').map(key).collect()
-}
-
 /// The settings that have an option.
 fn rows() -> impl Iterator<Item = (&'static Setting, Flag)> {
     ALL.iter().filter_map(|setting| Some((setting, setting.flag?)))
@@ -207,6 +198,7 @@ mod tests {
     use dqlite_settings::{FAILURE_DOMAIN_NAME, LOG_LEVEL};
 
     use super::*;
+    use crate::settings::later::uncomment;
 
     fn parse(text: &str) -> Options {
         toml::from_str(text).unwrap()
@@ -231,6 +223,8 @@ mod tests {
             |prefix| rows().filter(move |(_, flag)| flag.stored.prefix() == prefix).map(|(it, _)| it.key());
         assert!(keys("").eq(["insecure", "metrics", "pages", "memory", "reads", "defensive"]));
         assert!(keys("#+ ").eq(["voters", "standbys", "failure-domain", "role-grace", "log-level"]));
+        let release_4 = "network-latency never-vote exact-nulls archive archive-interval archive-keep-for archive-recipient";
+        assert!(keys("#++ ").eq(release_4.split(' ')));
 
         let options = parse("pages = 'off'\nvoters = 5\nnetwork-latency = 500");
         let stored = options.stored_lines().unwrap();

@@ -115,6 +115,11 @@ impl Sources<'_> {
             };
             settings.origins.0.extend(origin.map(|origin| (key, origin)));
         }
+        settings.later.clone_from(&kept.later);
+        for key in kept.later.keys() {
+            notes.push(format!("{key} is an option of a later release: it stays stored, but has no effect"));
+            settings.origins.0.extend(kept.origins.0.get(key).map(|origin| (key.clone(), *origin)));
+        }
         Ok((settings, notes))
     }
 }
@@ -174,5 +179,22 @@ mod tests {
         assert_eq!(start(&place, "", None, ""), expect(insecure, ""));
         let kept = "insecure = true is kept from an earlier start";
         assert_eq!(start(&place, "", Some(""), ""), expect(insecure, kept));
+    }
+
+    #[test]
+    fn options_of_later_releases_stay_stored_with_their_origins() {
+        let place = tempfile::tempdir().unwrap();
+        let (path, head) = (place.path().join(KEPT), super::super::HEAD);
+        let later = "#++ a = true\n#+++ b = \"\"\"\n#+++ x\n#+++ voters = 7\"\"\"\n#+++ c = { d = [1] }\n\
+                     #++++ e = [\n#++++ 1]\n";
+        let text = |voters| format!("{head}# From the environment: b\n#+ voters = {voters}\n{later}");
+        std::fs::write(&path, text(5)).unwrap();
+        for _ in 0..2 {
+            let (_, notes) = start(&place, "voters = 9", None, "");
+            assert_eq!(notes.matches("is an option of a later release").count(), 4, "{notes}");
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), text(9));
+        }
+        let refused = Settings::parse(&format!("{head}required = true\n")).unwrap_err();
+        assert!(refused.to_string().ends_with("found 'required'"), "{refused}");
     }
 }

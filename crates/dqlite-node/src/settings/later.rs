@@ -1,0 +1,60 @@
+//! Stored options of later releases. They are kept, so that they apply again after a downgrade and an upgrade.
+//!
+//! Such an option is a comment that begins with `#`, plus signs and a space. An unknown key outside a comment still
+//! stops the start: a release stores an option that way if no node may run without it.
+
+use std::collections::BTreeMap;
+
+use dqlite_settings::Stored;
+use toml::Table;
+
+/// The comments that this release reads.
+const PREFIXES: [&str; 3] = [Stored::Release3.prefix(), Stored::Release4.prefix(), Stored::Release5.prefix()];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LaterOptions {
+    keys: Vec<String>,
+    lines: String,
+}
+
+impl LaterOptions {
+    /// Finds them in the text of a stored file.
+    pub fn find(text: &str, known: &[String]) -> Self {
+        let mut blocks = BTreeMap::<&str, String>::new();
+        for (prefix, line) in text.lines().filter_map(split_prefix) {
+            blocks.entry(prefix).or_default().extend([line, "\n"]);
+        }
+        let mut later = Self::default();
+        for (prefix, mut block) in blocks {
+            // The caller reports errors in the lines that this release reads. The others are copied as they are.
+            let mut options: Table = block.parse().unwrap_or_default();
+            if PREFIXES.contains(&prefix) {
+                options.retain(|key, _| known.iter().all(|it| it != key));
+                block = options.iter().map(|(key, value)| format!("{key} = {value}\n")).collect();
+            }
+            later.keys.extend(options.keys().cloned());
+            later.lines.extend(block.lines().flat_map(|line| [prefix, line, "\n"]));
+        }
+        later
+    }
+
+    pub fn keys(&self) -> &[String] {
+        &self.keys
+    }
+
+    /// The lines for the end of the stored file.
+    pub fn stored_lines(&self) -> &str {
+        &self.lines
+    }
+}
+
+/// The text of a stored file, with the comments that this release reads as keys.
+pub fn uncomment(text: &str) -> String {
+    let lines = text.split_inclusive('\n');
+    lines.map(|line| PREFIXES.iter().find_map(|prefix| line.strip_prefix(prefix)).unwrap_or(line)).collect()
+}
+
+fn split_prefix(line: &str) -> Option<(&str, &str)> {
+    let rest = line.strip_prefix("#+")?.trim_start_matches('+').strip_prefix(' ')?;
+    Some((line.strip_suffix(rest)?, rest))
+}
