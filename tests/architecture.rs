@@ -86,7 +86,7 @@ const RUNTIME: Layout = &[
     ("settings", &["net"]),
     ("sql", &["os"]),
     ("snapshot", &["net", "os"]),
-    ("metrics", &["net", "os"]),
+    ("metrics", &["logging", "net", "os"]),
     ("log_writer", &["metrics", "os"]),
     ("peers", &["net", "os"]),
     ("cluster", &["net", "os"]),

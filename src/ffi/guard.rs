@@ -9,10 +9,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// A panic that reached C would end the whole program, a Go program with all its own state, say. What the body
 /// left half done is behind mutexes that it poisoned and whose owner decides.
 pub fn guarded<R>(otherwise: R, body: impl FnOnce() -> R) -> R {
-    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_| {
+    let result = catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_| {
         log::error!("internal error: a call of the C API panicked");
         otherwise
-    })
+    });
+    // The program may exit next, and a Go program runs no exit handlers.
+    log::logger().flush();
+    result
 }
 
 /// The bytes of a C string, without its NUL; `None` for a null pointer.

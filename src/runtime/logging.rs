@@ -4,14 +4,17 @@
 //! A Rust program that has set a logger of its own keeps it; then the variable has no effect.
 #![expect(clippy::disallowed_methods, reason = "a log line carries the wall clock")]
 
+pub mod output;
+mod queue;
+
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::sync::{Once, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::codec::RELEASE;
+pub use queue::WhenFull;
 
 /// Longer messages are cut.
 const MESSAGE_BYTES_MAX: usize = 1023;
@@ -58,6 +61,7 @@ pub fn install(given: Option<u64>, format: LogFormat) {
             if log::set_logger(&Stderr).is_ok() {
                 FORMAT.get_or_init(|| LogFormat::from_environment(format));
                 log::set_max_level(level);
+                output::prepare();
             }
         });
     }
@@ -80,8 +84,7 @@ pub fn alert(text: &str) {
         let mut record = Record::builder();
         let message = format_args!("libdqlite: {text}");
         let line = line(LogFormat::Plain, now, 0, "", &record.level(Level::Warn).args(message).build());
-        // If stderr is closed, the line is lost.
-        drop(std::io::stderr().write_all(line.as_bytes()));
+        output::write(line, WhenFull::Keep);
     }
 }
 
@@ -129,7 +132,9 @@ impl Log for Stderr {
         }
     }
 
-    fn flush(&self) {}
+    fn flush(&self) {
+        output::flush();
+    }
 }
 
 fn write_release() {
@@ -141,11 +146,21 @@ fn write_release() {
 }
 
 fn write(record: &Record<'_>) {
+    let when_full = if record.level() == Level::Error { WhenFull::Keep } else { WhenFull::Drop };
+    output::write(current_line(record), when_full);
+}
+
+/// The warning that stands for dropped lines, at every level.
+fn loss_line(count: u64) -> String {
+    let mut record = Record::builder();
+    record.level(Level::Warn).target(module_path!()).file(Some(file!())).line(Some(line!()));
+    current_line(&record.args(format_args!("{count} log lines were dropped: stderr was not read")).build())
+}
+
+fn current_line(record: &Record<'_>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let thread = std::thread::current();
-    let line = line(format(), now, std::process::id(), thread.name().unwrap_or("-"), record);
-    // If stderr is closed, the line is lost.
-    drop(std::io::stderr().write_all(line.as_bytes()));
+    line(format(), now, std::process::id(), thread.name().unwrap_or("-"), record)
 }
 
 fn line(format: LogFormat, now: Duration, pid: u32, thread: &str, record: &Record<'_>) -> String {

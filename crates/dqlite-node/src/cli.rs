@@ -10,7 +10,7 @@ use crate::commands::{
     archive, backup, certificate, changes, check, export, history, load, manual, members, recover, renumber,
     restore, sql, status,
 };
-use crate::server;
+use crate::{server, terminal};
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
@@ -79,7 +79,10 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Sql(options) => sql::run(&options),
             Command::Status(options) => status::run(&options),
             Command::Backup(options) => backup::run(&options),
-            Command::Archive(options) => archive::run(&options),
+            Command::Archive(options) => {
+                terminal::queue_messages();
+                archive::run(&options)
+            }
             Command::History(options) => history::run(&options),
             Command::Restore(options) => restore::run(&options),
             Command::Load(options) => load::run(&options),

@@ -27,5 +27,7 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     // Nothing here reads them, and they cost a mutex in each allocation.
     dqlite::admin::disable_memory_statistics();
-    cli::run(cli::environment::parse()).unwrap_or_else(|error| server::report(&error).into())
+    let status = cli::run(cli::environment::parse()).unwrap_or_else(|error| server::report(&error).into());
+    terminal::log::finish(status != ExitCode::SUCCESS);
+    status
 }

@@ -8,9 +8,15 @@ pub mod cancel;
 pub mod log;
 pub mod progress;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{Display, Write as _};
 use std::io::{self, ErrorKind, IsTerminal, Write};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
+
+use dqlite::admin::{WhenFull, log_output};
+
+/// Completed once messages go through the library's queue.
+static QUEUED: Once = Once::new();
 
 /// The standard output for data. A terminal gets no control characters but line feeds and tabs, so each write must
 /// consist of whole characters.
@@ -60,7 +66,36 @@ pub fn print_lines(lines: impl Display) -> io::Result<()> {
 
 /// Prints one line for the user or the log, which is lost if it cannot be written.
 pub fn print_error(line: impl Display) {
-    drop(io::stderr().write_all((visible(line.to_string()) + "\n").as_bytes()));
+    write_message(line, WhenFull::Drop);
+}
+
+/// From now on no message waits for the reader of the standard error. This is for services, which call
+/// [`log::finish`] before they exit.
+pub fn queue_messages() {
+    QUEUED.call_once(|| {
+        // A thread that blocks in the default hook would never report its failure to the node.
+        std::panic::set_hook(Box::new(|panic| {
+            let (thread, trace) = (std::thread::current(), Backtrace::capture());
+            let trace =
+                if trace.status() == BacktraceStatus::Captured { trace.to_string() } else { String::new() };
+            log_output::write(
+                format!("thread '{}' {panic}\n{trace}", thread.name().unwrap_or("-")),
+                WhenFull::Keep,
+            );
+            log_output::flush();
+        }));
+    });
+}
+
+fn write_message(line: impl Display, when_full: WhenFull) {
+    let line = visible(line.to_string()) + "\n";
+    if QUEUED.is_completed() {
+        log_output::write(line, when_full);
+    } else {
+        // The library's earlier lines come first.
+        log_output::flush();
+        drop(io::stderr().write_all(line.as_bytes()));
+    }
 }
 
 /// Says that the work goes on, though not quite as the user may expect.

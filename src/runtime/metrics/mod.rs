@@ -121,6 +121,7 @@ impl StatsSource {
         let node: &[(&str, &str)] = &[("node", id)];
         page.add("dqlite_up", node, u64::from(report.is_some()));
         page.add("dqlite_release", node, u64::from(crate::codec::RELEASE));
+        page.add("dqlite_dropped_log_lines_total", node, super::logging::output::dropped_lines());
         page.add("dqlite_ready", node, u64::from(self.ready_by(report.as_ref()).is_ok()));
         if let Some(report) = &report {
             add_state(page, id, &report.stats);

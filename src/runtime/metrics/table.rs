@@ -16,6 +16,11 @@ pub const METRICS: &[Metric] = &[
         "1 unless a fatal error made the node unavailable; the log says which.",
     ),
     metric("dqlite_release", Gauge, "The number of the library's release."),
+    metric(
+        "dqlite_dropped_log_lines_total",
+        Counter,
+        "Log lines that the process dropped because stderr was not read.",
+    ),
     metric("dqlite_ready", Gauge, "1 if the node is ready, as /readyz reports it."),
     metric("dqlite_role", Gauge, "1 for the role that the configuration gives the node."),
     metric("dqlite_leader", Gauge, "1 if the node is the leader."),

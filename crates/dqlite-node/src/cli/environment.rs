@@ -11,7 +11,7 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 
 use crate::cli::Cli;
 use crate::settings::variables::{NODE_PREFIX, value_of, variable};
-use crate::terminal::print_error;
+use crate::terminal::{log, print_error, queue_messages};
 
 const CLIENT_PREFIX: &str = "DQLITE_";
 
@@ -39,11 +39,15 @@ pub fn documented(program: Command) -> Command {
 pub fn parse() -> Cli {
     let (program, given) = (documented(Cli::command()), env::args_os().collect::<Vec<_>>());
     if is_node(&given) {
+        queue_messages();
         warn_of_unknown(&program);
     }
     let parsed = extended(&program, given, value_of)
         .and_then(|arguments| Cli::from_arg_matches(&program.try_get_matches_from(arguments)?));
-    parsed.unwrap_or_else(|error| error.exit())
+    parsed.unwrap_or_else(|error| {
+        log::finish(false);
+        error.exit()
+    })
 }
 
 /// The options of a command that have a variable, each with its name.

@@ -305,6 +305,7 @@ fn end(
         }
     }
     log::warn("the node did not stop in time, the process exits anyway");
+    log::finish(status != 0);
     exit_now(status.into());
 }
 

@@ -43,11 +43,12 @@ pub fn forward() -> Receiver<()> {
     signals
 }
 
-/// Ends the process without waiting for anything, threads of the library included.
+/// Ends the process without waiting for the threads of the library.
 #[expect(unsafe_code, reason = "the standard library's exit runs handlers first")]
 pub fn exit_now(status: i32) -> ! {
     unsafe extern "C" {
         safe fn _exit(status: std::ffi::c_int) -> !;
     }
+    crate::terminal::log::finish(false);
     _exit(status)
 }

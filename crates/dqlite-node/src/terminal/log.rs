@@ -3,12 +3,16 @@
 use std::env;
 use std::fmt::Display;
 use std::sync::{Once, OnceLock};
+use std::time::Duration;
 
-use dqlite::admin::{LogFormat, install_log};
+use dqlite::admin::{LogFormat, WhenFull, install_log, log_output};
 use dqlite_protocol::RELEASE;
 use dqlite_settings::LOG_LEVEL;
 
-use crate::terminal::print_error;
+use crate::terminal::write_message;
+
+/// How long a process that has failed waits for the log's reader. It must exit in the end, to be started again.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The least severe lines that are logged.
 static LEVEL: OnceLock<u64> = OnceLock::new();
@@ -53,6 +57,15 @@ pub fn error(text: impl Display) {
     write(3, text);
 }
 
+/// Waits for the queued lines before the process exits; longer if they say why it has failed.
+pub fn finish(has_failed: bool) {
+    if has_failed {
+        log_output::flush_within(FAILURE_TIMEOUT);
+    } else {
+        log_output::flush();
+    }
+}
+
 fn is_logged(level: u64) -> bool {
     LEVEL.get().is_none_or(|least| level >= *least)
 }
@@ -69,5 +82,7 @@ fn write_after_release(priority: u8, text: impl Display) {
 /// `priority` is that of syslog.
 fn write(priority: u8, text: impl Display) {
     let prefix = if is_journal() { format!("<{priority}>") } else { String::new() };
-    print_error(format_args!("{prefix}dqlite-node: {text}"));
+    // Errors and notices.
+    let when_full = if matches!(priority, 3 | 5) { WhenFull::Keep } else { WhenFull::Drop };
+    write_message(format_args!("{prefix}dqlite-node: {text}"), when_full);
 }
