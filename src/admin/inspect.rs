@@ -65,6 +65,7 @@ impl Subject {
 ///
 /// `id` is that of the node. If it is 0 the node counts as the only voter, where there is only one.
 pub fn inspect(path: &Path, id: NodeId, mut report: impl FnMut(Subject, String)) -> bool {
+    let _temp_fallback = crate::vfs::TempFallback::new(path);
     look(path, id, &mut report).map_err(|text| report(Subject::Error, text)).is_ok()
 }
 

@@ -44,6 +44,7 @@ use crate::sqlite::set_progress_hook;
 use crate::storage::loader::{self, LoadOptions};
 use crate::storage::page_file::PageFile;
 use crate::storage::writer::{DirectoryWriter, WriterConfig};
+use crate::vfs::TempFallback;
 
 /// Settings of a node. The C API changes them before the start; `admin::config` checks the values.
 #[derive(Clone, Debug)]
@@ -143,6 +144,7 @@ pub struct RunningNode {
     /// The log writer, the thread that prepares segments, and that of the page file. The latter two end when all
     /// their senders are dropped.
     disk: Mutex<Vec<JoinHandle<()>>>,
+    _temp_fallback: TempFallback,
     /// Dropped after all that the node needs memory for.
     _memory: NodeMemory,
 }
@@ -286,6 +288,7 @@ impl RunningNode {
             source,
             registration: Mutex::new(metrics),
             disk: Mutex::new(disk_threads.into_handles()),
+            _temp_fallback: TempFallback::new(&options.directory),
             _memory: memory,
         })
     }

@@ -18,6 +18,7 @@ mod raw;
 mod read_set;
 mod register;
 mod temp;
+mod temp_directories;
 mod write_set;
 
 #[cfg(test)]
@@ -27,4 +28,4 @@ pub use client_file::{ClientFile, CommitError};
 pub use control::{Control, Staged, set_read_hook, set_yield_hook, while_staging, with_binding};
 pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
-pub use temp::unlinked_file;
+pub use temp_directories::{TempFallback, unlinked_file};

@@ -8,7 +8,6 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -16,6 +15,7 @@ use libsqlite3_sys as ffi;
 
 use super::control::Control;
 use super::main_file::Code;
+use super::temp_directories::unlinked_file;
 use crate::base::limits::{TEMPORARY_BYTES_MAX, UNDO_BYTES_MAX, is_reserved_descriptor};
 use crate::base::memory;
 use crate::platform;
@@ -306,21 +306,4 @@ fn write_code(error: &io::Error) -> Code {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ffi::SQLITE_FULL,
         _ => ffi::SQLITE_IOERR_WRITE,
     }
-}
-
-/// A file without a name, in the first of SQLite's usual directories that takes one.
-///
-/// # Errors
-/// None of them does.
-pub fn unlinked_file() -> io::Result<File> {
-    let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
-    let usual = ["/var/tmp", "/tmp", "."].into_iter().map(PathBuf::from);
-    let mut outcome = Err(io::ErrorKind::NotFound.into());
-    for directory in named.chain(usual) {
-        outcome = platform::unlinked_file(&directory);
-        if outcome.is_ok() {
-            break;
-        }
-    }
-    outcome
 }
