@@ -39,8 +39,11 @@ pub fn replace(directory: &Path, name: &str, text: &str) -> io::Result<()> {
     let path = directory.join(name);
     let permissions = fs::metadata(&path).map(|found| found.permissions());
     store(&mut RealDisk::open(directory)?, name, text.as_bytes())?;
-    // Keeps the permissions of the old file.
-    permissions.map_or(Ok(()), |permissions| fs::set_permissions(&path, permissions))
+    // A new file gets the permissions of the old one. One that has stayed may belong to another user, who alone may set them.
+    match permissions {
+        Ok(old) if old != fs::metadata(&path)?.permissions() => fs::set_permissions(&path, old),
+        _ => Ok(()),
+    }
 }
 
 fn store<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {

@@ -15,15 +15,17 @@ use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::{Context, bail, ensure};
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_cluster::server_files::{ServerInfo, decode_store, encode_store};
 use dqlite_cluster::{NodeId, Role};
+use rustix::fs::{Access, access};
 
 use crate::files;
 use crate::settings::{KEPT, Settings};
-use crate::terminal::print_error;
+use crate::terminal::{print_error, warn};
 
 /// The files of go-dqlite's `app` package: the node itself, and the members.
 pub const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];
@@ -162,7 +164,8 @@ fn stored_members(directory: &Path) -> Vec<Member> {
     decode_store(&text).into_iter().flatten().flatten().map(|member| Member::of_stored(&member)).collect()
 }
 
-/// Refuses to change the directory of another user's node, which could not open the new files.
+/// Refuses to change the directory of another user's node, which could not open the new files. A user other than root
+/// who may read and write all its files could run the node, and only gets a warning.
 pub fn check_owner(directory: &Path) -> anyhow::Result<()> {
     // The node writes one of them itself. A mounted directory may belong to somebody else, so that says less: root is
     // refused, who could write there all the same.
@@ -170,6 +173,16 @@ pub fn check_owner(directory: &Path) -> anyhow::Result<()> {
     let user = rustix::process::geteuid().as_raw();
     let is_node = found.is_some();
     let owner = found.map_or_else(|| fs::metadata(directory), Ok)?.uid();
+    let is_usable =
+        |name: &OsString| access(directory.join(name), Access::READ_OK | Access::WRITE_OK).is_ok();
+    if is_node && ![owner, 0].contains(&user) && names(directory)?.iter().all(is_usable) {
+        static WARNING: Once = Once::new();
+        let place = directory.display();
+        WARNING.call_once(|| {
+            warn(format_args!("{place} has files of user {owner}; only user {user} can read new ones"))
+        });
+        return Ok(());
+    }
     ensure!(
         owner == user || (!is_node && user != 0),
         "{}: run this as the user of the node, with sudo -u '#{owner}'; nothing was changed",
