@@ -24,4 +24,5 @@ pub use crate::base::{Index, NodeId};
 pub use crate::runtime::logging::{LogFormat, WhenFull, install as install_log, output as log_output};
 pub use crate::runtime::net::connector::{Connector, NO_CONNECTION};
 pub use crate::runtime::settings::SettingValues;
+pub use crate::sqlite::extensions::{Extensions, install as install_extensions};
 pub use crate::sqlite::threads::disable_memory_statistics;

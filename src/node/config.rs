@@ -16,6 +16,8 @@ pub struct CoreConfig {
     pub page_size: u32,
     /// SQLite's version number, for the first page of new databases.
     pub sqlite_version: u32,
+    /// Identifies the loaded SQLite extensions, for reports.
+    pub sqlite_extensions: Option<&'static str>,
 }
 
 impl CoreConfig {

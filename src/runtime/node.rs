@@ -472,6 +472,7 @@ fn core_config(options: &NodeOptions) -> CoreConfig {
         snapshots: options.snapshots.relaxed(options.settings.exact_snapshots),
         timeouts: options.settings.timeouts(options.busy_timeout),
         page_size: PAGE_BYTES,
+        sqlite_extensions: crate::sqlite::extensions::description(),
         sqlite_version: crate::sqlite::threads::library_version(),
     }
 }

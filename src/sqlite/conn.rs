@@ -154,6 +154,7 @@ impl Conn {
         }
         // SAFETY: the handle is open.
         unsafe { ffi::sqlite3_extended_result_codes(conn.db.as_ptr(), 1) };
+        conn.load_extensions()?;
         conn.install_guard()?;
         match conn.configure(options) {
             // Some settings need the schema. A client must be able to repair one that SQLite cannot read, or to delete

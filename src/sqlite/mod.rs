@@ -9,6 +9,7 @@ pub mod codes;
 mod columns;
 mod conn;
 mod depth;
+pub mod extensions;
 mod heard;
 mod hooks;
 mod interrupt;

@@ -533,6 +533,7 @@ fn config(id: NodeId, address: String, prng: &mut Prng) -> CoreConfig {
             idle: Some(Duration::from_secs(20)),
         },
         page_size: 4096,
+        sqlite_extensions: None,
         sqlite_version: dqlite::sqlite::threads::library_version(),
     }
 }

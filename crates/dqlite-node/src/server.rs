@@ -5,6 +5,7 @@
 
 mod archiver;
 mod cluster;
+mod extensions;
 mod identity;
 mod memory;
 mod names;
@@ -88,6 +89,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let plan = Plan::new(options)?;
     let values = plan.settings.options.apply()?;
     signals::install()?;
+    extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))?;
     let listener = listen(&plan)?;
     for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
         log::warn(note);

@@ -11,7 +11,7 @@ mod unit;
 
 use Stored::{Always, Key, Release3, Release4, Release5};
 pub use setting::{Flag, Setting, Stored, Values};
-use setting::{name, number, odd, switch, text, words, zero_or};
+use setting::{name, number, odd, paths, switch, text, words, zero_or};
 pub use unit::Unit;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -105,6 +105,9 @@ table! {
         .variable("LIBDQLITE_KEEP_LOG_FOR").option("keep-log-for", "DURATION", Release5,
         "Keep commits in the log for this long, such as 12h, while disk space is ample, so that a stopped feed or \
          archiver can resume. By default the last 8,192 stay, up to 256 MiB. Set it on all nodes");
+    EXTENSION = paths(64).option("extension", "PATH", Release5,
+        "Load this SQLite extension into every connection, or off. Repeat the option for several, or separate them \
+         with commas. Set it on all nodes: the leader runs the SQL");
     ARCHIVE = text().option("archive", "LOCATION", Release4,
         "Store every commit in this directory or in s3://BUCKET/PREFIX, or off. Set it on all nodes: one writes, \
          and the others stand by");

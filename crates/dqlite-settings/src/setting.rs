@@ -34,6 +34,8 @@ pub enum Values {
     Name(usize),
     /// Any text; the code that uses the setting checks it.
     Text,
+    /// At most so many files, or `off` for none. The option may be repeated.
+    Paths(usize),
 }
 
 /// The option of `dqlite-node` for a setting.
@@ -103,6 +105,10 @@ pub(crate) const fn name(bytes_max: usize) -> Setting {
     with_values(Values::Name(bytes_max))
 }
 
+pub(crate) const fn paths(count_max: usize) -> Setting {
+    with_values(Values::Paths(count_max))
+}
+
 pub(crate) const fn text() -> Setting {
     with_values(Values::Text)
 }
@@ -155,7 +161,7 @@ impl Setting {
             None => value.parse().ok(),
         };
         let expected = match self.values {
-            Values::Name(_) | Values::Text => return Ok(Some(value)),
+            Values::Name(_) | Values::Text | Values::Paths(_) => return Ok(Some(value)),
             Values::Words(words) if words.contains(&value.as_str()) => return Ok(Some(value)),
             Values::Words(words) => {
                 let (last, others) = words.split_last().unwrap_or((&"", &[]));
@@ -178,7 +184,7 @@ impl Setting {
         }
     }
 
-    /// Checks the number that was given to the option, or the length of the name.
+    /// Checks the number that was given to the option, or the length of the name or list.
     pub fn check_option(&self, found: u64) -> Result<(), String> {
         let unit = self.unit.map_or("", Unit::name);
         let expected = match self.values {
@@ -189,6 +195,7 @@ impl Setting {
             Values::ZeroOr(min, max) => format!("0, or {unit} from {min} to {max}"),
             Values::Odd(max) => format!("an odd number from 1 to {max}"),
             Values::Name(max) => format!("1 to {max} bytes"),
+            Values::Paths(max) => format!("at most {max} files"),
         };
         Err(format!("--{}: {} expected, found {found}", self.key(), expected.trim_end()))
     }
@@ -200,6 +207,7 @@ impl Setting {
             Values::ZeroOr(min, max) => number == 0 || (min..=max).contains(&number),
             Values::Odd(max) => number % 2 == 1 && number <= max,
             Values::Name(max) => (1..=max as u64).contains(&number),
+            Values::Paths(max) => number <= max as u64,
             Values::Words(_) | Values::Text => true,
         }
     }

@@ -24,6 +24,7 @@ pub struct DirectorySpace {
 pub(in crate::node) struct NodeReport<'a> {
     pub stats: NodeStats,
     pub sqlite_version: u32,
+    pub sqlite_extensions: Option<&'a str>,
     pub consensus: &'a Consensus,
     pub databases: &'a Databases,
     /// The size of the next snapshot before compression.
@@ -81,6 +82,7 @@ impl NodeReport<'_> {
         let in_contact: Vec<String> = self.consensus.in_contact().map(|id| id.to_string()).collect();
         items.push(("in_contact", in_contact.join(",")));
         items.extend(self.consensus.lacks().map(|(_, index)| ("lost_index", index.to_string())));
+        items.extend(self.sqlite_extensions.map(|list| ("sqlite_extensions", list.to_owned())));
         // A new node takes its own targets from these.
         if let Some(Targets { voters, standbys }) = self.targets {
             items.extend([("target_voters", voters.to_string()), ("target_standbys", standbys.to_string())]);

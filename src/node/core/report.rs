@@ -146,6 +146,7 @@ impl Core {
         let Some(session) = self.clients.session(conn) else { return };
         let report = NodeReport {
             stats: self.stats(),
+            sqlite_extensions: self.config.sqlite_extensions,
             sqlite_version: self.config.sqlite_version,
             consensus: &self.consensus,
             databases: &self.databases,

@@ -88,6 +88,7 @@ fn config(snapshots: SnapshotPolicy, wait: Duration) -> CoreConfig {
         snapshots,
         timeouts: Timeouts { wait, is_wait_set: false, idle: Some(Duration::from_secs(60)) },
         page_size: PAGE,
+        sqlite_extensions: None,
         sqlite_version: 3_040_001,
     }
 }

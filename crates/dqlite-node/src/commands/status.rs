@@ -3,6 +3,7 @@
 mod agreement;
 mod archive;
 mod expiry;
+mod extensions;
 mod member;
 
 use std::io;
@@ -144,6 +145,7 @@ impl Status {
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
         problems.extend(expiry::problems(&members));
+        problems.extend(extensions::problems(&members, address.as_deref()));
         let archive = ArchiveState::of(&members, dqlite_wire::tls::now().try_into().unwrap_or(0));
         problems.extend(archive.as_ref().and_then(ArchiveState::problem));
         if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {

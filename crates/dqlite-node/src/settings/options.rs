@@ -2,7 +2,7 @@
 //! as its row says.
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dqlite::admin::SettingValues;
 use dqlite_settings::{ALL, Flag, Setting, Stored, Values};
 use serde::de::Error as _;
@@ -20,13 +20,25 @@ impl Options {
         self.0.get(setting.key())?.as_str()
     }
 
-    /// The number that was given, 0 or 1 for a switch, the position of a word, or the code of a name.
+    /// The files that were given, as absolute paths.
+    pub fn paths(&self, setting: &Setting) -> Vec<&str> {
+        self.0
+            .get(setting.key())
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect()
+    }
+
+    /// The number that was given, 0 or 1 for a switch, the position of a word, the code of a name, or the length of a list.
     pub fn given(&self, setting: &Setting) -> Option<u64> {
         match (self.0.get(setting.key())?, setting.values) {
             (Value::String(word), Values::Words(words)) => {
                 Some(words.iter().position(|it| it == word)? as u64)
             }
             (Value::String(name), Values::Name(_)) => Some(code(name)),
+            (Value::Array(list), _) => Some(list.len() as u64),
             (Value::Boolean(is_on), _) => Some(u64::from(*is_on)),
             (value, _) => value.as_integer()?.try_into().ok(),
         }
@@ -108,6 +120,10 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
         }
         (Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_), value) => value.try_into::<u32>()?.into(),
         (Values::Text, value) => value.try_into::<String>()?.trim().into(),
+        (Values::Paths(_), Value::String(list)) => absolute_paths(list.split(','))?,
+        (Values::Paths(_), list) => {
+            absolute_paths(list.try_into::<Vec<String>>()?.iter().map(String::as_str))?
+        }
         (Values::Words(words), value) => {
             let given: String = value.try_into()?;
             let word = setting.synonym.filter(|(other, _)| *other == given).map_or(&*given, |(_, word)| word);
@@ -123,6 +139,14 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
             return Err(serde::de::Error::custom(format!("{key}: a name, or a number from 0 expected")));
         }
     })
+}
+
+/// The next start may have another working directory.
+fn absolute_paths<'a>(given: impl Iterator<Item = &'a str>) -> Result<Value, toml::de::Error> {
+    let given: Vec<_> = given.map(str::trim).filter(|path| !path.is_empty()).collect();
+    let paths = given.iter().filter(|_| given != ["off"]).map(std::path::absolute);
+    let paths = paths.collect::<Result<Vec<_>, _>>().map_err(toml::de::Error::custom)?;
+    Value::try_from(paths).map_err(toml::de::Error::custom)
 }
 
 impl TryFrom<Table> for Options {
@@ -160,6 +184,7 @@ impl Args for Options {
                     option.value_parser(PossibleValuesParser::new(words.iter().map(possible)))
                 }
                 Values::Name(_) | Values::Text => option.value_parser(value_parser!(String)),
+                Values::Paths(_) => option.action(ArgAction::Append).value_delimiter(','),
             }
         }))
     }
@@ -173,6 +198,7 @@ impl FromArgMatches for Options {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let entry = |(setting, Flag { name, .. }): (&Setting, Flag)| {
             let value: Value = match setting.values {
+                Values::Paths(_) => matches.get_many::<String>(name)?.cloned().collect::<Vec<_>>().into(),
                 Values::Switch => (*matches.get_one::<bool>(name)?).into(),
                 Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_) => {
                     (*matches.get_one::<u32>(name)?).into()
@@ -276,5 +302,19 @@ mod tests {
             file.stored_lines().unwrap(),
             "memory = 1024\n#+ role-grace = 300\n#++ network-latency = 500\n"
         );
+    }
+
+    #[test]
+    fn extensions_are_stored_as_absolute_paths_until_they_are_switched_off() {
+        let line = "node --extension /a,/b --extension c";
+        let matches = Options::augment_args(Command::new("node")).get_matches_from(line.split(' '));
+        let options = Options::from_arg_matches(&matches).unwrap();
+        assert_eq!(options, parse("extension = '/a, /b, c'"));
+        let stored = format!("#+++ extension = [\"/a\", \"/b\", {:?}]\n", std::path::absolute("c").unwrap());
+        assert_eq!(options.stored_lines().unwrap(), stored);
+        assert_eq!(parse(&uncomment(&stored)), options);
+        assert_eq!(parse("extension = 'off'").or(options).stored_lines().unwrap(), "");
+        let refused = parse(&format!("extension = '{}'", "a,".repeat(65))).check().unwrap_err();
+        assert_eq!(refused.to_string(), "--extension: at most 64 files expected, found 65");
     }
 }

@@ -61,6 +61,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
         snapshots: SnapshotPolicy::Default,
         timeouts: Timeouts { wait: Duration::from_secs(1), is_wait_set: false, idle: None },
         page_size: 4096,
+        sqlite_extensions: None,
         sqlite_version: 3_040_001,
     };
     let restored = RestoredNode { consensus: log, snapshot: (Index(0), Term(0)), databases: Vec::new() };
