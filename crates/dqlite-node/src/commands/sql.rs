@@ -3,6 +3,7 @@
 //! Input goes through `source` (encodings) and `split` (statements and dot commands) to `script`, which runs statements
 //! on the `session` and prints their rows with `output`. `command` has the dot commands.
 
+mod c_leader;
 mod command;
 mod dump;
 mod float;

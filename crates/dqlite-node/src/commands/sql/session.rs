@@ -8,8 +8,10 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
+use super::c_leader::{self, Precaution};
 use super::state::{ConnectionState, may_commit, pragma_name};
 use crate::connect;
+use crate::terminal::warn;
 
 /// The code of "no database opened": the node lost leadership, and has it again.
 const NOT_OPEN: u64 = 12;
@@ -190,13 +192,33 @@ impl Session {
                 none.insert(connection)
             }
         };
+        let precaution = match c_leader::precaution(text, &self.state) {
+            Some(needed) if !connection.has_extensions().map_err(Failed::before)? => Some(needed),
+            _ => None,
+        };
+        if precaution == Some(Precaution::Refuse) {
+            return Err(Failed::before(Error::Refused {
+                code: NOT_ALLOWED,
+                text: "not authorized".to_owned(),
+            }));
+        }
         let statement = connection.prepare_bytes(sql).map_err(Failed::before)?;
         if let Some(error) = objection(statement, sql, text, &self.state) {
             // If the connection is of no use any more, the next request shows it.
             let _ = connection.finalize(statement);
             return Err(Failed::before(error));
         }
-        let ran = run_prepared(connection, statement, consumer);
+        let ran = match precaution {
+            Some(Precaution::Exec) => {
+                connection.execute_prepared(statement).map(drop).map_err(Failed::of_request)
+            }
+            Some(Precaution::Transaction) => run_in_transaction(connection, statement, consumer),
+            Some(Precaution::SkipOptimize) => {
+                warn("PRAGMA optimize is skipped, since it can crash a leader of the C library: use ANALYZE");
+                Ok(())
+            }
+            Some(Precaution::Refuse) | None => run_prepared(connection, statement, consumer),
+        };
         // One that was refused stays on the server, too, as long as the connection.
         if ran.as_ref().err().is_none_or(Failed::is_refusal) {
             // The statement has its answer. If the connection is of no use any more, the next request shows it.
@@ -262,10 +284,30 @@ impl Failed {
         Self { error: error.into(), begun: true }
     }
 
+    /// A server that does not lead has not begun the statement.
+    fn of_request(error: Error) -> Self {
+        Self { begun: !error.is_not_leader(), error: error.into() }
+    }
+
     /// Whether the server has answered, so that the connection can go on.
     fn is_refusal(&self) -> bool {
         matches!(self.error.downcast_ref(), Some(Error::Refused { .. }))
     }
+}
+
+fn run_in_transaction(
+    connection: &mut Connection,
+    statement: Statement,
+    consumer: &mut Consumer<'_>,
+) -> Result<(), Failed> {
+    connection.execute("BEGIN").map_err(Failed::before)?;
+    let ran = run_prepared(connection, statement, consumer)
+        .and_then(|()| connection.execute("COMMIT").map(drop).map_err(Failed::within));
+    if ran.is_err() {
+        // It fails if the error has ended the transaction or the connection.
+        let _ = connection.execute("ROLLBACK");
+    }
+    ran
 }
 
 fn run_prepared(
@@ -282,8 +324,7 @@ fn run_prepared(
         Error::Refused { text, .. } if text == "not an error" => {
             connection.execute_prepared(statement).map(drop).map_err(Failed::within)
         }
-        error if error.is_not_leader() => Err(Failed::before(error)),
-        error => Err(Failed::within(error)),
+        error => Err(Failed::of_request(error)),
     }
 }
 

@@ -100,6 +100,11 @@ impl ConnectionState {
             && !words.any(is_special)
     }
 
+    /// Whether writes may return a row with their count.
+    pub fn counts_changes(&self) -> bool {
+        self.counts_changes
+    }
+
     /// Whether a PRAGMA was set, or something temporary created.
     pub fn has_settings(&self) -> bool {
         self.has_settings
