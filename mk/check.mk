@@ -126,6 +126,7 @@ program-test: shared vfs
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
 	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/changes/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node

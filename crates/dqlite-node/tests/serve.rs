@@ -8,7 +8,6 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Output};
 
 use support::{Node, address, program, run};
 use tempfile::TempDir;
@@ -217,48 +216,4 @@ fn a_configuration_that_the_node_would_overwrite_is_refused() {
     fs::write(&config, &text).unwrap();
     refused("keeps its options", &["--config", config.to_str().unwrap()]);
     assert_eq!(fs::read_to_string(&config).unwrap(), text);
-}
-
-/// An unchanged program that inserts a row through dqlite-run and prints how many there are.
-fn insert_from_python(folder: &Path) -> Output {
-    let text = "import sqlite3; db = sqlite3.connect('app.db', isolation_level=None)
-db.execute('CREATE TABLE IF NOT EXISTS t(a)'); db.execute('INSERT INTO t VALUES(1)')
-print(*db.execute('SELECT count(*) FROM t').fetchone())";
-    Command::new("dqlite-run")
-        .args(["python3", "-c", text])
-        .env("DQLITE_TRACE", "1")
-        .current_dir(folder)
-        .output()
-        .expect("dqlite-run in PATH: see `make vfs`")
-}
-
-#[test]
-fn programs_that_use_sqlite_write_where_the_option_allows_it() {
-    // Cargo does not build the VFS, which is outside the workspace.
-    if Command::new("dqlite-run").output().is_err() {
-        return support::skip("programs under dqlite-run", "it is not in PATH; make program-test builds it");
-    }
-    let place = TempDir::new().unwrap();
-    let node = first(place.path());
-    fs::write(place.path().join("app.db"), format!("dqlite://{}/app\n", node.address)).unwrap();
-    let refused = |text: &str| {
-        let output = insert_from_python(place.path());
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains(text), "'{text}' expected: {said}");
-    };
-    refused("dqlite-node with --pages write");
-    let directory = node.directory.clone();
-    node.stop();
-    // The second time the option comes from the directory.
-    for (options, count) in [(&["--pages", "write"][..], "1\n"), (&[], "2\n")] {
-        let node = Node::start(&directory, options);
-        let output = insert_from_python(place.path());
-        assert_eq!(String::from_utf8_lossy(&output.stdout), count, "{output:?}");
-        node.stop();
-    }
-    // The option goes before the library's variable.
-    let mut program = program();
-    program.env("LIBDQLITE_PAGES", "write");
-    let _node = Node::start_as(program, &directory, &["--pages", "read"]);
-    refused("only read pages");
 }

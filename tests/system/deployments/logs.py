@@ -1,0 +1,72 @@
+"""Nodes whose standard error is a full pipe."""
+
+import os
+import re
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
+from pathlib import Path
+
+from deployment import Deployment, expect
+from harness import Library, free_address, until
+
+
+class FullPipe(ExitStack):
+    """`wrapper` runs a command with this pipe as its standard error."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        os.mkfifo(folder / "pipe")
+        self.wrapper = ["sh", "-c", 'exec "$@" 2>"$0"', str(folder / "pipe")]
+        self._descriptor, self._text = os.open(folder / "pipe", os.O_RDWR | os.O_NONBLOCK), b""
+        self.callback(os.close, self._descriptor)
+        with suppress(BlockingIOError):
+            while True:
+                os.write(self._descriptor, b"\n" * 512)
+
+    def read(self) -> str:
+        """All that was written so far."""
+        with suppress(BlockingIOError):
+            while True:
+                self._text += os.read(self._descriptor, 1 << 16)
+        return self._text.decode(errors="replace")
+
+
+def dropped_lines(metrics: str) -> int:
+    with closing(HTTPConnection(metrics, timeout=60)) as connection:
+        connection.request("GET", "/metrics")
+        return int(re.findall(r"^dqlite_dropped_log_lines_total\S* (\d+)", connection.getresponse().read().decode(), re.MULTILINE)[0])
+
+
+def a_host_drops_and_counts_unread_lines(site: Deployment) -> None:
+    library, address, metrics = Library(str(site.dist), site.folder), free_address(), free_address()
+    variables = {"LIBDQLITE_TRACE": "0", "LIBDQLITE_METRICS": metrics}
+    with FullPipe(site.folder) as pipe, library.start(site.folder / "data", address, environment=variables, wrapper=pipe.wrapper) as node:
+
+        def overflows() -> bool:
+            for _ in range(200):
+                node.call("leader")
+            return dropped_lines(metrics) > 0
+
+        until("dropped lines", overflows)
+        site.sql(address, "CREATE TABLE t(a)")
+        until("their number in the log", lambda: sum(map(int, re.findall(r"(\d+) log lines were dropped", pipe.read()))) == dropped_lines(metrics))
+
+
+def a_server_starts_and_stops_with_an_unread_log(site: Deployment) -> None:
+    address = free_address()
+    options, misspelt = ["--address", address, "--new-cluster"], {"DQLITE_NODE_MEMROY": "1"}
+    with FullPipe(site.folder) as pipe:
+        with site.program.serve(site.folder / "data", address, *options, environment=misspelt, wrapper=pipe.wrapper, wait=False) as node:
+            site.sql(address, "CREATE TABLE t(a)")
+            node.stop()
+        expect(pipe.read().strip(), "", "the log")
+
+
+def a_fatal_error_waits_for_the_reader(site: Deployment) -> None:
+    with FullPipe(site.folder) as pipe, site.program.serve(site.folder / "data", "", wrapper=pipe.wrapper, wait=False) as node:
+        until("the queued error", lambda: any("dqlite-log" in name.read_text() for name in Path(f"/proc/{node.pid}/task").glob("*/comm")))
+        until("the error", lambda: "has no node" in pipe.read())
+        until("the exit", lambda: node.exit_status() == 1)
+
+
+SCENARIOS = [a_host_drops_and_counts_unread_lines, a_server_starts_and_stops_with_an_unread_log, a_fatal_error_waits_for_the_reader]
