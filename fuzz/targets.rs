@@ -7,6 +7,7 @@ use std::io::Cursor;
 use dqlite::base::crc::checksum;
 use dqlite::base::{EntryKind, Index, NodeId, PageNo, Payload};
 use dqlite::codec::client::follow::{Record, Subscription};
+use dqlite::codec::client::verify::{VerifyRequest, VerifyResponse};
 use dqlite::codec::client::{Context, Format, FrameReader, Position, Request, Response, failure};
 use dqlite::codec::command::{Command, FramesLayout, frames_filename, split};
 use dqlite::codec::membership::Configuration;
@@ -55,6 +56,12 @@ pub fn client_request(data: &[u8]) {
                 if let Ok(subscription) = Subscription::decode(body) {
                     assert_eq!(Subscription::decode(&subscription.encode()[8..]), Ok(subscription));
                 }
+            }
+            Request::Verify { body } => {
+                if let Ok(request) = VerifyRequest::decode(body) {
+                    assert_eq!(VerifyRequest::decode(&request.encode()), Ok(request));
+                }
+                let _any = VerifyResponse::decode(body);
             }
             Request::QuerySql { sql, .. } => {
                 let _any = (WaitPragma::parse(sql), String::from_utf8_lossy(sql).parse::<Position>());

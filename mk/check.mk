@@ -130,6 +130,7 @@ program-test: shared vfs
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/changes/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
+	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	examples/demo 1
 	$(VFS_CARGO) $(TEST)
@@ -170,6 +171,7 @@ soak-operator: shared
 	$(BUILD_NODE)
 	$(COMMAND_FAULTS) --all
 	earlier=$$(PROFILE='$(PROFILE)' tools/build-commit $(LAST_RELEASE) programs) && \
+		tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --rounds 200 --others bookworm trixie $${earlier:+"$$earlier"} && \
 		$(OPERATOR) --seconds 3600 --seeds 10000 --steps 30 $${earlier:+--earlier "$$earlier"}
 
 # Python's own tests of its sqlite3 module, and SQLAlchemy's of its dialect, each database in a cluster; programs of other languages; PowerDNS and

@@ -3,6 +3,7 @@
 
 mod backup;
 pub mod config;
+pub mod digest;
 pub mod directory;
 pub mod export;
 pub mod failure;

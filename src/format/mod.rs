@@ -12,6 +12,7 @@ pub mod recovery;
 pub mod salvage;
 pub mod segment;
 pub mod snapshot;
+pub mod verdict;
 
 use std::fmt;
 

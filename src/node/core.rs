@@ -288,6 +288,7 @@ impl Core {
                 self.consensus.fail(&failure.to_string());
                 return self.step_down(Some(failure.to_string()), now);
             }
+            self.replica.verification_mut().handle_applied(entry, &self.databases, &mut self.outbox);
             if entry.kind == EntryKind::Change {
                 self.forget_removed_members();
                 self.membership.handle_applied(entry.index, entry.term);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::base::{Entry, Event, FlightRecorder, Index, NodeId, PageNo, Payload, SpaceRequest, Term, Time};
 use crate::codec::client::RowDetail;
+use crate::codec::client::verify::VerifyRequest;
 use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message};
@@ -30,6 +31,16 @@ pub struct SnapshotJob {
     pub form: SnapshotForm,
     /// All databases, in the order in which the node learned of them.
     pub databases: Vec<(Vec<u8>, Arc<Version>)>,
+}
+
+/// The versions of all databases at one applied entry, for a verification.
+#[derive(Debug)]
+pub struct PinnedDatabases {
+    pub index: Index,
+    pub term: Term,
+    /// No later entry has changed a database.
+    pub changed: Index,
+    pub versions: Vec<(Vec<u8>, Arc<Version>)>,
 }
 
 /// Progress of a handover.
@@ -152,6 +163,10 @@ pub enum Effect {
     Snapshot(SnapshotJob),
     /// Free disk space, in order with the work of the log. Result: `handle_file_usage`.
     FreeSpace(SpaceRequest),
+    /// Carry out a request of a verification. Result: `handle_verify_task`.
+    Verify { conn: ConnectionId, request: VerifyRequest },
+    /// The entry of `pin_at` is applied: compute the digests, if `take_pin` says that they are still wanted.
+    Digest { conn: ConnectionId, pinned: PinnedDatabases },
     /// Request the metadata of these servers. Result: `handle_described`.
     Describe {
         /// Identifies the round in its result.

@@ -7,6 +7,7 @@
 //! | Owner | State | May also change |
 //! |---|---|---|
 //! | `DataReplica` | whether the node leads and takes writes; proposed and applied entries | consensus, databases |
+//! | `Verification`, in the replica | entries at which clients want digests; the last findings | |
 //! | `Clients` | sessions, requests, dumps, streams, waits, old readers, the drain | databases; requests read indexes |
 //! | `Peers` | connections of other servers, the cluster's identity | |
 //! | `Membership` | changes of members, role management, handover | consensus |
@@ -28,6 +29,7 @@ mod shortage;
 pub mod snapshots;
 pub mod stats;
 mod status;
+mod verification;
 
 pub use config::CoreConfig;
 pub use core::Core;

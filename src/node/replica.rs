@@ -3,6 +3,7 @@
 
 use super::effect::Outbox;
 use super::shortage::Shortage;
+use super::verification::Verification;
 use crate::base::histogram::Latencies;
 use crate::base::{Entry, EntryKind, Event, Index, Resource, Term, Time};
 use crate::codec::command::encode_undo;
@@ -40,12 +41,23 @@ pub(super) struct DataReplica {
     /// Entries that were applied since the start.
     entries: u64,
     entry_bytes: u64,
+    verification: Verification,
 }
 
 impl DataReplica {
     /// A follower whose databases are those of a snapshot at this entry.
     pub fn new(applied: (Index, Term)) -> Self {
-        Self { applied, ..Self::default() }
+        let mut replica = Self::default();
+        replica.handle_restored(applied);
+        replica
+    }
+
+    pub fn verification(&self) -> &Verification {
+        &self.verification
+    }
+
+    pub fn verification_mut(&mut self) -> &mut Verification {
+        &mut self.verification
     }
 
     pub fn is_leading(&self) -> bool {
@@ -171,6 +183,7 @@ impl DataReplica {
     /// The databases were replaced by those of a snapshot at this entry: earlier entries do not count.
     pub fn handle_restored(&mut self, applied: (Index, Term)) {
         (self.applier, self.applied) = (Applier::default(), applied);
+        self.verification.handle_restored(applied.0);
     }
 
     /// This node has won an election, or leads on in a new term now that its log takes entries again.

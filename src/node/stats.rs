@@ -1,11 +1,12 @@
 //! Statistics of the core, taken at one moment between two steps.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::base::histogram::{Latencies, Latency};
 use crate::base::{Index, NodeId, Role, Term};
 use crate::codec::client::Failure;
+use crate::format::verdict::StoredVerdict;
 use crate::pages::{Database, Version};
 
 /// Limit for counted failure codes; further ones count as code 0. There are far fewer.
@@ -52,6 +53,19 @@ pub struct MessageCounts {
     pub bytes: u64,
 }
 
+/// What a scrub must find in a node's memory and directory.
+#[derive(Debug)]
+pub struct StoredState {
+    pub databases: Vec<Weak<Database>>,
+    pub database_bytes: u64,
+    /// The last entry that is committed and on this node's disk.
+    pub durable: Index,
+    /// The last entry that the newest snapshot covers.
+    pub snapshot: Index,
+    pub snapshots_taken: u64,
+    pub is_taking_snapshot: bool,
+}
+
 /// Statistics of a node.
 #[derive(Clone, Debug)]
 pub struct NodeStats {
@@ -59,6 +73,8 @@ pub struct NodeStats {
     /// Its role in the current configuration; `None` when it is no member.
     pub role: Option<Role>,
     pub leads: bool,
+    /// What verifications have found, if there has been one.
+    pub verdict: Option<StoredVerdict>,
     /// The reason why the node gave up and serves no client any more, if it did.
     pub unavailable: Option<String>,
     pub term: Term,

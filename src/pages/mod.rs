@@ -18,6 +18,7 @@
 mod btree;
 mod chain;
 mod commit_ids;
+mod content;
 mod database;
 mod freelist;
 mod garbage;
@@ -34,6 +35,7 @@ mod version;
 mod tests;
 
 pub use commit_ids::CommitOutcome;
+pub use content::content_digest;
 pub use database::{Database, FirstPageUse};
 pub use freelist::Freelist;
 pub use garbage::Garbage;
@@ -44,8 +46,8 @@ pub use pins::{Pin, PinCost, Pinned};
 #[cfg(feature = "test-doubles")]
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{
-    CacheShare, Import, MemoryBudget, PageError, PageEvent, PageIo, PageStats, PageStore, PageUsage,
-    Reservation, StoredPage,
+    CacheShare, Import, MemoryBudget, PageDamage, PageError, PageEvent, PageIo, PageScrub, PageStats,
+    PageStore, PageUsage, Reservation, StoredPage,
 };
 pub use version::{PageRef, Version, prefetched_at};
 

@@ -16,6 +16,7 @@ mod cache;
 pub mod memory_file;
 mod release;
 mod reservation;
+mod scrub;
 mod seeded_bugs;
 mod slot_set;
 mod space;
@@ -35,6 +36,7 @@ use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset};
 use cache::PageCache;
 pub use reservation::{Import, Reservation, StoredPage};
+pub use scrub::{PageDamage, PageScrub};
 use space::{Claim, FreeSpace, Usage};
 pub use writer_cache::CacheShare;
 

@@ -101,10 +101,15 @@ impl Version {
     /// # Errors
     /// As [`Self::read`].
     pub fn scan(&self, no: PageNo) -> Result<Option<PageRef<'_>>, PageError> {
-        if let Some(lease) = &self.lease {
-            lease.store.prefetch(prefetched_at(no).filter_map(|no| self.address(PageNo(no))));
-        }
+        self.prefetch(prefetched_at(no));
         self.read_with(no, Caching::Bypass)
+    }
+
+    /// These pages will be read soon.
+    pub fn prefetch(&self, numbers: Range<u32>) {
+        if let Some(lease) = &self.lease {
+            lease.store.prefetch(numbers.filter_map(|no| self.address(PageNo(no))));
+        }
     }
 
     fn read_with(&self, no: PageNo, caching: Caching) -> Result<Option<PageRef<'_>>, PageError> {

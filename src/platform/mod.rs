@@ -26,8 +26,8 @@ pub use address_space::{MAP_UNRESERVED, address_space_limit};
 pub use allocator::{Heap, trim_heap};
 pub use bound_socket::BoundSocket;
 pub use implementation::files::{
-    forget_lock_holder, lock_holder, note_lock_holder, preallocate, prefetch, punch_hole, read_cached,
-    sync_data, sync_directory, unlinked_file,
+    drop_cached, forget_lock_holder, lock_holder, note_lock_holder, preallocate, prefetch, punch_hole,
+    read_cached, sync_data, sync_directory, unlinked_file,
 };
 pub use implementation::process::{boot_time, descriptor_limit};
 pub use implementation::sockets::{

@@ -22,5 +22,6 @@ pub mod peers;
 pub mod settings;
 pub mod snapshot;
 pub mod sql;
+pub mod verify;
 
 pub use node::{NodeOptions, RunningNode, StartError};

@@ -14,6 +14,7 @@ use crate::codec::client::front_end::{self, Restriction};
 use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
 use crate::codec::client::request::{OPEN_FOLLOWER_READS, RowDetail};
+use crate::codec::client::verify::VerifyRequest;
 use crate::codec::client::{
     Failure, Format, HEARTBEAT_TIMEOUT_MS, Request, Response, Schema, ServerEntry, extension,
 };
@@ -76,6 +77,11 @@ impl Next {
         Ok(Self::Ask(RequestKind::Other, event))
     }
 
+    fn verify(body: &[u8]) -> Result<Self, Failure> {
+        let malformed = |error| Failure::new(REQUEST_TYPE.code, format!("verify: {error}"));
+        Self::other(SessionEvent::Verify(VerifyRequest::decode(body).map_err(malformed)?))
+    }
+
     fn run(sql: Sql) -> Result<Self, Failure> {
         Ok(Self::Ask(RequestKind::Run, SessionEvent::Sql(sql)))
     }
@@ -124,7 +130,8 @@ impl Client {
                 Next::run(Sql::QuerySql { sql: copied(sql)?, params: params.to_owned().ok_or(NO_MEMORY)? })
             }
             Request::Pages { body } => served.and_then(|()| self.pages(body, decode_pages)),
-            Request::Load { .. } if !self.extensions => Err(REQUEST_TYPE),
+            Request::Load { .. } | Request::Verify { .. } if !self.extensions => Err(REQUEST_TYPE),
+            Request::Verify { body } => Next::verify(body),
             Request::Load { body } => leader_only.and_then(|()| self.pages(body, decode_load)),
             Request::Restrict { body } => self.restrict(body),
             Request::Archived { times, health } => {
@@ -135,8 +142,7 @@ impl Client {
             Request::Interrupt { .. } => Ok(Next::Answer(Response::Empty.encode())),
             Request::Connect { id, address } => Ok(Next::Upgrade { id, address: copied(address)? }),
             Request::Add { id, address } => {
-                leader_only?;
-                Next::other(SessionEvent::Add { id, address: copied(address)? })
+                leader_only.and_then(|()| Next::other(SessionEvent::Add { id, address: copied(address)? }))
             }
             Request::Promote { id } => {
                 leader_only.and_then(|()| Next::other(SessionEvent::Assign { id, role: Role::Voter }))

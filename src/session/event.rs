@@ -8,6 +8,7 @@ use crate::codec::client::archived::{ArchiveHealth, Archived};
 use crate::codec::client::follow::Subscription;
 use crate::codec::client::front_end::Expiry;
 use crate::codec::client::pages::{PageSet, PagesRequest};
+use crate::codec::client::verify::VerifyRequest;
 use crate::codec::client::{Failure, FrameError, OwnedParams, RowDetail, Schema};
 
 /// An event for the node. Up to [`SessionEvent::Report`] they are requests: each gets its reply through
@@ -47,6 +48,8 @@ pub enum SessionEvent {
     Dump { name: Vec<u8> },
     /// Return failure domain and weight: [`Reply::Metadata`].
     Describe,
+    /// Start a task of a verification, or tell its state: [`Reply::Message`].
+    Verify(VerifyRequest),
     /// Set the weight: [`Reply::Empty`].
     Weight { weight: u64 },
     /// Keep these dates for reports and metrics: [`Reply::Empty`].

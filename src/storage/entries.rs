@@ -9,6 +9,7 @@
 //! segments afterwards as before.
 
 mod parts;
+mod scrub;
 
 use std::io;
 
@@ -23,6 +24,7 @@ use crate::format::recovery::{SegmentFile, StoredEntry};
 use crate::format::segment::{BatchHead, BatchInfo, SEGMENT_HEADER};
 use parts::EntryPart;
 pub use parts::PartReader;
+pub use scrub::scrub_log;
 
 /// How often reading begins anew because the writer changed the segments.
 const TRIES: usize = 16;

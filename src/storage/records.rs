@@ -26,6 +26,7 @@ use crate::disk::{Disk, is_no_space};
 use crate::format::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, FileName, MOVED_MEMBERS, temporary_name};
 use crate::format::recovery::{Log, LogPlan};
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
+use crate::format::verdict::StoredVerdict;
 
 /// The file that names the history of the records. No release of the C library reads or deletes it.
 const LAST_RECOVERY: &str = "last-recovery";
@@ -33,7 +34,10 @@ const LAST_RECOVERY: &str = "last-recovery";
 /// The empty file that says that an archiver should report to this node. A recovery does not change that.
 const ARCHIVE_EXPECTED: &str = "archive-expected";
 
-/// Limit for what is read of a record: more than two of the longest identities.
+/// The file with the findings of verifications. They describe the data, so a recovery does not void them.
+const LAST_VERIFY: &str = "last-verify";
+
+/// Limit for what is read of a record: more than two of the longest identities, or the longest verdict.
 const RECORD_BYTES_MAX: usize = 16 << 10;
 
 /// The term of every recovery's entry, as in C.
@@ -182,7 +186,8 @@ impl History {
 /// # Errors
 /// When the disk fails.
 pub fn forget<D: Disk>(disk: &mut D) -> io::Result<()> {
-    let records = [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY, ARCHIVE_EXPECTED];
+    let records =
+        [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY, ARCHIVE_EXPECTED, LAST_VERIFY];
     delete(disk, |name| records.contains(&name)).map(drop)
 }
 
@@ -227,6 +232,24 @@ pub fn expect_archive<D: Disk>(disk: &mut D, is_expected: bool) -> io::Result<()
 /// When the disk fails.
 pub fn is_archive_expected<D: Disk>(disk: &mut D) -> io::Result<bool> {
     Ok(disk.list()?.iter().any(|(name, _)| name == ARCHIVE_EXPECTED))
+}
+
+/// What verifications have found; `None` if there has been none.
+pub fn read_verdict<D: Disk>(disk: &mut D) -> Option<StoredVerdict> {
+    Some(match read(disk, LAST_VERIFY).transpose()? {
+        Ok(text) => {
+            StoredVerdict::decode(&text).unwrap_or_else(|| StoredVerdict::lost("its file is damaged"))
+        }
+        Err(error) => StoredVerdict::lost(&error.to_string()),
+    })
+}
+
+/// Replaces the verdict durably.
+///
+/// # Errors
+/// When the disk fails.
+pub fn write_verdict<D: Disk>(disk: &mut D, verdict: &StoredVerdict) -> io::Result<()> {
+    write(disk, LAST_VERIFY, &verdict.encode())
 }
 
 /// Returns whether there was such a file.

@@ -15,10 +15,12 @@ use crate::format::snapshot::{DataForm, SnapshotReader};
 use crate::format::{lz4, snapshot};
 
 mod receive;
+mod scrub;
 mod source;
 mod table;
 
 pub use receive::{Exactly, receive_snapshot};
+pub use scrub::SnapshotScrub;
 pub use source::SnapshotSource;
 pub(super) use table::{table_sources, write_table};
 

@@ -118,10 +118,11 @@ fn figures_move_with_what_a_node_does_as_they_must() {
     ] {
         assert_eq!(after[name], value, "{name}");
     }
-    // Every metric is exposed, but for those that need peers, a budget, TLS or an archiver.
+    // Every metric is exposed, but for those that need peers, a budget, TLS, an archiver or a verification.
     for Metric { name, .. } in METRICS.iter().filter(|metric| !metric.name.starts_with("dqlite_peer_")) {
-        let needs_more =
-            ["dqlite_page", "dqlite_certificate", "dqlite_archive"].iter().any(|it| name.starts_with(it));
+        let needs_more = ["dqlite_page", "dqlite_certificate", "dqlite_archive", "dqlite_verify"]
+            .iter()
+            .any(|it| name.starts_with(it));
         assert_eq!(after.keys().any(|key| key.starts_with(name)), !needs_more, "{name}");
     }
 }

@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::{
     archive, backup, certificate, changes, check, export, history, load, manual, members, recover, renumber,
-    restore, sql, status,
+    restore, sql, status, verify,
 };
 use crate::{server, terminal};
 
@@ -28,6 +28,9 @@ enum Command {
     Sql(sql::Options),
     /// Show the members, the leader and any problems; exit status 1 if there are problems, 2 without a leader or a majority
     Status(status::Options),
+    /// Compare the replicas of the running cluster and read their files back; exit status 1 on a finding, 2 if the check is
+    /// incomplete
+    Verify(verify::Options),
     /// Write a database of the running cluster to an SQLite file, or all to a directory
     Backup(backup::Options),
     /// Store every commit of the running cluster in a directory or S3, until stopped
@@ -78,6 +81,7 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Some(command) => match command {
             Command::Sql(options) => sql::run(&options),
             Command::Status(options) => status::run(&options),
+            Command::Verify(options) => verify::run(&options),
             Command::Backup(options) => backup::run(&options),
             Command::Archive(options) => {
                 terminal::queue_messages();

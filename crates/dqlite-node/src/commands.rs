@@ -15,3 +15,4 @@ pub mod renumber;
 pub mod restore;
 pub mod sql;
 pub mod status;
+pub mod verify;

@@ -20,7 +20,9 @@ pub const FRONT_END: u64 = 2;
 #[must_use]
 pub fn encode_welcome() -> Vec<u8> {
     let mut message = begin();
-    message.u64(HEARTBEAT_TIMEOUT_MS).u64(REPORT_AND_PARTS | FRONT_END | crate::load::OFFERED);
+    message
+        .u64(HEARTBEAT_TIMEOUT_MS)
+        .u64(REPORT_AND_PARTS | FRONT_END | crate::load::OFFERED | crate::verify::OFFERED);
     finish(message, response::WELCOME, 0).unwrap_or_default()
 }
 

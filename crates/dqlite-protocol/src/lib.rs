@@ -21,6 +21,7 @@ pub mod request;
 pub mod response;
 pub mod rows;
 pub mod value;
+pub mod verify;
 
 pub use bytes::{DecodeError, Reader, Writer};
 pub use dqlite_cluster::{NodeId, Role};

@@ -41,6 +41,7 @@ pub const EXPIRY: u8 = 72;
 pub const FOLLOW: u8 = 73;
 pub const ARCHIVED: u8 = 74;
 pub const LOAD: u8 = 69;
+pub const VERIFY: u8 = 75;
 
 /// The longest name of a database, in bytes. A longer one closes the connection, as in C.
 pub const DATABASE_NAME_BYTES_MAX: usize = 504;
@@ -199,6 +200,11 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
+    /// Checks this node's data: see [`crate::verify`].
+    Verify {
+        /// The message's body, not decoded yet.
+        body: &'a [u8],
+    },
     /// Reduces the connection's rights: see [`crate::front_end::Restriction`].
     Restrict {
         /// The message's body, not decoded yet.
@@ -287,6 +293,7 @@ impl<'a> Request<'a> {
             DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
+            VERIFY => Self::Verify { body: frame.body },
             FOLLOW => Self::Follow { body: frame.body },
             RESTRICT => Self::Restrict { body: frame.body },
             ARCHIVED => Self::Archived { times: Archived::decode(&mut r)?, health: r.rest() },
@@ -341,9 +348,11 @@ impl<'a> Request<'a> {
             Self::Dump { filename } | Self::DumpParts { filename } => append_text(w, filename),
             Self::Cluster { format } | Self::Describe { format } => w.u64(format),
             Self::Weight { weight } => w.u64(weight),
-            Self::Pages { body } | Self::Load { body } | Self::Follow { body } | Self::Restrict { body } => {
-                w.bytes(body)
-            }
+            Self::Pages { body }
+            | Self::Load { body }
+            | Self::Verify { body }
+            | Self::Follow { body }
+            | Self::Restrict { body } => w.bytes(body),
             Self::Archived { times, health } => {
                 w.u64(times.commit).u64(times.complete).u64(times.due).bytes(health)
             }
@@ -376,6 +385,7 @@ impl<'a> Request<'a> {
             Self::DumpParts { .. } => DUMP_PARTS,
             Self::Pages { .. } => PAGES,
             Self::Load { .. } => LOAD,
+            Self::Verify { .. } => VERIFY,
             Self::Follow { .. } => FOLLOW,
             Self::Restrict { .. } => RESTRICT,
             Self::Archived { .. } => ARCHIVED,
@@ -402,7 +412,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
     match kind {
         PREPARE | EXEC | QUERY | EXEC_SQL | QUERY_SQL => Schema::from_code(schema).ok_or(STATEMENT_SCHEMA),
         CONNECT => Ok(Schema::V0),
-        REPORT | DUMP_PARTS if schema == 0 => Ok(Schema::V0),
+        REPORT | DUMP_PARTS | VERIFY if schema == 0 => Ok(Schema::V0),
         PAGES | LOAD | RESTRICT | EXPIRY | FOLLOW | ARCHIVED if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),

@@ -25,6 +25,7 @@ mod rows;
 mod small_file;
 pub mod tls;
 mod transport;
+mod verify;
 mod waiting;
 
 pub use cluster::{Cluster, FoundLeader};

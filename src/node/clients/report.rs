@@ -4,6 +4,7 @@ use crate::base::Role;
 use crate::codec::client::archived::PROBLEM_ITEM;
 use crate::codec::client::extension;
 use crate::codec::client::front_end::Expiry;
+use crate::codec::client::verify::Check;
 use crate::codec::identity::{ClusterIdentity, REPORT_ITEM};
 use crate::consensus::Consensus;
 use crate::engine::Databases;
@@ -40,12 +41,27 @@ impl NodeReport<'_> {
     pub fn reply_for(&self, session: &Session) -> Reply {
         let mut items = self.items();
         items.push(("databases", self.database_names(session)));
+        items.extend(self.verdict_items(session.access()));
         if session.access() != Access::Full {
             // Sizes tell of the databases of others.
             items.retain(|(name, _)| !name.contains("bytes"));
             items.retain(|(name, _)| *name != PROBLEM_ITEM);
         }
         Reply::Message(extension::encode_report(&items))
+    }
+
+    fn verdict_items(&self, access: Access) -> Vec<(&'static str, String)> {
+        let Some(verdict) = &self.stats.verdict else { return Vec::new() };
+        let mut items = vec![("verify_time", verdict.time().to_string())];
+        for check in Check::ALL.into_iter().filter(|check| verdict.findings(*check).next().is_some()) {
+            let text = match access {
+                Access::Full => verdict.findings(check).collect::<Vec<_>>().join("\n"),
+                // Findings name the databases of others.
+                Access::ReadWrite | Access::ReadOnly => "a certificate without limits shows why".to_owned(),
+            };
+            items.push((check.report_item(), text));
+        }
+        items
     }
 
     /// The names of the databases that this client may use, separated by commas.

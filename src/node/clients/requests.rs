@@ -47,6 +47,7 @@ impl Clients {
             SessionEvent::Dump { name } => self.start_dump(conn, name, false, node),
             SessionEvent::DumpParts { name } => self.start_dump(conn, name, true, node),
             SessionEvent::Follow(request) => self.start_stream(conn, *request, node),
+            SessionEvent::Verify(request) => node.outbox.push(Effect::Verify { conn, request }),
             // Another thread looks at the disk, which may hang.
             SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
             SessionEvent::Expiry(expiry) => {

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use super::Core;
 use crate::base::{FlightRecorder, Index, NodeId, Time};
+use crate::codec::client::verify::{TaskState, VerifyResponse};
 use crate::codec::identity::ClusterIdentity;
 use crate::engine::ConnectionId;
+use crate::format::verdict::StoredVerdict;
 use crate::node::clients::report::{DirectorySpace, NodeReport};
-use crate::node::stats::NodeStats;
+use crate::node::stats::{NodeStats, StoredState};
 use crate::pages::View;
 use crate::roles::{Readiness, Replication};
+use crate::session::Reply;
 
 impl Core {
     #[must_use]
@@ -102,6 +105,7 @@ impl Core {
             id: self.config.id(),
             role: configuration.get(self.config.id()).map(|own| own.role),
             leads: self.is_leading(),
+            verdict: self.replica.verification().verdict().cloned(),
             unavailable: self.unavailable().map(str::to_owned),
             term: consensus.term(),
             leader: consensus.leader(),
@@ -139,6 +143,43 @@ impl Core {
             received: self.peers.received().clone(),
             databases: pinned.collect(),
         }
+    }
+
+    #[must_use]
+    pub fn stored_state(&self) -> StoredState {
+        StoredState {
+            databases: self.databases.iter().map(|(_, state)| Arc::downgrade(&state.database)).collect(),
+            database_bytes: self.databases.size().bytes,
+            durable: self.consensus.durable_commit_index(),
+            snapshot: self.consensus.snapshot().map_or(Index(0), |meta| meta.index),
+            snapshots_taken: self.snapshots.counts().taken,
+            is_taking_snapshot: self.snapshots.is_running(),
+        }
+    }
+
+    /// The findings of verifications, which reports and statistics have from this call on.
+    pub fn verdict_mut(&mut self) -> &mut StoredVerdict {
+        self.replica.verification_mut().verdict_mut()
+    }
+
+    /// Sets the entry at which a client wants the digests of all databases, if any.
+    pub fn pin_at(&mut self, conn: ConnectionId, index: Option<Index>) {
+        let (applied, verification) = (self.replica.applied(), self.replica.verification_mut());
+        verification.want(conn, index);
+        verification.pin_if_wanted(applied, &self.databases, &mut self.outbox);
+    }
+
+    /// Returns whether the client still wants the digests at this entry.
+    pub fn take_pin(&mut self, conn: ConnectionId, index: Index) -> bool {
+        self.replica.verification_mut().take_pin(conn, index)
+    }
+
+    /// Answers a request of a verification with the state of the client's thread, if it has one.
+    pub fn handle_verify_task(&mut self, conn: ConnectionId, task: Option<TaskState>, now: Time) {
+        let applied = self.replica.applied_index();
+        let task = task.unwrap_or_else(|| self.replica.verification().state(conn, applied));
+        self.reply(conn, Reply::Message(VerifyResponse { applied: applied.0, task }.encode()), now);
+        self.run_until_idle(now);
     }
 
     /// The disk space is known: the client that requested a report gets it.

@@ -131,6 +131,14 @@ impl Core {
         self.run_until_idle(now);
     }
 
+    /// A snapshot is damaged: begins another one, if that is possible now.
+    pub fn renew_snapshot(&mut self, now: Time) {
+        if self.unavailable().is_none() && self.snapshots.is_wanted(&self.replica, true, now) {
+            self.start_usual_snapshot();
+            self.run_until_idle(now);
+        }
+    }
+
     /// The node stops: snapshots that are being written or received end with it, which is no failure. None
     /// begins any more: its thread would keep the directory locked after the stop.
     pub fn end_snapshots(&mut self) {

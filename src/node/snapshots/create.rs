@@ -67,6 +67,10 @@ impl Snapshotter {
         &mut self.space
     }
 
+    pub fn is_running(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
     pub fn counts(&self) -> Snapshots {
         self.counts
     }

@@ -17,6 +17,10 @@ impl SlotSet {
         }
     }
 
+    pub(super) fn contains(&self, slot: u32) -> bool {
+        self.word(slot / u64::BITS) & 1 << (slot % u64::BITS) != 0
+    }
+
     pub(super) fn remove(&mut self, slot: u32) {
         if let Some(word) = self.0.get_mut((slot / u64::BITS) as usize) {
             *word &= !(1 << (slot % u64::BITS));

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use super::{FANOUT, Leaf, Node, Slot, Tree, width};
-use crate::base::{Prng, crc};
+use crate::base::{PageNo, Prng, crc};
 
 /// The sum below a node; 0 while it is not known. Threads that compute it at once get the same value.
 #[derive(Default)]
@@ -65,6 +65,10 @@ impl LeafSums {
         }
     }
 
+    fn known(&self, at: usize) -> Option<u32> {
+        Some(self.checksums.get()?.get(at)?.load(Ordering::Relaxed)).filter(|checksum| *checksum != 0)
+    }
+
     fn checksum(&self, at: usize, image: &[u8]) -> u32 {
         let all = self.checksums.get_or_init(|| Box::new([const { AtomicU32::new(0) }; FANOUT]));
         let Some(place) = all.get(at) else { return crc::page_checksum(image) };
@@ -76,6 +80,21 @@ impl LeafSums {
 }
 
 impl Tree {
+    /// The checksum of a page, unless it was never written. It is computed only once.
+    pub(in crate::pages) fn checksum(&self, no: PageNo) -> Option<u32> {
+        self.find(no).and_then(|(leaf, at)| checksum(leaf, at))
+    }
+
+    /// Reads a page in memory, and returns whether it still has its checksum. One without a checksum gets it now.
+    pub(in crate::pages) fn confirm_checksum(&self, no: PageNo) -> bool {
+        let Some(((leaf, at), page)) = self.find(no).zip(self.held(no)) else { return true };
+        let Some(known) = leaf.sums.known(at) else {
+            leaf.sums.checksum(at, page.as_slice());
+            return true;
+        };
+        known == crc::page_checksum(page.as_slice())
+    }
+
     /// The digest of all pages, which have `page_size` bytes each. It reads nothing from the page file.
     pub(in crate::pages) fn digest(&self, page_size: u32) -> u64 {
         static ZEROS: [u8; 65536] = [0; 65536];
@@ -130,6 +149,18 @@ mod tests {
         let mut tree = Tree::new();
         pages.iter().for_each(|(no, value)| tree.set(PageNo(*no), page(*value)));
         tree.digest(4)
+    }
+
+    #[test]
+    fn a_page_that_changes_beneath_its_checksum_is_noticed_until_it_is_written_again() {
+        let mut tree = Tree::new();
+        tree.set(PageNo(1), page(1));
+        assert!(tree.confirm_checksum(PageNo(1)) && tree.confirm_checksum(PageNo(1)));
+        let super::Node::Leaf(leaf) = std::sync::Arc::make_mut(&mut tree.root) else { panic!("a leaf") };
+        leaf.slots[0] = super::Slot::Held(page(2));
+        assert!(!tree.confirm_checksum(PageNo(1)) && !tree.confirm_checksum(PageNo(1)));
+        tree.set(PageNo(1), page(3));
+        assert!(tree.confirm_checksum(PageNo(1)));
     }
 
     #[test]

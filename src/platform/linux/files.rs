@@ -27,6 +27,12 @@ pub fn prefetch(file: &File, offset: u64, len: NonZeroU64) -> Result<()> {
     fadvise(file, offset, Some(len), Advice::WillNeed)
 }
 
+/// Asks the system to drop the file's clean pages from its cache, so that the next reads come from the disk.
+pub fn drop_cached(file: &File) {
+    // Only advice: without it the cached bytes are read.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
 /// Reserves space for the first `len` bytes. A shorter file gets this length.
 ///
 /// # Errors

@@ -21,6 +21,9 @@ pub fn read_cached(_file: &File, _offset: u64, _out: &mut [u8]) -> bool {
     false
 }
 
+/// Not every system can drop a file from its cache, so reads may come from there.
+pub fn drop_cached(_file: &File) {}
+
 /// Makes the content and the length durable.
 ///
 /// # Errors

@@ -135,6 +135,7 @@ impl EventLoop {
         self.sockets.unread.remove(&conn);
         self.sockets.to_flush_on.remove(&conn);
         self.sockets.space_requests.forget(conn);
+        self.cancel_verify(conn);
         if let Some(mut connection) = self.sockets.connections.remove(&conn) {
             connection.deregister(&self.registry);
             self.core.handle_gone(conn, now);

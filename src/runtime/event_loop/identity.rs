@@ -85,7 +85,7 @@ impl EventLoop {
     }
 
     /// Changes a file on a thread of its own, after all earlier changes.
-    fn change_record(
+    pub(super) fn change_record(
         &self,
         change: impl FnOnce(&mut RealDisk) -> io::Result<()> + Send + 'static,
         report: fn(&io::Error),

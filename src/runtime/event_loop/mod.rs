@@ -1,7 +1,7 @@
 //! Event loop: one thread at a time steps the core and carries out its effects.
 //!
 //! `impl EventLoop` is spread over these files:
-//! - here: `handle_messages`, `handle_message`, `execute` for effects, `run_until_idle`, the phases of a stop
+//! - here: `handle_messages`, `handle_message`, `execute` for effects, `run_until_idle`
 //! - `parts`: `new`
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
 //! - `handle`: `step_parked`, for other threads
@@ -13,10 +13,12 @@
 //! - `evicted_pages`: `handle_page_event`, `read_pages` for dumps
 //! - `roles`: `describe`, `begin_handover`
 //! - `stats`: `report` for metrics and the log
+//! - `verify`: the tasks of verifications
+//! - `stop`: `begin_stop`, `step_phase`
 //!
 //! The loop's state is parked while its thread waits or blocks: see `parked`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -30,7 +32,7 @@ use super::cluster::describe::DescribeClient;
 use super::log_writer::handle::LogWriterHandle;
 use super::log_writer::{DiskDone, DiskWork};
 use super::metrics::{Meters, StatsReport};
-use super::net::{Acceptor, lingering};
+use super::net::Acceptor;
 use super::os::clock::Clock;
 use super::os::threads;
 use super::page_file::PageFileHandle;
@@ -43,6 +45,7 @@ use crate::base::{Entry, Event, Index, NodeId, PageNo, Time, Unread};
 use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
+use crate::engine::jobs::SqlRequest;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::Core;
 use crate::node::clients::report::DirectorySpace;
@@ -70,6 +73,8 @@ mod run;
 pub mod single_writer;
 mod snapshots;
 pub(in crate::runtime::event_loop) mod stats;
+mod stop;
+mod verify;
 
 pub use clients::Sockets;
 use clients::SqlOwner;
@@ -79,9 +84,6 @@ pub use identity::IdentityHandle;
 pub use parts::LoopParts;
 pub use run::{LISTEN, Poller, WAKE, start};
 pub use snapshots::SnapshotTransfers;
-
-/// How long a stopping node waits for running statements.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Messages from other threads.
 pub enum Message {
@@ -161,6 +163,8 @@ pub enum Message {
     },
     /// Room that the data directory takes, and that is left, for the clients that asked.
     Space(DirectorySpace),
+    /// From a thread that reads the node's storage back.
+    Scrub(super::verify::ScrubQuery),
     /// Request for the node's statistics.
     Stats(Sender<StatsReport>),
     Stop,
@@ -207,6 +211,7 @@ pub struct EventLoop {
     snapshots_running: usize,
     /// Snapshots to and from other nodes.
     transfers: SnapshotTransfers,
+    verify_tasks: verify::VerifyTasks,
     /// How far the node's life came.
     phase: Phase,
     /// When the event loop wakes up by itself.
@@ -360,69 +365,33 @@ impl EventLoop {
             Message::RoleTargets(targets) => self.core.set_role_targets(targets),
             Message::FailureDomain(code) => self.core.set_failure_domain(code),
             Message::Space(space) => self.handle_space(space, now),
-            Message::Stats(reply) => {
-                // The requester's timeout may have passed.
-                let _ = reply.try_send(self.report());
-            }
+            Message::Scrub(query) => self.answer_scrub(&query, now),
+            // The requester's timeout may have passed.
+            Message::Stats(reply) => _ = reply.try_send(self.report()),
             Message::Stop => self.begin_stop(now),
-        }
-    }
-
-    fn begin_stop(&mut self, now: Time) {
-        self.transfers.end();
-        self.core.end_snapshots();
-        // The last messages use the connections that there are: other nodes may have stopped already.
-        self.dials.stop(Duration::ZERO);
-        self.core.handle_stop(now);
-        self.execute_all(now);
-        self.serve_peers(now);
-        self.phase = Phase::Promised(now);
-    }
-
-    /// `has_waited`: the leader did not release the promise.
-    fn close_sockets(&mut self, has_waited: bool, now: Time) {
-        self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
-        self.peers.close(&self.registry);
-        if let Some(mut acceptor) = self.acceptor.take() {
-            if let Err(error) = self.registry.deregister(acceptor.source()) {
-                log::debug!("the listening socket was not registered: {error}");
-            }
-            if has_waited {
-                lingering::linger(acceptor);
-            }
-        }
-        let conns: BTreeSet<ConnectionId> = self.sockets.connections.keys().copied().collect();
-        for conn in conns {
-            self.drop_socket(conn, now);
-        }
-    }
-
-    fn step_phase(&mut self, now: Time) {
-        if let Phase::Promised(since) = self.phase
-            && now >= self.core.promised_until()
-        {
-            self.close_sockets(self.core.promised_until() > since, now);
-        }
-        if let Phase::Draining(until) = self.phase
-            && (self.sockets.sql.is_empty() && self.snapshots_running == 0 || now >= until)
-        {
-            if self.snapshots_running > 0 {
-                log::warn!("a snapshot thread did not end in time; the node stops without it");
-            }
-            if !self.sockets.sql.is_empty() {
-                log::warn!(
-                    "{} statements did not end in time; the node stops without them",
-                    self.sockets.sql.len()
-                );
-            }
-            self.submit(DiskWork::Close);
-            self.phase = Phase::Closing;
         }
     }
 
     fn submit(&mut self, work: DiskWork) {
         let serving = matches!(self.phase, Phase::Serving);
         self.log_writer.submit(work, || serving && self.single_writer.writes_itself());
+    }
+
+    fn begin_request(&mut self, conn: ConnectionId, request: SqlRequest, now: Time) {
+        self.single_writer.handle_request(conn);
+        let kind = self.costs.kind(conn, self.core.running_statement(conn));
+        if let Some(sql) = self.sockets.lend(conn) {
+            let others_wait = sql.holds_lock();
+            self.run_sql(SqlWork::Run { conn, sql, request }, kind, others_wait, now);
+        }
+    }
+
+    fn resume_request(&mut self, conn: ConnectionId, now: Time) {
+        let kind = self.costs.kind_of_rest(conn);
+        if let Some(sql) = self.sockets.lend(conn) {
+            let others_wait = sql.holds_lock();
+            self.run_sql(SqlWork::Resume { conn, sql }, kind, others_wait, now);
+        }
     }
 
     fn execute(&mut self, effect: Effect, now: Time) {
@@ -435,21 +404,8 @@ impl EventLoop {
                 let defensive = self.defensive;
                 self.pool.submit(SqlWork::Open { conn, database, detail, defensive, access }, now);
             }
-            Effect::RunSql { conn, request } => {
-                self.single_writer.handle_request(conn);
-                let kind = self.costs.kind(conn, self.core.running_statement(conn));
-                if let Some(sql) = self.sockets.lend(conn) {
-                    let others_wait = sql.holds_lock();
-                    self.run_sql(SqlWork::Run { conn, sql, request }, kind, others_wait, now);
-                }
-            }
-            Effect::ResumeSql { conn } => {
-                let kind = self.costs.kind_of_rest(conn);
-                if let Some(sql) = self.sockets.lend(conn) {
-                    let others_wait = sql.holds_lock();
-                    self.run_sql(SqlWork::Resume { conn, sql }, kind, others_wait, now);
-                }
-            }
+            Effect::RunSql { conn, request } => self.begin_request(conn, request, now),
+            Effect::ResumeSql { conn } => self.resume_request(conn, now),
             Effect::CloseSql { conn } => {
                 if let Some(sql) = self.sockets.lend(conn) {
                     self.pool.submit(SqlWork::Close { conn, sql }, now);
@@ -491,6 +447,8 @@ impl EventLoop {
             Effect::SendSnapshot { to, address, term, wanted } => {
                 self.send_snapshot((to, address), term, wanted, now);
             }
+            Effect::Verify { conn, request } => self.verify(conn, request, now),
+            Effect::Digest { conn, pinned } => self.start_digest(conn, pinned),
             Effect::Describe { round, servers } => self.describe(round, servers),
             Effect::Handover(step) => self.report_handover(&step),
             Effect::MeasureSpace { conn } => self.measure_space(conn, now),

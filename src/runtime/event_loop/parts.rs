@@ -5,11 +5,13 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
+use super::verify::VerifyTasks;
 use super::{
     Acceptor, Clock, Core, DescribeClient, Dials, DirectoryLock, EventLoop, Inbox, LogWriterHandle,
     LoopHandle, Message, Meters, PageFileHandle, Peers, Phase, RealDisk, Registry, Sender,
     SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
 };
+use crate::storage::records;
 
 /// What the event loop takes over. Each becomes the field of [`EventLoop`] with its name.
 pub struct LoopParts {
@@ -40,8 +42,12 @@ impl EventLoop {
     ///
     /// # Errors
     /// A thread cannot be started.
-    pub fn new(parts: LoopParts) -> io::Result<Box<Self>> {
+    pub fn new(mut parts: LoopParts) -> io::Result<Box<Self>> {
         let now = parts.clock.now();
+        if let Some(verdict) = records::read_verdict(&mut parts.directory) {
+            *parts.core.verdict_mut() = verdict;
+        }
+        let loaded = parts.loaded_checksum.map(|checksum| (parts.core.stored_state().snapshot, checksum));
         Ok(Box::new(Self {
             registry: parts.registry,
             clock: parts.clock,
@@ -65,6 +71,7 @@ impl EventLoop {
             handovers: Vec::new(),
             snapshots_running: 0,
             transfers: SnapshotTransfers::start(parts.loaded_checksum)?,
+            verify_tasks: VerifyTasks::new(loaded),
             phase: Phase::Serving,
             sleeps_until: None,
             ready: VecDeque::new(),

@@ -22,6 +22,7 @@ use super::os::clock;
 use crate::base::counters::{DiskCounters, PageCounters, Sizes};
 use crate::base::histogram::Latency;
 use crate::base::{NodeId, Role};
+use crate::codec::client::verify::Check;
 use crate::node::stats::{MessageCounts, NodeStats, Snapshots};
 use crate::pages::PageStore;
 use crate::roles::Readiness;
@@ -125,6 +126,7 @@ impl StatsSource {
         page.add("dqlite_ready", node, u64::from(self.ready_by(report.as_ref()).is_ok()));
         if let Some(report) = &report {
             add_state(page, id, &report.stats);
+            add_verdict(page, id, &report.stats);
             add_work(page, id, report);
             add_peers(page, id, report);
         }
@@ -140,6 +142,15 @@ impl StatsSource {
         page.add_sizes("dqlite_append_entries", node, &meters.batches);
         page.add_latencies("dqlite_snapshot_seconds", node, &meters.snapshot_latency.read());
         page.add("dqlite_snapshot_bytes", node, meters.snapshot_bytes.load(Ordering::Relaxed));
+    }
+}
+
+fn add_verdict(page: &mut Exposition, id: &str, stats: &NodeStats) {
+    let Some(verdict) = &stats.verdict else { return };
+    page.add("dqlite_verify_timestamp_seconds", &[("node", id)], verdict.time());
+    for check in Check::ALL {
+        let count = verdict.findings(check).count() as u64;
+        page.add("dqlite_verify_findings", &[("node", id), ("check", check.name())], count);
     }
 }
 

@@ -40,6 +40,8 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_applied_entries_total", Counter, "Total log entries applied."),
     metric("dqlite_applied_bytes_total", Counter, "Total bytes of applied log entries."),
     metric("dqlite_database_bytes", Gauge, "Bytes of the database."),
+    metric("dqlite_verify_timestamp_seconds", Gauge, "When the node was last verified."),
+    metric("dqlite_verify_findings", Gauge, "Findings of the last run of each check."),
     metric(
         "dqlite_certificate_expiry_timestamp_seconds",
         Gauge,

@@ -69,6 +69,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         | SessionEvent::Remove { .. }
         | SessionEvent::Transfer { .. }
         | SessionEvent::Dump { .. }
+        | SessionEvent::Verify(_)
         | SessionEvent::Weight { .. }
         | SessionEvent::Expiry(_)
         | SessionEvent::Archived(..)

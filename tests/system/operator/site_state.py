@@ -86,6 +86,7 @@ class Site:
             if self.is_upgraded() and len(voters) < min(VOTERS, len(self.members)):
                 raise Failure(f"only {len(voters)} of {len(self.members)} members vote")
             self.rows.check()
+            until("a complete verification", self._verify)
         for machine in self.running()[:1] + [stray for stray in self.strays if stray.started]:
             self._check_status(machine)
 
@@ -97,6 +98,15 @@ class Site:
                 machine.kill()
             elif status is not None:
                 raise Failure(f"{machine} exited with {status}: {machine.last_words()}")
+
+    def _verify(self) -> None:
+        """Fails on any finding, since no step damages data. A cluster whose members all run must get a complete result."""
+        servers = ",".join(machine.address for machine in self.running())
+        done = self.release.run("verify", "--servers", servers, "--timeout", "1", "--json")
+        if done.returncode not in (0, 2):
+            raise Failure(f"verify exited with {done.returncode}: {done.stdout}{done.stderr}")
+        if done.returncode and self.is_whole() and self.is_upgraded():
+            raise Unavailable(done.stdout)
 
     def _check_status(self, asked: Machine) -> None:
         for _ in range(STATUS_TRIES):

@@ -5,6 +5,7 @@ mod archive;
 mod expiry;
 mod extensions;
 mod member;
+mod verification;
 
 use std::io;
 use std::process::ExitCode;
@@ -144,6 +145,7 @@ impl Status {
         let cluster_id = members.iter().find_map(Member::cluster).map(|cluster| cluster.id.to_string());
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
+        problems.extend(verification::problems(&members));
         problems.extend(expiry::problems(&members));
         problems.extend(extensions::problems(&members, address.as_deref()));
         let archive = ArchiveState::of(&members, dqlite_wire::tls::now().try_into().unwrap_or(0));

@@ -1,0 +1,82 @@
+//! Verifies a running cluster: each node scrubs its storage, the replicas are compared at one log entry, and an archive is
+//! replayed to that entry. The nodes keep the findings, for `status` and the metrics.
+
+mod archive;
+mod compare;
+mod nodes;
+mod outcome;
+mod rendezvous;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use dqlite_protocol::verify::Check;
+use dqlite_wire::Role;
+
+use crate::connect;
+use crate::sources::archive::Access;
+use crate::terminal::progress::Progress;
+use compare::Comparison;
+use nodes::Nodes;
+use outcome::Outcome;
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    #[command(flatten)]
+    cluster: connect::Options,
+    /// Also replay and compare this archive: a directory, or s3://BUCKET/PREFIX. TMPDIR needs disk space for the databases
+    #[arg(long, value_name = "LOCATION")]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    access: Access,
+    /// Clear the findings about an archive that is no longer used
+    #[arg(long, conflicts_with = "from")]
+    clear_archive_findings: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let mut outcome = Outcome::default();
+    // As an error its exit status would be that of a finding.
+    if let Err(error) = Progress::during("connecting", |progress| verify(options, &mut outcome, progress)) {
+        outcome.fail(None, format!("{error:#}"));
+    }
+    if options.json { outcome.print_json() } else { outcome.print() }?;
+    Ok(outcome.exit_code())
+}
+
+fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyhow::Result<()> {
+    ensure!(options.from.is_some() || !options.access.is_given(), "--identity and --timeline need --from");
+    ensure!(!options.cluster.is_limited()?, "a certificate without limits expected, such as that of a node");
+    let patience = options.cluster.patience();
+    let mut nodes = Nodes::connect(&options.cluster.cluster()?, patience, outcome)?;
+    nodes.scrub(outcome, progress);
+    nodes.record(Check::Storage, outcome);
+
+    progress.stage("comparing", None);
+    let comparison = rendezvous::digests(&mut nodes, patience, outcome).map(|(index, replicas)| {
+        let expected = nodes.members().iter().filter(|it| it.role != Role::Spare).count();
+        Comparison::of(index, &replicas, expected, outcome)
+    });
+    nodes.record(Check::Replicas, outcome);
+
+    if let Some(location) = &options.from {
+        let source =
+            archive::Source { location, access: &options.access, timeline: nodes.timeline(), patience };
+        let compared = comparison.context("no replica to compare it with");
+        match compared.and_then(|expected| source.compare(&expected, progress)) {
+            Ok(findings) => outcome.add(Check::Archive, None, findings),
+            Err(error) => outcome.fail(None, format!("the archive: {error:#}")),
+        }
+        nodes.record(Check::Archive, outcome);
+    } else if options.clear_archive_findings {
+        nodes.clear(Check::Archive, outcome);
+    }
+    nodes.note_earlier_findings(outcome);
+    Ok(())
+}

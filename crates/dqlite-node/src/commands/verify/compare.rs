@@ -1,0 +1,125 @@
+//! Compares the digests of the replicas. For each database, what more than half of them have counts as right.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dqlite_protocol::verify::{Check, Digests, Finding, UNREADABLE};
+
+use super::outcome::Outcome;
+use crate::terminal::visible;
+
+const FOR_MINORITY: &str =
+    "stop this node, keep its directory, and replace it: dqlite-node remove, then join a new one";
+const FOR_TIE: &str =
+    "no majority agrees: stop writing, keep all directories, and compare them with dqlite-node export";
+
+/// The cluster's state at one entry.
+pub struct Comparison {
+    pub index: u64,
+    pub term: u64,
+    /// No later entry has changed a database.
+    pub changed: u64,
+    /// For each database, the digest of the majority, or else those of all replicas. `None`: it does not exist.
+    pub accepted: BTreeMap<Vec<u8>, Vec<Option<u64>>>,
+}
+
+impl Comparison {
+    /// Adds the result for each replica to the outcome. The cluster has `expected` replicas in all.
+    pub fn of(index: u64, replicas: &[(String, Digests)], expected: usize, outcome: &mut Outcome) -> Self {
+        let copies: BTreeMap<&str, BTreeMap<Vec<u8>, u64>> = replicas
+            .iter()
+            .map(|(node, it)| (node.as_str(), it.databases.iter().cloned().collect()))
+            .collect();
+        let (mut findings, mut accepted) = (BTreeMap::<&str, Vec<Finding>>::new(), BTreeMap::new());
+        let mut unreadable = BTreeSet::new();
+        for name in copies.values().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
+            let all = copies.iter().map(|(node, copy)| (*node, copy.get(name).copied()));
+            let (unread, votes): (Vec<_>, Vec<_>) = all.partition(|(_, digest)| *digest == Some(UNREADABLE));
+            for (node, _) in unread {
+                outcome.fail(
+                    Some(node),
+                    format!("database '{}' cannot be read for the comparison", visible(name)),
+                );
+                unreadable.insert(node);
+            }
+            let digests = || votes.iter().map(|(_, digest)| *digest);
+            let majority = digests().find(|one| 2 * digests().filter(|it| it == one).count() > votes.len());
+            for (node, own) in votes.iter().filter(|(_, digest)| Some(*digest) != majority) {
+                let others: Vec<&str> =
+                    votes.iter().filter(|(_, it)| it != own).map(|(node, _)| *node).collect();
+                let text = difference(*own, &others.join(", "), index);
+                let action = if majority.is_some() { FOR_MINORITY } else { FOR_TIE }.to_owned();
+                findings.entry(node).or_default().push(Finding { database: name.clone(), text, action });
+            }
+            accepted.insert(name.clone(), majority.map_or_else(|| digests().collect(), |it| vec![it]));
+        }
+        // A result without findings clears earlier ones, so it needs a whole comparison.
+        let has_peers = copies.len() - unreadable.len() >= expected.min(2);
+        for node in copies.keys() {
+            match findings.remove(node) {
+                Some(found) => outcome.add(Check::Replicas, Some(node), found),
+                None if unreadable.contains(node) => {}
+                None if has_peers => outcome.add(Check::Replicas, Some(node), Vec::new()),
+                None => outcome.skip(Some(node), "there is no other replica to compare it with"),
+            }
+        }
+        outcome.set_compared(index, accepted.len());
+        let term = replicas.first().map_or(0, |(_, digests)| digests.term);
+        let changed = replicas.iter().map(|(_, digests)| digests.changed).min().unwrap_or(index);
+        Self { index, term, changed, accepted }
+    }
+}
+
+/// Says that a copy with this digest is not that of `others`.
+pub fn difference(own: Option<u64>, others: &str, index: u64) -> String {
+    match own {
+        Some(_) => format!("differs from {others} at entry {index}"),
+        None => format!("is missing at entry {index}, but exists on {others}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Check, Comparison, Digests, FOR_TIE, Outcome};
+
+    /// One character for each replica. In: its digest, or `-` without the database. Out: `.` for cleared, `x` for outvoted,
+    /// `t` for a tie, `?` for no result.
+    fn verdicts(digests: &str, expected: usize) -> String {
+        let replica = |(node, digest): (usize, char)| {
+            let databases = Vec::from_iter(digest.to_digit(10).map(|it| (b"db".to_vec(), it.into())));
+            (node.to_string(), Digests { databases, ..Digests::default() })
+        };
+        let (replicas, mut outcome) =
+            (Vec::from_iter(digests.char_indices().map(replica)), Outcome::default());
+        Comparison::of(9, &replicas, expected, &mut outcome);
+        let verdict =
+            |(node, _): &(String, Digests)| match outcome.lines_for(Check::Replicas, node).as_deref() {
+                None => '?',
+                Some([]) => '.',
+                Some([line]) if line.ends_with(FOR_TIE) => 't',
+                Some(_) => 'x',
+            };
+        replicas.iter().map(verdict).collect()
+    }
+
+    #[test]
+    fn the_minority_is_named_and_without_a_majority_all_are() {
+        for (digests, expected) in [
+            ("111", "..."),
+            ("211", "x.."),
+            ("1-1", ".x."),
+            ("--1", "..x"),
+            ("123", "ttt"),
+            ("1122", "tttt"),
+            ("1", "."),
+        ] {
+            assert_eq!(verdicts(digests, digests.len()), expected, "{digests}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_was_not_compared_is_not_cleared() {
+        for (digests, expected) in [("1", "?"), ("011", "?.."), ("01", "??"), ("012", "?tt")] {
+            assert_eq!(verdicts(digests, 3), expected, "{digests}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The members that take part in a verification, and the tasks that each does by itself.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::ensure;
+use dqlite_cluster::{ClusterIdentity, NodeId, REPORT_ITEM, Relation};
+use dqlite_protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
+use dqlite_wire::{Cluster, Connection, Role, Server};
+
+use super::outcome::Outcome;
+use crate::connect;
+use crate::terminal::progress::Progress;
+
+/// Time between two questions about a task.
+pub const POLL: Duration = Duration::from_millis(25);
+
+/// A member that knows the request.
+pub struct Node {
+    server: Server,
+    /// `None` once it has broken.
+    connection: Option<Connection>,
+    last: VerifyResponse,
+}
+
+impl Node {
+    pub fn address(&self) -> &str {
+        &self.server.address
+    }
+
+    /// Its last answer. A broken connection is a task that has failed.
+    pub fn last(&self) -> &VerifyResponse {
+        &self.last
+    }
+
+    pub fn send(&mut self, request: &VerifyRequest) {
+        match self.connection.as_mut().map(|connection| connection.verify(request)) {
+            Some(Ok(response)) => self.last = response,
+            Some(Err(error)) => {
+                self.last.task = TaskState::Failed(reason(&self.server, &error.into()));
+                self.connection = None;
+            }
+            None => {}
+        }
+    }
+
+    /// Asks again, unless the task has ended. Returns whether it goes on.
+    pub fn poll(&mut self) -> bool {
+        let goes_on = |task: &TaskState| matches!(task, TaskState::Waiting | TaskState::Running { .. });
+        if goes_on(&self.last.task) {
+            self.send(&VerifyRequest::Poll);
+        }
+        goes_on(&self.last.task)
+    }
+}
+
+pub struct Nodes {
+    members: Vec<Server>,
+    nodes: Vec<Node>,
+    /// That of the first member that has one, beginning with the leader.
+    identity: Option<(ClusterIdentity, NodeId)>,
+}
+
+impl Nodes {
+    /// Connects to the leader's members, and notes those that cannot take part.
+    pub fn connect(cluster: &Cluster, patience: Duration, outcome: &mut Outcome) -> anyhow::Result<Self> {
+        let mut leader = connect::leader(cluster, patience)?;
+        let mut members = leader.servers()?;
+        members.sort_by_key(|server| server.address != leader.member_address());
+        let mut all = Self { members: members.clone(), nodes: Vec::new(), identity: None };
+        for server in members {
+            let address = Some(server.address.as_str());
+            match all.admit(cluster, &server) {
+                Ok(None) => {}
+                Ok(Some(library)) => outcome.skip(address, format!("it runs {library}, which cannot verify")),
+                Err(error) if server.role == Role::Spare => outcome.skip(address, reason(&server, &error)),
+                Err(error) => outcome.fail(address, reason(&server, &error)),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Adds a member, or returns the library that keeps it out.
+    fn admit(&mut self, cluster: &Cluster, server: &Server) -> anyhow::Result<Option<&'static str>> {
+        let mut connection = connect::member(cluster, &self.members, server)?;
+        let report = BTreeMap::from_iter(connection.report_if_offered()?);
+        let Some(id) = report.get("id") else { return Ok(Some("the C library")) };
+        ensure!(*id == server.id.to_string(), "node {} expected, found node {id}", server.id);
+        if let Some(theirs) = report.get(REPORT_ITEM).and_then(|it| ClusterIdentity::decode(it.as_bytes())) {
+            let (ours, first) = self.identity.get_or_insert_with(|| (theirs.clone(), NodeId(server.id)));
+            let relation =
+                ClusterIdentity::relation((Some(ours), *first), (Some(&theirs), NodeId(server.id)));
+            ensure!(relation != Relation::Foreign, "it belongs to another cluster");
+        }
+        if !connection.offers_verify()? {
+            return Ok(Some("an earlier release"));
+        }
+        let last = connection.verify(&VerifyRequest::Poll)?;
+        self.nodes.push(Node { server: server.clone(), connection: Some(connection), last });
+        Ok(None)
+    }
+
+    /// All members, whether they take part or not.
+    pub fn members(&self) -> &[Server] {
+        &self.members
+    }
+
+    /// The cluster's name in an archive.
+    pub fn timeline(&self) -> u64 {
+        self.identity.as_ref().map_or(0, |(identity, _)| identity.id.0)
+    }
+
+    /// The voters and stand-bys that still answer.
+    pub fn replicas(&mut self) -> Vec<&mut Node> {
+        self.connected().filter(|node| node.server.role != Role::Spare).collect()
+    }
+
+    fn connected(&mut self) -> impl Iterator<Item = &mut Node> {
+        self.nodes.iter_mut().filter(|node| node.connection.is_some())
+    }
+
+    /// Has all nodes read their storage back. The progress is that of the slowest.
+    pub fn scrub(&mut self, outcome: &mut Outcome, progress: &Progress) {
+        progress.stage("reading back", None);
+        self.connected().for_each(|node| node.send(&VerifyRequest::Scrub));
+        let (mut length, mut shown) = (None, 0);
+        while self.connected().map(Node::poll).filter(|goes_on| *goes_on).count() > 0 {
+            let running = self.nodes.iter().filter_map(|node| match node.last.task {
+                TaskState::Running { done, total: total @ 1.. } => Some((total.saturating_sub(done), total)),
+                _ => None,
+            });
+            if let Some((left, total)) = running.max() {
+                let length = *length.get_or_insert(total);
+                let done = length.saturating_sub(left).max(shown);
+                progress.expect(length);
+                progress.add(done - std::mem::replace(&mut shown, done));
+            }
+            thread::park_timeout(POLL);
+        }
+        for node in &self.nodes {
+            let address = Some(node.address());
+            if let TaskState::Scrubbed { findings, unchecked } = &node.last.task {
+                outcome.add(Check::Storage, address, findings.clone());
+                unchecked.iter().for_each(|reason| outcome.skip(address, reason));
+            } else {
+                outcome.fail(address, format!("its storage was not read back: {}", failure(node)));
+            }
+        }
+    }
+
+    /// Leaves the findings of a check with the nodes for which it has run.
+    pub fn record(&mut self, check: Check, outcome: &mut Outcome) {
+        for node in self.connected() {
+            if let Some(findings) = outcome.lines_for(check, node.address()) {
+                store(node, (check, findings), outcome);
+            }
+        }
+    }
+
+    /// Removes the findings of a check from all nodes.
+    pub fn clear(&mut self, check: Check, outcome: &mut Outcome) {
+        self.connected().for_each(|node| store(node, (check, Vec::new()), outcome));
+    }
+
+    /// Names the findings that keep `status` degraded, since their checks have not run.
+    pub fn note_earlier_findings(&mut self, outcome: &mut Outcome) {
+        for node in self.connected() {
+            let report = node.connection.as_mut().and_then(|it| it.report().ok()).unwrap_or_default();
+            for check in Check::ALL {
+                let is_kept = report.iter().any(|(name, _)| name == check.report_item());
+                if is_kept && outcome.lines_for(check, node.address()).is_none() {
+                    let reason = format!(
+                        "an earlier finding about the {} remains: see dqlite-node status",
+                        check.name()
+                    );
+                    outcome.skip(Some(node.address()), reason);
+                }
+            }
+        }
+    }
+}
+
+fn store(node: &mut Node, (check, findings): (Check, Vec<String>), outcome: &mut Outcome) {
+    node.send(&VerifyRequest::record(check, findings.into_iter()));
+    while node.poll() {
+        thread::park_timeout(POLL / 5);
+    }
+    if node.last.task != TaskState::Idle {
+        let reason = format!("the result for the {} was not stored: {}", check.name(), failure(node));
+        outcome.fail(Some(node.address()), reason);
+    }
+}
+
+/// Why a task has ended without its result.
+pub fn failure(node: &Node) -> &str {
+    if let TaskState::Failed(text) = &node.last.task {
+        text
+    } else {
+        "it answered with the result of another task"
+    }
+}
+
+/// The error without the address.
+fn reason(server: &Server, error: &anyhow::Error) -> String {
+    format!("{error:#}").trim_start_matches(&format!("{}: ", server.address)).to_owned()
+}

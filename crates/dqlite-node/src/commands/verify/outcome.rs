@@ -1,0 +1,129 @@
+//! What a verification has checked, found and left out, and how that is printed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::ExitCode;
+
+use dqlite_protocol::verify::{Check, Finding};
+use serde_json::json;
+
+use crate::terminal::{print, print_lines, visible};
+
+#[derive(Default)]
+pub struct Outcome {
+    /// The checks that have run, each with the node's address unless it is the archive's.
+    checks: BTreeMap<(Check, Option<String>), Vec<Finding>>,
+    /// The node, if it concerns one, and the reason.
+    unchecked: Vec<(Option<String>, String)>,
+    /// Something was left out that another run may be able to check.
+    is_incomplete: bool,
+    /// The entry of the comparison, and the number of databases.
+    compared: Option<(u64, usize)>,
+}
+
+impl Outcome {
+    /// A check has run.
+    pub fn add(&mut self, check: Check, node: Option<&str>, findings: Vec<Finding>) {
+        self.checks.insert((check, node.map(str::to_owned)), findings);
+    }
+
+    /// Something cannot be checked by its nature.
+    pub fn skip(&mut self, node: Option<&str>, reason: impl Into<String>) {
+        self.unchecked.push((node.map(str::to_owned), reason.into()));
+    }
+
+    /// Something should have been checked, and was not.
+    pub fn fail(&mut self, node: Option<&str>, reason: impl Into<String>) {
+        self.skip(node, reason);
+        self.is_incomplete = true;
+    }
+
+    pub fn set_compared(&mut self, index: u64, databases: usize) {
+        self.compared = Some((index, databases));
+    }
+
+    /// The findings that this node is to keep; `None` if the check has not run for it.
+    pub fn lines_for(&self, check: Check, node: &str) -> Option<Vec<String>> {
+        let findings = self.checks.get(&(check, (check != Check::Archive).then(|| node.to_owned())))?;
+        Some(findings.iter().map(line).collect())
+    }
+
+    pub fn exit_code(&self) -> ExitCode {
+        ExitCode::from(self.result().0)
+    }
+
+    pub fn print(&self) -> io::Result<()> {
+        for (_, node, finding) in self.findings() {
+            print(format_args!("{}: {}", node.unwrap_or("the archive"), line(finding)))?;
+        }
+        for (node, reason) in &self.unchecked {
+            let node = node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
+            print(format_args!("not checked: {node}{reason}"))?;
+        }
+        let mut parts = vec![counted(self.findings().count(), "finding")];
+        parts.push(format!("read back {}", counted(self.nodes(Check::Storage).len(), "node")));
+        let replicas = self.nodes(Check::Replicas).len();
+        parts.extend(self.compared.filter(|_| replicas > 1 || self.has_archive()).map(
+            |(index, databases)| {
+                let (databases, replicas) =
+                    (counted(databases, "database"), counted(replicas.max(1), "node"));
+                let archive = if self.has_archive() { " and in the archive" } else { "" };
+                format!("compared {databases} on {replicas}{archive} at entry {index}")
+            },
+        ));
+        print(format_args!("{}: {}", self.result().1, parts.join("; ")))
+    }
+
+    pub fn print_json(&self) -> io::Result<()> {
+        let findings = self.findings().map(|(check, node, Finding { database, text, action })| {
+            let database = (!database.is_empty()).then(|| String::from_utf8_lossy(database));
+            json!({ "check": check.name(), "node": node, "database": database, "problem": text, "action": action })
+        });
+        let unchecked = self.unchecked.iter().map(|(node, reason)| json!({ "node": node, "reason": reason }));
+        let all = json!({
+            "result": self.result().1,
+            "index": self.compared.map(|(index, _)| index),
+            "databases": self.compared.map(|(_, databases)| databases),
+            "checked": {
+                "storage": self.nodes(Check::Storage),
+                "replicas": self.nodes(Check::Replicas),
+                "archive": self.has_archive(),
+            },
+            "findings": findings.collect::<Vec<_>>(),
+            "unchecked": unchecked.collect::<Vec<_>>(),
+        });
+        print_lines(format_args!("{all:#}"))
+    }
+
+    /// The exit status and its word.
+    fn result(&self) -> (u8, &'static str) {
+        match self.findings().next() {
+            Some(_) => (1, "failed"),
+            None if self.is_incomplete || self.checks.is_empty() => (2, "incomplete"),
+            None => (0, "verified"),
+        }
+    }
+
+    fn findings(&self) -> impl Iterator<Item = (Check, Option<&str>, &Finding)> {
+        self.checks.iter().flat_map(|((check, node), all)| all.iter().map(|it| (*check, node.as_deref(), it)))
+    }
+
+    fn nodes(&self, check: Check) -> Vec<&str> {
+        self.checks.keys().filter(|(of, _)| *of == check).filter_map(|(_, node)| node.as_deref()).collect()
+    }
+
+    fn has_archive(&self) -> bool {
+        self.checks.contains_key(&(Check::Archive, None))
+    }
+}
+
+fn line(Finding { database, text, action }: &Finding) -> String {
+    match database.as_slice() {
+        [] => format!("{text}; {action}"),
+        name => format!("database '{}': {text}; {action}", visible(name)),
+    }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

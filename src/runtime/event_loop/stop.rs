@@ -1,0 +1,67 @@
+//! The phases of a stop.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{EventLoop, Phase};
+use crate::base::Time;
+use crate::engine::ConnectionId;
+use crate::runtime::log_writer::DiskWork;
+use crate::runtime::net::lingering;
+
+/// How long a stopping node waits for running statements.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl EventLoop {
+    pub(super) fn begin_stop(&mut self, now: Time) {
+        self.transfers.end();
+        self.core.end_snapshots();
+        // The last messages use the connections that there are: other nodes may have stopped already.
+        self.dials.stop(Duration::ZERO);
+        self.core.handle_stop(now);
+        self.execute_all(now);
+        self.serve_peers(now);
+        self.phase = Phase::Promised(now);
+    }
+
+    /// `has_waited`: the leader did not release the promise.
+    fn close_sockets(&mut self, has_waited: bool, now: Time) {
+        self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
+        self.peers.close(&self.registry);
+        if let Some(mut acceptor) = self.acceptor.take() {
+            if let Err(error) = self.registry.deregister(acceptor.source()) {
+                log::debug!("the listening socket was not registered: {error}");
+            }
+            if has_waited {
+                lingering::linger(acceptor);
+            }
+        }
+        let conns: BTreeSet<ConnectionId> = self.sockets.connections.keys().copied().collect();
+        for conn in conns {
+            self.drop_socket(conn, now);
+        }
+    }
+
+    pub(super) fn step_phase(&mut self, now: Time) {
+        if let Phase::Promised(since) = self.phase
+            && now >= self.core.promised_until()
+        {
+            self.close_sockets(self.core.promised_until() > since, now);
+        }
+        if let Phase::Draining(until) = self.phase
+            && (self.sockets.sql.is_empty() && self.snapshots_running == 0 || now >= until)
+        {
+            if self.snapshots_running > 0 {
+                log::warn!("a snapshot thread did not end in time; the node stops without it");
+            }
+            if !self.sockets.sql.is_empty() {
+                log::warn!(
+                    "{} statements did not end in time; the node stops without them",
+                    self.sockets.sql.len()
+                );
+            }
+            self.submit(DiskWork::Close);
+            self.phase = Phase::Closing;
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Requests of a verification: starts their tasks, and answers with their state.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
+
+use super::{EventLoop, Message};
+use crate::base::{Index, Time, lock};
+use crate::codec::client::verify::{Check, TaskState, VerifyRequest};
+use crate::disk::RealDisk;
+use crate::engine::ConnectionId;
+use crate::node::effect::PinnedDatabases;
+use crate::runtime::os::{clock, threads};
+use crate::runtime::verify::{self, Pace, ScrubJob, ScrubQuery, TaskProgress};
+use crate::storage::records;
+
+const THREAD: &str = "dqlite-verify";
+
+/// Limit for tasks that run at once. Further ones fail.
+const TASKS_MAX: usize = 8;
+
+/// The tasks of all connections.
+pub(super) struct VerifyTasks {
+    tasks: BTreeMap<ConnectionId, (TaskProgress, Receiver<TaskState>)>,
+    /// Each task has a clone until it ends, even if it is cancelled.
+    running: Arc<()>,
+    /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
+    loaded: Option<(Index, u32)>,
+}
+
+impl VerifyTasks {
+    pub(super) fn new(loaded: Option<(Index, u32)>) -> Self {
+        Self { tasks: BTreeMap::new(), running: Arc::default(), loaded }
+    }
+
+    /// Registers a task. Returns the function that takes its result, unless too many run.
+    fn begin(
+        &mut self,
+        conn: ConnectionId,
+        progress: TaskProgress,
+    ) -> Option<impl FnOnce(TaskState) + use<>> {
+        let is_full = Arc::strong_count(&self.running) > TASKS_MAX;
+        let ((sender, result), running) = (bounded(1), Arc::clone(&self.running));
+        self.tasks.insert(conn, (progress, result));
+        let finish = move |state| {
+            drop(running);
+            // The client may have left.
+            let _ = sender.send(state);
+        };
+        if is_full {
+            finish(TaskState::Failed(format!("{TASKS_MAX} verifications are running already")));
+            return None;
+        }
+        Some(finish)
+    }
+
+    fn poll(&mut self, conn: ConnectionId) -> Option<TaskState> {
+        let (progress, result) = self.tasks.get(&conn)?;
+        let (done, total) = progress.bytes();
+        let ended = match result.try_recv() {
+            Ok(state) => state,
+            Err(TryRecvError::Empty) => return Some(TaskState::Running { done, total }),
+            Err(TryRecvError::Disconnected) => TaskState::Failed("the node cannot start a thread".to_owned()),
+        };
+        self.tasks.remove(&conn);
+        Some(ended)
+    }
+}
+
+impl EventLoop {
+    pub(super) fn verify(&mut self, conn: ConnectionId, request: VerifyRequest, now: Time) {
+        if !self.sockets.connections.contains_key(&conn) {
+            return;
+        }
+        if request != VerifyRequest::Poll {
+            self.cancel_verify(conn);
+        }
+        match request {
+            VerifyRequest::Poll => {}
+            VerifyRequest::Scrub => self.start_scrub(conn),
+            VerifyRequest::Digest { index } => self.core.pin_at(conn, Some(Index(index))),
+            VerifyRequest::Record { check, findings } => self.record(conn, check, findings),
+        }
+        self.core.handle_verify_task(conn, self.verify_tasks.poll(conn), now);
+    }
+
+    pub(super) fn cancel_verify(&mut self, conn: ConnectionId) {
+        self.verify_tasks.tasks.remove(&conn);
+        self.core.pin_at(conn, None);
+    }
+
+    pub(super) fn start_digest(&mut self, conn: ConnectionId, pinned: PinnedDatabases) {
+        if self.core.take_pin(conn, pinned.index) {
+            self.start_task(conn, move |pace| verify::digest(pinned, pace));
+        }
+    }
+
+    pub(super) fn answer_scrub(&mut self, query: &ScrubQuery, now: Time) {
+        if query.wants_snapshot {
+            self.core.renew_snapshot(now);
+        }
+        // The scrub may be cancelled.
+        let _ = query.answer.try_send(self.core.stored_state());
+    }
+
+    fn start_scrub(&mut self, conn: ConnectionId) {
+        let mailbox = self.handle.mailbox.clone();
+        let job = ScrubJob {
+            directory: self.directory.clone(),
+            page_file: self.page_file(),
+            loaded: self.verify_tasks.loaded,
+            ask: Box::new(move |query| mailbox.post(Message::Scrub(query))),
+        };
+        self.start_task(conn, move |pace| job.run(pace));
+    }
+
+    fn start_task(&mut self, conn: ConnectionId, work: impl FnOnce(&Pace) -> TaskState + Send + 'static) {
+        let (pace, progress) = Pace::new(Arc::clone(&self.meters.batches));
+        let Some(finish) = self.verify_tasks.begin(conn, progress) else { return };
+        let run = move || {
+            let state = catch_unwind(AssertUnwindSafe(|| work(&pace)));
+            finish(state.unwrap_or_else(|_| TaskState::Failed("its thread panicked".to_owned())));
+        };
+        let mut started = lock(&self.handle.threads);
+        started.retain(|it| it.thread().name() != Some(THREAD) || !it.is_finished());
+        // A stop waits for it. Without a thread `finish` is dropped, which the client is told.
+        started.extend(threads::start(THREAD, run));
+    }
+
+    /// Reports have the findings at once, even if they cannot be stored.
+    fn record(&mut self, conn: ConnectionId, check: Check, findings: Vec<String>) {
+        let (_, progress) = Pace::new(Arc::clone(&self.meters.batches));
+        let Some(finish) = self.verify_tasks.begin(conn, progress) else { return };
+        for finding in &findings {
+            log::error!("verification has found: {finding}");
+        }
+        let verdict = self.core.verdict_mut();
+        verdict.replace(check, findings, clock::wall_ns() / 1_000_000_000);
+        let verdict = verdict.clone();
+        let store = move |disk: &mut RealDisk| {
+            let stored = records::write_verdict(disk, &verdict);
+            finish(
+                stored
+                    .as_ref()
+                    .map_or_else(|error| TaskState::Failed(error.to_string()), |()| TaskState::Idle),
+            );
+            stored
+        };
+        self.change_record(store, |error| log::warn!("the result of a verification was not stored: {error}"));
+    }
+}

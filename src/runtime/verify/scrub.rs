@@ -1,0 +1,185 @@
+//! Scrub: a node reads its pages, log and snapshots back. It changes no file itself: to replace a damaged snapshot it has
+//! the node write new ones, until the damaged one is too old to be kept.
+
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use crossbeam_channel::{Sender, bounded};
+
+use super::Pace;
+use super::paced_disk::PacedDisk;
+use crate::base::{Index, PageNo};
+use crate::codec::client::verify::{Finding, TaskState};
+use crate::disk::{Disk, RealDisk};
+use crate::format::names::{self, FileName, SnapshotName};
+use crate::node::stats::StoredState;
+use crate::pages::{Database, PageDamage, PageScrub, View};
+use crate::storage::entries::scrub_log;
+use crate::storage::page_file::PageFile;
+use crate::storage::snapshots::{SnapshotScrub, complete_snapshots};
+
+/// Pages that are checked with one pin.
+const PAGES_PER_PIN: u32 = 64;
+
+/// A node keeps two snapshots, so two new ones replace both.
+const REPLACEMENTS_MAX: usize = 2;
+
+/// Time between two looks at a snapshot that is being written.
+const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
+
+const FOR_MEMORY: &str = "test this machine's memory, restart the node, and verify again";
+const FOR_DISK: &str = "take a backup, check this machine's disk, and replace the node";
+const FOR_REPLACED: &str = "a new snapshot has replaced it: check this machine's disk, and verify again";
+
+/// A scrub's question to the event loop.
+pub struct ScrubQuery {
+    /// Begin a snapshot first, unless one is being written.
+    pub wants_snapshot: bool,
+    pub answer: Sender<StoredState>,
+}
+
+/// What a scrub reads.
+pub struct ScrubJob {
+    pub directory: RealDisk,
+    pub page_file: Option<Arc<PageFile>>,
+    /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
+    pub loaded: Option<(Index, u32)>,
+    pub ask: Box<dyn Fn(ScrubQuery) + Send>,
+}
+
+impl ScrubJob {
+    #[must_use]
+    pub fn run(&self, pace: &Pace) -> TaskState {
+        let disk = PacedDisk::new(self.directory.clone(), pace);
+        let mut scrub = Scrub { job: self, pace, disk, pages: PageScrub::default(), unchecked: Vec::new() };
+        match scrub.run() {
+            Ok(findings) => TaskState::Scrubbed { findings, unchecked: scrub.unchecked },
+            Err(error) => TaskState::Failed(error.to_string()),
+        }
+    }
+}
+
+struct Scrub<'a> {
+    job: &'a ScrubJob,
+    pace: &'a Pace,
+    disk: PacedDisk<'a>,
+    pages: PageScrub,
+    unchecked: Vec<String>,
+}
+
+impl Scrub<'_> {
+    fn run(&mut self) -> io::Result<Vec<Finding>> {
+        let (state, mut files) = (self.ask(false)?, self.disk.list()?);
+        files.retain(|(name, _)| FileName::parse(name) != FileName::Other);
+        self.pace
+            .set_total(files.iter().map(|(_, size)| *size).fold(state.database_bytes, u64::saturating_add));
+        let log = scrub_log(&mut self.disk, state.snapshot, state.durable);
+        let log = log.map_err(|unread| io::Error::other(unread.text))?;
+        self.disk.check_conclusive()?;
+        let mut findings = Vec::new();
+        for database in &state.databases {
+            findings.extend(self.check_database(database)?);
+        }
+        let snapshots = self.check_snapshots()?;
+        // A snapshot of damaged pages would take the place of files that may still be right.
+        let is_replaced = findings.is_empty() && !snapshots.is_empty() && self.replace_snapshots()?;
+        let of_file = |text, action: &str| Finding { database: Vec::new(), text, action: action.to_owned() };
+        let action = if is_replaced { FOR_REPLACED } else { FOR_DISK };
+        findings.extend(snapshots.into_iter().map(|text| of_file(text, action)));
+        findings.extend(log.into_iter().map(|text| of_file(text, FOR_DISK)));
+        Ok(findings)
+    }
+
+    fn ask(&self, wants_snapshot: bool) -> io::Result<StoredState> {
+        let (answer, answered) = bounded(1);
+        (self.job.ask)(ScrubQuery { wants_snapshot, answer });
+        self.pace.receive(&answered)
+    }
+
+    /// Checks the pages that the database has now, each in the version that is committed when its turn comes.
+    fn check_database(&mut self, database: &Weak<Database>) -> io::Result<Option<Finding>> {
+        let pin = || database.upgrade().map(|database| database.pin(View::Committed));
+        let (mut first, mut count) = (None, 0_u64);
+        for start in (1..=pin().map_or(0, |version| version.n_pages())).step_by(PAGES_PER_PIN as usize) {
+            let Some(version) = pin() else { break };
+            let numbers = start..start.saturating_add(PAGES_PER_PIN).min(version.n_pages().saturating_add(1));
+            let bytes = numbers.len() as u64 * u64::from(version.page_size());
+            version.prefetch(numbers.clone());
+            for no in numbers {
+                if let Err(damage) = self.pages.check_page(&version, PageNo(no)) {
+                    first.get_or_insert((no, damage));
+                    count += 1;
+                }
+            }
+            drop(version);
+            self.pace.advance(bytes)?;
+        }
+        Ok(first.zip(database.upgrade()).map(|((no, damage), database)| {
+            let (text, action) = match damage {
+                PageDamage::Memory => (format!("page {no} has changed in memory"), FOR_MEMORY),
+                PageDamage::File(error) => (error.0, FOR_DISK),
+            };
+            let text = if count > 1 { format!("{text} ({count} damaged pages in all)") } else { text };
+            Finding { database: database.name().to_vec(), text, action: action.to_owned() }
+        }))
+    }
+
+    /// The damage of all snapshots. Each counts only if a second look confirms it: the node may have been deleting the
+    /// file, or writing the header of the page file.
+    fn check_snapshots(&mut self) -> io::Result<Vec<String>> {
+        self.unchecked.clear();
+        let mut damage = Vec::from_iter(self.missing_snapshot()?.and(self.missing_snapshot()?));
+        for name in complete_snapshots(&self.disk.list()?) {
+            if self.check_snapshot(name)?.is_some() {
+                damage.extend(self.check_snapshot(name)?);
+            }
+        }
+        Ok(damage)
+    }
+
+    fn missing_snapshot(&mut self) -> io::Result<Option<String>> {
+        let index = self.ask(false)?.snapshot;
+        let newest = complete_snapshots(&self.disk.list()?).iter().map(|name| name.index).max();
+        Ok((newest.unwrap_or_default() < index).then(|| format!("the snapshot at entry {index} is missing")))
+    }
+
+    /// The damage of a snapshot, unless it has been deleted.
+    fn check_snapshot(&mut self, name: SnapshotName) -> io::Result<Option<String>> {
+        let (listing, file) = (self.disk.list()?, names::snapshot_name(name));
+        let size = listing.iter().find(|(other, _)| *other == file).map(|(_, size)| *size);
+        let Some(size) = size.filter(|_| complete_snapshots(&listing).contains(&name)) else {
+            return Ok(None);
+        };
+        let loaded = self.job.loaded.filter(|(index, _)| *index == name.index).map(|(_, checksum)| checksum);
+        let (page_file, pace) = (self.job.page_file.as_deref(), &|| self.pace.advance(0));
+        match (SnapshotScrub { page_file, pages: &mut self.pages, pace }).check(
+            &mut self.disk,
+            (name, size),
+            loaded,
+        ) {
+            Ok(has_checksum) => {
+                self.unchecked
+                    .extend((!has_checksum).then(|| format!("{file} was written without a checksum")));
+                Ok(None)
+            }
+            Err(error) => self.disk.check_conclusive().map(|()| Some(format!("{file} is damaged: {error}"))),
+        }
+    }
+
+    /// Returns whether only sound snapshots are left.
+    fn replace_snapshots(&mut self) -> io::Result<bool> {
+        for _ in 0..REPLACEMENTS_MAX {
+            let mut state = self.ask(true)?;
+            let taken = state.snapshots_taken;
+            while state.is_taking_snapshot && state.snapshots_taken == taken {
+                self.pace.pause(SNAPSHOT_POLL)?;
+                state = self.ask(false)?;
+            }
+            if self.check_snapshots()?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,74 @@
+//! Log scrub: reads every batch of a running node's segments, and compares it with its checksums.
+
+use std::collections::BTreeMap;
+
+use super::{Found, Segments, TRIES};
+use crate::base::{Index, Unread};
+use crate::disk::Disk;
+use crate::storage::snapshots::complete_snapshots;
+
+/// Returns the damage among the entries up to `durable`, which are committed and on disk. Those up to `snapshot` may have
+/// been deleted.
+///
+/// # Errors
+/// The log could not be checked.
+pub fn scrub_log<D: Disk>(disk: &mut D, snapshot: Index, durable: Index) -> Result<Vec<String>, Unread> {
+    // Closed segments never change, so each is read once.
+    let mut read = BTreeMap::new();
+    for _ in 0..TRIES {
+        let (before, mut damage) = (Segments::list(disk)?, Vec::new());
+        let listing = disk.list().map_err(|error| super::failed("list the data directory", &error))?;
+        let mut next =
+            complete_snapshots(&listing).iter().map(|it| it.index).fold(snapshot, Index::max).next();
+        for (first, last, name) in before.closed.iter().filter(|(first, ..)| *first <= durable) {
+            if *first > next {
+                damage.push(format!("log entries {next} to {} are missing", first.prev()));
+            }
+            next = next.max(last.next());
+            if !read.contains_key(name) {
+                read.insert(name.clone(), check_segments(disk, [name], (*first, durable.min(*last)))?);
+            }
+            damage.extend(read.get(name).cloned().flatten());
+        }
+        // Without a closed segment, the open ones follow the snapshot.
+        let open_from = if before.closed.is_empty() { next } else { before.open_from };
+        if open_from > next && next <= durable {
+            damage.push(format!("log entries {next} to {durable} are missing"));
+        } else if !before.open.is_empty() || next <= durable {
+            damage.extend(check_segments(
+                disk,
+                before.open.iter().map(|(_, name)| name),
+                (open_from, durable),
+            )?);
+        }
+        // What the writer has renamed or deleted meanwhile looks like damage.
+        if damage.is_empty() || Segments::list(disk)? == before {
+            return Ok(damage);
+        }
+    }
+    Err(Unread { text: format!("the segments changed {TRIES} times while they were read"), passes: true })
+}
+
+/// The first damage in consecutive segments that must have the entries from `next` to `last`.
+fn check_segments<'a, D: Disk>(
+    disk: &mut D,
+    names: impl IntoIterator<Item = &'a String>,
+    (mut next, last): (Index, Index),
+) -> Result<Option<String>, Unread> {
+    // It wants no entry, and so checks all batches.
+    let mut reader = Found { entries: Vec::new(), next: Index(u64::MAX), last: Index(u64::MAX), part: None };
+    for name in names {
+        if next > last {
+            break;
+        }
+        next = match reader.take(disk, name, next, true) {
+            Ok((at, false)) if at <= last => {
+                return Ok(Some(format!("log segment {name} is damaged at entry {at}")));
+            }
+            Ok((after, _)) => after,
+            Err(unread) if unread.passes => return Err(unread),
+            Err(unread) => return Ok(Some(format!("the log cannot be read: {}", unread.text))),
+        };
+    }
+    Ok((next <= last).then(|| format!("log entries {next} to {last} are missing")))
+}
