@@ -150,6 +150,20 @@ def an_archive_is_expected_until_the_operator_says_otherwise(scene):
     check(scene.status(address)["archive"] is None, "status expects an archive that is off")
 
 
+def the_next_leader_archives_at_once(scene):
+    """With this interval, any other takeover would take an hour."""
+    first, _ = scene.first_node()
+    archiver = scene.archiver(first.address)
+    scene.wait_for_rows([])
+    hosted = "--join", first.address, "--archive", scene.store.location, "--archive-interval", "1h"
+    servers = ",".join(scene.serve(name, free_address(), *hosted).address for name in "ab")
+    until("three voters", lambda: scene.attempt("status", "--servers", servers)[1].count(" voter ") == 3)
+    archiver.stop()
+    first.stop()
+    until("a commit", lambda: scene.attempt("sql", "--servers", servers, "app", "REPLACE INTO t VALUES(1, 'later')")[0] == 0)
+    scene.wait_for_rows([[1, "later"]])
+
+
 def followers_archive_what_the_leader_does_not(scene):
     """The leader has another location, and the followers share one."""
     leader, db = scene.first_node("--archive", "elsewhere")
@@ -210,6 +224,7 @@ def bad_input_is_refused(scene):
 IN_DIRECTORIES = [refused_bases_show_in_status]
 ALL = [
     an_archive_is_expected_until_the_operator_says_otherwise,
+    the_next_leader_archives_at_once,
     followers_archive_what_the_leader_does_not,
     a_store_that_is_down_shows_in_status_and_loses_nothing,
     old_objects_expire_and_an_idle_cluster_adds_none,
