@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::{
-    archive, backup, certificate, changes, check, export, history, load, manual, members, recover, renumber,
-    restore, sql, status, verify,
+    archive, backup, certificate, changes, check, confirm, export, history, load, manual, members, recover,
+    renumber, restore, sql, status, verify,
 };
 use crate::{server, terminal};
 
@@ -37,6 +37,8 @@ enum Command {
     Archive(archive::Options),
     /// List what an archive can restore; exit status 1 if it is damaged
     History(history::Options),
+    /// Accept a cluster that began empty although its archive had data, so that it is no longer degraded
+    Confirm(confirm::Options),
     /// Create a new cluster from a backup, an archive, or SQLite files
     Restore(restore::Options),
     /// Create or replace a database of the running cluster with an SQLite file, in one transaction
@@ -88,6 +90,7 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
                 archive::run(&options)
             }
             Command::History(options) => history::run(&options),
+            Command::Confirm(options) => confirm::run(&options),
             Command::Restore(options) => restore::run(&options),
             Command::Load(options) => load::run(&options),
             Command::Export(options) => export::run(&options),

@@ -5,6 +5,7 @@ pub mod backup;
 pub mod certificate;
 pub mod changes;
 pub mod check;
+pub mod confirm;
 pub mod export;
 pub mod history;
 pub mod load;

@@ -1,11 +1,12 @@
 //! Runs a node until a signal ends it.
 //!
 //! `cluster` has the questions to other nodes, `network` the connections, `peers` the wait of an empty node with `--peers`,
-//! `running` the time from the start to the end.
+//! `founding` the data of a new cluster, `running` the time from the start to the end.
 
 mod archiver;
 mod cluster;
 mod extensions;
+mod founding;
 mod identity;
 mod memory;
 mod names;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use dqlite_settings::RESTORE_IF_EMPTY;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
@@ -86,8 +88,9 @@ pub fn report(error: &anyhow::Error) -> u8 {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     network::renewal::survive_hangups()?;
-    let plan = Plan::new(options)?;
+    let mut plan = Plan::new(options)?;
     let values = plan.settings.options.apply()?;
+    founding::check(&plan)?;
     signals::install()?;
     extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))?;
     let listener = listen(&plan)?;
@@ -101,6 +104,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     identity::check_join(&plan.directory, &join)?;
     if matches!(plan.start, Start::Join) {
         cluster::check_join(&plan)?;
+    }
+    if matches!(plan.start, Start::NewCluster) {
+        plan.start = founding::found(&plan, &values)?;
     }
     running::run(plan, &values, listener)
 }
@@ -131,6 +137,9 @@ impl Plan {
                 .is_ok_and(|it| fs::canonicalize(directory.join(KEPT)).is_ok_and(|kept| kept == it))
         {
             bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
+        }
+        if sources.given().options.is_on(&RESTORE_IF_EMPTY) {
+            directory::restoration::discard_unfinished(&directory)?;
         }
         let content = Content::of(&directory)?;
         if content != Content::Nothing && rustix::process::geteuid().is_root() {
@@ -177,6 +186,10 @@ fn start(
     let place = directory.display();
     Ok(match content {
         Content::Nothing if new_cluster => Start::NewCluster,
+        Content::Nothing if settings.join.is_empty() && settings.options.is_on(&RESTORE_IF_EMPTY) => bail!(
+            "{place} has no node, and its cluster may still run: give --restore-if-empty with --peers (all nodes, or \
+             only this one), or with --new-cluster"
+        ),
         Content::Nothing if settings.join.is_empty() => bail!(
             "{place} has no node: give --join HOST:PORT to join a cluster, or --new-cluster to create one"
         ),

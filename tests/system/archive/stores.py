@@ -68,10 +68,11 @@ class S3Store:
 
     def start(self):
         options = ["-dir=.", "-ip=127.0.0.1", "-s3", "-s3.config=s3.json", "-master.volumeSizeLimitMB=64", "-volume.max=32"]
+        options.append("-master.telemetry=false")
         with (self._folder / "log").open("ab") as log:
             self._process = subprocess.Popen([self._weed, "server", *options], cwd=self._folder, env={}, stdout=log, stderr=log)
         try:
-            until("the start of SeaweedFS", lambda: self._get(8333, "/status") is not None)
+            until("the start of SeaweedFS", lambda: self._request(8333, "/status") is not None)
         except BaseException:
             self.kill()
             raise
@@ -80,15 +81,20 @@ class S3Store:
         self._process.kill()
         self._process.wait()
 
+    def put_empty(self, path):
+        """Creates an empty object without the S3 gateway, and its bucket if that is missing."""
+        if self._request(8888, f"/buckets/{path}", "PUT") is None:
+            raise OSError(f"SeaweedFS did not create {path}")
+
     def objects(self, folder="/buckets/backups"):
-        entries = json.loads(self._get(8888, f"{folder}/?limit=100000") or "{}").get("Entries") or []
+        entries = json.loads(self._request(8888, f"{folder}/?limit=100000") or "{}").get("Entries") or []
         is_folder = 1 << 31
         below = [self.objects(it["FullPath"]) if it["Mode"] & is_folder else [it["FullPath"]] for it in entries]
         return sorted(name for names in below for name in names)
 
     @staticmethod
-    def _get(port, path):
-        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Accept": "application/json"})
+    def _request(port, path, method="GET"):
+        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Accept": "application/json"}, method=method)
         try:
             with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5) as response:
                 return response.read()

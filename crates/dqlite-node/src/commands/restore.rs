@@ -2,7 +2,6 @@
 
 mod sources;
 
-use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,16 +9,17 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::Args;
 use dqlite::admin::restore::DatabaseFile;
-use dqlite::admin::{NodeId, SettingValues, node_id};
-use dqlite_archive::{Archive, Moment, Target};
+use dqlite::admin::{SettingValues, node_id};
+use dqlite_archive::{Archive, Target};
 
 use self::sources::{Source, databases};
+use crate::directory::offline;
 use crate::directory::restoration::Restoration;
-use crate::directory::{keep_only_member, offline};
 use crate::settings::addresses::check_address;
 use crate::settings::{Settings, variables};
-use crate::sources::archive::{self, Access, Choice};
+use crate::sources::archive::{Access, Choice};
 use crate::sources::import::{AS_IT_IS, Flaw, Import};
+use crate::sources::restore::{Prepared, replay, write_node};
 use crate::terminal::cancel::until_signal;
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
@@ -55,9 +55,6 @@ enum Origin {
     Archive(Archive, Target),
 }
 
-/// The names and the files of databases that are ready for a node.
-type Prepared = Vec<DatabaseFile>;
-
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
     variables::check_data_directory(&options.new)?;
@@ -81,9 +78,14 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         node_in(target)?;
     }
     let (directory, address) = (made.unfinished().to_owned(), options.address.clone());
-    let (count, moment) = Progress::during("copying", |progress| {
+    let restored = Progress::during("copying", |progress| {
         let progress = progress.clone();
-        until_signal(move || restore(&directory, (id, &address), &values, &origin, &progress))
+        until_signal(move || {
+            write_node(&directory, (id, &address), &values, &progress, |copies| match &origin {
+                Origin::Files(databases) => import(databases, copies, &progress),
+                Origin::Archive(archive, target) => replay(archive, *target, copies, &progress),
+            })
+        })
     })?;
     if let Some(mib) = options.memory {
         let mut settings = Settings::default();
@@ -91,51 +93,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         settings.keep(made.unfinished())?;
     }
     made.finish()?;
-    let state = moment.map(|moment| format!(" as of {moment}")).unwrap_or_default();
     print(format_args!(
-        "{count} databases{state}; start the node with --data {place}, and --cert and --key if it uses TLS"
+        "{restored}; start the node with --data {place}, and --cert and --key if it uses TLS"
     ))?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Returns the number of databases, and their moment if they come from an archive.
-fn restore(
-    target: &Path,
-    (id, address): (NodeId, &str),
-    values: &SettingValues,
-    origin: &Origin,
-    progress: &Progress,
-) -> anyhow::Result<(usize, Option<Moment>)> {
-    let mut node = offline::node(id, address, target, values)?;
-    // On the disk that needs room for the databases anyway.
-    let mode = Permissions::from_mode(0o700);
-    let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
-    let (databases, moment) = match origin {
-        Origin::Files(databases) => (import(databases, copies.path(), progress)?, None),
-        Origin::Archive(archive, target) => {
-            let (databases, moment) = replay(archive, *target, copies.path(), progress)?;
-            (databases, Some(moment))
-        }
-    };
-    progress.stage("writing the node's data", None);
-    node.restore(&databases).map_err(offline::reason)?;
-    copies.close()?;
-    keep_only_member(target, id.0, address)?;
-    Ok((databases.len(), moment))
-}
-
-/// The databases are not checked: they are what the old cluster had.
-fn replay(
-    archive: &Archive,
-    target: Target,
-    copies: &Path,
-    progress: &Progress,
-) -> anyhow::Result<(Prepared, Moment)> {
-    let (files, moment) = archive::replay(archive, (target, None), &copies.join("replay"), progress)?;
-    let databases: Prepared =
-        files.paths().map(|(name, path)| DatabaseFile { name: name.to_vec(), path }).collect();
-    ensure!(!databases.is_empty(), "the cluster had no databases as of {moment}");
-    Ok((databases, moment))
 }
 
 fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::Result<Prepared> {
@@ -155,5 +116,5 @@ fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::R
         }
         closed.push(DatabaseFile { name: source.name.clone(), path: import.path().to_owned() });
     }
-    Ok(closed)
+    Ok((closed, None))
 }

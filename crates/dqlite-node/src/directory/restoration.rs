@@ -30,6 +30,11 @@ pub fn check_finished(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Deletes what an interrupted restore has left, if anything. A whole node stays.
+pub fn discard_unfinished(directory: &Path) -> anyhow::Result<()> {
+    if directory.join(UNFINISHED).exists() { Restoration::clear(directory).map(drop) } else { Ok(()) }
+}
+
 /// A restore in progress. Dropping this removes its files, unless it has finished.
 pub struct Restoration {
     directory: PathBuf,
@@ -42,6 +47,15 @@ pub struct Restoration {
 impl Restoration {
     /// Takes an empty directory, or makes one. Removes what an interrupted restore has left.
     pub fn begin(directory: &Path) -> anyhow::Result<Self> {
+        let (restoration, place) = (Self::clear(directory)?, directory.display());
+        ensure!(names(directory)?.is_empty(), "{place}: an empty directory expected, found files");
+        let made = DirBuilder::new().mode(0o700).create(&restoration.unfinished);
+        made.with_context(|| format!("cannot write to {place}"))?;
+        Ok(restoration)
+    }
+
+    /// Locks the directory, and removes what an interrupted restore has left.
+    fn clear(directory: &Path) -> anyhow::Result<Self> {
         let (made, place) = (make(directory)?, directory.display());
         let lock = File::open(directory).with_context(|| format!("cannot use the directory {place}"))?;
         // Some file systems lock no directories.
@@ -52,11 +66,6 @@ impl Restoration {
         let (directory, unfinished) = (directory.to_owned(), directory.join(UNFINISHED));
         let restoration = Self { directory, unfinished, made, _lock: lock };
         restoration.remove().with_context(|| format!("cannot delete an unfinished restore in {place}"))?;
-        if !names(&restoration.directory)?.is_empty() {
-            bail!("{place}: an empty directory expected, found files");
-        }
-        let made = DirBuilder::new().mode(0o700).create(&restoration.unfinished);
-        made.with_context(|| format!("cannot write to {place}"))?;
         Ok(restoration)
     }
 

@@ -24,6 +24,7 @@ use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_settings::METRICS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
+use super::founding::Founding;
 use super::{Options, Plan, Start, listen, running};
 use crate::connect::ids;
 use crate::server::identity;
@@ -131,14 +132,21 @@ fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::
     )?;
     let connector = tls::connector(plan.identity.clone());
     let (begun, mut told) = (Instant::now(), (String::new(), Instant::now()));
+    let mut founding = Founding::new(plan);
     loop {
         let answers = ask_all(&connector, &survey.own().peers);
         let step = survey.handle_answers(&answers);
         responder.publish(survey.own().clone());
         let reason = match step {
+            // A peer may get its data back during a restore, so another round follows.
+            Step::Found if !founding.is_ready() => {
+                thread::park_timeout(founding.prepare(plan, values).min(PAUSES.1));
+                continue;
+            }
             Step::Found => {
                 log::info("all peers are empty: this node founds the cluster");
-                return Ok(Start::NewCluster);
+                drop(responder);
+                return founding.finish(plan);
             }
             Step::AskLeader(nodes) => match follow_leader(&mut survey, &connector, &nodes, begun) {
                 Ok(None) => return refuse_stray_log(plan).map(|()| Start::Join),

@@ -119,6 +119,11 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
             setting.parse_option(&text).map_err(refuse)?.into()
         }
         (Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_), value) => value.try_into::<u32>()?.into(),
+        (Values::Text, list @ Value::Array(_))
+            if setting.flag.is_some_and(|it| it.value_name.ends_with(",...")) =>
+        {
+            list.try_into::<Vec<String>>()?.join(",").into()
+        }
         (Values::Text, value) => value.try_into::<String>()?.trim().into(),
         (Values::Paths(_), Value::String(list)) => absolute_paths(list.split(','))?,
         (Values::Paths(_), list) => {
@@ -256,6 +261,12 @@ mod tests {
         let stored = options.stored_lines().unwrap();
         assert_eq!(stored, "pages = \"off\"\n#+ voters = 5\n#++ network-latency = 500\n");
         assert_eq!(parse(&uncomment(&stored)), options);
+    }
+
+    #[test]
+    fn only_a_list_may_be_an_array() {
+        assert_eq!(parse("archive-recipient = ['a', 'b']"), parse("archive-recipient = 'a,b'"));
+        toml::from_str::<Options>("archive = ['a', 'b']").unwrap_err();
     }
 
     #[test]

@@ -38,8 +38,8 @@ impl Access {
 #[group(id = "moment", multiple = false, requires = "from")]
 pub struct Choice {
     /// Take the archive's state at this time: RFC 3339, "2026-01-31 14:02", 14:02 or "10 minutes ago"
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    at: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<Target>,
     /// Stop after this log entry instead of the last one
     #[arg(long, value_name = "POSITION")]
     position: Option<Place>,
@@ -50,7 +50,7 @@ pub struct Choice {
 
 impl Choice {
     pub fn target(&self) -> Target {
-        let given = self.at.map(Target::Time).or(self.position.map(Target::At));
+        let given = self.at.or(self.position.map(Target::At));
         given.or(self.before.map(Target::Before)).unwrap_or(Target::Newest)
     }
 }
@@ -76,7 +76,16 @@ pub fn parse_time(text: &str) -> anyhow::Result<u64> {
     dqlite_archive::time::parse(text, &jiff::ZonedDateTime::now())
 }
 
-fn parse_timeline(text: &str) -> anyhow::Result<u64> {
+/// No archive reaches the present, so `now` is its newest state.
+fn parse_moment(text: &str) -> anyhow::Result<Target> {
+    if text.trim().eq_ignore_ascii_case("now") {
+        Ok(Target::Newest)
+    } else {
+        parse_time(text).map(Target::Time)
+    }
+}
+
+pub fn parse_timeline(text: &str) -> anyhow::Result<u64> {
     u64::from_str_radix(text, 16).ok().context("16 hexadecimal digits expected")
 }
 
@@ -100,6 +109,12 @@ pub fn replay(
         }
     }
     files.verify()?;
+    if let [_, .., newest] = archive.timelines()
+        && replay.moment().is_some_and(|moment| moment.position.history == newest.id())
+        && dqlite_archive::succession::is_unconfirmed(newest)?
+    {
+        progress.note("warning: this cluster began empty beside older data, which --timeline takes");
+    }
     replay
         .bypassed()
         .iter()

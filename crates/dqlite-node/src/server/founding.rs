@@ -1,0 +1,132 @@
+//! What a new cluster begins with: nothing, or with `--restore-if-empty` the newest state of its archive.
+//!
+//! Invariant: with that option a cluster begins empty only after the store has answered that it has nothing to restore.
+//! After any failure the node waits, and tries again.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use anyhow::{Context, ensure};
+use dqlite::admin::{SettingValues, node_id};
+use dqlite_archive::{Target, succession};
+use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_settings::{ARCHIVE, ARCHIVE_RECIPIENT, RESTORE_IDENTITY, RESTORE_IF_EMPTY};
+
+use super::{Plan, Start};
+use crate::archive::{Location, optional};
+use crate::directory::restoration::Restoration;
+use crate::directory::{self, Content};
+use crate::settings::KEPT;
+use crate::sources::restore::{replay, write_node};
+use crate::terminal::log;
+use crate::terminal::progress::Progress;
+
+/// The least and the longest time between two attempts. It doubles, since each may download the whole archive.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+
+/// Checks the options at each start, so that a mistake shows before the disks are lost.
+pub fn check(plan: &Plan) -> anyhow::Result<()> {
+    let options = &plan.settings.options;
+    // It would be saved in the data directory, and logged.
+    let is_secret = options.text(&RESTORE_IDENTITY).is_some_and(|it| it.contains("AGE-SECRET-KEY-"));
+    ensure!(!is_secret, "--restore-identity: the name of a file expected, found a secret key");
+    if !options.is_on(&RESTORE_IF_EMPTY) {
+        return Ok(());
+    }
+    let is_empty = matches!(plan.start, Start::NewCluster | Start::Join);
+    ensure!(plan.archive.is_some() || !is_empty, "--restore-if-empty: --archive LOCATION expected");
+    let is_encrypted = options.text(&ARCHIVE_RECIPIENT).is_some_and(|it| it != "off");
+    if is_encrypted && options.text(&RESTORE_IDENTITY).is_none() {
+        log::warn("--restore-if-empty cannot read the encrypted archive without --restore-identity FILE");
+    }
+    Ok(())
+}
+
+/// Founds a cluster without peers, however long that takes.
+pub fn found(plan: &Plan, values: &SettingValues) -> anyhow::Result<Start> {
+    let mut founding = Founding::new(plan);
+    while !founding.is_ready() {
+        thread::park_timeout(founding.prepare(plan, values));
+    }
+    founding.finish(plan)
+}
+
+/// The data directory has no node before [`Self::finish`]. Dropping this deletes what was restored.
+pub struct Founding(State);
+
+enum State {
+    /// The time of the next attempt, and the pause after it.
+    Unknown(Instant, Duration),
+    Empty,
+    Restored(Restoration),
+}
+
+impl Founding {
+    pub fn new(plan: &Plan) -> Self {
+        let restores = plan.settings.options.is_on(&RESTORE_IF_EMPTY);
+        Self(if restores { State::Unknown(Instant::now(), PAUSES.0) } else { State::Empty })
+    }
+
+    pub fn is_ready(&self) -> bool {
+        !matches!(self.0, State::Unknown(..))
+    }
+
+    /// Makes an attempt if one is due, and logs its outcome. Returns the time until the next call is needed.
+    pub fn prepare(&mut self, plan: &Plan, values: &SettingValues) -> Duration {
+        let State::Unknown(due, pause) = self.0 else { return Duration::ZERO };
+        if Instant::now() >= due {
+            self.0 = restore(plan, values).unwrap_or_else(|error| {
+                log::warn(format_args!("--restore-if-empty will try again: {error:#}"));
+                State::Unknown(Instant::now() + pause, PAUSES.1.min(pause * 2))
+            });
+        }
+        due.saturating_duration_since(Instant::now())
+    }
+
+    pub fn finish(self, plan: &Plan) -> anyhow::Result<Start> {
+        ensure!(self.is_ready(), "the archive has not been read");
+        let State::Restored(restoration) = self.0 else { return Ok(Start::NewCluster) };
+        restoration.finish()?;
+        super::start(false, &plan.settings, &plan.directory, &Content::of(&plan.directory)?)
+    }
+}
+
+fn restore(plan: &Plan, values: &SettingValues) -> anyhow::Result<State> {
+    let options = &plan.settings.options;
+    let place = options.text(&ARCHIVE).unwrap_or_default();
+    let location = Location::parse(place.as_ref())?;
+    if let Location::Directory(path) = location {
+        // A missing directory would pass for an empty one.
+        fs::read_dir(path)
+            .with_context(|| format!("mount {place}, or create it if there is no archive yet"))?;
+    }
+    let keys = options.text(&RESTORE_IDENTITY).map(Path::new).map(optional::read_identities).transpose()?;
+    discard_first_start(&plan.directory)?;
+    let (store, restoration) = (location.patient_store()?, Restoration::begin(&plan.directory)?);
+    let Some(archive) = succession::to_continue(&store, keys.as_ref(), restoration.unfinished())? else {
+        log::info(format_args!("{place} has nothing to restore: the cluster begins empty"));
+        return Ok(State::Empty);
+    };
+    log::info(format_args!("restoring the cluster from {place}"));
+    let node = (node_id::generate_now(plan.address.as_bytes()), plan.address.as_str());
+    let restored = Progress::during("restoring", |progress| {
+        let prepare = |copies: &Path| replay(&archive, Target::Newest, copies, progress);
+        write_node(restoration.unfinished(), node, values, progress, prepare)
+    })?;
+    log::warn(format_args!("restored {restored} from {place}"));
+    Ok(State::Restored(restoration))
+}
+
+/// Deletes what a first start has left that was killed before it had an identity or a log. Any other file keeps all.
+fn discard_first_start(data: &Path) -> anyhow::Result<()> {
+    // The options go last: without them the others would count as foreign files.
+    let left = [SERVER_INFO, NODE_STORE, &format!("{KEPT}.tmp"), KEPT];
+    let is_all = directory::names(data)?.iter().all(|name| left.iter().any(|known| name == known));
+    if is_all && Content::of(data)? == Content::Nothing {
+        for path in left.map(|name| data.join(name)).iter().filter(|path| path.exists()) {
+            fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display()))?;
+        }
+    }
+    Ok(())
+}
