@@ -4,9 +4,12 @@
 //!
 //! There is one pass for each kind of change that the table has. Deletions come first, so that a consumer's unique
 //! index has let go of a value before another row takes it.
+//!
+//! SQLite reuses hidden rowids, and a migration that copies a table renumbers them. So two rows with one rowid and
+//! different primary keys are a deletion and an insertion.
 
 use std::cmp::Ordering;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use crate::cursor::{Cursor, Entry, Item};
 use crate::order;
@@ -23,6 +26,13 @@ struct Side<'a> {
     state: &'a State<'a>,
     tree: Tree,
     table: &'a Table,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    Deletions,
+    Updates,
+    Insertions,
 }
 
 /// Takes an old row, a new row, or two with one key that may differ.
@@ -45,30 +55,45 @@ pub fn rows(
     let merge = Merge::new(old, new, owners)?;
     let mut old_rows = old.map(|side| side.table.reader()).transpose()?;
     let mut new_rows = new.map(|side| side.table.reader()).transpose()?;
-    let mut emit = |before: Option<&Entry<'_>>, after: Option<&Entry<'_>>| {
-        let mut old = before.zip(old_rows.as_mut()).map(|(entry, rows)| rows.read(entry)).transpose()?;
-        if new.is_some() {
-            old = old.map(|values| migrate(values, &pair.origins, table));
-        }
-        let new = after.zip(new_rows.as_mut()).map(|(entry, rows)| rows.read(entry)).transpose()?;
-        if old == new {
-            return Ok(());
-        }
-        let rowid = before.or(after).and_then(Entry::rowid);
-        sink(Change::Row(RowChange { table, rowid, old: old.as_deref(), new: new.as_deref() }))
-            .map_err(Error::Sink)
-    };
-    let (mut has_updates, mut has_insertions) = (false, false);
-    merge.run(&mut |old, new| {
-        has_updates |= old.is_some() && new.is_some();
-        has_insertions |= old.is_none();
-        if new.is_none() { emit(old, new) } else { Ok(()) }
-    })?;
-    if has_updates {
-        merge.run(&mut |old, new| if old.is_some() && new.is_some() { emit(old, new) } else { Ok(()) })?;
-    }
-    if has_insertions {
-        merge.run(&mut |old, new| if old.is_none() { emit(old, new) } else { Ok(()) })?;
+    let mut passes = BTreeSet::from([Pass::Deletions]);
+    while let Some(pass) = passes.pop_first() {
+        // The first pass finds out which others are needed.
+        let mut is_due = |kind: Pass| {
+            if kind > pass {
+                passes.insert(kind);
+            }
+            kind == pass
+        };
+        merge.run(&mut |before, after| {
+            let is_read = match (before, after) {
+                (Some(_), Some(_)) => !table.indexed_key().is_empty() || is_due(Pass::Updates),
+                (Some(_), None) => is_due(Pass::Deletions),
+                (None, _) => is_due(Pass::Insertions),
+            };
+            if !is_read {
+                return Ok(());
+            }
+            let mut old = before.zip(old_rows.as_mut()).map(|(entry, rows)| rows.read(entry)).transpose()?;
+            if new.is_some() {
+                old = old.map(|values| migrate(values, &pair.origins, table));
+            }
+            let new = after.zip(new_rows.as_mut()).map(|(entry, rows)| rows.read(entry)).transpose()?;
+            let (old, new) = match (old.as_deref(), new.as_deref()) {
+                (Some(old), Some(new))
+                    if table.indexed_key().iter().all(|at| old.get(*at) == new.get(*at)) =>
+                {
+                    (old != new && is_due(Pass::Updates)).then_some((old, new)).unzip()
+                }
+                (old, new) => {
+                    (old.filter(|_| is_due(Pass::Deletions)), new.filter(|_| is_due(Pass::Insertions)))
+                }
+            };
+            if old.is_none() && new.is_none() {
+                return Ok(());
+            }
+            let rowid = before.or(after).and_then(Entry::rowid);
+            sink(Change::Row(RowChange { table, rowid, old, new })).map_err(Error::Sink)
+        })?;
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ pub enum Change<'a> {
     Schema(SchemaChange<'a>),
 }
 
-/// An insertion, an update or a deletion. A row whose key changes is deleted and inserted.
+/// An insertion, an update or a deletion. A row whose rowid or primary key changes is deleted and inserted.
 #[derive(Clone, Copy, Debug)]
 pub struct RowChange<'a> {
     /// The table as it is after the commit, unless it was dropped.

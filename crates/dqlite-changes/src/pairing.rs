@@ -3,7 +3,7 @@
 //! Pages do not say what statements ran, so this is decided from the two schemas. The rows that are reported depend on
 //! the decision, but their sum does not: a table or column that is not recognised is dropped and created.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::{Catalog, SchemaObject};
 use crate::table::{Column, Table};
@@ -70,9 +70,14 @@ pub fn has_same_records(old: &Table, new: &Table) -> bool {
 /// Whether rows have the same identity and order in both tables.
 fn has_same_key(old: &Table, new: &Table) -> bool {
     let origins = origins(old, new);
-    let key = new.key().iter().map(|column| origins.get(*column).copied().flatten());
+    let origin = |column: &usize| origins.get(*column).copied().flatten();
+    let key = new.key().iter().map(origin);
+    let indexed_key: BTreeSet<_> = new.indexed_key().iter().map(origin).collect();
     let has_same_text = old.definition().encoding == new.definition().encoding || new.sortings().is_empty();
-    key.eq(old.key().iter().copied().map(Some)) && old.sortings() == new.sortings() && has_same_text
+    key.eq(old.key().iter().copied().map(Some))
+        && indexed_key.into_iter().eq(old.indexed_key().iter().copied().map(Some))
+        && old.sortings() == new.sortings()
+        && has_same_text
 }
 
 /// A column continues the one with its name. Failing that, it is the renamed one with its place and type.

@@ -14,6 +14,8 @@ pub struct Table {
     definition: Definition,
     columns: Vec<Column>,
     key: Vec<usize>,
+    /// The columns of a PRIMARY KEY that the table has beside its hidden rowid.
+    indexed_key: Vec<usize>,
     /// For each column of the key of a WITHOUT ROWID table.
     sortings: Vec<Sorting>,
     /// For each field of a record, the value that it has where the record is too short.
@@ -115,8 +117,15 @@ impl Table {
         let can_select = |name: &str| probe.as_ref().is_some_and(|probe| probe.select(name).is_ok());
 
         let defaults = vec![Value::Null; stored.len()];
-        let mut table =
-            Self { definition, columns: Vec::new(), key: Vec::new(), sortings, defaults, probe: None };
+        let mut table = Self {
+            definition,
+            columns: Vec::new(),
+            key: Vec::new(),
+            indexed_key: Vec::new(),
+            sortings,
+            defaults,
+            probe: None,
+        };
         let mut kept = Vec::new();
         for (number, column) in declared.iter().enumerate() {
             let storage = match stored.iter().position(|stored| *stored == number) {
@@ -128,6 +137,9 @@ impl Table {
                 None => continue,
             };
             let (name, declared_type) = (column.name.clone(), column.declared_type.clone());
+            if key.is_empty() && column.is_in_key {
+                table.indexed_key.push(table.columns.len());
+            }
             table.columns.push(Column { name, declared_type, default: Value::Null, storage });
             kept.push(number);
         }
@@ -160,6 +172,10 @@ impl Table {
 
     pub(crate) fn definition(&self) -> &Definition {
         &self.definition
+    }
+
+    pub(crate) fn indexed_key(&self) -> &[usize] {
+        &self.indexed_key
     }
 
     /// Empty for a table with rowids.

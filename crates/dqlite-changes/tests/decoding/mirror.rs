@@ -14,6 +14,8 @@ pub struct Content {
     /// The CREATE statements, by kind and name.
     schema: BTreeMap<(String, String), String>,
     tables: BTreeMap<String, Rows>,
+    /// The columns of the PRIMARY KEY of each table. Only SQLite's content has them.
+    primary_keys: BTreeMap<String, Vec<usize>>,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -25,8 +27,10 @@ struct Rows {
 #[derive(Default)]
 pub struct Mirror {
     content: Content,
-    /// The rows that the current commit has changed.
-    changed: BTreeSet<(String, Key)>,
+    /// The rows that the current commit has changed, with the values of those that it has only deleted.
+    changed: BTreeMap<(String, Key), Option<Vec<Value>>>,
+    /// The table and the old and new values of each rowid that has both, and whether one update gave them.
+    replaced: Vec<(String, [Vec<Value>; 2], bool)>,
     /// For each table, the rank of the last kind of change in the current commit.
     ranks: BTreeMap<String, u8>,
 }
@@ -41,6 +45,13 @@ impl Mirror {
 
     /// Ends a commit, and compares the result with what SQLite returns.
     pub fn commit(&mut self, expected: &Content, context: &str) {
+        for (table, [old, new], is_update) in self.replaced.drain(..) {
+            let is_same = expected.primary_keys[&table].iter().all(|column| old[*column] == new[*column]);
+            assert_eq!(
+                is_update, is_same,
+                "an update exactly for one key in {table}: {old:?} {new:?}: {context}"
+            );
+        }
         self.changed.clear();
         self.ranks.clear();
         assert_eq!(self.content.schema, expected.schema, "{context}");
@@ -69,7 +80,12 @@ impl Mirror {
             assert_eq!(rows.insert(key(new), new.to_vec()), None, "a new key in {}", table.name());
         }
         let row = (table.name().to_owned(), key(old.or(new).unwrap()));
-        assert!(self.changed.insert(row), "one change a row in {}: {old:?} {new:?}", table.name());
+        let earlier = self.changed.insert(row, old.filter(|_| new.is_none()).map(<[Value]>::to_vec));
+        let is_reused = matches!(earlier, Some(Some(_))) && rowid.is_some();
+        assert!(earlier.is_none() || is_reused, "one change a row in {}: {old:?} {new:?}", table.name());
+        if let (Some(before), Some(new), Some(_)) = (earlier.flatten().as_deref().or(old), new, rowid) {
+            self.replaced.push((table.name().to_owned(), [before.to_vec(), new.to_vec()], !is_reused));
+        }
     }
 
     fn apply_schema(&mut self, SchemaChange { old, new, origins }: SchemaChange<'_>) {
@@ -79,7 +95,7 @@ impl Mirror {
             assert_eq!(sql.as_deref(), Some(old.sql()));
             if old.table().is_some() {
                 rows = self.content.tables.remove(old.name()).unwrap();
-                self.changed.retain(|(table, _)| table != old.name());
+                self.changed.retain(|(table, _), _| table != old.name());
             }
         }
         let Some(new) = new else {
@@ -124,7 +140,9 @@ pub fn select_all(database: &Connection, tables: &[String]) -> Content {
     for (kind, name, table, sql, root) in objects.map(Result::unwrap) {
         if tables.is_empty() || tables.iter().any(|wanted| wanted.eq_ignore_ascii_case(&table)) {
             if kind == "table" && root != 0 {
-                content.tables.insert(name.clone(), select_rows(database, &name, &sql));
+                let (rows, key) = select_rows(database, &name, &sql);
+                content.tables.insert(name.clone(), rows);
+                content.primary_keys.insert(name.clone(), key);
             }
             content.schema.insert((kind, name), sql);
         }
@@ -132,7 +150,7 @@ pub fn select_all(database: &Connection, tables: &[String]) -> Content {
     content
 }
 
-fn select_rows(database: &Connection, table: &str, definition: &str) -> Rows {
+fn select_rows(database: &Connection, table: &str, definition: &str) -> (Rows, Vec<usize>) {
     let has_rowids = !definition.contains("WITHOUT ROWID");
     let (mut rows, mut key_columns) = (Rows::default(), Vec::new());
     database
@@ -168,5 +186,5 @@ fn select_rows(database: &Connection, table: &str, definition: &str) -> Rows {
         let key = key(row.get_unwrap(values.len()), &key_columns, &rows.columns, &values);
         assert_eq!(rows.by_key.insert(key, values), None);
     }
-    rows
+    (rows, key_columns)
 }

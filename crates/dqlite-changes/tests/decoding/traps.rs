@@ -39,7 +39,35 @@ fn an_integer_key_is_not_always_the_rowid() {
     );
     assert_eq!(
         followed.run("UPDATE a SET id = 4; UPDATE b SET id = 4"),
-        ["a: (5) > (4)", "b: (5) > -", "b: - > (4)"]
+        ["a: (5) > -", "a: - > (4)", "b: (5) > -", "b: - > (4)"]
+    );
+}
+
+#[test]
+fn an_update_never_joins_two_primary_keys() {
+    let mut followed = Followed::new("", &[]);
+    followed.run(
+        "CREATE TABLE t(id TEXT PRIMARY KEY, n); INSERT INTO t VALUES('a', 1), ('b', 2), ('c', 3), ('d', 4)",
+    );
+    assert_eq!(
+        followed.run(
+            "DELETE FROM t WHERE n IN (2, 4); INSERT INTO t VALUES('e', 4); UPDATE t SET n = 0 WHERE n = 1"
+        ),
+        ["t: ('b', 2) > -", "t: ('d', 4) > -", "t: ('a', 1) > ('a', 0)", "t: - > ('e', 4)"]
+    );
+    let mut migrate = |columns: &str| {
+        followed.run(&format!(
+            "CREATE TABLE u({columns}); INSERT INTO u(id, n) SELECT id, n FROM t; DROP TABLE t; ALTER TABLE u RENAME TO t"
+        ))
+    };
+    assert_eq!(
+        migrate("n, id TEXT PRIMARY KEY"),
+        ["table: t > t", "t: (3, 'c') > -", "t: (4, 'e') > -", "t: - > (3, 'c')", "t: - > (4, 'e')"]
+    );
+    let with_another_key = migrate("n, id TEXT, PRIMARY KEY(id, n)");
+    assert_eq!(
+        with_another_key[2..6],
+        ["t: (4, 'e') > -", "table: t > -", "table: - > t", "t: - > (0, 'a')"]
     );
 }
 
