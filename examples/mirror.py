@@ -31,6 +31,8 @@ def bind(value: Any) -> tuple[str, Any]:
     """The placeholder and the parameter for a value of the feed."""
     if not isinstance(value, dict):
         return "?", value
+    if "integer" in value:
+        return "?", int(value["integer"])
     if "real" in value:
         return "?", float(value["real"])
     return ("?", bytes.fromhex(value["blob"])) if "blob" in value else ("CAST(? AS TEXT)", bytes.fromhex(value["text"]))

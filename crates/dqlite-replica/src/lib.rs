@@ -14,5 +14,5 @@ mod replica;
 mod view;
 
 pub use files::DatabaseFiles;
-pub use replica::{Replica, ReplicaError, Rewind};
+pub use replica::{Replica, ReplicaError, Rewind, is_same};
 pub use view::{Snapshot, Step};

@@ -133,6 +133,12 @@ impl Replica {
         Some(self.heartbeat.filter(|(known, _)| is_same(*known, entry)).map_or(entry, |(_, later)| later))
     }
 
+    /// Whether the pages are those of [`Self::position`]: no copy or entry is under way.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        matches!(self.phase, Phase::Complete(..))
+    }
+
     /// The commit time of the entry or copy that has led to the present state.
     pub fn time(&self) -> io::Result<Option<CommitTime>> {
         self.cursor().map(|cursor| Ok(self.journal.end_before(cursor.offset)?.time)).transpose()
@@ -195,21 +201,34 @@ impl Replica {
 
     /// Undoes the entries after `position`, which may lie between two of them. [`Self::redo`] brings them back.
     pub fn rewind_to(&mut self, position: Position) -> io::Result<Rewind> {
+        match self.find(position)? {
+            Ok((cursor, offset)) => self.undo_until(cursor, offset).map(|()| Rewind::Done),
+            Err(refusal) => Ok(refusal),
+        }
+    }
+
+    /// What [`Self::rewind_to`] would return.
+    pub fn check_rewind(&self, position: Position) -> io::Result<Rewind> {
+        Ok(self.find(position)?.err().unwrap_or(Rewind::Done))
+    }
+
+    /// The present state, and the journal's offset for a position.
+    fn find(&self, position: Position) -> io::Result<Result<(Cursor, u64), Rewind>> {
         let (Phase::Complete(cursor, _), Some(newest)) = (&self.phase, self.position()) else {
-            return Ok(Rewind::Ahead);
+            return Ok(Err(Rewind::Ahead));
         };
         let (mut offset, mut found, mut later) = (cursor.offset, cursor.entry, newest);
         let is_own = |known: Position| position.history == known.history || known.history == 0;
         if position.index > newest.index {
             let is_ahead = is_own(newest) && position.term >= newest.term;
-            return Ok(if is_ahead { Rewind::Ahead } else { Rewind::Foreign });
+            return Ok(Err(if is_ahead { Rewind::Ahead } else { Rewind::Foreign }));
         }
         while found.index > position.index {
             let end = (offset > self.journal.start()).then(|| self.journal.end_before(offset)).transpose()?;
             // The oldest entry is never undone: the next start needs one complete entry to find the state.
             let Some(end) = end.filter(|end| end.start > self.journal.start()) else {
                 let is_old = is_own(found) || position.history == 0;
-                return Ok(if is_old { Rewind::TooOld { oldest: found } } else { Rewind::Foreign });
+                return Ok(Err(if is_old { Rewind::TooOld { oldest: found } } else { Rewind::Foreign }));
             };
             (offset, found, later) = (end.start, end.previous, end.position);
         }
@@ -217,9 +236,9 @@ impl Replica {
             && (found.term..=later.term).contains(&position.term);
         let exact = [found, later].into_iter().find(|known| known.index == position.index);
         if !exact.map_or(is_between, |known| is_same(known, position)) {
-            return Ok(Rewind::Foreign);
+            return Ok(Err(Rewind::Foreign));
         }
-        self.undo_until(*cursor, offset).map(|()| Rewind::Done)
+        Ok(Ok((*cursor, offset)))
     }
 
     /// Applies the oldest entry that was undone. Returns whether there was one.
@@ -366,7 +385,8 @@ impl Replica {
 }
 
 /// Whether two positions are equal, and so are their fingerprints if both are known.
-fn is_same(one: Position, other: Position) -> bool {
+#[must_use]
+pub fn is_same(one: Position, other: Position) -> bool {
     one == other && (one.check == other.check || one.check == 0 || other.check == 0)
 }
 

@@ -15,11 +15,14 @@ import (
 	"github.com/canonical/go-dqlite/v3/app"
 )
 
-// waitForChange returns the database's position once it differs from the given one, or after a minute.
+// waitForChange returns the database's position once it differs from the given one, or after two seconds.
 // Position 0 returns at once.
 func waitForChange(ctx context.Context, db *sql.DB, position int64) (int64, error) {
+	// go-dqlite notices a cancellation only between requests, so the wait is short. The deadline covers a frozen leader.
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 	// A PRAGMA takes no parameters.
-	err := db.QueryRowContext(ctx, fmt.Sprintf("PRAGMA dqlite_wait('%d 60000')", position)).Scan(&position)
+	err := db.QueryRowContext(ctx, fmt.Sprintf("PRAGMA dqlite_wait('%d 2000')", position)).Scan(&position)
 	// The C library returns no row. Its release 1.11 fails with this text instead.
 	if errors.Is(err, sql.ErrNoRows) || (err != nil && err.Error() == "not an error") {
 		time.Sleep(time.Second)

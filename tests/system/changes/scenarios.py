@@ -45,9 +45,17 @@ def values_lose_nothing(scene):
     expect(repr(rows), repr([insert(key, value) for key, value in enumerate(values.values(), 1)]), "the rows")
     columns = [{"name": "id", "type": "INTEGER", "default": None}, {"name": "a", "type": "", "default": None}]
     table = {"name": "t", "sql": "CREATE TABLE t(id INTEGER PRIMARY KEY, a)", "key": ["id"], "columns": columns}
-    expect(schema, {"op": "schema", "table": "t", "type": "table", "new": table}, "the schema")
+    expect(schema, {"op": "schema", "table": "t", "type": "table", "new": table, "start": True}, "the schema")
     raw = scene.feed(node.address, "--initial", state="raw").process.stdout
     expect(all(raw.readline().decode("ascii").rstrip("\n").isprintable() for _ in range(len(values) + 1)), True, "printable lines")
+
+
+def safe_integers_are_exact_as_doubles(scene):
+    node, db = scene.first_node()
+    db.execute(f"CREATE TABLE u(a, b, c DEFAULT {2**53}); INSERT INTO u(rowid, a, b) VALUES({-(2**63)}, {2**53 - 1}, {-(2**53)})")
+    schema, row = scene.feed(node.address, "--initial", "--safe-integers", "--table", "u").commit()
+    least, low, high = ({"integer": str(value)} for value in (-(2**63), -(2**53), 2**53))
+    expect((row["rowid"], row["new"], schema["new"]["columns"][2]["default"]), (least, {"a": 2**53 - 1, "b": low, "c": high}, high), "the integers")
 
 
 def options_choose_what_is_printed(scene):
@@ -232,13 +240,15 @@ def an_archive_gives_the_same_lines(scene):
     scene.program.require("export", "--from", "archive", "--before", mistake["position"], "app", "undone.db")
     with closing(sqlite3.connect(scene.folder / "undone.db")) as undone:
         expect(undone.execute("SELECT count(*) FROM t").fetchall(), [(3,)], "the rows before the mistake")
-    scene.changes("--from", "archive", "--since", "1 day ago", "app").fails(1, "the oldest moment")
+    expect(scene.changes("--from", "archive", "--since", "1 day ago", "app").fails(0, "the oldest moment")[-7:], lines, "an early --since")
+    expect(ops(scene.changes("--from", "archive", "--since", now(), "app").fails(0, "last commit")), ["commit"], "a late --since")
+    scene.changes("--from", "archive", "--since", "2 days ago", "--until", "1 day ago", "app").fails(1, "the oldest moment")
     history, term, index, _ = start.split("-")
     for lost in f"{history}-{term}-0-00000000", f"{int(history, 16) ^ 1:016x}-{term}-{index}-00000000":
         scene.changes("--from", "archive", "--after", lost, "app").fails(POSITION_LOST, "does not have")
     scene.changes("--from", "archive", "--after", lines[-1]["position"], "--until", between, "app").fails(1, "--until")
     live.kill()
-    expect(scene.feed(node.address, "--after", lines[2]["position"]).event(), lines[2], "the first line after a resumption")
+    expect(scene.feed(node.address, "--after", lines[2]["position"]).event(), {**lines[2], "start": True}, "the first line after a resumption")
     expect(list(scene.folder.glob("dqlite-changes-*")), [], "temporary directories")
 
     # A consumer that has lost its directory catches up from the archive, and goes on live.
@@ -253,6 +263,7 @@ ALL = [
     a_lost_position_has_its_own_status,
     an_archive_gives_the_same_lines,
     values_lose_nothing,
+    safe_integers_are_exact_as_doubles,
     vacuum_load_virtual_tables_and_deletion,
     damage_is_an_error,
     a_flipped_bit_in_the_state_gives_no_wrong_row,

@@ -7,6 +7,7 @@ mod archived;
 mod backlog;
 mod feed;
 mod json;
+mod lines;
 mod live;
 mod state;
 
@@ -66,6 +67,9 @@ struct Consumer {
     /// Print one line for each commit, with counts instead of rows
     #[arg(long)]
     summary: bool,
+    /// Print integers of 2^53 and beyond as {"integer":"DIGITS"}: JavaScript and jq would round them
+    #[arg(long)]
+    safe_integers: bool,
     /// How much of the newest changes the local copy keeps at least, to step back to --after (MiB, or as in 1G)
     #[arg(long, value_name = "SIZE", default_value_t = 256, value_parser = |text: &str| Unit::Mib.parse_within(text, 1..=u32::MAX))]
     journal: u32,

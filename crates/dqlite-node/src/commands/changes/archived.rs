@@ -1,16 +1,21 @@
 //! The feed of an archive.
 
-use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_archive::{Archive, Moment, NotKept, Place, Replay, Target};
-use dqlite_replica::{Replica, Rewind};
-use dqlite_wire::follow::{FollowEvent, Position};
+use dqlite_archive::{Archive, Moment, NotKept, Place, Replay, Span, Target, Timeline};
+use dqlite_replica::{DatabaseFiles, Replica, Rewind, is_same};
+use dqlite_wire::follow::{CommitTime, FollowEvent, Position};
 
 use super::feed::Feed;
-use super::{Consumer, Options, PositionLost, state};
+use super::state::State;
+use super::{Consumer, Options, PositionLost};
+use crate::files;
 use crate::sqlite::with_deep_stack;
 use crate::terminal::cancel::until_signal;
+use crate::terminal::warn;
+
+const NOT_WRITTEN: &str = "cannot write the local copy";
 
 /// Where the output begins.
 #[derive(Clone, Copy)]
@@ -36,79 +41,231 @@ pub fn print(options: &Options, location: &str) -> anyhow::Result<()> {
     if let Some((since, until)) = options.since.zip(options.until) {
         ensure!(since <= until, "--until: a time after that of --since expected");
     }
-    let (archive, until) =
-        (options.access.open(location)?, options.until.map_or(Target::Newest, Target::Time));
+    let (archive, until_us) = (options.access.open(location)?, options.until);
     let (consumer, temporary) =
         (options.consumer.clone(), tempfile::Builder::new().prefix("dqlite-changes-").tempdir()?);
     let directory = consumer.state.clone().unwrap_or_else(|| temporary.path().to_owned());
-    until_signal(move || with_deep_stack(&|| replay(&archive, (start, until), &consumer, &directory)))
+    let printed = until_signal(move || {
+        let run = Run {
+            archive: &archive,
+            until_us,
+            consumer: &consumer,
+            state: State::new(&directory, &consumer),
+        };
+        with_deep_stack(&|| run.print(start))
+    });
+    printed.map_err(|error| {
+        error.downcast().map_or_else(|other| other, |NotKept(text)| PositionLost(text).into())
+    })
 }
 
-/// Replays from a base before the start, and prints nothing until that start.
-fn replay(
-    archive: &Archive,
-    (start, until): (Start, Target),
-    consumer: &Consumer,
-    directory: &Path,
-) -> anyhow::Result<()> {
-    let name = consumer.database.as_bytes();
-    let target = match start {
-        Start::Since(time_us) => Target::Time(time_us),
-        Start::After(position) => Target::At(Place::Position(position)),
-    };
-    let replay = archive.replay(target, Some(name)).map_err(|error| match (start, error.downcast_ref()) {
-        (Start::After(_), Some(NotKept(text))) => PositionLost(text.clone()).into(),
-        _ => error,
-    });
-    let mut replay = replay?.until(until);
-    let mut replica = state::open(directory, consumer, false)?;
-    let (mut first, mut has_more) = (None, true);
-    while has_more {
-        has_more = advance(&mut replay, &mut replica)?;
-        match replay.moment() {
-            Some(moment) if first.is_some() && start.is_before(moment) => break,
-            moment => first = moment,
-        }
-    }
-    let first = first.context("the archive has no complete copy")?;
-    let position = if let Start::After(position) = start { position } else { first.position };
-    match replica.rewind_to(position)? {
-        Rewind::Done => {}
-        Rewind::Ahead => bail!("--until: a time after the commit of --after expected"),
-        Rewind::TooOld { .. } | Rewind::Foreign => {
-            bail!(PositionLost(format!("the archive does not have the position {position}")));
-        }
-    }
-    let mut feed = Feed::start(consumer, replica.state(name), position, first.time_us)?;
-    loop {
-        if !replica.redo()? {
-            if !has_more {
-                return Ok(());
+/// What one run reads and writes.
+struct Run<'a> {
+    archive: &'a Archive,
+    until_us: Option<u64>,
+    consumer: &'a Consumer,
+    state: State<'a>,
+}
+
+impl Run<'_> {
+    fn print(&self, start: Start) -> anyhow::Result<()> {
+        let start = self.within_archive(start)?;
+        let (replay, replica) = (self.replay(start), self.state.open(false)?);
+        let end = match (replay, self.consumer.after) {
+            (Ok(replay), None) => self.print_replay(replay, start, self.state.renew(replica)?),
+            (Ok(replay), Some(_)) => self.print_replay(replay, start, replica),
+            (Err(error), Some(after))
+                if error.is::<NotKept>() && replica.check_rewind(after)? == Rewind::Done =>
+            {
+                let printed = self.print_from_state(after, replica);
+                files::remove(&self.state.scratch())?;
+                printed
             }
-            has_more = advance(&mut replay, &mut replica)?;
+            (Err(error), _) => Err(error),
+        };
+        end?.map_or(Ok(()), |end| self.check_not_replaced(end.position.history, self.until_us))
+    }
+
+    /// Moves a time before the oldest or after the newest moment to that moment.
+    fn within_archive(&self, start: Start) -> anyhow::Result<Start> {
+        let Start::Since(since_us) = start else { return Ok(start) };
+        let timelines = || self.archive.timelines().iter();
+        // Damage may hide commits beyond the known ones.
+        if timelines().any(|timeline| !timeline.damage().is_empty()) {
+            return Ok(start);
         }
-        if let Some(step) = replica.step() {
-            feed.print(step)?;
+        let oldest =
+            timelines().filter_map(|it| it.spans().first()).map(Span::start).min_by_key(|it| it.time_us);
+        let newest = timelines().filter_map(end_of).max_by_key(|it| it.time_us);
+        if let Some(oldest) = oldest.filter(|oldest| since_us < oldest.time_us) {
+            ensure!(
+                self.includes(oldest.time_us),
+                "--until: a time after the oldest moment expected, which is {oldest}"
+            );
+            warn(format_args!("--since is before the archive: starting at the oldest moment, {oldest}"));
+            return Ok(Start::After(oldest.position));
+        }
+        let Some(newest) = newest.filter(|newest| since_us > newest.time_us) else { return Ok(start) };
+        warn(format_args!("--since is after the archive's last commit, which is of {newest}"));
+        Ok(Start::After(newest.position))
+    }
+
+    fn includes(&self, time_us: u64) -> bool {
+        self.until_us.is_none_or(|until_us| time_us <= until_us)
+    }
+
+    fn replay(&self, start: Start) -> anyhow::Result<Replay> {
+        let target = match start {
+            Start::Since(time_us) => Target::Time(time_us),
+            Start::After(position) => {
+                // The archive never gets the last commits of a cluster that was lost.
+                let mut ends = self.archive.timelines().iter().filter_map(end_of).map(|end| end.position);
+                if ends.any(|end| end.history == position.history && end.index < position.index) {
+                    self.check_not_replaced(position.history, None)?;
+                }
+                Target::At(Place::Position(position))
+            }
+        };
+        let replay = self.archive.replay(target, Some(self.consumer.database.as_bytes()))?;
+        Ok(replay.until(self.until_us.map_or(Target::Newest, Target::Time)))
+    }
+
+    /// Fails if another timeline has taken this one's place by that time.
+    fn check_not_replaced(&self, timeline: u64, by_us: Option<u64>) -> anyhow::Result<()> {
+        let next = self.archive.successor(timeline).and_then(|next| next.spans().first()).map(Span::start);
+        match next.filter(|next| by_us.is_none_or(|by_us| next.time_us <= by_us)) {
+            Some(next) => bail!(PositionLost(format!(
+                "the timeline {timeline:016x} has ended: a restored, recovered or new cluster replaced it at {next}"
+            ))),
+            None => Ok(()),
         }
     }
+
+    /// Replays from a base before the start, and prints nothing until that start. Returns where the replay has ended.
+    fn print_replay(
+        &self,
+        mut replay: Replay,
+        start: Start,
+        mut replica: Replica,
+    ) -> anyhow::Result<Option<Moment>> {
+        let (mut first, mut has_more) = (None, true);
+        while has_more {
+            has_more = advance(&mut replay, &mut replica)?;
+            match replay.moment() {
+                Some(moment) if first.is_some() && start.is_before(moment) => break,
+                moment => first = moment,
+            }
+        }
+        let first = first.context("the archive has no complete copy")?;
+        let position = if let Start::After(position) = start { position } else { first.position };
+        let mut feed = self.start_feed(&mut replica, position, Some(first.time_us))?;
+        loop {
+            if !replica.redo()? {
+                if !has_more {
+                    return Ok(finish(&replay));
+                }
+                has_more = advance(&mut replay, &mut replica)?;
+            }
+            if let Some(step) = replica.step() {
+                feed.print(step)?;
+            }
+        }
+    }
+
+    /// For a position that only the directory still has, as that of a quiet database: prints what the directory has, and
+    /// needs the archive only from there on.
+    fn print_from_state(&self, after: Position, mut replica: Replica) -> anyhow::Result<Option<Moment>> {
+        let (received, mut backlog) = self.state.backlog(replica.position().unwrap_or(after))?;
+        let received = received.position();
+        let mut feed = self.start_feed(&mut replica, after, None)?;
+        loop {
+            if !replica.redo()? {
+                let Some(event) = backlog.pop(Duration::ZERO)? else { break };
+                replica.apply(&event).context(NOT_WRITTEN)?;
+            }
+            match replica.step() {
+                Some(step) if !self.includes(step.time().latest_us) => return Ok(None),
+                Some(step) => feed.print(step)?,
+                None => {}
+            }
+        }
+        // The archive's patches need its own pages: the replica's free ones are blanked.
+        let mut replay = self.replay(Start::After(received))?;
+        let mut pages = DatabaseFiles::open(&self.state.scratch()).context(NOT_WRITTEN)?;
+        let mut has_base = false;
+        while let Some(event) = replay.next_event(&pages)? {
+            pages.apply(&event).context(NOT_WRITTEN)?;
+            match event {
+                FollowEvent::CopyEnd { .. } => has_base = true,
+                _ if !has_base => {}
+                // Only its end shows that the replica had an entry already.
+                FollowEvent::EntryEnd { position, .. } if position.index <= received.index => {
+                    let text = format!(
+                        "the position {received} is from another history: the archive has {position}"
+                    );
+                    ensure!(
+                        position.index < received.index || is_same(position, received),
+                        PositionLost(text)
+                    );
+                    replica.apply(&FollowEvent::Abandoned).context(NOT_WRITTEN)?;
+                }
+                _ => {
+                    replica.apply(&event).context(NOT_WRITTEN)?;
+                    replica.step().map_or(Ok(()), |step| feed.print(step))?;
+                }
+            }
+        }
+        if replay.moment().is_some_and(|end| end.position.index > received.index) {
+            pass_other_databases(&replay, &mut replica)?;
+        }
+        Ok(finish(&replay))
+    }
+
+    /// Prints the first commit, with the time of the database's last change unless the archive has a later one.
+    fn start_feed(
+        &self,
+        replica: &mut Replica,
+        position: Position,
+        time_us: Option<u64>,
+    ) -> anyhow::Result<Feed> {
+        match replica.rewind_to(position)? {
+            Rewind::Done => {}
+            Rewind::Ahead => bail!("--until: a time after the commit of --after expected"),
+            Rewind::TooOld { .. } | Rewind::Foreign => {
+                bail!(PositionLost(format!("the archive does not have the position {position}")));
+            }
+        }
+        let time = replica.time()?.unwrap_or_default();
+        let time = CommitTime { latest_us: time_us.unwrap_or(time.latest_us), ..time };
+        Feed::start(self.consumer, replica.state(self.consumer.database.as_bytes()), position, time)
+    }
+}
+
+/// Where the replay has ended. Warns if `--until` may have meant another place.
+fn finish(replay: &Replay) -> Option<Moment> {
+    replay.doubts().iter().for_each(|doubt| warn(format_args!("--until: {doubt}")));
+    replay.moment()
+}
+
+fn end_of(timeline: &Timeline) -> Option<Moment> {
+    timeline.spans().last().map(Span::end)
 }
 
 /// Applies the base or the next entry. Returns whether there may be more.
-///
-/// At the end the replica moves past the entries of other databases. A live feed that takes over the directory then asks
-/// the cluster for no older entries than it must.
 fn advance(replay: &mut Replay, replica: &mut Replica) -> anyhow::Result<bool> {
-    let failed = "cannot write the local copy";
     while let Some(event) = replay.next_event(replica.files())? {
-        replica.apply(&event).context(failed)?;
+        replica.apply(&event).context(NOT_WRITTEN)?;
         if matches!(event, FollowEvent::CopyEnd { .. } | FollowEvent::EntryEnd { .. }) {
             return Ok(true);
         }
     }
-    if let Some(Moment { position, time_us }) = replay.moment() {
-        replica
-            .apply(&FollowEvent::Heartbeat { position, now_us: time_us, is_newest: false })
-            .context(failed)?;
-    }
-    Ok(false)
+    pass_other_databases(replay, replica).map(|()| false)
+}
+
+/// Moves the replica to the end of the replay. The next run then asks for no older entries than it must.
+fn pass_other_databases(replay: &Replay, replica: &mut Replica) -> anyhow::Result<()> {
+    let Some(Moment { position, time_us }) = replay.moment() else { return Ok(()) };
+    replica
+        .apply(&FollowEvent::Heartbeat { position, now_us: time_us, is_newest: false })
+        .context(NOT_WRITTEN)
 }

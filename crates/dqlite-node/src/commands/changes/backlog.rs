@@ -1,198 +1,281 @@
-//! The events that were received and not yet printed.
+//! The events that were received and not yet applied to the replica: a queue in numbered files, which outlives the process.
 //!
-//! A node keeps no log for a slow client, and under load its log may cover only seconds. So one thread goes on receiving
-//! while the other decodes a large commit or waits for the consumer. Page images beyond a small amount wait in a file,
-//! which is a ring. When the backlog is full the receiver waits, and the position may be lost after all.
+//! Under load a node's log may cover only seconds. So one thread goes on receiving while the other decodes a large commit or
+//! waits for the consumer. When the backlog is full the receiver waits, and the position may be lost after all.
+//!
+//! Invariant: a file begins with a heartbeat for the position at which the one before it ends, and is deleted only when the
+//! replica has passed that end. Nothing is synced: a start keeps what continues the replica without a defect, and the
+//! cluster sends the rest again.
+
+mod frame;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
 use std::os::unix::fs::FileExt;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::ensure;
-use dqlite_wire::follow::FollowEvent;
-use twox_hash::XxHash3_64;
+use anyhow::Context;
+use dqlite_replica::is_same;
+use dqlite_wire::follow::{FollowEvent, Position};
 
 /// How much a backlog holds.
 #[derive(Clone, Copy)]
 pub struct Limits {
-    /// Each takes about 150 bytes, and a commit has three.
-    pub events: usize,
-    pub memory_bytes: usize,
+    pub unread_bytes: u64,
+    /// A file ends with the entry that takes it to this size.
     pub file_bytes: u64,
+    /// The free space on a file's disk. A backlog leaves as much as it takes.
+    pub free_bytes: fn(&File) -> u64,
 }
 
-pub const LIMITS: Limits = Limits { events: 250_000, memory_bytes: 4 << 20, file_bytes: 1 << 30 };
+pub const LIMITS: Limits = Limits { unread_bytes: 1 << 30, file_bytes: 4 << 20, free_bytes };
 
-/// An event, or the error after which none comes.
-pub type Received = anyhow::Result<FollowEvent>;
+/// The part of an entry that is written or read with one call.
+const CHUNK_BYTES: usize = 128 << 10;
 
-pub struct Backlog {
+struct Shared {
+    directory: PathBuf,
     queue: Mutex<Queue>,
     changed: Condvar,
 }
 
+#[derive(Default)]
 struct Queue {
-    limits: Limits,
-    /// Each with the place of its images, if these are in the file.
-    events: VecDeque<(Received, Option<Stored>)>,
-    memory_bytes: usize,
-    file: File,
-    /// The offsets of the images in the file, oldest first, and where the newest ones end.
-    offsets: VecDeque<u64>,
-    end: u64,
-    /// A copy is not put into the file: the node sends it at the client's pace, and needs no log for that.
-    is_copying: bool,
-}
-
-/// Images in the file.
-struct Stored {
-    offset: u64,
-    len: usize,
-    checksum: u64,
-}
-
-impl Backlog {
-    /// `file` is empty, and nothing else uses it.
-    pub fn new(file: File, limits: Limits) -> Self {
-        let (events, offsets) = (VecDeque::new(), VecDeque::new());
-        let queue = Queue { limits, events, memory_bytes: 0, file, offsets, end: 0, is_copying: false };
-        Self { queue: Mutex::new(queue), changed: Condvar::new() }
-    }
-
-    /// Waits while the backlog is full.
-    pub fn push(&self, mut event: Received) {
-        let mut queue = self.lock();
-        while let Some(refused) = queue.push(event) {
-            event = refused;
-            queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
-        }
-        drop(queue);
-        self.changed.notify_all();
-    }
-
-    /// The oldest event, or `None` if none comes within `timeout`.
-    pub fn pop(&self, timeout: Duration) -> anyhow::Result<Option<FollowEvent>> {
-        let waited = self.changed.wait_timeout_while(self.lock(), timeout, |queue| queue.events.is_empty());
-        let event = waited.unwrap_or_else(PoisonError::into_inner).0.pop();
-        self.changed.notify_all();
-        event
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    /// The number of each file from the reader's on, and its bytes that the reader has not taken yet.
+    files: VecDeque<(u64, u64)>,
+    /// The server's position, when it last had nothing later.
+    newest: Option<Position>,
+    /// Why no more events come.
+    error: Option<anyhow::Error>,
 }
 
 impl Queue {
-    /// Gives the event back if it does not fit.
-    fn push(&mut self, mut event: Received) -> Option<Received> {
-        if self.events.len() >= self.limits.events {
-            return Some(event);
-        }
-        let mut place = None;
-        match &mut event {
-            Ok(FollowEvent::Pages(pages)) if self.memory_bytes < self.limits.memory_bytes => {
-                self.memory_bytes += pages.images.len();
-            }
-            Ok(FollowEvent::Pages(pages)) => {
-                let Some(offset) = self.store(&pages.images) else { return Some(event) };
-                let images = std::mem::take(&mut pages.images);
-                place = Some(Stored { offset, len: images.len(), checksum: XxHash3_64::oneshot(&images) });
-            }
-            Ok(FollowEvent::CopyBegin { .. }) => self.is_copying = true,
-            Ok(FollowEvent::CopyEnd { .. }) => self.is_copying = false,
-            _ => {}
-        }
-        self.events.push_back((event, place));
-        None
-    }
-
-    /// Returns the offset of the images. A full disk counts as a full file.
-    fn store(&mut self, images: &[u8]) -> Option<u64> {
-        let fits = |offset: u64, limit: u64| (offset + images.len() as u64 <= limit).then_some(offset);
-        let offset = match self.offsets.front() {
-            _ if self.is_copying => None,
-            Some(oldest) if self.end <= *oldest => fits(self.end, *oldest),
-            Some(oldest) => fits(self.end, self.limits.file_bytes).or(fits(0, *oldest)),
-            None => fits(0, self.limits.file_bytes),
-        }?;
-        self.file.write_all_at(images, offset).ok()?;
-        self.offsets.push_back(offset);
-        self.end = offset + images.len() as u64;
-        Some(offset)
-    }
-
-    fn pop(&mut self) -> anyhow::Result<Option<FollowEvent>> {
-        let Some((event, place)) = self.events.pop_front() else { return Ok(None) };
-        let mut event = event?;
-        if let FollowEvent::Pages(pages) = &mut event {
-            match place {
-                Some(stored) => pages.images = self.load(stored)?,
-                None => self.memory_bytes -= pages.images.len(),
-            }
-        }
-        Ok(Some(event))
-    }
-
-    fn load(&mut self, Stored { offset, len, checksum }: Stored) -> anyhow::Result<Vec<u8>> {
-        let mut images = vec![0; len];
-        self.file.read_exact_at(&mut images, offset)?;
-        let found = XxHash3_64::oneshot(&images);
-        ensure!(
-            found == checksum,
-            "the buffer file in --state is damaged: checksum {checksum:016x} expected, found {found:016x}"
-        );
-        self.offsets.pop_front();
-        if self.offsets.is_empty() {
-            self.file.set_len(0)?;
-        }
-        Ok(images)
+    fn unread_bytes(&self) -> u64 {
+        self.files.iter().map(|(_, bytes)| bytes).sum()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::collections::VecDeque;
-    use std::os::unix::fs::FileExt;
-
-    use dqlite_wire::follow::{FollowEvent, PageImages};
-
-    use super::{Backlog, Limits};
-
-    #[test]
-    fn events_come_out_as_they_went_in_and_the_limits_hold() {
-        let backlog = Backlog::new(
-            tempfile::tempfile().unwrap(),
-            Limits { events: 40, memory_bytes: 100, file_bytes: 1000 },
-        );
-        let (mut queue, mut random, mut expected) =
-            (backlog.lock(), fastrand::Rng::with_seed(1), VecDeque::new());
-        let (mut refused, mut wrapped) = (0, 0);
-        for number in 0..5000 {
-            let images = (0..random.usize(1..90)).map(|_| random.u8(..)).collect();
-            let event = FollowEvent::Pages(PageImages { numbers: vec![number], images });
-            if random.u8(..100) < if number / 200 % 2 == 0 { 30 } else { 70 } {
-                assert_eq!(queue.pop().unwrap(), expected.pop_front());
-            } else if queue.push(Ok(event.clone())).is_none() {
-                expected.push_back(event);
-            } else {
-                refused += 1;
-            }
-            wrapped += usize::from(queue.offsets.front() > queue.offsets.back());
-            assert!(queue.memory_bytes < 190 && queue.file.metadata().unwrap().len() <= 1000);
-        }
-        assert!(refused > 0 && wrapped > 0);
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[test]
-    fn a_flipped_bit_in_the_file_is_an_error() {
-        let limits = Limits { events: 1, memory_bytes: 0, file_bytes: 1000 };
-        let backlog = Backlog::new(tempfile::tempfile().unwrap(), limits);
-        backlog.push(Ok(FollowEvent::Pages(PageImages { numbers: vec![1], images: vec![2; 512] })));
-        let mut queue = backlog.lock();
-        queue.file.write_all_at(&[3], 100).unwrap();
-        assert!(queue.pop().unwrap_err().to_string().contains("is damaged"));
+    fn wait_while(&self, waits: impl FnMut(&mut Queue) -> bool) {
+        drop(self.changed.wait_while(self.lock(), waits));
+    }
+
+    fn path(&self, number: u64) -> PathBuf {
+        self.directory.join(number.to_string())
+    }
+}
+
+/// A place between two entries.
+#[derive(Clone, Copy)]
+struct Boundary {
+    file: u64,
+    offset: u64,
+    position: Position,
+}
+
+/// Opens or creates the backlog of a replica that is at `position`.
+pub fn open(directory: &Path, position: Position, limits: Limits) -> io::Result<(Writer, Reader)> {
+    fs::create_dir_all(directory)?;
+    let shared = Arc::new(Shared {
+        directory: directory.to_owned(),
+        queue: Mutex::default(),
+        changed: Condvar::new(),
+    });
+    let mut numbers = Vec::new();
+    for found in fs::read_dir(directory)? {
+        numbers.extend(found?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
+    }
+    numbers.sort_unstable();
+    let empty = Boundary { file: 0, offset: 0, position };
+    let (first, last) = find_unread(&shared, &numbers, position)?.unwrap_or((empty, empty));
+    for number in numbers.into_iter().filter(|number| !(first.file..=last.file).contains(number)) {
+        fs::remove_file(shared.path(number))?;
+    }
+    let written = File::options().write(true).create(true).truncate(false).open(shared.path(last.file))?;
+    written.set_len(last.offset)?;
+    for number in first.file..=last.file {
+        let read = if number == first.file { first.offset } else { 0 };
+        let unread = fs::metadata(shared.path(number))?.len().saturating_sub(read);
+        shared.lock().files.push_back((number, unread));
+    }
+    let reader =
+        Reader { file: read_from(&shared.path(first.file), first.offset)?, shared: Arc::clone(&shared) };
+    Ok((Writer { shared, limits, file: written, last, length: last.offset, unwritten: Vec::new() }, reader))
+}
+
+/// The beginning and the end of the whole entries that follow `position`.
+fn find_unread(
+    shared: &Shared,
+    numbers: &[u64],
+    position: Position,
+) -> io::Result<Option<(Boundary, Boundary)>> {
+    let mut found: Option<(Boundary, Boundary)> = None;
+    for &number in numbers {
+        let (mut file, mut offset) =
+            (BufReader::with_capacity(CHUNK_BYTES, File::open(shared.path(number))?), 0);
+        while let Some((event, length)) = frame::read(&mut file)? {
+            let continues =
+                |last: Boundary| last.file + 1 == number && position_of(&event) == Some(last.position);
+            if offset == 0 && found.is_some_and(|(_, last)| !continues(last)) {
+                return Ok(found);
+            }
+            offset += length;
+            let Some(at) = position_of(&event).map(|position| Boundary { file: number, offset, position })
+            else {
+                continue;
+            };
+            found =
+                found.map(|(first, _)| first).or(is_same(at.position, position).then_some(at)).zip(Some(at));
+        }
+        if found.is_some() && offset < file.get_ref().metadata()?.len() {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+fn position_of(event: &FollowEvent) -> Option<Position> {
+    match event {
+        FollowEvent::EntryEnd { position, .. } | FollowEvent::Heartbeat { position, .. } => Some(*position),
+        _ => None,
+    }
+}
+
+fn free_bytes(file: &File) -> u64 {
+    let known = rustix::fs::fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0);
+    known.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+fn read_from(path: &Path, offset: u64) -> io::Result<BufReader<Take<File>>> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(offset))?;
+    Ok(BufReader::with_capacity(CHUNK_BYTES, file.take(0)))
+}
+
+/// The end at which events are added.
+pub struct Writer {
+    shared: Arc<Shared>,
+    limits: Limits,
+    file: File,
+    last: Boundary,
+    length: u64,
+    unwritten: Vec<u8>,
+}
+
+impl Writer {
+    /// Where to follow from.
+    pub fn position(&self) -> Position {
+        self.last.position
+    }
+
+    /// Waits while the backlog is full.
+    pub fn push(&mut self, event: &FollowEvent) -> io::Result<()> {
+        if let FollowEvent::Heartbeat { position, is_newest: true, .. } = event {
+            self.shared.lock().newest = Some(*position);
+            self.shared.changed.notify_all();
+        }
+        let position = position_of(event);
+        if position == Some(self.last.position) {
+            return Ok(());
+        }
+        if self.length == 0 && self.unwritten.is_empty() {
+            let start = FollowEvent::Heartbeat { position: self.last.position, now_us: 0, is_newest: false };
+            frame::encode(&start, &mut self.unwritten);
+        }
+        frame::encode(event, &mut self.unwritten);
+        if position.is_some() || self.unwritten.len() >= CHUNK_BYTES {
+            self.write()?;
+        }
+        let Some(position) = position else { return Ok(()) };
+        self.last = Boundary { offset: self.length, position, ..self.last };
+        if self.length >= self.limits.file_bytes {
+            self.last = Boundary { file: self.last.file + 1, offset: 0, position };
+            (self.file, self.length) =
+                (self.patiently(|| File::create(self.shared.path(self.last.file)))?, 0);
+            self.shared.lock().files.push_back((self.last.file, 0));
+            // The replica needs disk space to take an entry, and a restart does not empty the backlog.
+            self.shared.wait_while(|queue| queue.unread_bytes() > (self.limits.free_bytes)(&self.file));
+        }
+        Ok(())
+    }
+
+    /// The reader gets this error after the last event.
+    pub fn fail(self, error: anyhow::Error) {
+        self.shared.lock().error = Some(error);
+        self.shared.changed.notify_all();
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        self.shared.wait_while(|queue| queue.unread_bytes() >= self.limits.unread_bytes);
+        self.patiently(|| self.file.write_all_at(&self.unwritten, self.length))?;
+        let bytes = self.unwritten.len() as u64;
+        self.length += bytes;
+        self.unwritten.clear();
+        if let Some((_, unread)) = self.shared.lock().files.back_mut() {
+            *unread += bytes;
+        }
+        self.shared.changed.notify_all();
+        Ok(())
+    }
+
+    /// A full disk counts as a full backlog, as long as the reader will delete a file.
+    fn patiently<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        loop {
+            let files = self.shared.lock().files.len();
+            match work() {
+                Err(_) if files > 1 => self.shared.wait_while(|queue| queue.files.len() == files),
+                done => return done,
+            }
+        }
+    }
+}
+
+/// The end at which events are taken.
+pub struct Reader {
+    shared: Arc<Shared>,
+    /// Limited to what the writer has finished.
+    file: BufReader<Take<File>>,
+}
+
+impl Reader {
+    /// The server's position, when it last had nothing later. The events up to there are in the backlog, or about to be.
+    pub fn newest(&self) -> Option<Position> {
+        self.shared.lock().newest
+    }
+
+    /// The oldest event, or `None` after a wait of at most `timeout`. The replica must have all earlier ones.
+    pub fn pop(&mut self, timeout: Duration) -> anyhow::Result<Option<FollowEvent>> {
+        if self.file.buffer().is_empty() && self.file.get_ref().limit() == 0 && !self.take_more(timeout)? {
+            return Ok(None);
+        }
+        let (event, _) = frame::read(&mut self.file)?.context("the buffer in --state is damaged")?;
+        Ok(Some(event))
+    }
+
+    /// Takes what was written since the last call, or the next file. Returns whether there was anything.
+    fn take_more(&mut self, timeout: Duration) -> anyhow::Result<bool> {
+        let mut queue = self.shared.lock();
+        if queue.unread_bytes() == 0 && queue.error.is_none() {
+            queue =
+                self.shared.changed.wait_timeout(queue, timeout).unwrap_or_else(PoisonError::into_inner).0;
+        }
+        if let (Some(&(done, 0)), Some(&(next, _))) = (queue.files.front(), queue.files.get(1)) {
+            self.file = read_from(&self.shared.path(next), 0)?;
+            fs::remove_file(self.shared.path(done))?;
+            queue.files.pop_front();
+        }
+        let bytes = queue.files.front_mut().map_or(0, |(_, unread)| std::mem::take(unread));
+        self.file.get_mut().set_limit(bytes);
+        self.shared.changed.notify_all();
+        queue.error.take_if(|_| bytes == 0).map_or(Ok(bytes > 0), Err)
     }
 }

@@ -1,20 +1,18 @@
 //! From the states of a replica to lines on the standard output.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, Stdout, Write};
+use std::io::{self, Stdout, Write};
 use std::sync::Arc;
 
 use anyhow::Context;
 use dqlite_changes::{Change, Decoder, PageSource};
 use dqlite_replica::{Snapshot, Step};
-use dqlite_wire::follow::Position;
+use dqlite_wire::follow::{CommitTime, Position};
 
-use super::json::{self, Counts};
+use super::json::{self, Counts, Style};
+use super::lines::Lines;
 use super::{Consumer, OutputFailed};
 use crate::terminal::warn;
-
-/// The usual capacity of a pipe.
-const BUFFER_BYTES: usize = 64 << 10;
 
 /// A feed that has printed its starting position.
 pub struct Feed {
@@ -28,10 +26,11 @@ impl Feed {
         consumer: &Consumer,
         state: Snapshot<'_>,
         position: Position,
-        time_us: u64,
+        time: CommitTime,
     ) -> anyhow::Result<Self> {
-        let out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
-        let mut printer = Printer { out, summary: consumer.summary.then(BTreeMap::new) };
+        let out = Lines::new(io::stdout());
+        let style = Style { is_start: true, safe_integers: consumer.safe_integers };
+        let mut printer = Printer { out, style, summary: consumer.summary.then(BTreeMap::new) };
         let decoder = if consumer.initial {
             Decoder::with_content(&Pages(state), &consumer.tables, &mut |change| printer.change(change))
         } else {
@@ -39,7 +38,7 @@ impl Feed {
         };
         let decoder = explain(decoder, position)?;
         warn_of_silence(consumer, state, &decoder);
-        printer.commit(position, time_us).map_err(OutputFailed)?;
+        printer.commit(position, time).map_err(OutputFailed)?;
         Ok(Self { decoder, printer })
     }
 
@@ -50,7 +49,7 @@ impl Feed {
             self.decoder.decode(&before, &after, step.written(), &mut |change| self.printer.change(change));
         explain(decoded, step.position())?;
         if !self.printer.summary.as_ref().is_some_and(BTreeMap::is_empty) {
-            self.printer.commit(step.position(), step.time().latest_us).map_err(OutputFailed)?;
+            self.printer.commit(step.position(), step.time()).map_err(OutputFailed)?;
         }
         Ok(())
     }
@@ -78,20 +77,29 @@ fn warn_of_silence(consumer: &Consumer, state: Snapshot<'_>, decoder: &Decoder) 
 
 struct Printer {
     /// JSON has no control characters, so a terminal needs no protection.
-    out: BufWriter<Stdout>,
+    out: Lines<Stdout>,
+    style: Style,
     /// With `--summary`: the changes of the current commit, by table.
     summary: Option<BTreeMap<String, Counts>>,
 }
 
 impl Printer {
+    fn next_style(&mut self) -> Style {
+        Style { is_start: std::mem::take(&mut self.style.is_start), ..self.style }
+    }
+
     fn change(&mut self, change: Change<'_>) -> io::Result<()> {
-        let Some(summary) = &mut self.summary else { return json::change(&mut self.out, change) };
+        let Some(summary) = &mut self.summary else {
+            let style = self.next_style();
+            return json::change(&mut self.out, change, style);
+        };
         summary.entry(json::table_of(change).to_owned()).or_default().add(change);
         Ok(())
     }
 
-    fn commit(&mut self, position: Position, time_us: u64) -> io::Result<()> {
-        json::commit(&mut self.out, position, time_us, self.summary.as_mut().map(std::mem::take))?;
+    fn commit(&mut self, position: Position, time: CommitTime) -> io::Result<()> {
+        let style = self.next_style();
+        json::commit(&mut self.out, position, time, self.summary.as_mut().map(std::mem::take), style)?;
         self.out.flush()
     }
 }

@@ -4,10 +4,21 @@ use std::collections::BTreeMap;
 use std::io::{Result, Write};
 
 use dqlite_changes::{Change, Column, RowChange, SchemaChange, SchemaObject, Table, Value};
-use dqlite_wire::follow::Position;
+use dqlite_wire::follow::{CommitTime, Position};
 use jiff::Timestamp;
 
 const OPERATIONS: [&str; 4] = ["insert", "update", "delete", "schema"];
+
+/// The largest integer that differs from its neighbours as a double.
+const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+
+/// How a line is written.
+#[derive(Clone, Copy)]
+pub struct Style {
+    /// It is the first line of a run.
+    pub is_start: bool,
+    pub safe_integers: bool,
+}
 
 /// How many changes a table has of each of the [`OPERATIONS`].
 #[derive(Default)]
@@ -38,30 +49,34 @@ pub fn table_of(change: Change<'_>) -> &str {
     }
 }
 
-pub fn change(out: &mut impl Write, change: Change<'_>) -> Result<()> {
+pub fn change(out: &mut impl Write, change: Change<'_>, style: Style) -> Result<()> {
     write!(out, "{{\"op\":\"{}\",\"table\":", operation(change))?;
     string(out, table_of(change))?;
     match change {
-        Change::Row(change) => rows(out, change)?,
-        Change::Schema(change) => schema(out, change)?,
+        Change::Row(change) => rows(out, change, style)?,
+        Change::Schema(change) => schema(out, change, style)?,
     }
-    out.write_all(b"}\n")
+    end(out, style)
 }
 
 pub fn commit(
     out: &mut impl Write,
     position: Position,
-    time_us: u64,
+    CommitTime { earliest_us, latest_us }: CommitTime,
     summary: Option<BTreeMap<String, Counts>>,
+    style: Style,
 ) -> Result<()> {
     // Rounded up, so that the state at this time has the commit.
     let time =
-        i64::try_from(time_us.div_ceil(1000)).ok().and_then(|time| Timestamp::from_millisecond(time).ok());
+        i64::try_from(latest_us.div_ceil(1000)).ok().and_then(|time| Timestamp::from_millisecond(time).ok());
     write!(
         out,
         "{{\"op\":\"commit\",\"position\":\"{position}\",\"time\":\"{:.3}\"",
         time.unwrap_or(Timestamp::MAX)
     )?;
+    if earliest_us == 0 {
+        out.write_all(b",\"time_uncertain\":true")?;
+    }
     if let Some(summary) = summary {
         out.write_all(b",\"tables\":")?;
         list(out, b"{}", summary, |out, (table, Counts(counts))| {
@@ -72,12 +87,21 @@ pub fn commit(
             })
         })?;
     }
-    out.write_all(b"}\n")
+    end(out, style)
 }
 
-fn rows(out: &mut impl Write, RowChange { table, rowid, old, new }: RowChange<'_>) -> Result<()> {
+fn end(out: &mut impl Write, style: Style) -> Result<()> {
+    out.write_all(if style.is_start { b",\"start\":true}\n" } else { b"}\n" })
+}
+
+fn rows(
+    out: &mut impl Write,
+    RowChange { table, rowid, old, new }: RowChange<'_>,
+    style: Style,
+) -> Result<()> {
     if let Some(rowid) = rowid.filter(|_| table.key().is_empty()) {
-        write!(out, ",\"rowid\":{rowid}")?;
+        out.write_all(b",\"rowid\":")?;
+        value(out, &Value::Integer(rowid), style)?;
     }
     for (label, values) in [(b",\"old\":", old), (b",\"new\":", new)] {
         let Some(values) = values else { continue };
@@ -85,13 +109,17 @@ fn rows(out: &mut impl Write, RowChange { table, rowid, old, new }: RowChange<'_
         list(out, b"{}", table.columns().iter().zip(values), |out, (column, content)| {
             string(out, column.name())?;
             out.write_all(b":")?;
-            value(out, content)
+            value(out, content, style)
         })?;
     }
     Ok(())
 }
 
-fn schema(out: &mut impl Write, SchemaChange { old, new, origins }: SchemaChange<'_>) -> Result<()> {
+fn schema(
+    out: &mut impl Write,
+    SchemaChange { old, new, origins }: SchemaChange<'_>,
+    style: Style,
+) -> Result<()> {
     out.write_all(b",\"type\":")?;
     string(out, new.or(old).map_or("", SchemaObject::kind))?;
     if let Some(old) = old {
@@ -102,7 +130,7 @@ fn schema(out: &mut impl Write, SchemaChange { old, new, origins }: SchemaChange
         begin_object(out, "new", new)?;
         if let Some(table) = new.table() {
             let before = old.and_then(SchemaObject::table).map_or(&[][..], Table::columns);
-            columns(out, table, |column| before.get((*origins.get(column)?)?))?;
+            columns(out, table, style, |column| before.get((*origins.get(column)?)?))?;
         }
         out.write_all(b"}")?;
     }
@@ -120,6 +148,7 @@ fn begin_object(out: &mut impl Write, label: &str, object: &SchemaObject) -> Res
 fn columns<'a>(
     out: &mut impl Write,
     table: &Table,
+    style: Style,
     origin: impl Fn(usize) -> Option<&'a Column>,
 ) -> Result<()> {
     out.write_all(b",\"key\":")?;
@@ -133,7 +162,7 @@ fn columns<'a>(
         string(out, column.declared_type())?;
         match origin(number) {
             Some(origin) => out.write_all(b",\"from\":").and_then(|()| string(out, origin.name()))?,
-            None => out.write_all(b",\"default\":").and_then(|()| value(out, column.default()))?,
+            None => out.write_all(b",\"default\":").and_then(|()| value(out, column.default(), style))?,
         }
         out.write_all(b"}")
     })
@@ -156,9 +185,12 @@ fn list<W: Write, T>(
 }
 
 /// What JSON has no type for becomes an object, which no other value is.
-fn value(out: &mut impl Write, value: &Value) -> Result<()> {
+fn value(out: &mut impl Write, value: &Value, style: Style) -> Result<()> {
     match value {
         Value::Null => out.write_all(b"null"),
+        Value::Integer(integer) if style.safe_integers && integer.unsigned_abs() > SAFE_INTEGER_MAX => {
+            write!(out, "{{\"integer\":\"{integer}\"}}")
+        }
         Value::Integer(integer) => write!(out, "{integer}"),
         // The shortest digits that give the same number, always with a point or an exponent.
         Value::Real(real) if real.is_finite() => write!(out, "{real:?}"),

@@ -2,18 +2,19 @@
 
 use std::io;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use dqlite_replica::{Replica, Rewind};
+use dqlite_wire::Cluster;
 use dqlite_wire::follow::{FollowError, FollowEvent, FollowOptions, Follower, Position};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
-use super::backlog::{Backlog, LIMITS, Received};
+use super::backlog::{Reader, Writer};
 use super::feed::Feed;
-use super::{Consumer, OutputFailed, PositionLost, state};
+use super::state::State;
+use super::{Consumer, OutputFailed, PositionLost};
 use crate::connect;
 use crate::terminal::{print_error, warn};
 
@@ -28,37 +29,27 @@ const OUTAGE_WARNING: Duration = Duration::from_secs(5);
 
 /// Prints commits until an error, or until the consumer has gone.
 pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<()> {
-    let directory = consumer.state.as_deref().context("--state expected")?;
-    let (servers, patience) = (cluster.cluster()?, cluster.patience());
-    let mut replica = state::open(directory, consumer, consumer.after.is_some())?;
-    let no_copy = || {
-        PositionLost(format!("--state {} has no copy of the database to resume from", directory.display()))
-    };
-    let after = consumer.after.map(|_| replica.position().ok_or_else(no_copy)).transpose()?;
-    let databases = vec![consumer.database.clone().into_bytes()];
-    let follower =
-        Follower::new(servers, FollowOptions { after, databases, copy_after_gap: false, pace: PACE });
-    let source = Source::start(follower, patience, Backlog::new(tempfile::tempfile_in(directory)?, LIMITS))?;
-    let in_state = || format!("--state {}", directory.display());
-
-    let (position, time_us) = match consumer.after {
+    let state = State::new(consumer.state.as_deref().context("--state expected")?, consumer);
+    let source = Source { servers: cluster.cluster()?, patience: cluster.patience(), consumer, state };
+    let mut replica = state.open(consumer.after.is_some())?;
+    let (mut replica, mut backlog) = match consumer.after {
         Some(position) => {
-            seek(&mut replica, position, &source, patience).with_context(|| format!("--after {position}"))?;
-            (position, replica.time().with_context(in_state)?.map_or(0, |time| time.latest_us))
+            let mut backlog = source.resume(&replica)?;
+            seek(&mut replica, position, &mut backlog, source.patience)
+                .with_context(|| format!("--after {position}"))?;
+            (replica, backlog)
         }
-        None => loop {
-            let event = source.next()?;
-            replica.apply(&event).with_context(in_state)?;
-            if let FollowEvent::CopyEnd { position, time } = event {
-                break (position, time.latest_us);
-            }
-        },
+        None => source.reach_present(replica)?,
     };
-    let mut feed = Feed::start(consumer, replica.state(consumer.database.as_bytes()), position, time_us)?;
+    let in_state = || state.name();
+    let position = consumer.after.or(replica.position()).context("a complete copy expected")?;
+    let time = replica.time().with_context(in_state)?.unwrap_or_default();
+    let mut feed = Feed::start(consumer, replica.state(consumer.database.as_bytes()), position, time)?;
     loop {
-        // First come the commits that an earlier run has received, and the consumer has not finished.
+        // First come the commits that an earlier run has applied, and the consumer has not finished.
         if !replica.redo().with_context(in_state)? {
-            replica.apply(&source.next()?).with_context(in_state)?;
+            let Some(event) = next(&mut backlog)? else { continue };
+            replica.apply(&event).with_context(in_state)?;
         }
         if let Some(step) = replica.step() {
             feed.print(step)?;
@@ -70,7 +61,7 @@ pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<
 fn seek(
     replica: &mut Replica,
     position: Position,
-    source: &Source,
+    backlog: &mut Reader,
     patience: Duration,
 ) -> anyhow::Result<()> {
     let mut caught_up = None;
@@ -86,58 +77,112 @@ fn seek(
             }
             Rewind::Ahead => {}
         }
-        let event = source.next()?;
         // The server may be a follower that lags.
-        if let FollowEvent::Heartbeat { position: newest, is_newest: true, .. } = event
-            && newest.index < position.index
+        if let Some(newest) = backlog.newest().filter(|newest| Some(*newest) == replica.position())
             && caught_up.get_or_insert_with(Instant::now).elapsed() >= patience
         {
             break format!("the position is from another history: the cluster has only come to {newest}");
         }
-        replica.apply(&event)?;
+        if let Some(event) = next(backlog)? {
+            replica.apply(&event)?;
+        }
     };
     bail!(PositionLost(reason))
 }
 
-/// The events of a thread that follows the cluster. That thread ends with the process.
-struct Source(Arc<Backlog>);
+/// The cluster, and the directory that its events go to.
+struct Source<'a> {
+    servers: Cluster,
+    patience: Duration,
+    consumer: &'a Consumer,
+    state: State<'a>,
+}
 
-impl Source {
-    fn start(mut follower: Follower, patience: Duration, backlog: Backlog) -> io::Result<Self> {
-        let backlog = Arc::new(backlog);
-        let shared = Arc::clone(&backlog);
-        std::thread::Builder::new().name("follow".to_owned()).spawn(move || {
-            let mut patience = Some(patience);
-            loop {
-                let event = receive(&mut follower, patience.take());
-                let is_last = event.is_err();
-                shared.push(event);
-                if is_last {
-                    return;
-                }
-            }
-        })?;
-        Ok(Self(backlog))
+impl Source<'_> {
+    /// Follows from where the replica's backlog ends.
+    fn resume(&self, replica: &Replica) -> anyhow::Result<Reader> {
+        let no_copy =
+            || PositionLost(format!("{} has no copy of the database to resume from", self.state.name()));
+        let (writer, reader) = self.state.backlog(replica.position().ok_or_else(no_copy)?)?;
+        start_receiver(self.follower(Some(writer.position())), Some(self.patience), writer)?;
+        Ok(reader)
     }
 
-    /// Fails once the consumer has gone. Otherwise the feed of an idle database would hold its directory for ever.
-    fn next(&self) -> anyhow::Result<FollowEvent> {
-        loop {
-            let event = self.0.pop(IDLE_CHECK)?;
-            if matches!(event, None | Some(FollowEvent::Heartbeat { .. }))
-                && is_output_closed().unwrap_or(false)
-            {
-                bail!(OutputFailed(io::ErrorKind::BrokenPipe.into()));
+    /// A used replica catches up if it can, so that its journal has the skipped commits for a later `--after`. `--initial`
+    /// is how a consumer repairs itself, and relies on no earlier run.
+    fn reach_present(&self, mut replica: Replica) -> anyhow::Result<(Replica, Reader)> {
+        if !self.consumer.initial {
+            match self.catch_up(&mut replica) {
+                Err(error) if error.is::<PositionLost>() => {}
+                caught_up => return Ok((replica, caught_up?)),
             }
-            if let Some(event) = event {
-                return Ok(event);
+        }
+        // A copy passes no backlog: the node sends it at the client's pace.
+        let mut follower = self.follower(None);
+        let mut event = receive(&mut follower, Some(self.patience))?;
+        let mut replica = self.state.renew(replica)?;
+        loop {
+            replica.apply(&event).with_context(|| self.state.name())?;
+            if let FollowEvent::CopyEnd { position, .. } = event {
+                let (writer, reader) = self.state.backlog(position)?;
+                start_receiver(follower, None, writer)?;
+                return Ok((replica, reader));
+            }
+            event = receive(&mut follower, None)?;
+        }
+    }
+
+    fn catch_up(&self, replica: &mut Replica) -> anyhow::Result<Reader> {
+        let (mut backlog, mut present) = (self.resume(replica)?, None);
+        loop {
+            let event = next(&mut backlog)?;
+            event.iter().try_for_each(|event| replica.apply(event)).with_context(|| self.state.name())?;
+            present = present.or(backlog.newest());
+            if replica.is_complete()
+                && present.zip(replica.position()).is_some_and(|(to, at)| at.index >= to.index)
+            {
+                return Ok(backlog);
             }
         }
     }
+
+    fn follower(&self, after: Option<Position>) -> Follower {
+        let databases = vec![self.consumer.database.clone().into_bytes()];
+        Follower::new(
+            self.servers.clone(),
+            FollowOptions { after, databases, copy_after_gap: false, pace: PACE },
+        )
+    }
+}
+
+/// Starts the thread that fills the backlog. It ends with an error, or with the process.
+fn start_receiver(
+    mut follower: Follower,
+    mut patience: Option<Duration>,
+    mut backlog: Writer,
+) -> io::Result<()> {
+    let fill = move || loop {
+        let event = receive(&mut follower, patience.take());
+        let stored =
+            event.and_then(|event| backlog.push(&event).context("cannot write the buffer in --state"));
+        if let Err(error) = stored {
+            return backlog.fail(error);
+        }
+    };
+    std::thread::Builder::new().name("follow".to_owned()).spawn(fill).map(drop)
+}
+
+/// The next event of the backlog, or `None` after a short while.
+fn next(backlog: &mut Reader) -> anyhow::Result<Option<FollowEvent>> {
+    let event = backlog.pop(IDLE_CHECK)?;
+    if matches!(event, None | Some(FollowEvent::Heartbeat { .. })) {
+        check_consumer()?;
+    }
+    Ok(event)
 }
 
 /// The next event. An outage is an error only with `patience`, which the first event has: the addresses may be wrong.
-fn receive(follower: &mut Follower, patience: Option<Duration>) -> Received {
+fn receive(follower: &mut Follower, patience: Option<Duration>) -> anyhow::Result<FollowEvent> {
     let (began, mut has_warned) = (Instant::now(), false);
     let mut outage_began = None;
     loop {
@@ -165,6 +210,16 @@ fn receive(follower: &mut Follower, patience: Option<Duration>) -> Received {
             Err(FollowError::TooOld(text) | FollowError::OtherHistory(text)) => bail!(PositionLost(text)),
             Err(error @ (FollowError::Unsupported | FollowError::Refused(_))) => return Err(anyhow!(error)),
         }
+        check_consumer()?;
+    }
+}
+
+/// Fails once the consumer has gone. Otherwise the feed of an idle database would hold its directory for ever.
+fn check_consumer() -> Result<(), OutputFailed> {
+    if is_output_closed().unwrap_or(false) {
+        Err(OutputFailed(io::ErrorKind::BrokenPipe.into()))
+    } else {
+        Ok(())
     }
 }
 

@@ -1,17 +1,29 @@
-//! The state directory: a replica, and the name of its database.
+//! The state directory: a replica with its backlog, and the name of its database.
+//!
+//! A run without `--after` may be a mistake. If it needs a new copy, the previous replica stays until a run with `--after`
+//! shows which of the two the consumer has followed.
 
 use std::fs;
-use std::io::ErrorKind;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use dqlite_replica::{Replica, ReplicaError};
+use dqlite_replica::{Replica, ReplicaError, Rewind};
+use dqlite_wire::follow::Position;
 
+use super::backlog::{self, LIMITS, Reader, Writer};
 use super::{Consumer, PositionLost};
 use crate::files;
+use crate::terminal::warn;
 
 const REPLICA: &str = "replica";
+const PREVIOUS: &str = "replica-previous";
+const DELETED: &str = "replica-deleted";
+
+/// Directories within a replica's, so that they move with it.
+const BACKLOG: &str = "backlog";
+const SCRATCH: &str = "scratch";
 
 /// The replica has only this database, so the positions of the replica say nothing about another.
 const DATABASE: &str = "database";
@@ -20,30 +32,118 @@ const DATABASE: &str = "database";
 const LOCK_TRIES: u32 = 60;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Opens or creates the directory. Its content matters only with `resumes`: otherwise a copy will replace that content.
-pub fn open(directory: &Path, consumer: &Consumer, resumes: bool) -> anyhow::Result<Replica> {
-    let (place, name_file) = (directory.join(REPLICA), directory.join(DATABASE));
-    let opened = || {
-        let journal_bytes = u64::from(consumer.journal) << 20;
-        let replica = match lock(&place, journal_bytes).and_then(|replica| check_name(replica, &name_file)) {
-            Err(error @ ReplicaError::Damaged) if resumes => bail!(PositionLost(error.to_string())),
-            Err(ReplicaError::Damaged) => {
-                files::remove(&place)?;
-                lock(&place, journal_bytes)?
+/// A consumer's directory. Its open replica locks it.
+#[derive(Clone, Copy)]
+pub struct State<'a> {
+    directory: &'a Path,
+    consumer: &'a Consumer,
+}
+
+impl<'a> State<'a> {
+    pub fn new(directory: &'a Path, consumer: &'a Consumer) -> Self {
+        Self { directory, consumer }
+    }
+
+    /// The context of errors.
+    pub fn name(self) -> String {
+        format!("--state {}", self.directory.display())
+    }
+
+    /// Opens or creates the replica. A damaged one is emptied, unless the run `resumes` from it.
+    pub fn open(self, resumes: bool) -> anyhow::Result<Replica> {
+        let (name_file, database) = (self.directory.join(DATABASE), self.consumer.database.as_bytes());
+        let opened = || {
+            let replica = match self.lock(REPLICA) {
+                Err(error @ ReplicaError::Damaged) if resumes => bail!(PositionLost(error.to_string())),
+                Err(error @ ReplicaError::Damaged) => {
+                    warn(format_args!("{}: {error}; a new copy replaces it", self.name()));
+                    files::remove(&self.directory.join(REPLICA))?;
+                    self.lock(REPLICA)?
+                }
+                other => other?,
+            };
+            match fs::read(&name_file) {
+                Ok(name) if name == database => {}
+                Ok(name) => {
+                    bail!("the directory belongs to the database '{}'", String::from_utf8_lossy(&name))
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    files::replace(&name_file, database, 0o600)?
+                }
+                Err(error) => bail!(error),
             }
-            other => other?,
+            let Some(after) = self.consumer.after else {
+                self.warn_if_used(&replica);
+                return Ok(replica);
+            };
+            self.choose(replica, after)
         };
-        match fs::read(&name_file) {
-            Ok(name) if name == consumer.database.as_bytes() => {}
-            Ok(name) => bail!("the directory belongs to the database '{}'", String::from_utf8_lossy(&name)),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                files::replace(&name_file, consumer.database.as_bytes(), 0o600)?;
-            }
-            Err(error) => bail!(error),
+        opened().with_context(|| self.name())
+    }
+
+    /// Returns an empty replica. A used one stays as the previous one.
+    pub fn renew(self, replica: Replica) -> anyhow::Result<Replica> {
+        if replica.position().is_none() {
+            files::remove(&self.directory.join(REPLICA).join(BACKLOG)).with_context(|| self.name())?;
+            return Ok(replica);
+        }
+        self.replace(PREVIOUS, REPLICA).with_context(|| self.name())?;
+        self.lock(REPLICA).with_context(|| self.name())
+    }
+
+    /// The backlog of the replica, whose newest state is at `position`.
+    pub fn backlog(self, position: Position) -> anyhow::Result<(Writer, Reader)> {
+        backlog::open(&self.directory.join(REPLICA).join(BACKLOG), position, LIMITS)
+            .with_context(|| self.name())
+    }
+
+    /// A place for another copy, which the caller deletes.
+    pub fn scratch(self) -> PathBuf {
+        self.directory.join(REPLICA).join(SCRATCH)
+    }
+
+    fn warn_if_used(self, replica: &Replica) {
+        let Some(position) = replica.position() else { return };
+        let effect =
+            if self.consumer.initial { "prints all rows again" } else { "may skip or repeat commits" };
+        warn(format_args!(
+            "{} was used up to position {position}, and a run without --after {effect}. To resume, pass --after \
+             with the last position that the consumer has stored",
+            self.name()
+        ));
+    }
+
+    /// The replica that has the consumer's position. The other one is deleted.
+    fn choose(self, replica: Replica, after: Position) -> anyhow::Result<Replica> {
+        files::remove(&self.scratch())?;
+        if !self.directory.join(PREVIOUS).try_exists()? {
+            return Ok(replica);
+        }
+        let has_position = |replica: &Replica| matches!(replica.check_rewind(after), Ok(Rewind::Done));
+        if has_position(&replica) {
+            files::remove(&self.directory.join(PREVIOUS))?;
+        } else if self.lock(PREVIOUS).is_ok_and(|previous| has_position(&previous)) {
+            self.replace(REPLICA, PREVIOUS)?;
+            return Ok(self.lock(REPLICA)?);
         }
         Ok(replica)
-    };
-    opened().with_context(|| format!("--state {}", directory.display()))
+    }
+
+    /// Renames first, since a half-deleted replica could not be opened.
+    fn replace(self, old: &str, new: &str) -> io::Result<()> {
+        let [old, new, deleted] = [old, new, DELETED].map(|name| self.directory.join(name));
+        files::remove(&deleted)?;
+        if old.try_exists()? {
+            fs::rename(&old, &deleted)?;
+        }
+        fs::rename(new, old)?;
+        files::remove(&deleted)
+    }
+
+    fn lock(self, name: &str) -> Result<Replica, ReplicaError> {
+        let replica = lock(&self.directory.join(name), u64::from(self.consumer.journal) << 20)?;
+        check_name(replica, &self.directory.join(DATABASE))
+    }
 }
 
 /// No checksum covers the name in the replica. With a damaged one the database would seem empty.
