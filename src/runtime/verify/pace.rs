@@ -1,4 +1,4 @@
-//! Pace: a task works in short slices, and pauses after each during which the log was written. It measures time and not
+//! Pace: a task works in short slices, and pauses after each while the log is being written. It measures time and not
 //! bytes, so it spares a slow disk as it spares a busy processor.
 
 use std::cell::Cell;
@@ -20,8 +20,15 @@ const SLICE: Duration = Duration::from_millis(1);
 /// and they may share a machine.
 const PAUSE_FACTOR: u32 = 39;
 
-/// A slice that would earn more has mostly waited for others.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// A slice that would earn a longer pause has mostly waited, for a processor or a slow disk. It gets the lower factor.
+const LONG_PAUSE: Duration = Duration::from_millis(250);
+const LONG_PAUSE_FACTOR: u32 = 9;
+
+/// For a slice during which the whole process was stopped.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// After a write, another one is expected for this long. A slow commit must not look like an idle node.
+const WRITES_EXPECTED: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct Bytes {
@@ -49,8 +56,9 @@ pub struct Pace {
     wanted: Receiver<Infallible>,
     clock: Clock,
     appends: Arc<Sizes>,
-    /// When the slice began, and the entries that were written when the one before it ended.
-    slice: Cell<(Time, u64)>,
+    slice_began: Cell<Time>,
+    /// The entries that were written at the last look, and until when more are expected.
+    writes: Cell<(u64, Time)>,
 }
 
 impl Pace {
@@ -59,7 +67,8 @@ impl Pace {
     pub fn new(appends: Arc<Sizes>) -> (Self, TaskProgress) {
         let ((sender, wanted), bytes, clock) = (bounded(0), Arc::<Bytes>::default(), Clock::start());
         let progress = TaskProgress { bytes: Arc::clone(&bytes), _wanted: sender };
-        (Self { bytes, wanted, clock, slice: Cell::new((clock.now(), appends.total())), appends }, progress)
+        let (slice_began, writes) = (Cell::new(clock.now()), Cell::new((appends.total(), clock.now())));
+        (Self { bytes, wanted, clock, appends, slice_began, writes }, progress)
     }
 
     pub(super) fn set_total(&self, bytes: u64) {
@@ -69,15 +78,18 @@ impl Pace {
     /// Counts bytes that were read, and pauses if the slice is over.
     pub(super) fn advance(&self, bytes: u64) -> io::Result<()> {
         self.bytes.done.fetch_add(bytes, Ordering::Relaxed);
-        let (began, written_before) = self.slice.get();
-        let worked = self.clock.now().since(began);
+        let now = self.clock.now();
+        let worked = now.since(self.slice_began.get());
         if worked < SLICE {
             return Ok(());
         }
         let written = self.appends.total();
-        let factor = if written == written_before { 0 } else { PAUSE_FACTOR };
-        self.pause(worked.saturating_mul(factor).min(PAUSE_MAX))?;
-        self.slice.set((self.clock.now(), written));
+        if written != self.writes.get().0 {
+            self.writes.set((written, now.after(WRITES_EXPECTED)));
+        }
+        let earned = (worked * PAUSE_FACTOR).min(LONG_PAUSE).max(worked * LONG_PAUSE_FACTOR).min(PAUSE_MAX);
+        self.pause(if now < self.writes.get().1 { earned } else { Duration::ZERO })?;
+        self.slice_began.set(self.clock.now());
         Ok(())
     }
 

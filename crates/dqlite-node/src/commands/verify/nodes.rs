@@ -16,6 +16,9 @@ use crate::terminal::progress::Progress;
 /// Time between two questions about a task.
 pub const POLL: Duration = Duration::from_millis(25);
 
+/// The same once a scrub turns out to be long.
+const SCRUB_POLL: Duration = Duration::from_millis(250);
+
 /// A member that knows the request.
 pub struct Node {
     server: Server,
@@ -124,7 +127,7 @@ impl Nodes {
     pub fn scrub(&mut self, outcome: &mut Outcome, progress: &Progress) {
         progress.stage("reading back", None);
         self.connected().for_each(|node| node.send(&VerifyRequest::Scrub));
-        let (mut length, mut shown) = (None, 0);
+        let (mut length, mut shown, mut pause) = (None, 0, POLL);
         while self.connected().map(Node::poll).filter(|goes_on| *goes_on).count() > 0 {
             let running = self.nodes.iter().filter_map(|node| match node.last.task {
                 TaskState::Running { done, total: total @ 1.. } => Some((total.saturating_sub(done), total)),
@@ -136,7 +139,8 @@ impl Nodes {
                 progress.expect(length);
                 progress.add(done - std::mem::replace(&mut shown, done));
             }
-            thread::park_timeout(POLL);
+            thread::park_timeout(pause);
+            pause = SCRUB_POLL.min(pause * 2);
         }
         for node in &self.nodes {
             let address = Some(node.address());
