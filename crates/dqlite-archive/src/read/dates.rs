@@ -51,7 +51,14 @@ impl Dates {
         let (moments, index) = (|| self.moments.iter().map(|it| it.1), reached.position.index);
         let included = moments().rfind(|it| it.position.index < index && is_step_back(it.time_us, time_us));
         let left_out = moments().find(|it| it.position.index > index && it.time_us <= time_us);
+        // Its time says nothing then: it may have been committed at any time before the next commit.
+        let is_backdated = moments().any(|it| {
+            it.position.index < index && it.time_us <= time_us && is_step_back(it.time_us, reached.time_us)
+        });
         let doubts = [
+            is_backdated.then(|| {
+                format!("a clock was set back: the commits up to {reached} are included, but may be newer than that time")
+            }),
             included.map(|it| {
                 format!("a clock was wrong: the commit of {it} is included, since it is earlier in the log")
             }),
