@@ -205,12 +205,13 @@ fn run(context: &Arc<Context>) -> anyhow::Result<()> {
     let (mut role, status) = (Role::Start, &context.status);
     let (place, keep_for) = (context.store.describe(""), crate::time::spell(context.options.keep_for));
     status.inform(format_args!("the archive in {place} keeps every moment for {keep_for}"));
+    let mut delay = stand_by::ClaimDelay::default();
     loop {
         let next = match role {
             Role::Start => start(context),
             Role::Write(timeline) => take_turn(context, timeline),
             Role::StandBy(timeline) => {
-                stand_by::wait(context, &context.log(timeline)).map(|()| Role::Write(timeline))
+                stand_by::wait(context, &context.log(timeline), &mut delay).map(|()| Role::Write(timeline))
             }
         };
         role = match (next, role) {

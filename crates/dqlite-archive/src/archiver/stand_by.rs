@@ -15,6 +15,26 @@ use crate::log::Log;
 /// The time between two questions about the writer.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
+const CLAIM_DELAY_MAX: Duration = Duration::from_secs(3600);
+
+/// How long the leader's archiver leaves the work to another. It doubles with each attempt: a busy writer wins every race
+/// against one that needs longer than the interval to find the end of the archive.
+#[derive(Default)]
+pub struct ClaimDelay(Duration);
+
+impl ClaimDelay {
+    /// Whether to make an attempt, after standing by for so long.
+    fn is_over(&mut self, leads: bool, waited: Duration) -> bool {
+        let is_over = leads && waited >= self.0;
+        if is_over {
+            self.0 = (self.0 * 2).clamp(POLL, CLAIM_DELAY_MAX);
+        } else if !leads {
+            self.0 = Duration::ZERO;
+        }
+        is_over
+    }
+}
+
 /// Whether a new archiver writes without standing by first. A command may replace one that was just killed, so it waits
 /// only for a copy that is under way.
 pub fn starts_at_once(context: &Context) -> bool {
@@ -26,14 +46,16 @@ pub fn starts_at_once(context: &Context) -> bool {
 }
 
 /// Returns when this archiver is to write, or is stopped.
-pub fn wait(context: &Context, log: &Log) -> anyhow::Result<()> {
+pub fn wait(context: &Context, log: &Log, delay: &mut ClaimDelay) -> anyhow::Result<()> {
     let (status, mut observer) = (&context.status, Observer { context, connection: None });
     let (mut heard, mut asked, mut trusted) = (Instant::now(), Instant::now(), None);
     let mut next = log.newest_below(u64::MAX)?.map_or(0, |newest| newest + 1);
     status.succeed(Activity::Store);
     status.set_duty(Duty::StandingBy);
+    let begun = Instant::now();
     while !status.is_stopped() {
-        if matches!(context.host, Host::Node(id) if observer.leader() == Some(id)) {
+        let leads = matches!(context.host, Host::Node(id) if observer.leader() == Some(id));
+        if delay.is_over(leads, begun.elapsed()) {
             break;
         }
         if asked.elapsed() >= ASK_INTERVAL {
