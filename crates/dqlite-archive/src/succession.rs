@@ -40,7 +40,8 @@ pub fn check(store: &Arc<dyn Store>, cluster: &Cluster, timeline: u64) -> anyhow
     // What is encrypted or damaged may have tables.
     let may_have_tables =
         |other: &u64| !matches!(open_with_tables(store, None, *other, &std::env::temp_dir()), Ok(None));
-    if identity.is_none_or(|it| it.origin != Origin::Founded) || !others.iter().any(may_have_tables) {
+    let is_new = identity.is_some_and(|it| matches!(it.origin, Origin::Founded | Origin::Bootstrapped));
+    if !is_new || !others.iter().any(may_have_tables) {
         return Ok(false);
     }
     store.create(&format!("{timeline:016x}/{MARK}"), &[]).map(|_| true)
@@ -90,11 +91,18 @@ pub fn to_continue(
             );
             continue;
         }
+        // Release 4 marks no cluster that began empty.
+        let may_have_lost = archive.is_none() && !has_object(store.as_ref(), id, CONFIRMATION)?;
         let began_us = newest.spans().first().map_or(0, |span| span.start().time_us);
-        let has_ended =
-            |other: &&Timeline| other.spans().last().is_some_and(|it| it.end().time_us < began_us);
-        if let Some(other) = earlier.iter().find(|other| !has_ended(other)) {
-            bail!("the clusters {:016x} and {id:016x} may have run at the same time: {CHOOSE}", other.id());
+        for other in earlier {
+            let (overlaps, other) = (!other.has_ended_before(began_us), other.id());
+            if (overlaps || may_have_lost) && open_with_tables(store, keys, other, scratch)?.is_some() {
+                ensure!(
+                    !overlaps,
+                    "the clusters {other:016x} and {id:016x} may have run at the same time: {CHOOSE}"
+                );
+                bail!("the newest cluster, {id:016x}, has no tables, but {other:016x} has: {CHOOSE}");
+            }
         }
         return Ok(archive);
     }
@@ -106,6 +114,10 @@ fn decided(store: &dyn Store, timeline: u64) -> anyhow::Result<Option<bool>> {
     let names = store.list(&format!("{timeline:016x}"))?;
     let has = |name| names.iter().any(|found| found == name);
     Ok((has(MARK) || has("log")).then(|| has(MARK) && !has(CONFIRMATION)))
+}
+
+fn has_object(store: &dyn Store, timeline: u64, name: &str) -> anyhow::Result<bool> {
+    Ok(store.list(&format!("{timeline:016x}"))?.iter().any(|found| found == name))
 }
 
 fn written_timelines(store: &Arc<dyn Store>) -> anyhow::Result<Vec<u64>> {

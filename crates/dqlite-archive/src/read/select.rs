@@ -277,7 +277,9 @@ impl Archive {
             match target {
                 Target::Newest if timeline.damaged_end().is_some() => return Err(self.not_found(target)),
                 // A cluster that wrote while the newest one did is no predecessor of it.
-                Target::Newest => found.extend(spans.next_back().filter(|it| it.2.end().time_us >= began_us)),
+                Target::Newest => {
+                    found.extend(spans.next_back().filter(|_| !timeline.has_ended_before(began_us)))
+                }
                 Target::Time(time_us) => {
                     found.extend(timeline.dates().anchor(time_us).and_then(|it| spans.nth(it.span)))
                 }

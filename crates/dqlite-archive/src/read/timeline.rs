@@ -102,6 +102,12 @@ impl Timeline {
         self.spans.last().is_some_and(|span| base.replay_from < span.last.keep_from)
     }
 
+    /// Whether it is known to be over at this time. Its end alone may be dated by a clock that was set back.
+    pub(crate) fn has_ended_before(&self, time_us: u64) -> bool {
+        let bounds = self.spans.first().zip(self.spans.last());
+        bounds.is_some_and(|(first, last)| first.start().time_us.max(last.end().time_us) < time_us)
+    }
+
     /// The identity of the cluster.
     #[must_use]
     pub fn id(&self) -> u64 {
