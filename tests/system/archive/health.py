@@ -5,7 +5,6 @@ the gap that it reports. Only a lost object excuses such a gap.
 """
 
 import shutil
-import subprocess
 import time
 from pathlib import Path
 
@@ -23,8 +22,7 @@ class HealthRun(Run):
     ARCHIVERS = 0
 
     def __init__(self, scene, seed):
-        self.shim, self.objects = scene.folder / "clock.so", Path(scene.store.location).resolve()
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", self.shim, Path(__file__).with_name("clock.c")], check=True)
+        self.shim, self.objects = scene.shim("clock"), Path(scene.store.location).resolve()
         super().__init__(scene, seed)
         # Each later base has parts.
         self.execute("CREATE TABLE IF NOT EXISTS filler AS SELECT zeroblob(2200000)")

@@ -4,7 +4,9 @@ import datetime
 import json
 import re
 import sqlite3
+import subprocess
 from contextlib import closing
+from pathlib import Path
 
 from harness import Failure, NodeProgram, Process, free_address, until
 
@@ -20,14 +22,20 @@ def now():
 
 class Scene:
     def __init__(self, stack, folder, dist, program, store):
-        self._stack, self.folder, self.store = stack, folder, store
+        self._stack, self.folder, self.dist, self.store = stack, folder, dist, store
         # Nothing is inherited: the machine may have credentials and a proxy.
         environment = {"LD_LIBRARY_PATH": str(dist), "TMPDIR": str(folder), "LIBDQLITE_SERVER_REFRESH_MS": "200", **store.variables}
         self._program = NodeProgram([program], environment, folder)
 
-    def serve(self, name, address, *options, environment=None):
-        node = self._program.serve(self.folder / name, address, "--address", address, *options, environment=environment)
+    def serve(self, name, address, *options, environment=None, wait=True):
+        node = self._program.serve(self.folder / name, address, "--address", address, *options, environment=environment, wait=wait)
         return self._stack.enter_context(node)
+
+    def shim(self, name):
+        """Compiles a library for LD_PRELOAD."""
+        built = self.folder / f"{name}.so"
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", built, Path(__file__).with_name(f"{name}.c")], check=True)
+        return built
 
     def status(self, servers):
         return json.loads(self._program.run("status", "--json", "--servers", servers).stdout)
@@ -38,8 +46,8 @@ class Scene:
         until("a leader", lambda: node.open("app").execute("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a)"))
         return node, node.open("app")
 
-    def archiver(self, servers, *options):
-        command = [*self._program.command, "archive", "--servers", servers, "--to", self.store.location, "--interval", "100ms", *options]
+    def archiver(self, servers, *options, interval="100ms"):
+        command = [*self._program.command, "archive", "--servers", servers, "--to", self.store.location, "--interval", interval, *options]
         return self._stack.enter_context(Process(command, self._program.environment, self.folder / "archivers.log"))
 
     def attempt(self, *arguments):
