@@ -1,4 +1,4 @@
-/* For LD_PRELOAD: delays each listing of a directory below $SLOW_STORE, as a distant store does. */
+/* For LD_PRELOAD: delays listings below $SLOW_STORE, except those of records. So the end of an archive is stale by the first write. */
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <fcntl.h>
@@ -9,8 +9,8 @@
 DIR *opendir(const char *path)
 {
 	const char *store = getenv("SLOW_STORE");
-	if (store != NULL && strncmp(path, store, strlen(store)) == 0) {
-		usleep(50000);
+	if (store != NULL && strncmp(path, store, strlen(store)) == 0 && strstr(path + strlen(store), "/log") == NULL) {
+		usleep(400000);
 	}
 	int directory = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	return directory < 0 ? NULL : fdopendir(directory);
