@@ -1,7 +1,8 @@
 //! A group of SQL threads with one queue, and when it grows.
 //!
 //! A thread starts for waiting work if a processor is free for the group, also because its threads wait for the disk. Or
-//! no statement has finished for longer than this group's statements take, so that they may never end. Idle threads end.
+//! no statement has finished for longer than this group's statements take, so that they may never end. Or the work has
+//! waited for too long. Idle threads end.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -20,6 +21,10 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Statements take longer on shared processors. The patience grows with that, up to this factor.
 const SLOWDOWN_MAX: u32 = 4;
+
+/// Work gets a thread after waiting for this long, or at most twice that. Costs are only estimates: a statement may be
+/// short with other parameters, or be interrupted, and must not wait for all the long ones before it.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long an additional thread stays without work.
 const IDLE: Duration = Duration::from_secs(5);
@@ -63,6 +68,14 @@ struct Check {
     finished: u64,
     /// No statement has finished and no thread has started since then.
     stalled_since: Time,
+    backlog: Backlog,
+}
+
+/// The work that had been submitted at some time.
+#[derive(Clone, Copy)]
+struct Backlog {
+    at: Time,
+    submitted: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -122,7 +135,8 @@ impl ThreadGroup {
         }
         if self.check.is_none() {
             let finished = self.shared.finished.load(Ordering::Acquire);
-            self.check = Some(Check { at: now.after(CHECK_INTERVAL), finished, stalled_since: now });
+            let backlog = Backlog { at: now, submitted: self.submitted };
+            self.check = Some(Check { at: now.after(CHECK_INTERVAL), finished, stalled_since: now, backlog });
         }
     }
 
@@ -135,12 +149,22 @@ impl ThreadGroup {
         let finished = self.shared.finished.load(Ordering::Acquire);
         let mut stalled_since = if finished == check.finished { check.stalled_since } else { now };
         let blocked = self.shared.blocked.load(Ordering::Relaxed);
-        if self.has_waiting() && self.rules.wants_thread(self.threads(), blocked, now.since(stalled_since)) {
+        let threads = self.threads();
+        let has_begun = finished + threads as u64 >= check.backlog.submitted;
+        let backlog = if has_begun { Backlog { at: now, submitted: self.submitted } } else { check.backlog };
+        let is_late = now.since(backlog.at) >= WAIT_MAX && threads < self.rules.most;
+        if self.has_waiting()
+            && (is_late || self.rules.wants_thread(threads, blocked, now.since(stalled_since)))
+        {
             self.grow();
             stalled_since = now;
         }
-        self.check =
-            self.has_waiting().then(|| Check { at: now.after(CHECK_INTERVAL), finished, stalled_since });
+        self.check = self.has_waiting().then(|| Check {
+            at: now.after(CHECK_INTERVAL),
+            finished,
+            stalled_since,
+            backlog,
+        });
     }
 
     pub(super) fn patience(&self) -> Duration {
@@ -242,6 +266,23 @@ mod tests {
                 grows,
                 "{threads} {blocked} {stalled_ms}"
             );
+        }
+    }
+
+    #[test]
+    fn no_work_waits_for_all_the_long_statements_before_it() {
+        let patience = Duration::from_millis(256);
+        let rules = Rules { name: "dqlite-read", usual: 1, kept: 0, most: 8, patience };
+        let mut group = ThreadGroup::new(rules, Arc::new(|_| {}));
+        // As if so many endless statements had been submitted.
+        group.submitted = 9;
+        let backlog = Backlog { at: Time(0), submitted: 1 };
+        group.check = Some(Check { at: Time(0), finished: 0, stalled_since: Time(0), backlog });
+        for (until, threads) in [(patience / 2, 1), (WAIT_MAX * 2, rules.most)] {
+            while let Some(now) = group.poll_timeout().filter(|at| *at < Time(0).after(until)) {
+                group.handle_timeout(now);
+            }
+            assert_eq!(group.threads(), threads);
         }
     }
 
