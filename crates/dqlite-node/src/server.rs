@@ -146,7 +146,7 @@ impl Plan {
             directory::check_owner(&directory)?;
         }
         let kept = Settings::read(&directory.join(KEPT), true)?;
-        let (mut settings, notes) = sources.merge(&kept)?;
+        let (mut settings, mut notes) = sources.merge(&kept)?;
         let ends_archive = archiver::is_turned_off(&settings, &kept);
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
@@ -171,7 +171,7 @@ impl Plan {
                  them), or --insecure"
             );
         }
-        let archive = ArchivePlan::new(&mut settings, &directory)?;
+        let archive = ArchivePlan::new(&mut settings, &directory, &start, &mut notes)?;
         let settings = Settings { address: Some(address.clone()), ..settings };
         Ok(Self { directory, address, bind, start, settings, identity, archive, ends_archive, notes })
     }

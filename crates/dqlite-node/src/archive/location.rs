@@ -31,6 +31,12 @@ impl<'a> Location<'a> {
         }
     }
 
+    /// Why a directory that does not exist should not be created.
+    pub fn mistake(text: &str) -> Option<&'static str> {
+        let path = Path::new(text);
+        doubt(as_typed(path)).filter(|_| !text.contains("://") && !path.is_dir())
+    }
+
     /// The store for an archiver. It is not touched yet.
     pub fn store(&self) -> anyhow::Result<Arc<dyn Store>> {
         self.open(Patience::of_archiver(|text| log::warn(text)))
@@ -49,9 +55,7 @@ impl<'a> Location<'a> {
             "{}: a directory without a node's data expected",
             path.display()
         );
-        // A node makes its option absolute.
-        let typed = std::env::current_dir().ok().and_then(|here| path.strip_prefix(here).ok());
-        if let Some(doubt) = doubt(typed.unwrap_or(path)) {
+        if let Some(doubt) = doubt(as_typed(path)) {
             log::warn(format_args!(
                 "the archive {} is a local directory, although it {doubt}",
                 path.display()
@@ -66,6 +70,11 @@ impl<'a> Location<'a> {
             Self::S3(place) => optional::open_s3(place, patience),
         }
     }
+}
+
+/// A node makes its option absolute.
+fn as_typed(path: &Path) -> &Path {
+    std::env::current_dir().ok().and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path)
 }
 
 /// Why the path was probably meant as something else.

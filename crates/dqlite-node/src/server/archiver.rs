@@ -9,6 +9,7 @@ use dqlite_archive::{Archiver, ArchiverOptions, Host, Store, forget_archive};
 use dqlite_settings::{ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_RECIPIENT};
 use dqlite_wire::Cluster;
 
+use super::Start;
 use crate::archive::{
     self, CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients,
 };
@@ -31,7 +32,12 @@ pub struct ArchivePlan {
 
 impl ArchivePlan {
     /// `None` without `--archive`. A directory is made absolute in `settings`, which are kept for later starts.
-    pub fn new(settings: &mut Settings, data: &Path) -> anyhow::Result<Option<Self>> {
+    pub fn new(
+        settings: &mut Settings,
+        data: &Path,
+        start: &Start,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<Option<Self>> {
         let text = |setting| settings.options.text(setting).map(str::to_owned);
         let options = ArchiverOptions {
             interval: parse_interval(text(&ARCHIVE_INTERVAL).as_deref().unwrap_or(INTERVAL))
@@ -44,6 +50,14 @@ impl ArchivePlan {
             cache_bytes: CACHE_MIB << 20,
         };
         let Some(mut location) = text(&ARCHIVE).filter(|it| it != OFF) else { return Ok(None) };
+        // Release 4 served with such a location, so it must not stop an upgrade.
+        if let (Start::Again, Some(mistake)) = (start, Location::mistake(&location)) {
+            notes.push(format!(
+                "--archive: this node archives nothing, since '{location}' does not exist and {mistake}: give \
+                 s3://BUCKET/PREFIX or an existing directory"
+            ));
+            return Ok(None);
+        }
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
             let path = std::path::absolute(path)?;
             let is_inside = path.starts_with(std::path::absolute(data)?);
