@@ -100,6 +100,16 @@ def a_run_without_after_warns_and_destroys_nothing(scene):
     expect(sorted(path.name for path in (scene.folder / "state").iterdir()), ["database", "replica"], "what stays")
 
 
+def repeated_new_copies_keep_the_one_that_was_resumed(scene):
+    node, db = scene.first_node()
+    position = stopped_feed(scene, node, "--after", stopped_feed(scene, node).position).position
+    db.execute("INSERT INTO t VALUES(1, 'missed')")
+    for _ in range(3):
+        stopped_feed(scene, node, "--initial")
+    expect(scene.feed(node.address, "--after", position).changes(), [insert(1, "missed")], "the missed row")
+    expect(sorted(path.name for path in (scene.folder / "state").iterdir()), ["database", "replica"], "what stays")
+
+
 def a_restarted_node_marks_the_times_that_it_has_forgotten(scene):
     node, db = scene.first_node("--keep-log-for", "12h")
     position = stopped_feed(scene, node).position
@@ -162,6 +172,7 @@ ALL = [
     a_quiet_position_outlasts_the_archive_and_a_gap_has_its_status,
     a_replaced_timeline_ends_with_its_status,
     a_run_without_after_warns_and_destroys_nothing,
+    repeated_new_copies_keep_the_one_that_was_resumed,
     what_was_buffered_survives_a_kill,
     a_killed_feed_leaves_whole_lines_and_the_next_marks_its_start,
     a_restarted_node_marks_the_times_that_it_has_forgotten,

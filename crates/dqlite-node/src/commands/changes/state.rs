@@ -1,7 +1,7 @@
 //! The state directory: a replica with its backlog, and the name of its database.
 //!
 //! A run without `--after` may be a mistake. If it needs a new copy, the previous replica stays until a run with `--after`
-//! shows which of the two the consumer has followed.
+//! shows which one the consumer has followed. A supervisor repeats the mistake, so the replica that `--after` last used stays too.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,11 +19,15 @@ use crate::terminal::warn;
 
 const REPLICA: &str = "replica";
 const PREVIOUS: &str = "replica-previous";
+const RESUMED: &str = "replica-resumed";
 const DELETED: &str = "replica-deleted";
 
 /// Directories within a replica's, so that they move with it.
 const BACKLOG: &str = "backlog";
 const SCRATCH: &str = "scratch";
+
+/// An empty file within the directory of the replica that `--after` has used.
+const RESUMED_MARK: &str = "resumed";
 
 /// The replica has only this database, so the positions of the replica say nothing about another.
 const DATABASE: &str = "database";
@@ -87,6 +91,9 @@ impl<'a> State<'a> {
             files::remove(&self.directory.join(REPLICA).join(BACKLOG)).with_context(|| self.name())?;
             return Ok(replica);
         }
+        if self.directory.join(PREVIOUS).join(RESUMED_MARK).try_exists().with_context(|| self.name())? {
+            self.replace(RESUMED, PREVIOUS).with_context(|| self.name())?;
+        }
         self.replace(PREVIOUS, REPLICA).with_context(|| self.name())?;
         self.lock(REPLICA).with_context(|| self.name())
     }
@@ -113,19 +120,21 @@ impl<'a> State<'a> {
         ));
     }
 
-    /// The replica that has the consumer's position. The other one is deleted.
-    fn choose(self, replica: Replica, after: Position) -> anyhow::Result<Replica> {
+    /// The replica that has the consumer's position. If one has it, the others are deleted.
+    fn choose(self, mut replica: Replica, after: Position) -> anyhow::Result<Replica> {
         files::remove(&self.scratch())?;
-        if !self.directory.join(PREVIOUS).try_exists()? {
-            return Ok(replica);
-        }
         let has_position = |replica: &Replica| matches!(replica.check_rewind(after), Ok(Rewind::Done));
-        if has_position(&replica) {
-            files::remove(&self.directory.join(PREVIOUS))?;
-        } else if self.lock(PREVIOUS).is_ok_and(|previous| has_position(&previous)) {
-            self.replace(REPLICA, PREVIOUS)?;
-            return Ok(self.lock(REPLICA)?);
+        if !has_position(&replica) {
+            let mut kept = [PREVIOUS, RESUMED].into_iter().filter(|name| self.directory.join(name).exists());
+            let found = kept.find(|name| self.lock(name).is_ok_and(|other| has_position(&other)));
+            let Some(name) = found else { return Ok(replica) };
+            self.replace(REPLICA, name)?;
+            replica = self.lock(REPLICA)?;
         }
+        for name in [PREVIOUS, RESUMED] {
+            files::remove(&self.directory.join(name))?;
+        }
+        fs::write(self.directory.join(REPLICA).join(RESUMED_MARK), [])?;
         Ok(replica)
     }
 
