@@ -58,6 +58,8 @@ pub struct MessageCounts {
 pub struct StoredState {
     pub databases: Vec<Weak<Database>>,
     pub database_bytes: u64,
+    /// The first entry of the log.
+    pub oldest: Index,
     /// The last entry that is committed and on this node's disk.
     pub durable: Index,
     /// The last entry that the newest snapshot covers.

@@ -150,6 +150,7 @@ impl Core {
         StoredState {
             databases: self.databases.iter().map(|(_, state)| Arc::downgrade(&state.database)).collect(),
             database_bytes: self.databases.size().bytes,
+            oldest: self.consensus.first_index(),
             durable: self.consensus.durable_commit_index(),
             snapshot: self.consensus.snapshot().map_or(Index(0), |meta| meta.index),
             snapshots_taken: self.snapshots.counts().taken,

@@ -74,7 +74,7 @@ impl Scrub<'_> {
         files.retain(|(name, _)| FileName::parse(name) != FileName::Other);
         self.pace
             .set_total(files.iter().map(|(_, size)| *size).fold(state.database_bytes, u64::saturating_add));
-        let log = scrub_log(&mut self.disk, state.snapshot, state.durable);
+        let log = scrub_log(&mut self.disk, state.oldest, state.snapshot, state.durable);
         let log = log.map_err(|unread| io::Error::other(unread.text))?;
         self.disk.check_conclusive()?;
         let mut findings = Vec::new();

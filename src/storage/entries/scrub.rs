@@ -8,11 +8,16 @@ use crate::disk::Disk;
 use crate::storage::snapshots::complete_snapshots;
 
 /// Returns the damage among the entries up to `durable`, which are committed and on disk. Those up to `snapshot` may have
-/// been deleted.
+/// been deleted, but from `oldest` on, where the node's log began, only in their order.
 ///
 /// # Errors
 /// The log could not be checked.
-pub fn scrub_log<D: Disk>(disk: &mut D, snapshot: Index, durable: Index) -> Result<Vec<String>, Unread> {
+pub fn scrub_log<D: Disk>(
+    disk: &mut D,
+    oldest: Index,
+    snapshot: Index,
+    durable: Index,
+) -> Result<Vec<String>, Unread> {
     // Closed segments never change, so each is read once.
     let mut read = BTreeMap::new();
     for _ in 0..TRIES {
@@ -20,10 +25,13 @@ pub fn scrub_log<D: Disk>(disk: &mut D, snapshot: Index, durable: Index) -> Resu
         let listing = disk.list().map_err(|error| super::failed("list the data directory", &error))?;
         let mut next =
             complete_snapshots(&listing).iter().map(|it| it.index).fold(snapshot, Index::max).next();
+        let mut after_previous = None;
         for (first, last, name) in before.closed.iter().filter(|(first, ..)| *first <= durable) {
-            if *first > next {
-                damage.push(format!("log entries {next} to {} are missing", first.prev()));
+            let expected = after_previous.unwrap_or(next);
+            if *first > expected {
+                damage.push(format!("log entries {expected} to {} are missing", first.prev()));
             }
+            after_previous = after_previous.max((*last >= oldest).then(|| last.next()));
             next = next.max(last.next());
             if !read.contains_key(name) {
                 read.insert(name.clone(), check_segments(disk, [name], (*first, durable.min(*last)))?);
