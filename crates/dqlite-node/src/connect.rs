@@ -1,7 +1,7 @@
 //! How the subcommands reach a cluster.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
@@ -80,18 +80,29 @@ pub fn member(cluster: &Cluster, members: &[Server], wanted: &Server) -> Result<
     cluster.connect(&wanted.address).or_else(|error| {
         let mut aliases =
             cluster.servers().iter().filter(|given| members.iter().all(|it| it.address != **given));
-        let reach = |alias: &String| {
-            let mut connection = cluster.connect(alias).ok()?;
-            // The first nodes of all clusters have the same ID.
-            let is_listed = connection
-                .servers()
-                .ok()?
-                .iter()
-                .any(|it| (it.id, &it.address) == (wanted.id, &wanted.address));
-            (is_listed && connection.node_id().ok()? == Some(wanted.id)).then_some(connection)
-        };
-        aliases.find_map(reach).ok_or(error)
+        aliases
+            .find_map(|alias| member_behind(cluster, alias, wanted, DIALS_PER_MEMBER * members.len()))
+            .ok_or(error)
     })
+}
+
+/// Limits for dialling an address that leads to other members. A load balancer that chooses at random misses the wanted
+/// one less than once in 2,000 searches.
+const DIALS_PER_MEMBER: usize = 8;
+const REDIAL_TIME: Duration = Duration::from_secs(3);
+
+/// Dials `alias` again while other nodes answer, since it may be a load balancer.
+fn member_behind(cluster: &Cluster, alias: &str, wanted: &Server, dials: usize) -> Option<Connection> {
+    let begun = Instant::now();
+    for _ in (0..dials).take_while(|_| begun.elapsed() < REDIAL_TIME) {
+        let mut connection = cluster.connect(alias).ok()?;
+        // The first nodes of all clusters have the same ID.
+        let is_wanted = |it: &Server| (it.id, &it.address) == (wanted.id, &wanted.address);
+        if connection.node_id().ok()?? == wanted.id && connection.servers().ok()?.iter().any(is_wanted) {
+            return Some(connection);
+        }
+    }
+    None
 }
 
 /// The failure of a search for the leader, for users.

@@ -1,6 +1,7 @@
 //! Nodes that a client reaches at other addresses than their own, and lists that name several clusters.
 
 use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -63,6 +64,45 @@ fn a_load_balancer_is_dialled_until_the_leader_answers() {
         leader.open("app").unwrap();
         leader.execute(&format!("CREATE TABLE t{turn}(a)")).unwrap();
     }
+}
+
+/// The address of a TCP load balancer that ends after one connection to each of these targets.
+fn balance(targets: Vec<String>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let relay = |from: &TcpStream, to: &TcpStream| {
+        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        let copy = move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both));
+        std::thread::Builder::new().spawn(copy).unwrap();
+    };
+    let serve = move || {
+        for target in targets {
+            let (client, node) = (listener.accept().unwrap().0, TcpStream::connect(target).unwrap());
+            relay(&client, &node);
+            relay(&node, &client);
+        }
+    };
+    std::thread::Builder::new().spawn(serve).unwrap();
+    address
+}
+
+#[test]
+fn status_dials_a_load_balancer_until_each_member_answers() {
+    let (place, hidden) = (TempDir::new().unwrap(), address());
+    let first = Node::start(&place.path().join("1"), &["--address", &address(), "--new-cluster"]);
+    let [_second, third] = ["2", "3"].map(|name| {
+        Node::start(&place.path().join(name), &["--address", &address(), "--join", &first.address])
+    });
+    first.wait_for_roles(3, 0);
+    let own = third.address.clone();
+    drop(third);
+    let _third = Node::start(&place.path().join("3"), &["--address", &own, "--bind", &hidden]);
+    wait_for("a status with all members", || {
+        let balancer = balance([vec![first.address.clone(); 5], vec![hidden.clone(); 100]].concat());
+        let output = run(&["status", "--servers", &format!("{},{balancer}", first.address)]);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if text.contains(&own) && !text.contains("unreachable") { Ok(()) } else { Err(text) }
+    });
 }
 
 #[test]
