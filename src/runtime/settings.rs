@@ -106,7 +106,7 @@ impl Settings {
                 .and_then(threads::Setting::parse)
                 .unwrap_or_default(),
             keeps_memory_statistics: set.text(&table::SQLITE_MEMORY_STATISTICS) != Some("off"),
-            busy_timeout: set.text(&table::BUSY_TIMEOUT_MS).map(|_| set.duration(&table::BUSY_TIMEOUT_MS)),
+            busy_timeout: set.given(&table::BUSY_TIMEOUT_MS).map(Duration::from_millis),
             idle_transaction_timeout: (!idle.is_zero()).then_some(idle),
             readers: ReaderLimits {
                 age: set.duration(&table::OLD_READER_GRACE_MS),
