@@ -60,6 +60,8 @@ pub struct Conn {
     failed_rollback: Option<SqlError>,
     /// The statement of [`Self::check_schema`].
     pub(super) schema_probe: Option<StmtId>,
+    /// A statement that sets `defer_foreign_keys` was compiled at some time.
+    pub(super) may_defer: bool,
 }
 
 // SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows it to change in
@@ -148,6 +150,7 @@ impl Conn {
             shared,
             failed_rollback: None,
             schema_probe: None,
+            may_defer: false,
         };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());

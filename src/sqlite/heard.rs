@@ -31,6 +31,8 @@ pub(super) struct Heard {
     pub(super) alters: bool,
     /// It sets `PRAGMA secure_delete` for the replicated database.
     pub(super) sets_secure_delete: bool,
+    /// It sets `PRAGMA defer_foreign_keys`.
+    pub(super) sets_deferral: bool,
     /// It sets this PRAGMA without effect, and returns the value that stays.
     pub(super) ignored_setting: Option<&'static str>,
 }
@@ -73,6 +75,11 @@ pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, d
                 && matches!(database, None | Some(b"main")) =>
         {
             return HEARD.with_borrow_mut(|heard| heard.sets_secure_delete = true);
+        }
+        ffi::SQLITE_PRAGMA
+            if second.and(first).is_some_and(|name| name.eq_ignore_ascii_case(b"defer_foreign_keys")) =>
+        {
+            return HEARD.with_borrow_mut(|heard| heard.sets_deferral = true);
         }
         _ => return,
     };

@@ -24,6 +24,14 @@ impl Conn {
         outcome
     }
 
+    /// Whether `defer_foreign_keys` is on. SQLite switches it off at the end of each transaction, even of an implicit one.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn defers_foreign_keys(&mut self) -> Result<bool, SqlError> {
+        Ok(self.may_defer && self.run_all(b"PRAGMA defer_foreign_keys")? == [b"1"])
+    }
+
     /// Runs one statement, and keeps it compiled for the next call. Its rows are ignored.
     ///
     /// # Errors

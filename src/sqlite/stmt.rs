@@ -95,6 +95,7 @@ impl Conn {
         let is_reusable = statements::is_reusable(sql);
         let heard =
             Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, is_reusable, depth, ..heard::take() };
+        self.may_defer |= heard.sets_deferral;
         // SAFETY: the statement is new, and the connection drops its statements before it closes.
         let statement = unsafe { Statement::new(raw, heard) };
         let id = match statement.heard.ignored_setting {

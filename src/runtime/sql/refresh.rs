@@ -19,7 +19,7 @@ use crate::codec::client::OwnedParams;
 use crate::engine::jobs::Observation;
 use crate::pages::{ReadCheck, Version, View, WriteLockError};
 use crate::runtime::os::clock::thread_cpu;
-use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, ValueRef, codes};
+use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, codes};
 
 thread_local! {
     /// The processor time of this thread at which the reads that it runs again are stopped.
@@ -144,7 +144,7 @@ impl SqlConn {
         if doubtful.iter().any(|at| reads.finished_mut().get(*at).is_none_or(|read| read.query.is_none())) {
             return Ok(false);
         }
-        let defers = self.defers_foreign_keys()?;
+        let defers = self.conn.defers_foreign_keys()?;
         let newest = new.seq();
         self.move_to(new, &reads, defers)?;
         // An extension with a statement in progress keeps the connection on its version.
@@ -207,15 +207,6 @@ impl SqlConn {
         }
         self.conn.finalize(id);
         fits && found == *rows
-    }
-
-    /// SQLite switches this setting off at the end of each transaction.
-    fn defers_foreign_keys(&mut self) -> Result<bool, SqlError> {
-        let mut defers = false;
-        self.conn.for_each_row(b"PRAGMA defer_foreign_keys", |conn, id| {
-            defers = conn.column(id, 0) == Ok(ValueRef::Integer(1));
-        })?;
-        Ok(defers)
     }
 
     /// Begins the transaction again on `version`. The statements bypass [`Self::step`], which would record them.

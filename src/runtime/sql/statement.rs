@@ -113,7 +113,7 @@ impl SqlConn {
     pub(super) fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         self.leave_old_schema()?;
         let prepared = match self.conn.prepare(sql, cached) {
-            Err(error) if error.code == codes::ERROR => {
+            Err(error) if matches!(error.code, codes::ERROR | codes::SCHEMA) => {
                 let _no_such_table = compare_cookies(&mut self.conn);
                 self.conn.prepare(sql, cached)
             }
@@ -140,9 +140,11 @@ impl SqlConn {
     }
 
     /// Makes SQLite read the schema again if it has changed. Returns whether it could: not in a transaction for which this
-    /// would be the first read.
+    /// would be the first read, and not if its end would switch `defer_foreign_keys` off.
     pub(super) fn check_schema(&mut self) -> Result<bool, SqlError> {
-        if self.conn.in_transaction() && self.control.pinned_seq().is_none() {
+        if self.control.pinned_seq().is_none()
+            && (self.conn.in_transaction() || self.conn.defers_foreign_keys()?)
+        {
             return Ok(false);
         }
         let outcome = self.leave_old_schema().and_then(|()| self.conn.check_schema());
@@ -271,7 +273,7 @@ impl SqlConn {
                 (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT)
                     if self.refresh().map_err(|error| Halt::Failed(failure_of(error)))? => {}
                 // It has not run: SQLite failed to compile it again, perhaps for an old schema as in `compile`.
-                (_, codes::ERROR) if !compiled_anew && !self.conn.has_executed(id) => {
+                (_, codes::ERROR | codes::SCHEMA) if !compiled_anew && !self.conn.has_executed(id) => {
                     let _no_such_table = compare_cookies(&mut self.conn);
                     compiled_anew = true;
                 }

@@ -264,3 +264,28 @@ fn no_client_changes_like_for_other_databases() {
     commit(&database, &mut other, "CREATE TABLE u(a TEXT UNIQUE); INSERT INTO u VALUES('apple')");
     assert_eq!(query(&mut other, "SELECT count(*) FROM u WHERE a LIKE 'Apple%'"), [integer(1)]);
 }
+
+#[test]
+fn preparing_keeps_foreign_keys_deferred_for_the_next_transaction() {
+    let (database, mut conn) = with_table();
+    commit(&database, &mut conn, "CREATE TABLE child(a REFERENCES t)");
+    exec(&mut conn, "PRAGMA defer_foreign_keys = 1");
+    prepare(&mut conn, 0, "BEGIN");
+    exec(&mut conn, "BEGIN; INSERT INTO child VALUES(7)");
+    assert_eq!(refused(&mut conn, "COMMIT").0, 787);
+}
+
+#[test]
+fn a_statement_compiles_although_a_virtual_table_is_the_first_to_see_a_new_schema() {
+    let (database, mut other) = with_table();
+    let schema = "CREATE VIRTUAL TABLE f5 USING fts5(s); CREATE VIRTUAL TABLE f4 USING fts4(s);
+        CREATE TRIGGER g0 AFTER UPDATE ON t BEGIN INSERT INTO log VALUES(new.b); END;
+        CREATE TRIGGER g1 AFTER UPDATE ON t BEGIN INSERT INTO f4 VALUES(new.b); DELETE FROM f5 WHERE rowid = new.a; END;
+        INSERT INTO t VALUES(1, 1)";
+    commit(&database, &mut other, schema);
+    let mut conn = open(&database, 2);
+    assert_eq!(query(&mut conn, "SELECT b FROM t"), [integer(1)]);
+    commit(&database, &mut other, "CREATE TABLE log(b)");
+    commit(&database, &mut conn, "UPDATE t SET b = 2 WHERE a = 1");
+    assert_eq!(query(&mut conn, "SELECT b FROM log"), [integer(2)]);
+}
