@@ -40,6 +40,8 @@ class Pair:
         self._is_overtaken = False
         self._knows_rows_affected = True
         self._commits = 0
+        # The value of defer_foreign_keys with which the open transaction began.
+        self._deferral = 0
 
     def close(self) -> None:
         self._remote.close()
@@ -159,12 +161,16 @@ class Pair:
             self._commits += self._has_tried_to_write and step.sql != "ROLLBACK"
             self._reads, self._has_tried_to_write, self._is_overtaken = [], False, False
         elif not self.has_lock():
+            if not self._reads:
+                [(self._deferral,)] = self._plain.query("PRAGMA defer_foreign_keys").rows
             self._reads.append((step, result))
 
     def _move_to_newest(self) -> None:
         self._counts["moved"] += 1
         self._is_overtaken = False
         self._plain.execute("ROLLBACK")
+        if self._deferral:
+            self._plain.execute("PRAGMA defer_foreign_keys = 1")
         for step, seen in self._reads:
             again = self._run_plain(step, len(seen.rows) if seen.is_partial else None)
             # The rollback has not restored the connection's counters.

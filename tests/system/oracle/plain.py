@@ -45,7 +45,8 @@ class Plain:
         self._sqlite, self._db = sqlite, c_void_p()
         # Whether the last statement compiled.
         self.compiled = True
-        settings = ("synchronous=OFF", "journal_mode=WAL", "foreign_keys=ON")
+        # After a checkpoint, a large write restarts the log. That makes snapshots stale even if it is rolled back.
+        settings = ("synchronous=OFF", "journal_mode=WAL", "wal_autocheckpoint=0", "foreign_keys=ON")
         if sqlite.open(bytes(file), byref(self._db)) or any(self.query(f"PRAGMA {setting}").code for setting in settings):
             raise Failure(f"cannot open {file}: {self._error().message}")
         sqlite.extended_result_codes(self._db, 1)
