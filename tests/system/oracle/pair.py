@@ -79,6 +79,9 @@ class Pair:
         if IGNORES_SCHEMA_CHANGES.match(step.sql):
             # SQLite answers these from the schema that the connection last read.
             self.ask(READ_SCHEMA)
+        if step.sql.startswith("EXPLAIN DROP"):
+            # The listing shows whether the temporary database is open, which compiling for an older schema may have done.
+            self.ask("SELECT count(*) FROM temp.sqlite_master")
         result = self._check(step, self._remote.run(step))
         is_settled = not result.code and (self._plain.has_snapshot() or all(map(BOUNDARY.match, step.statements)))
         if self.in_transaction() and not self.has_lock() and not self._is_overtaken and not is_settled:
@@ -90,7 +93,7 @@ class Pair:
         # Otherwise the snapshot would depend on when the request arrives.
         is_settled = not self.in_transaction() or self._plain.has_snapshot()
         queues = CHANGES_ROWS.match(step.sql) or (step.sql == "BEGIN IMMEDIATE" and not self.in_transaction())
-        if not (queues and is_settled and self._remote.can_send(step) and self._plain.needs_lock(step.sql)):
+        if not (queues and is_settled and self._remote.can_send(step) and self._needs_lock(step.sql)):
             return False
         self._remote.send(step)
         self._counts["queued"] += 1
@@ -108,7 +111,13 @@ class Pair:
             # While FTS or R-tree has a blob open, SQLite applies case_sensitive_like to the indexes of the whole process.
             return not self.in_transaction() or (self.has_lock() and "case_sensitive_like" not in step.sql)
         # A write that has nothing to do, or does not compile, may or may not move the transaction to the newest data.
-        return not (self._is_overtaken and may_lock(step.sql)) or self._plain.needs_lock(step.sql)
+        return not (self._is_overtaken and may_lock(step.sql)) or self._needs_lock(step.sql)
+
+    def _needs_lock(self, sql: str) -> bool:
+        # The twin finds this out with an EXPLAIN, at which SQLite 3.34 resets its count.
+        before, needs = self._plain.changes(), self._plain.needs_lock(sql)
+        self._knows_rows_affected &= self._plain.changes() == before
+        return needs
 
     def _check(self, step: Step, found: Result) -> Result:
         self._counts.update(requests=1, rows=len(found.rows), errors=int(found.code != 0))

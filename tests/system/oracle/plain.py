@@ -63,6 +63,9 @@ class Plain:
     def has_lock(self) -> bool:
         return self._sqlite.txn_state(self._db, b"main") == 2
 
+    def changes(self) -> int:
+        return self._sqlite.changes(self._db)
+
     def needs_lock(self, sql: str) -> bool:
         """Whether the statement compiles, and would take the write lock."""
         return any(row[1:3] == ("Transaction", 0) and row[3] for row in self.query(f"EXPLAIN {sql}").rows)
