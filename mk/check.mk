@@ -138,6 +138,13 @@ program-test: shared vfs
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/programs/behaviour/run '$(DIST)' '$(DIST)/dqlite-run' $(PROGRAMS_TARGET)/debug/dqlite-node
 
+# A part of that on the programs in dist/, which CI builds with optimisation.
+.PHONY: built-programs-test
+built-programs-test: all programs
+	$(WITH_PROGRAMS) tests/system/manual/run '$(DIST)' '$(DIST)/dqlite-node'
+	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(DIST))/dqlite-node'
+	$(WITH_PROGRAMS) tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node '$(DIST)/dqlite-node'
+
 # The data directories and the interfaces of earlier releases. Only a build with seeded bugs knows the variable.
 release-test: shared vfs
 	$(BUILD_NODE)

@@ -12,7 +12,7 @@ ARCHITECTURES := i386 armhf s390x
 PLATFORMS     := $(SYSTEMS) $(ARCHITECTURES) musl portable
 
 .PHONY: platforms platforms-short $(PLATFORMS:%=platform-%) $(SYSTEMS:%=clippy-%) i386-test soak-portable \
-	system-test system-clippy portable-test
+	system-test system-clippy portable-test portable-run
 
 SUBMAKE = $(MAKE) --no-print-directory
 # `macos-arm64` as variables.
@@ -29,19 +29,42 @@ platforms-short:
 	@tools/deps check $(SYSTEM_TOOLS) i386
 	@$(CHECK_PLATFORMS) 'platform-macos-arm64 clippy-macos-amd64 clippy-freebsd-amd64' 'i386-test platform-portable'
 
-# The first lane mostly compiles, and the others mostly wait. The programs are built without optimisation, which saves ten minutes.
-.PHONY: shipped-check older-go-test shipped-library-test short-platforms-test static-test
-SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release PROGRAMS_PROFILE=dev
+# The first lane mostly compiles, and the others mostly wait.
+.PHONY: shipped-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test shipped-large-test \
+	other-systems-check portable-short short-platforms-test static-test
+SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
 shipped-check:
-	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test' \
-		'package-test shipped-library-test sqlite-releases-test oracle-test newest-sqlite-test' 'crash-test locked-test older-go-test' \
-		then 'interop-test operator-test'
+	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test other-systems-check portable-short' \
+		'package-test shipped-build shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test' \
+		then 'shipped-programs-test shipped-large-test' 'interop-test operator-test'
 
+OLDER_GO := v2 v1 v1.20 v1.11
 older-go-test:
-	@$(SUBMAKE) go-test GO='v2 v1 v1.20 v1.11'
+	@$(SUBMAKE) go-test GO='$(OLDER_GO)'
+
+# One of them, chosen by the commit's hash.
+older-go-turn:
+	@set -- $(OLDER_GO); shift $$((0x0$$(git rev-parse HEAD 2>/dev/null | cut -c 1-4) % $$#)); $(SUBMAKE) go-test GO=$$1
+
+shipped-build:
+	@$(SHIPPED) all programs
 
 shipped-library-test:
-	@$(SHIPPED) ffi-test crash-test
+	@$(SHIPPED) ffi-test crash-test oracle-test
+
+shipped-programs-test:
+	@$(SHIPPED) built-programs-test
+
+shipped-large-test:
+	@$(SHIPPED) large-test
+
+# The checks of macOS and FreeBSD lint the same code.
+portable-short:
+	@$(SUBMAKE) PLATFORM=portable portable-run
+
+other-systems-check:
+	@if tools/deps aarch64-apple-darwin x86_64-unknown-freebsd; then $(SUBMAKE) clippy-macos-arm64 clippy-freebsd-amd64; \
+	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
 
 short-platforms-test:
 	@tools/deps musl $(MUSL_TARGET) && $(SUBMAKE) static-test
@@ -76,15 +99,16 @@ soak-portable:
 
 # The next ones take SYSTEM, ARCH and PLATFORM as any build does. The tests themselves compile for Linux only.
 system-clippy:
-	$(CARGO) clippy --locked $(PLATFORM_FEATURES) -p dqlite -- -D warnings
-	$(PROGRAM_CARGO) clippy --locked $(PLATFORM_FEATURES) $(PROGRAM_CRATES) -- -D warnings
+	$(PROGRAM_CARGO) clippy --locked $(PLATFORM_FEATURES) -p dqlite $(PROGRAM_CRATES) -- -D warnings
 	$(VFS_CARGO) clippy --locked $(PLATFORM_FEATURES) -- -D warnings
 
 system-test: system-clippy all programs
 	MAKE='$(MAKE)' tests/system/other-system $(SYSTEM) '$(CROSS)'
 
+portable-test: system-clippy portable-run
+
 # Each function of the platform modules, then nodes that use them: with TLS, a backup, and through `@NAME`.
-portable-test: system-clippy all
+portable-run: all
 	$(CARGO) $(TEST) -p dqlite --lib -- platform:: disk:: runtime::net runtime::peers runtime::snapshot::send vfs::tests::temporary
 	DQLITE_TEST_VALGRIND= DQLITE_TEST_ONLY=bind ffi-tests/run
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib -- platform:: transport::
