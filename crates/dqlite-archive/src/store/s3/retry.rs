@@ -37,6 +37,7 @@ impl Retries {
                 (self.patience.warn)(&format!("{failure}; trying again for up to {} s", limit.as_secs()));
             }
             let random = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
+            #[expect(clippy::disallowed_methods, reason = "a store does not say when it has recovered")]
             std::thread::sleep(pause.mul_f64(0.5 + random / 2.0).max(failure.retry_after().min(limit)));
             pause = PAUSE_MAX.min(pause * 2);
         }
