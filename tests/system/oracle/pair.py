@@ -114,7 +114,7 @@ class Pair:
         return not (self._is_overtaken and may_lock(step.sql)) or self._needs_lock(step.sql)
 
     def _needs_lock(self, sql: str) -> bool:
-        # The twin finds this out with an EXPLAIN, at which SQLite 3.34 resets its count.
+        # The twin finds this out with an EXPLAIN, at which SQLite resets its count.
         before, needs = self._plain.changes(), self._plain.needs_lock(sql)
         self._knows_rows_affected &= self._plain.changes() == before
         return needs

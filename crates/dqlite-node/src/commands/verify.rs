@@ -56,7 +56,11 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
     let patience = options.cluster.patience();
     let mut nodes = Nodes::connect(&options.cluster.cluster()?, patience, outcome)?;
     nodes.scrub(outcome, progress);
-    nodes.record(Check::Storage, outcome);
+    // This record dates the run in the metrics, so a clean one waits until the run is known to be complete.
+    let is_damaged = outcome.has_findings();
+    if is_damaged {
+        nodes.record(Check::Storage, outcome);
+    }
 
     progress.stage("comparing", None);
     let comparison = rendezvous::digests(&mut nodes, patience, outcome).map(|(index, replicas)| {
@@ -76,6 +80,9 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
         nodes.record(Check::Archive, outcome);
     } else if options.clear_archive_findings {
         nodes.clear(Check::Archive, outcome);
+    }
+    if !is_damaged && outcome.is_complete() {
+        nodes.record(Check::Storage, outcome);
     }
     nodes.note_earlier_findings(outcome);
     Ok(())

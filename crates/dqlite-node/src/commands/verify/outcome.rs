@@ -48,6 +48,14 @@ impl Outcome {
         Some(findings.iter().map(line).collect())
     }
 
+    pub fn has_findings(&self) -> bool {
+        self.findings().next().is_some()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        !self.is_incomplete && !self.checks.is_empty()
+    }
+
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(self.result().0)
     }
@@ -63,14 +71,14 @@ impl Outcome {
         let mut parts = vec![counted(self.findings().count(), "finding")];
         parts.push(format!("read back {}", counted(self.nodes(Check::Storage).len(), "node")));
         let replicas = self.nodes(Check::Replicas).len();
-        parts.extend(self.compared.filter(|_| replicas > 1 || self.has_archive()).map(
-            |(index, databases)| {
-                let (databases, replicas) =
-                    (counted(databases, "database"), counted(replicas.max(1), "node"));
-                let archive = if self.has_archive() { " and in the archive" } else { "" };
-                format!("compared {databases} on {replicas}{archive} at entry {index}")
-            },
-        ));
+        // Damage, which concerns no single database, may have ended the replay.
+        let archive = self.checks.get(&(Check::Archive, None));
+        let with_archive = archive.is_some_and(|findings| findings.iter().all(|it| !it.database.is_empty()));
+        parts.extend(self.compared.filter(|_| replicas > 1 || with_archive).map(|(index, databases)| {
+            let (databases, replicas) = (counted(databases, "database"), counted(replicas.max(1), "node"));
+            let archive = if with_archive { " and in the archive" } else { "" };
+            format!("compared {databases} on {replicas}{archive} at entry {index}")
+        }));
         print(format_args!("{}: {}", self.result().1, parts.join("; ")))
     }
 
@@ -99,7 +107,7 @@ impl Outcome {
     fn result(&self) -> (u8, &'static str) {
         match self.findings().next() {
             Some(_) => (1, "failed"),
-            None if self.is_incomplete || self.checks.is_empty() => (2, "incomplete"),
+            None if !self.is_complete() => (2, "incomplete"),
             None => (0, "verified"),
         }
     }
