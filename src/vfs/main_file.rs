@@ -11,6 +11,7 @@ use libsqlite3_sys as ffi;
 use super::control::{Control, report_many_reads};
 use super::erasure::Erasure;
 use super::growth::commit_bytes;
+use super::read_ahead::ReadAhead;
 use super::write_set::{fill, grow, locate, untouched};
 use crate::base::{PageNo, memory};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View};
@@ -86,6 +87,7 @@ pub(super) struct MainFile {
     mmap_limit: i64,
     /// Reads so far. They are reported each time that this wraps around.
     reads: u8,
+    read_ahead: ReadAhead,
 }
 
 impl MainFile {
@@ -104,6 +106,7 @@ impl MainFile {
             spoil: false,
             mmap_limit: 0,
             reads: 0,
+            read_ahead: ReadAhead::default(),
         }
     }
 
@@ -278,6 +281,7 @@ impl MainFile {
         };
         let bytes = page.as_slice().get(within..within.checked_add(len)?)?;
         self.lent += 1;
+        self.read_ahead.handle_fetch(offset, bytes);
         Some(bytes)
     }
 

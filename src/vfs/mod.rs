@@ -15,6 +15,7 @@ mod growth;
 mod journal;
 mod main_file;
 mod raw;
+mod read_ahead;
 mod read_set;
 mod register;
 mod temp;
