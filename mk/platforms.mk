@@ -2,8 +2,8 @@
 #
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
-#   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, older go-dqlite, the release build, mixed
-#                           clusters, operators' procedures, and short tests of other platforms and SQLites
+#   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, an older go-dqlite, the optimised builds,
+#                           large databases, mixed clusters, operators' procedures, and short tests of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      `make check` and the crash tests on the portable platform layer
 
@@ -34,9 +34,9 @@ platforms-short:
 	other-systems-check portable-short short-platforms-test static-test
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
 shipped-check:
-	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test other-systems-check portable-short' \
+	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test portable-short' \
 		'package-test shipped-build shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test' \
-		then 'shipped-programs-test shipped-large-test' 'interop-test operator-test'
+		then other-systems-check 'shipped-programs-test shipped-large-test' 'operator-test interop-test'
 
 OLDER_GO := v2 v1 v1.20 v1.11
 older-go-test:
@@ -50,10 +50,10 @@ shipped-build:
 	@$(SHIPPED) all programs
 
 shipped-library-test:
-	@$(SHIPPED) ffi-test crash-test oracle-test
+	@$(SHIPPED) ffi-test crash-test
 
 shipped-programs-test:
-	@$(SHIPPED) built-programs-test
+	@$(SHIPPED) built-programs-test oracle-test
 
 shipped-large-test:
 	@$(SHIPPED) large-test
