@@ -212,7 +212,8 @@ programs:
 	$(PROGRAM_CARGO) build --locked -p dqlite-node --profile $(PROGRAMS_PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
 	$(INSTALL) -m 755 $(PROGRAMS_BUILT)/dqlite-node $(DIST)
 
-UNITS := dqlite-node.service dqlite-node-backup.service dqlite-node-backup.timer dqlite-node-verify.service dqlite-node-verify.timer
+UNITS := dqlite-node.service dqlite-node-backup.service dqlite-node-backup.timer dqlite-node-verify.service dqlite-node-verify.timer \
+	dqlite-archive@.service
 
 # The program writes its manual pages and its completions itself.
 SHARE = $(DESTDIR)$(PREFIX)/share

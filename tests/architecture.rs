@@ -91,9 +91,11 @@ const RUNTIME: Layout = &[
     ("log_writer", &["metrics", "os"]),
     ("peers", &["net", "os"]),
     ("cluster", &["net", "os"]),
+    ("access", &["cluster", "net", "os"]),
     (
         "event_loop",
         &[
+            "access",
             "cluster",
             "log_writer",
             "logging",
@@ -113,6 +115,7 @@ const RUNTIME: Layout = &[
     (
         "node",
         &[
+            "access",
             "cluster",
             "event_loop",
             "handover",

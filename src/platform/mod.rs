@@ -4,6 +4,7 @@
 //! a few lines for each system. macOS and FreeBSD use it, and so does Linux with the feature `portable`, where it is
 //! tested.
 
+mod access_socket;
 mod address_space;
 mod allocator;
 mod bound_socket;
@@ -22,6 +23,9 @@ mod implementation;
 #[cfg(test)]
 mod tests;
 
+pub use access_socket::{
+    access_socket_name, peer_user, receive_descriptor, remove_stale_access_socket, send_descriptor,
+};
 pub use address_space::{MAP_UNRESERVED, address_space_limit};
 pub use allocator::{Heap, trim_heap};
 pub use bound_socket::BoundSocket;

@@ -7,6 +7,7 @@
 //!
 //! Each of them hands its results to the event loop through [`event_loop::LoopHandle`].
 
+pub mod access;
 pub mod cluster;
 pub mod event_loop;
 pub mod handover;

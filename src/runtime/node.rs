@@ -10,10 +10,11 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use mio::{Interest, Poll, Waker};
 
+use super::access::LocalAccess;
 use super::cluster::describe::DescribeClient;
 use super::event_loop::mailbox::mailbox;
 use super::event_loop::parked::ParkedLoop;
-use super::event_loop::{self, EventLoop, LISTEN, LoopHandle, LoopParts, Message, Poller, WAKE};
+use super::event_loop::{self, ACCESS, EventLoop, LISTEN, LoopHandle, LoopParts, Message, Poller, WAKE};
 use super::handover::Handover;
 use super::load::{self, LoadedNode, StartOptions};
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
@@ -135,6 +136,7 @@ impl std::error::Error for StartError {}
 pub struct RunningNode {
     handle: LoopHandle,
     dials: Dials,
+    access: Box<LocalAccess>,
     source: StatsSource,
     /// Registration with the metrics endpoint; dropping it ends the node's part there.
     registration: Mutex<Option<Box<Registration>>>,
@@ -252,11 +254,15 @@ impl RunningNode {
         let page_file = page_file
             .map(|file| serve_page_file(file, (&directory, &lock), &handle, &mut disk_threads))
             .transpose()?;
+        let mut access = LocalAccess::new(&options.directory, &directory, &lock);
+        let (own, place) = ((&*options.directory, &*options.address), (poll.registry(), ACCESS));
+        let connector = options.settings.local_access.then(|| describe.connector());
         let (starting, started) = bounded(0);
         let event_loop = EventLoop::new(LoopParts {
             registry: poll.registry().try_clone()?,
             clock,
             acceptor,
+            access: connector.and_then(|connector| access.listen(own, connector, place)),
             core,
             pool,
             log_writer,
@@ -282,6 +288,7 @@ impl RunningNode {
         Ok(Self {
             handle,
             dials,
+            access: Box::new(access.published()),
             describe,
             election_timeout: options.election_timeout,
             keeps_vote: !options.settings.role_grace.is_zero(),
@@ -371,6 +378,7 @@ impl RunningNode {
     pub fn stop(&self) -> i32 {
         drop(lock(&self.registration).take());
         self.describe.cancel();
+        self.access.stop();
         self.handle.mailbox.post(Message::Stop);
         let (mut failed, away) = self.handle.parked.wait_closed();
         let threads = std::mem::take(&mut *lock(&self.handle.threads));

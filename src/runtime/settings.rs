@@ -72,6 +72,8 @@ pub struct Settings {
     pub network_latency_ms: Option<u32>,
     /// Address of the metrics endpoint.
     pub metrics: Option<String>,
+    /// Whether commands may connect through the data directory.
+    pub local_access: bool,
     /// Time between two refreshes of a managed server's list of servers.
     pub server_refresh: Duration,
     /// How long an absent node keeps its role although another could take it.
@@ -126,6 +128,7 @@ impl Settings {
                 .ok()
                 .filter(|ms| *ms > 0),
             metrics: set.text(&table::METRICS).filter(|address| !address.is_empty()).map(str::to_owned),
+            local_access: set.is_on(&table::LOCAL_ACCESS),
             server_refresh: set.duration(&table::SERVER_REFRESH_MS),
             role_grace: set.duration(&table::ROLE_GRACE_MS),
             never_votes: set.is_on(&table::NEVER_VOTE),

@@ -13,8 +13,10 @@ pub use identity::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation, SU
 pub use member::{BOOTSTRAP_IDS, Member, NodeId, Role};
 pub use relation::{ClusterView, PeerAdmission};
 
-/// The names of the files. No release of the C library reads or deletes the first four.
+/// The names of the files. No release of the C library reads or deletes the first five.
 pub mod names {
+    /// The socket and the token for local access, while the node runs.
+    pub const ACCESS: &str = "dqlite-access";
     /// The members before a recovery, and how to undo it. No release of go-dqlite reads or deletes it either.
     pub const BEFORE_RECOVER: &str = "cluster-before-recover.yaml";
     /// The identity of the node's cluster.

@@ -1,5 +1,7 @@
 //! How the subcommands reach a cluster.
 
+mod local;
+
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -16,11 +18,14 @@ use crate::settings::{addresses, tls};
 #[group(skip)]
 pub struct Options {
     /// Servers of the cluster: one running voter or stand-by is enough to find the others
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required_unless_present = "config")]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required_unless_present_any = ["config", "data"])]
     servers: Vec<String>,
     /// The configuration file of a node of the cluster, for its addresses and its certificate
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// The data directory of a node that runs on this machine, in any program. Needs root or the node's user, and no certificate
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["servers", "config", "cert", "key", "ca"])]
+    data: Option<PathBuf>,
     #[command(flatten)]
     tls: tls::Options,
     /// How long to look for the leader (seconds, or as in 2m): elections take a few seconds
@@ -29,8 +34,11 @@ pub struct Options {
 }
 
 impl Options {
-    /// The cluster, not yet asked anything.
+    /// The cluster, whose leader is not yet known.
     pub fn cluster(&self) -> anyhow::Result<Cluster> {
+        if let Some(directory) = &self.data {
+            return local::cluster(directory);
+        }
         let given = addresses::split(&self.servers);
         let Some(path) = &self.config else {
             ensure!(!given.is_empty(), "--servers: HOST:PORT expected, found an empty list");

@@ -50,6 +50,7 @@ table! {
     /// For tests, in place of [`MEMORY_MIB`]: the pages of the cache. All snapshots then have page tables.
     TEST_CACHE_PAGES = number(8, 1 << 16).variable("LIBDQLITE_TEST_CACHE_PAGES");
     EXACT_SNAPSHOTS = switch().variable("LIBDQLITE_EXACT_SNAPSHOTS");
+    LOCAL_ACCESS = switch().default(1).variable("LIBDQLITE_LOCAL_ACCESS");
     SERVER_REFRESH_MS = number(1, DAY_MS).unit(Unit::Milliseconds).default(30_000)
         .variable("LIBDQLITE_SERVER_REFRESH_MS");
     ROLE_GRACE_MS = number(0, DAY_MS).unit(Unit::Milliseconds).variable("LIBDQLITE_ROLE_GRACE_MS");

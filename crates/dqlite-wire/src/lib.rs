@@ -40,4 +40,4 @@ pub use parts::Parts;
 pub use platform::limit_silence;
 pub use rows::Rows;
 pub use small_file::read_small_file;
-pub use transport::{Connector, DEFAULT_PORT, Socket, Stream, Tcp, prepare, with_port};
+pub use transport::{Connector, DEFAULT_PORT, Socket, Stream, Tcp, prepare, prepare_client, with_port};

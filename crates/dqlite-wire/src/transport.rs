@@ -121,11 +121,16 @@ pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
     let deadline = Instant::now() + timeout;
     let addresses = dqlite_resolver::resolve(&with_port(address), timeout / 2)?;
     let stream = connect_any(&addresses, left(deadline)?)?;
-    prepare(&stream)?;
+    prepare_client(&stream)?;
+    Ok(stream.into())
+}
+
+/// As [`prepare`], for the client's end of a connection.
+pub fn prepare_client(stream: &TcpStream) -> io::Result<()> {
+    prepare(stream)?;
     // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a quarter of an
     // hour. Not for a server's connections: a client may pause while it reads a result.
-    limit_silence(&SockRef::from(&stream), Duration::from_secs(120))?;
-    Ok(stream.into())
+    limit_silence(&SockRef::from(stream), Duration::from_secs(120))
 }
 
 /// Each address gets its share of the time, so that a silent one does not hide the others. Returns the last error if

@@ -49,6 +49,14 @@ impl Core {
         self.consensus.configuration().get(id).is_some()
     }
 
+    /// The addresses in the configuration: this node's, and those of the others.
+    #[must_use]
+    pub fn member_addresses(&self) -> (Option<String>, Vec<String>) {
+        let (members, id) = (self.consensus.configuration(), self.config.id());
+        let address = |server| self.consensus.address_of(server).to_owned();
+        (members.get(id).map(address), members.servers.iter().filter(|it| it.id != id).map(address).collect())
+    }
+
     /// Whether another node has identified itself on this connection. Such connections have limits of their own.
     #[must_use]
     pub fn is_peer(&self, conn: ConnectionId) -> bool {

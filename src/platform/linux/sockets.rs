@@ -13,6 +13,7 @@ use rustix::net::{
 
 use crate::platform::BoundSocket;
 
+pub const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
 /// Creates a close-on-exec, non-blocking stream socket.
@@ -83,7 +84,7 @@ pub fn socket_family(socket: BorrowedFd<'_>) -> Result<AddressFamily> {
 /// The system's error.
 #[inline]
 pub fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
-    net::send(socket, bytes, SendFlags::NOSIGNAL)
+    net::send(socket, bytes, SEND_FLAGS)
 }
 
 /// As [`send`], from several buffers.
@@ -92,7 +93,7 @@ pub fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
 /// The system's error.
 #[inline]
 pub fn send_parts(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>]) -> Result<usize> {
-    net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), SendFlags::NOSIGNAL)
+    net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), SEND_FLAGS)
 }
 
 /// Lets a TCP connection fail when the other machine does not acknowledge bytes for this long.

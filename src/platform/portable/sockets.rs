@@ -9,8 +9,7 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::{Errno, FdFlags, Result, fcntl_setfd};
 use rustix::net::{self, AddressFamily, SendAncillaryBuffer, SocketType, sockopt};
 
-use super::system::SEND_FLAGS;
-pub use super::system::{peer_pid, set_ack_timeout};
+pub use super::system::{SEND_FLAGS, peer_pid, set_ack_timeout};
 use crate::platform::{BoundSocket, SocketFile};
 
 /// The least buffer of a Unix socket. The BSDs begin with 8 KiB: a system call for every two pages.

@@ -153,7 +153,7 @@ impl EventLoop {
         }
     }
 
-    fn admit(&mut self, stream: Stream, now: Time) {
+    pub(super) fn admit(&mut self, stream: Stream, now: Time) {
         let overflow = Overflow::of(&stream, self.sockets.connections.len());
         let place @ (conn, _) = self.sockets.next_place(&self.peers);
         if let Err(error) = self.sockets.add(stream, place, &self.registry, &mut self.core) {

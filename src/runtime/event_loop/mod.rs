@@ -6,6 +6,7 @@
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
 //! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
+//! - `access`: `serve_access`, for local commands
 //! - `persist`: `handle_disk`, the results of the log writer
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`, `probe_leader`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
@@ -28,6 +29,7 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 use mio::Registry;
 
+use super::access::AccessListener;
 use super::cluster::describe::DescribeClient;
 use super::log_writer::handle::LogWriterHandle;
 use super::log_writer::{DiskDone, DiskWork};
@@ -57,6 +59,7 @@ use crate::storage::snapshots::FinishedSnapshot;
 use mailbox::Inbox;
 use single_writer::SingleWriterDetector;
 
+mod access;
 pub(in crate::runtime::event_loop) mod clients;
 mod evicted_pages;
 mod follow;
@@ -82,7 +85,7 @@ use evicted_pages::PagesWanted;
 pub use handle::LoopHandle;
 pub use identity::IdentityHandle;
 pub use parts::LoopParts;
-pub use run::{LISTEN, Poller, WAKE, start};
+pub use run::{ACCESS, LISTEN, Poller, WAKE, start};
 pub use snapshots::SnapshotTransfers;
 
 /// Messages from other threads.
@@ -177,6 +180,7 @@ pub struct EventLoop {
     clock: Clock,
     /// Accepts clients; `None` once the node stops.
     acceptor: Option<Acceptor>,
+    access: Option<AccessListener>,
     core: Core,
     pool: SqlPool,
     /// Passes work to the log writer.
@@ -256,7 +260,15 @@ impl EventLoop {
         };
         let (accept, space) = (self.sockets.accept_again, self.sockets.space_requests.poll_timeout());
         let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout());
-        Time::earliest([core, pool, draining, accept, space, self.peers.poll_timeout()])
+        Time::earliest([
+            core,
+            pool,
+            draining,
+            accept,
+            space,
+            self.access_timeout(),
+            self.peers.poll_timeout(),
+        ])
     }
 
     /// Messages wake the event loop from here on. Returns how long it may sleep.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::verify::VerifyTasks;
 use super::{
-    Acceptor, Clock, Core, DescribeClient, Dials, DirectoryLock, EventLoop, Inbox, LogWriterHandle,
-    LoopHandle, Message, Meters, PageFileHandle, Peers, Phase, RealDisk, Registry, Sender,
+    Acceptor, AccessListener, Clock, Core, DescribeClient, Dials, DirectoryLock, EventLoop, Inbox,
+    LogWriterHandle, LoopHandle, Message, Meters, PageFileHandle, Peers, Phase, RealDisk, Registry, Sender,
     SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
 };
 use crate::storage::records;
@@ -18,6 +18,7 @@ pub struct LoopParts {
     pub registry: Registry,
     pub clock: Clock,
     pub acceptor: Acceptor,
+    pub access: Option<AccessListener>,
     pub core: Core,
     pub pool: SqlPool,
     pub log_writer: LogWriterHandle,
@@ -52,6 +53,7 @@ impl EventLoop {
             registry: parts.registry,
             clock: parts.clock,
             acceptor: Some(parts.acceptor),
+            access: parts.access,
             core: parts.core,
             pool: parts.pool,
             log_writer: parts.log_writer,

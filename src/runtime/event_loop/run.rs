@@ -15,8 +15,10 @@ use crate::sqlite::{self, memory};
 pub const WAKE: Token = Token(0);
 /// Token of the listening socket.
 pub const LISTEN: Token = Token(1);
+/// Token of the socket for local access, and of its callers.
+pub const ACCESS: Token = Token(2);
 /// Token of the first client.
-pub(super) const FIRST_CONNECTION: usize = 2;
+pub(super) const FIRST_CONNECTION: usize = 3;
 
 /// Bytes read from a socket at once.
 const READ_BYTES: usize = 64 << 10;
@@ -188,6 +190,7 @@ impl EventLoop {
             match event.token() {
                 WAKE => {}
                 LISTEN => self.accept(),
+                ACCESS => self.serve_access(now),
                 Token(at) => {
                     let conn = self.sockets.conn_at(at, &self.peers);
                     if self.peers.owns(conn) {
@@ -234,6 +237,9 @@ impl EventLoop {
         let now = self.clock.now();
         if self.sockets.accept_again.take_if(|at| *at <= now).is_some() {
             self.accept();
+        }
+        if self.access_timeout().is_some_and(|at| at <= now) {
+            self.serve_access(now);
         }
         self.handle_messages(now);
         self.core.handle_sql_waits(sqlite::threads::moves_while_waiting());

@@ -14,6 +14,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl EventLoop {
     pub(super) fn begin_stop(&mut self, now: Time) {
+        self.access = None;
         self.transfers.end();
         self.core.end_snapshots();
         // The last messages use the connections that there are: other nodes may have stopped already.

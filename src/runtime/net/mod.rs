@@ -150,7 +150,7 @@ impl Stream {
         platform::peer_pid(stream.as_fd()) == Ok(std::process::id())
     }
 
-    fn fd(&self) -> BorrowedFd<'_> {
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
         match self {
             Self::Tcp(stream) => stream.as_fd(),
             Self::Unix(stream) => stream.as_fd(),

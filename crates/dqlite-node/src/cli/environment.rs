@@ -26,7 +26,7 @@ pub fn documented(program: Command) -> Command {
             Some((_, name)) => {
                 let help = option.get_help().map(ToString::to_string).unwrap_or_default();
                 let is_conditional = !is_node && option.get_long() != Some(CLIENT_OPTIONS[0]);
-                let condition = if is_conditional { ", without --servers and --config" } else { "" };
+                let condition = if is_conditional { ", without --servers, --config and --data" } else { "" };
                 option.help(format!("{help}\n[env: {name}{condition}]"))
             }
             None => option,
@@ -78,7 +78,7 @@ fn extended(
     let words: Vec<String> = words.filter_map(|word| word.split('=').next().map(str::to_owned)).collect();
     let has = |word: &str| words.iter().any(|given| given == word);
     // The variables may be those of another cluster, or be meant for dqlite-run alone.
-    let names_cluster = !is_node && (has("--config") || has("--servers"));
+    let names_cluster = !is_node && (has("--config") || has("--servers") || has("--data"));
     if names_cluster || ["-h", "--help", "-V", "--version"].into_iter().any(has) {
         return Ok(arguments);
     }
@@ -187,9 +187,15 @@ mod tests {
         let set = [("DQLITE_SERVERS", "a"), ("DQLITE_KEY", "k"), ("DQLITE_NODE_MEMORY", "x")];
         assert_eq!(extend("sql app -- --key", &set).unwrap(), "sql --servers=a --key=k app -- --key");
         assert_eq!(extend("status --key b", &set).unwrap(), "status --servers=a --key b");
-        for line in
-            ["status --servers b", "status --servers=b", "status --config f", "check d", "stauts", "--help"]
-        {
+        for line in [
+            "status --servers b",
+            "status --servers=b",
+            "status --config f",
+            "status --data d",
+            "check d",
+            "stauts",
+            "--help",
+        ] {
             assert_eq!(extend(line, &set).unwrap(), line);
         }
     }

@@ -34,15 +34,15 @@ pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
     /// Read an archive instead of the cluster: a directory, or s3://BUCKET/PREFIX
-    #[arg(long, value_name = "LOCATION", conflicts_with_all = ["servers", "config"], requires = "start")]
+    #[arg(long, value_name = "LOCATION", conflicts_with_all = ["servers", "config", "data"], requires = "start")]
     from: Option<String>,
     #[command(flatten)]
     access: Access,
     /// With --from: start after this time, such as "2026-01-31 14:02" or "10 minutes ago"
-    #[arg(long, value_name = "TIME", value_parser = parse_time, group = "start", conflicts_with_all = ["servers", "config"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, group = "start", conflicts_with_all = ["servers", "config", "data"])]
     since: Option<u64>,
     /// With --from: stop at this time instead of the newest commit
-    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["servers", "config"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["servers", "config", "data"])]
     until: Option<u64>,
     #[command(flatten)]
     consumer: Consumer,

@@ -1,0 +1,47 @@
+//! `--data`: connections that the node in a directory makes for the command.
+
+use std::io;
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use dqlite::admin::LocalNode;
+use dqlite_wire::{Cluster, Connector, Socket, Stream, prepare_client};
+
+/// How long the node may take to admit the command.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct ThroughNode(LocalNode);
+
+impl Connector for ThroughNode {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        // Reads and writes are the same for a Unix socket, which has no IP address.
+        let socket = TcpStream::from(self.0.connect(address, timeout)?);
+        if socket.local_addr().is_ok() {
+            prepare_client(&socket)?;
+        }
+        Ok(Box::new(Socket::from(socket)))
+    }
+}
+
+/// The cluster of the node that runs in `directory`.
+pub fn cluster(directory: &Path) -> anyhow::Result<Cluster> {
+    let node =
+        LocalNode::find(directory, ADMISSION_TIMEOUT).map_err(|error| anyhow::anyhow!("--data: {error}"))?;
+    let (own, stored) = (node.address().to_owned(), node.stored_members());
+    let (connector, mut servers): (Arc<dyn Connector>, _) = (Arc::new(ThroughNode(node)), vec![own.clone()]);
+    let mut connection = Cluster::new(Arc::clone(&connector), &servers).connect(&own)?;
+    // It may be a spare, whose own list of members is old or empty.
+    if connection.leader()?.is_none() {
+        servers.extend(stored.into_iter().filter(|address| *address != own));
+        ensure!(
+            servers.len() > 1 || !connection.servers()?.is_empty(),
+            "the node in {} knows no members, since it is a spare or has not joined yet: run the command on a voter or \
+             a stand-by",
+            directory.display()
+        );
+    }
+    Ok(Cluster::new(connector, &servers))
+}

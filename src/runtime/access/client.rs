@@ -1,0 +1,188 @@
+//! The command's side of local access. Each error says what the user can do.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use dqlite_cluster::names::ACCESS;
+use rustix::io::{Errno, ioctl_fionbio, retry_on_intr};
+
+use super::file::{AccessFile, open_regular};
+use super::message::AccessAnswer;
+use super::stored_members;
+use crate::format::names::{LOCK, METADATA};
+use crate::platform;
+
+/// Limits of the search below a directory without a node: its levels, and the entries read of each directory.
+const SEARCH_DEPTH: usize = 2;
+const SEARCH_ENTRIES_MAX: usize = 256;
+
+const RIGHTS_HINT: &str = "run the command as root or as the node's user";
+
+/// The node that runs in a data directory. Each connection reads the access file anew, so the host may restart.
+pub struct LocalNode {
+    directory: PathBuf,
+    address: String,
+}
+
+impl LocalNode {
+    /// Finds the node, and checks that it admits this process.
+    ///
+    /// # Errors
+    /// No node with local access runs there, or it refuses.
+    pub fn find(directory: &Path, timeout: Duration) -> io::Result<Self> {
+        let (socket, file) = open(directory)?.ok_or_else(|| io::Error::other(explain_absence(directory)))?;
+        request(socket, &file, "", timeout)?;
+        Ok(Self { directory: directory.to_owned(), address: file.address })
+    }
+
+    /// The address that the node had when it was found. It leads to this node even if that gets another one.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The addresses of the members, if the host keeps a list in the directory.
+    #[must_use]
+    pub fn stored_members(&self) -> Vec<String> {
+        stored_members::addresses(&self.directory)
+    }
+
+    /// A blocking stream socket of any family, connected to the member at `address`.
+    ///
+    /// # Errors
+    /// The node has stopped, refuses, or cannot reach the member.
+    pub fn connect(&self, address: &str, timeout: Duration) -> io::Result<OwnedFd> {
+        let stopped = || io::Error::other(format!("the node in {} is not running", self.directory.display()));
+        let (socket, file) = open(&self.directory)?.ok_or_else(stopped)?;
+        let is_own = address == self.address || address == file.address;
+        request(socket, &file, if is_own { "" } else { address }, timeout)
+    }
+}
+
+/// Connects to the access socket, and checks that it may have the token. `None` if there is no such socket.
+fn open(directory: &Path) -> io::Result<Option<(UnixStream, AccessFile)>> {
+    let place = directory.display();
+    let failed = |what: &str, error: io::Error| match error.kind() {
+        // A power failure may leave the file without its bytes.
+        ErrorKind::NotFound
+        | ErrorKind::NotADirectory
+        | ErrorKind::ConnectionRefused
+        | ErrorKind::InvalidData => Ok(None),
+        ErrorKind::PermissionDenied => {
+            Err(io::Error::other(format!("no permission to {what} {place}/{ACCESS}: {RIGHTS_HINT}")))
+        }
+        _ => Err(io::Error::other(format!("cannot {what} {place}/{ACCESS}: {error}"))),
+    };
+    let (file, owner) = match AccessFile::read(directory) {
+        Ok(found) => found,
+        Err(error) => return failed("read", error),
+    };
+    // Without blocking: the queue of a frozen node may be full.
+    let address = platform::local_address(file.socket.as_bytes());
+    let socket = match address.and_then(|address| mio::net::UnixStream::connect_addr(&address)) {
+        Ok(socket) => UnixStream::from(OwnedFd::from(socket)),
+        Err(error) => return failed("connect to the socket in", error),
+    };
+    // After a crash any user can bind the name.
+    let user = platform::peer_user(socket.as_fd())?;
+    if user != owner {
+        return Err(io::Error::other(format!(
+            "{place}/{ACCESS} belongs to user {owner}, but its socket to user {user}: restart the node, or if this is a \
+             copy, name the original"
+        )));
+    }
+    if !file.belongs_to(directory)? {
+        return Err(io::Error::other(format!(
+            "{place} is a copy of a running node's directory: name the original, or read the copy with dqlite-node export"
+        )));
+    }
+    Ok(Some((socket, file)))
+}
+
+fn request(socket: UnixStream, file: &AccessFile, address: &str, timeout: Duration) -> io::Result<OwnedFd> {
+    let request = file.token.request(address).ok_or_else(|| io::Error::other("the address is too long"))?;
+    // A new socket takes all of it. The node may have refused already; then its answer says why.
+    let _ = platform::send(socket.as_fd(), &request);
+    // macOS sets no option on a connection that has ended, where nothing needs to wait.
+    socket.set_nonblocking(socket.set_read_timeout(Some(timeout)).is_err())?;
+    let (byte, passed) = match retry_on_intr(|| platform::receive_descriptor(socket.as_fd())) {
+        Err(Errno::AGAIN) => return Err(io::Error::new(ErrorKind::TimedOut, "no answer in time")),
+        received => received?,
+    };
+    let connected = match byte.and_then(AccessAnswer::decode) {
+        Some(AccessAnswer::Served) => Ok(socket.into()),
+        Some(AccessAnswer::Passed) => passed.ok_or(
+            "the connection did not arrive from the local node: check the limit for open files, and AppArmor or SELinux",
+        ),
+        Some(AccessAnswer::WrongUser) => {
+            return Err(io::Error::other(format!("the local node refuses this user: {RIGHTS_HINT}")));
+        }
+        Some(AccessAnswer::WrongToken) => Err("the local node refuses the token: restart it to get a new one"),
+        Some(AccessAnswer::NotAMember) => Err("the local node knows no member with this address"),
+        Some(AccessAnswer::Unreachable) => Err("the local node cannot connect to it"),
+        Some(AccessAnswer::Busy) => Err("the local node is stopping, or has too many connection attempts"),
+        None => Err("the local node has closed the connection"),
+    };
+    let connected = connected.map_err(io::Error::other)?;
+    ioctl_fionbio(&connected, false)?;
+    platform::adopt_socket(connected.as_fd())?;
+    Ok(connected)
+}
+
+/// Why a directory has no access socket. This never takes the lock, which would make a starting node fail.
+fn explain_absence(directory: &Path) -> String {
+    let place = directory.display();
+    if let Err(error) = fs::read_dir(directory) {
+        return format!("a node's data directory expected at {place}: {error}");
+    }
+    if !has_node(directory) {
+        let mut below = nodes_below(directory, SEARCH_DEPTH);
+        if below.iter().any(|path| is_published(path)) {
+            below.retain(|path| is_published(path));
+        }
+        below.sort();
+        let options: Vec<_> = below.iter().take(3).map(|path| format!("--data {}", path.display())).collect();
+        return if options.is_empty() {
+            format!("{place} is not a node's data directory: name the one with the file metadata1")
+        } else {
+            format!("{place} is not a node's data directory: use {}", options.join(" or "))
+        };
+    }
+    let lock = directory.join(LOCK);
+    match open_regular(&lock).ok().and_then(|file| platform::lock_holder(&file, &lock)) {
+        Some(pid) => format!(
+            "process {pid} uses {place}, but offers no local access{}. If it is starting, try again. If it has the C \
+             library, a release before 5 or LIBDQLITE_LOCAL_ACCESS=0, restart it with this library and without that \
+             variable, or use --servers. Otherwise its log has the reason",
+            if is_published(directory) {
+                format!(" in this network namespace (try nsenter --net --target {pid})")
+            } else {
+                String::new()
+            }
+        ),
+        // cowsql and old releases of the C library take no lock.
+        None => format!(
+            "no running node found in {place}: start it, or read its files with dqlite-node check or export. If it does \
+             run, it needs this library in place of the C library or cowsql, and the command's network namespace"
+        ),
+    }
+}
+
+fn is_published(directory: &Path) -> bool {
+    AccessFile::read(directory).and_then(|(file, _)| file.belongs_to(directory)).unwrap_or(false)
+}
+
+fn has_node(directory: &Path) -> bool {
+    METADATA.iter().chain(&[LOCK, ACCESS]).any(|name| directory.join(name).exists())
+}
+
+fn nodes_below(directory: &Path, depth: usize) -> Vec<PathBuf> {
+    let Some(depth) = depth.checked_sub(1) else { return Vec::new() };
+    let entries = fs::read_dir(directory).into_iter().flatten().take(SEARCH_ENTRIES_MAX).flatten();
+    let folders = entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path());
+    folders.flat_map(|path| if has_node(&path) { vec![path] } else { nodes_below(&path, depth) }).collect()
+}

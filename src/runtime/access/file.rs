@@ -1,0 +1,104 @@
+//! The access file. Its lines are a version, the socket's name, the token, the directory's device and inode, and the
+//! node's address.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use dqlite_cluster::names::ACCESS;
+use rustix::fs::{Mode, OFlags};
+
+use super::message::{AccessToken, random_hex};
+use crate::disk::Disk;
+use crate::disk::real::RealDisk;
+use crate::platform;
+
+const VERSION: &str = "dqlite-access 1";
+
+/// Limit for this file and for lists of members.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The contents of the file.
+pub struct AccessFile {
+    /// The `NAME` of `@NAME`.
+    pub socket: String,
+    pub token: AccessToken,
+    /// Tells the node's directory from its copies.
+    directory: String,
+    pub address: String,
+}
+
+impl AccessFile {
+    /// Contents with a new name and a new token.
+    pub fn new(directory: &Path, address: &str) -> io::Result<Self> {
+        Ok(Self {
+            socket: platform::access_socket_name(&random_hex()?),
+            token: AccessToken::random()?,
+            directory: identity(directory)?,
+            address: address.to_owned(),
+        })
+    }
+
+    /// The contents, and the user that owns the file.
+    pub fn read(directory: &Path) -> io::Result<(Self, u32)> {
+        let (text, owner) = read_regular(&directory.join(ACCESS))?;
+        Ok((Self::decode(&text).ok_or(io::ErrorKind::InvalidData)?, owner))
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let mut lines = text.strip_suffix('\n')?.splitn(5, '\n');
+        lines.next().filter(|version| *version == VERSION)?;
+        Some(Self {
+            socket: lines.next()?.to_owned(),
+            token: AccessToken::parse(lines.next()?)?,
+            directory: lines.next()?.to_owned(),
+            address: lines.next()?.to_owned(),
+        })
+    }
+
+    /// Whether the file was written into this very directory.
+    pub fn belongs_to(&self, directory: &Path) -> io::Result<bool> {
+        Ok(identity(directory)? == self.directory)
+    }
+
+    /// Creates the file, for its owner alone. It needs no sync: it means nothing once the process has ended.
+    pub fn write(&self, disk: &mut RealDisk) -> io::Result<()> {
+        let Self { socket, token, directory, address } = self;
+        let text = format!("{VERSION}\n{socket}\n{}\n{directory}\n{address}\n", token.as_str());
+        let mut file = disk.create(ACCESS)?;
+        disk.write_at(&mut file, 0, text.as_bytes()).inspect_err(|_| Self::remove(disk))
+    }
+
+    pub fn remove(disk: &mut RealDisk) {
+        if let Err(error) = disk.unlink(ACCESS)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            log::debug!("{ACCESS} was not deleted: {error}");
+        }
+    }
+}
+
+fn identity(directory: &Path) -> io::Result<String> {
+    fs::metadata(directory).map(|found| format!("{}:{}", found.dev(), found.ino()))
+}
+
+/// Opens a regular file for reading. Root may be in another user's directory, so this follows no link, and waits for
+/// no pipe.
+pub fn open_regular(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let found = file.metadata()?;
+    if found.is_file() && found.len() <= FILE_BYTES_MAX {
+        Ok(file)
+    } else {
+        Err(io::Error::other("a regular file of at most 1 MiB expected"))
+    }
+}
+
+/// The text and the owner of a small file.
+pub fn read_regular(path: &Path) -> io::Result<(String, u32)> {
+    let (file, mut text) = (open_regular(path)?, String::new());
+    (&file).take(FILE_BYTES_MAX).read_to_string(&mut text)?;
+    Ok((text, file.metadata()?.uid()))
+}
