@@ -192,7 +192,7 @@ soak-vfs: shared vfs
 		--divert $(TARGET)/divert/debug/libdqlitevfs.so --languages
 	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
 
-# The manual's examples for SQLAlchemy, Rust and Node.js, which download their libraries.
+# The manual's examples that download libraries or an S3 server.
 soak-manual: shared static vfs
 	@tools/deps languages
 	$(BUILD_NODE)

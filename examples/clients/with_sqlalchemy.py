@@ -16,8 +16,10 @@ async def dial(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter
 
 
 engine = create_engine("dqlite://127.0.0.1:9001/shop", connect_args={"dial_func": dial})
-with engine.begin() as db:
-    db.execute(text("CREATE TABLE IF NOT EXISTS orders(item TEXT)"))
-    db.execute(text("INSERT INTO orders VALUES(:item)"), {"item": "rice"})
-    print(db.execute(text("SELECT item FROM orders")).all())
-engine.dispose()
+
+if __name__ == "__main__":
+    with engine.begin() as db:
+        db.execute(text("CREATE TABLE IF NOT EXISTS orders(item TEXT)"))
+        db.execute(text("INSERT INTO orders VALUES(:item)"), {"item": "rice"})
+        print(db.execute(text("SELECT item FROM orders")).all())
+    engine.dispose()
