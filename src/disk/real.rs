@@ -70,6 +70,12 @@ impl RealDisk {
         self.pending.oldest()
     }
 
+    /// A function that measures the file system. It does not keep the directory open.
+    pub fn capacity_probe(&self) -> impl Fn() -> Option<platform::Capacity> + use<> {
+        let directory = Arc::downgrade(&self.directory);
+        move || platform::capacity(&*directory.upgrade()?)
+    }
+
     /// The same directory; writes and syncs through this value are counted there.
     #[must_use]
     pub fn metered(&self, meter: &Arc<DiskCounters>) -> Self {

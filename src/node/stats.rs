@@ -53,6 +53,16 @@ pub struct MessageCounts {
     pub bytes: u64,
 }
 
+/// What the leader knows of another voter or a stand-by.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerStats {
+    pub id: NodeId,
+    /// The last entry that it has confirmed in this term.
+    pub stored: Index,
+    /// It has answered within an election timeout.
+    pub is_in_contact: bool,
+}
+
 /// What a scrub must find in a node's memory and directory.
 #[derive(Debug)]
 pub struct StoredState {
@@ -97,6 +107,8 @@ pub struct NodeStats {
     pub log_cached_bytes: u64,
     /// The servers of the current configuration.
     pub servers: Vec<NodeId>,
+    /// Empty unless this node leads.
+    pub followers: Vec<FollowerStats>,
     pub clients: u64,
     /// Connections that other servers opened.
     pub inbound: u64,

@@ -41,7 +41,7 @@ pub use implementation::sockets::{
 pub use posix::{is_unavailable, is_unsupported, keep_alive, thread_cpu_time};
 pub use signals::with_signals_blocked;
 pub use socket_file::SocketFile;
-pub use space::free_space;
+pub use space::{Capacity, capacity, free_space};
 
 /// Whether the program's threads have too little stack to start a node on: musl gives them 128 KiB.
 pub const HAS_SMALL_STACKS: bool = cfg!(target_env = "musl");

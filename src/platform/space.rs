@@ -16,6 +16,22 @@ pub fn free_space(file: &File) -> io::Result<u64> {
     }
 }
 
+/// The size of a file system and its [`free_space`], in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    pub size: u64,
+    pub free: u64,
+}
+
+/// Measures the file system of `file`. `None` if it fails or reports no size.
+#[must_use]
+pub fn capacity(file: &File) -> Option<Capacity> {
+    let found = rustix::fs::fstatvfs(file).ok()?;
+    let [size, free] =
+        [found.f_blocks, found.f_bavail].map(|it| in_bytes(found.f_blocks, it, found.f_frsize));
+    (size != u64::MAX).then_some(Capacity { size, free })
+}
+
 /// ramfs, tmpfs with `size=0` and some FUSE file systems report 0 or -1 blocks in all. FreeBSD reports a negative
 /// number of available ones once root has written into its reserve.
 fn in_bytes(total: u64, available: u64, block_bytes: u64) -> u64 {

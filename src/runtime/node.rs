@@ -20,6 +20,7 @@ use super::load::{self, LoadedNode, StartOptions};
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
 use super::metrics::health::LeaderList;
 use super::metrics::server::Registration;
+use super::metrics::space::SpaceGauge;
 use super::metrics::{Meters, StatsReport, StatsSource};
 use super::net::Acceptor;
 use super::net::connector::Connector;
@@ -257,6 +258,7 @@ impl RunningNode {
         let mut access = LocalAccess::new(&options.directory, &directory, &lock);
         let (own, place) = ((&*options.directory, &*options.address), (poll.registry(), ACCESS));
         let connector = options.settings.local_access.then(|| describe.connector());
+        let source = stats_source(options.id, &handle, Arc::clone(&meters), &directory);
         let (starting, started) = bounded(0);
         let event_loop = EventLoop::new(LoopParts {
             registry: poll.registry().try_clone()?,
@@ -278,12 +280,11 @@ impl RunningNode {
             dials: dials.clone(),
             describe: describe.clone(),
             lock,
-            meters: Arc::clone(&meters),
+            meters,
             starting,
         })?;
         event_loop::start(&handle, event_loop, Box::new(Poller::new(poll)))?;
         wait_for_start(&started);
-        let source = stats_source(options.id, &handle, meters);
         let metrics = options.settings.metrics.as_deref().and_then(|text| register_metrics(text, &source));
         Ok(Self {
             handle,
@@ -443,9 +444,10 @@ fn serve_page_file(
     Ok(file)
 }
 
-fn stats_source(id: NodeId, handle: &LoopHandle, meters: Arc<Meters>) -> StatsSource {
+fn stats_source(id: NodeId, handle: &LoopHandle, meters: Arc<Meters>, directory: &RealDisk) -> StatsSource {
+    let space = SpaceGauge::new(directory.capacity_probe());
     let mailbox = handle.mailbox.clone();
-    StatsSource { id, request: Arc::new(move |reply| mailbox.post(Message::Stats(reply))), meters }
+    StatsSource { id, request: Arc::new(move |reply| mailbox.post(Message::Stats(reply))), meters, space }
 }
 
 /// Registers the node with the metrics endpoint at this address. If that fails, the node runs without

@@ -363,6 +363,27 @@ fn replicas_have_equal_checksums_at_equal_entries_and_count_what_they_say_to_eac
     );
 }
 
+#[test]
+fn the_leader_shows_a_follower_that_is_down_and_behind() {
+    let mut cluster = Cluster::with(3, |options| options.settings.metrics = Some(own_address()));
+    let down = cluster.leader() % 3 + 1;
+    cluster.node(down).stop();
+    cluster.leader_client("test").1.exec("CREATE TABLE t(a)", &[]).ok();
+    wait_for("one follower that is current and one that is not", || {
+        let leader = cluster.leader();
+        let up = 6 - leader - down;
+        let (found, of_follower) = (scrape(cluster.node(leader)), scrape(cluster.node(up)));
+        let commit = found.get(&format!("dqlite_commit_index{{node=\"{leader}\"}}"))?;
+        let state = |peer| {
+            let value = |name| found.get(&format!("dqlite_peer_{name}{{node=\"{leader}\",peer=\"{peer}\"}}"));
+            Some((*value("reachable")?, value("match_index")? >= commit))
+        };
+        let only_on_leader = !of_follower.keys().any(|name| name.starts_with("dqlite_peer_reachable"));
+        (only_on_leader && [up, down, leader].map(state) == [Some((1.0, true)), Some((0.0, false)), None])
+            .then_some(())
+    });
+}
+
 /// The table in the documentation is the list that operators may rely on.
 #[test]
 fn every_figure_is_documented_with_its_kind_and_nothing_else_is() {

@@ -182,6 +182,12 @@ impl Consensus {
         })
     }
 
+    /// The last entry that a member has confirmed to this node as its leader.
+    #[must_use]
+    pub fn stored_by(&self, id: NodeId) -> Index {
+        self.replica.stored_by(id)
+    }
+
     /// Whether this node leads, and cannot commit because voters that answer do not store its entries.
     #[must_use]
     pub fn lacks_storing_majority(&self) -> bool {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::Core;
-use crate::base::{FlightRecorder, Index, NodeId, Time};
+use crate::base::{FlightRecorder, Index, NodeId, Role, Time};
 use crate::codec::client::verify::{TaskState, VerifyResponse};
 use crate::codec::identity::ClusterIdentity;
 use crate::engine::ConnectionId;
 use crate::format::verdict::StoredVerdict;
 use crate::node::clients::report::{DirectorySpace, NodeReport};
-use crate::node::stats::{NodeStats, StoredState};
+use crate::node::stats::{FollowerStats, NodeStats, StoredState};
 use crate::pages::View;
 use crate::roles::{Readiness, Replication};
 use crate::session::Reply;
@@ -125,6 +125,7 @@ impl Core {
             log_bytes: consensus.log_bytes(),
             log_cached_bytes: consensus.cached_bytes() as u64,
             servers: configuration.servers.iter().map(|server| server.id).collect(),
+            followers: self.followers(),
             clients: self.clients.count() as u64,
             inbound: self.peers.ids().count() as u64,
             prepared: self.clients.prepared_count() as u64,
@@ -151,6 +152,19 @@ impl Core {
             received: self.peers.received().clone(),
             databases: pinned.collect(),
         }
+    }
+
+    fn followers(&self) -> Vec<FollowerStats> {
+        let in_contact: Vec<_> = self.consensus.in_contact().collect();
+        let servers = self.consensus.configuration().servers.iter();
+        servers
+            .filter(|it| self.is_leading() && it.role != Role::Spare && it.id != self.config.id())
+            .map(|it| FollowerStats {
+                id: it.id,
+                stored: self.consensus.stored_by(it.id),
+                is_in_contact: in_contact.contains(&it.id),
+            })
+            .collect()
     }
 
     #[must_use]

@@ -7,6 +7,7 @@ pub mod checksum;
 pub mod health;
 pub mod http;
 pub mod server;
+pub mod space;
 pub mod table;
 pub mod text;
 
@@ -28,9 +29,10 @@ use crate::pages::PageStore;
 use crate::roles::Readiness;
 use checksum::Checksums;
 use health::{LeaderList, NotReady};
+use space::SpaceGauge;
 use text::{Exposition, label_value};
 
-/// Time limit for the event loop's report.
+/// Time limit for the event loop's report, and for measuring disk space.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Databases whose size is in the metrics: clients choose the names, and thousands would bury the rest.
@@ -104,6 +106,7 @@ pub struct StatsSource {
     pub request: Arc<dyn Fn(Sender<StatsReport>) + Send + Sync>,
     /// Counters that do not need the event loop.
     pub meters: Arc<Meters>,
+    pub space: Arc<SpaceGauge>,
 }
 
 impl StatsSource {
@@ -138,6 +141,10 @@ impl StatsSource {
         if let Some(store) = report.as_ref().and_then(|report| report.page_store.as_deref()) {
             add_pages(page, id, store, &meters.page_reads);
             add_disk(page, id, &["pages"], &meters.pages);
+        }
+        if let Some(capacity) = self.space.read(TIMEOUT) {
+            page.add("dqlite_disk_size_bytes", node, capacity.size);
+            page.add("dqlite_disk_free_bytes", node, capacity.free);
         }
         page.add_sizes("dqlite_append_entries", node, &meters.batches);
         page.add_latencies("dqlite_snapshot_seconds", node, &meters.snapshot_latency.read());
@@ -185,6 +192,9 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
         page.add("dqlite_archive_commit_timestamp_seconds", node, archive.commit);
         page.add("dqlite_archive_complete_timestamp_seconds", node, archive.complete);
         page.add("dqlite_archive_due_timestamp_seconds", node, archive.due);
+    }
+    if expiry.renew_by > 0 {
+        page.add("dqlite_certificate_renewal_timestamp_seconds", node, expiry.renew_by);
     }
     for (which, at) in [("node", expiry.certificate), ("ca", expiry.ca)] {
         if at > 0 {
@@ -265,6 +275,12 @@ fn add_pages(page: &mut Exposition, id: &str, store: &PageStore, reads: &PageCou
 
 fn add_peers(page: &mut Exposition, id: &str, report: &StatsReport) {
     page.add("dqlite_peer_connections", &[("node", id)], report.stats.inbound);
+    for follower in &report.stats.followers {
+        let name = follower.id.to_string();
+        let labels: &[(&str, &str)] = &[("node", id), ("peer", &name)];
+        page.add("dqlite_peer_match_index", labels, follower.stored.0);
+        page.add("dqlite_peer_reachable", labels, u64::from(follower.is_in_contact));
+    }
     for peer in report.stats.servers.iter().filter(|peer| **peer != report.stats.id) {
         let name = peer.to_string();
         for (direction, all) in [("in", &report.stats.received), ("out", &report.sent)] {
@@ -305,7 +321,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::text::Exposition;
-    use super::{Meters, StatsSource, table};
+    use super::{Meters, SpaceGauge, StatsSource, table};
     use crate::base::NodeId;
 
     #[test]
@@ -313,10 +329,11 @@ mod tests {
         let meters = Arc::<Meters>::default();
         meters.log.bytes.add(4096);
         let mut page = Exposition::default();
-        StatsSource { id: NodeId(7), request: Arc::new(drop), meters }.collect("7", &mut page);
+        StatsSource { id: NodeId(7), request: Arc::new(drop), meters, space: SpaceGauge::new(|| None) }
+            .collect("7", &mut page);
         let text = page.render(table::METRICS);
         assert!(text.contains("dqlite_up{node=\"7\"} 0\n"), "{text}");
         assert!(text.contains("dqlite_written_bytes_total{node=\"7\",use=\"log\"} 4096\n"), "{text}");
-        assert!(!text.contains("dqlite_term"), "{text}");
+        assert!(!text.contains("dqlite_term") && !text.contains("dqlite_disk"), "{text}");
     }
 }

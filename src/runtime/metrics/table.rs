@@ -48,6 +48,11 @@ pub const METRICS: &[Metric] = &[
         "When the TLS certificate or its CA expires.",
     ),
     metric(
+        "dqlite_certificate_renewal_timestamp_seconds",
+        Gauge,
+        "When renewal of the TLS certificate or its CA is due.",
+    ),
+    metric(
         "dqlite_archive_commit_timestamp_seconds",
         Gauge,
         "When the newest commit in the archive was made.",
@@ -99,6 +104,8 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_loop_turn_seconds", Histogram, "Duration of event loop iterations."),
     metric("dqlite_sync_seconds", Histogram, "Duration of file and directory syncs."),
     metric("dqlite_written_bytes_total", Counter, "Bytes written to the data directory."),
+    metric("dqlite_disk_size_bytes", Gauge, "Size of the data directory's file system."),
+    metric("dqlite_disk_free_bytes", Gauge, "Free space of the data directory's file system."),
     metric("dqlite_append_entries", Histogram, "Entries that share one sync of the log."),
     metric(
         "dqlite_snapshots_total",
@@ -124,6 +131,8 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_page_file_bytes", Gauge, "Disk space used by the page file."),
     metric("dqlite_page_file_free_bytes", Gauge, "Reusable bytes in the page file."),
     metric("dqlite_peer_connections", Gauge, "Connections that other servers opened."),
+    metric("dqlite_peer_match_index", Gauge, "Last entry that a follower has confirmed to this leader."),
+    metric("dqlite_peer_reachable", Gauge, "1 if a follower answers this leader."),
     metric("dqlite_peer_messages_total", Counter, "Messages from and to each other server."),
     metric(
         "dqlite_peer_bytes_total",

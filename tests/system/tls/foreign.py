@@ -155,9 +155,11 @@ def status_and_metrics_show_the_expiry_and_sighup_reloads(scene):
     def ends(name):
         return ssl.cert_time_to_seconds(scene.run("openssl", "x509", "-in", name, "-noout", "-enddate").strip().split("=")[1])
 
+    def page():
+        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{metrics}/metrics", timeout=60).read().decode()
+
     def scraped():
-        page = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{metrics}/metrics", timeout=60).read().decode()
-        return {kind: int(at) for kind, at in re.findall(r'^dqlite_certificate_expiry_timestamp_seconds\{.*certificate="(\w+)"\} (\d+)', page, re.M)}
+        return {kind: int(at) for kind, at in re.findall(r'^dqlite_certificate_expiry_timestamp_seconds\{.*certificate="(\w+)"\} (\d+)', page(), re.M)}
 
     def status(*options, ok=True):
         return scene.tool("status", "--servers", node.address, *files("1"), *options, ok=ok)
@@ -165,6 +167,8 @@ def status_and_metrics_show_the_expiry_and_sighup_reloads(scene):
     until("the dates", lambda: scraped() == {"node": ends("1.crt"), "ca": ends("ca.crt")})
     expect(status(), "EXPIRES", time.strftime("%Y-%m-%d", time.gmtime(ends("1.crt"))), "healthy")
     expect(str(json.loads(status("--json"))["members"][0]["report"]["ca_expires"]), str(ends("ca.crt")))
+    renewal = re.search(r"^dqlite_certificate_renewal_timestamp_seconds\S* (\d+)", page(), re.M)[1]
+    expect(renewal, str(json.loads(status("--json"))["members"][0]["report"]["renew_by"]))
     node.send_signal(signal.SIGHUP)
     node.wait_for("the new certificate is in use")
     scene.join("good.key", "1.key")
