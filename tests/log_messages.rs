@@ -1,4 +1,4 @@
-//! The page of log messages agrees with the code: it has every warning and error, and none that is gone.
+//! The catalogue of log messages has every warning and error of the library and the server, and none that is gone.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 #![allow(clippy::disallowed_methods, reason = "reads the source files of the package")]
@@ -6,8 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PAGE: &str = "docs/log-messages.md";
-/// The messages that the page itself leaves out.
+/// `tools/reference` makes a page of it.
 const CATALOGUE: &str = "docs/log-messages.tsv";
 
 /// Stands for a placeholder of a format string, and on the page also for the omitted end of a message.
@@ -15,6 +14,26 @@ const GAP: &str = "...";
 
 /// Calls that log a warning or an error. The notes of a start are logged as warnings.
 const CALLS: &[&str] = &["warn!(", "error!(", ".warn(", "notes.push("];
+
+/// The code that writes to the log of `dqlite-node`, and its calls, which include those through function pointers.
+const SERVER: &[&str] =
+    &["crates/dqlite-node/src", "crates/dqlite-archive/src", "crates/dqlite-wire/src/tls"];
+const SERVER_CALLS: &[&str] = &[
+    "warn(",
+    "warn)(",
+    "log::error(",
+    "print_error(",
+    " log(",
+    "\nlog(",
+    "log)(",
+    "notes.push(",
+    "notes.extend(",
+    "warnings.push(",
+    "warnings.extend(",
+];
+
+/// Modules of `dqlite-node` without log messages: commands answer their user, and `terminal` only writes.
+const NOT_LOGGING: &[&str] = &["commands", "connect", "terminal"];
 
 /// Fixed characters that an abbreviated message needs, so that it does not cover unrelated ones.
 const ABBREVIATION_MIN: usize = 20;
@@ -38,12 +57,35 @@ const INDIRECT: &[(&str, &[&str])] = &[
     ("src/runtime/logging.rs", &[]),
     ("src/storage/loader/loss.rs", &["...; entries"]),
     ("src/storage/page_file/access.rs", &["page file, slot"]),
+    ("crates/dqlite-archive/src/archiver/status.rs", &["this cluster began empty"]),
+    ("crates/dqlite-archive/src/archiver/status.rs", FORWARDED),
+    ("crates/dqlite-archive/src/archiver/status.rs", FORWARDED),
+    ("crates/dqlite-archive/src/store/s3/tls.rs", &["REQUESTS_CA"]),
+    ("crates/dqlite-node/src/archive.rs", FORWARDED),
+    ("crates/dqlite-node/src/archive/location.rs", FORWARDED),
+    ("crates/dqlite-node/src/archive/location.rs", FORWARDED),
+    ("crates/dqlite-node/src/server.rs", EXIT),
+    ("crates/dqlite-node/src/server.rs", &["... is the loopback address"]),
+    ("crates/dqlite-node/src/server/archiver.rs", &["the last commits may not"]),
+    ("crates/dqlite-node/src/server/running.rs", EXIT),
+    ("crates/dqlite-node/src/settings/origins.rs", &["... is no longer in"]),
+    ("crates/dqlite-node/src/settings/tls.rs", FORWARDED),
+    ("crates/dqlite-wire/src/tls/configs.rs", &["every certificate of the CA", "its extendedKeyUsage"]),
+    ("crates/dqlite-wire/src/tls/identity.rs", &["the last certificate stays"]),
+    ("crates/dqlite-wire/src/tls/identity.rs", FORWARDED),
+    ("crates/dqlite-wire/src/tls/revoked.rs", &["...: ... is ignored"]),
 ];
 
 /// The notes of a start are checked where they are made.
 const NOTES: &[&str] = &[];
 
-/// The library's source files without their tests, with continued string literals joined.
+/// The call passes on the texts of other calls, which are checked.
+const FORWARDED: &[&str] = &[];
+
+/// The error with which the server exits. The manual describes these as a group.
+const EXIT: &[&str] = &[];
+
+/// The source files without their tests, with continued string literals joined.
 fn sources(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -62,33 +104,38 @@ fn sources(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
     }
 }
 
-fn library() -> Vec<(PathBuf, String)> {
+fn logging_sources() -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     sources(Path::new("src"), &mut found);
+    for folder in SERVER {
+        sources(Path::new(folder), &mut found);
+    }
+    found.retain(|(path, _)| {
+        !NOT_LOGGING.iter().any(|it| path.with_extension("").starts_with(Path::new(SERVER[0]).join(it)))
+    });
     found.sort();
     found
 }
 
 /// The message of each logging call, with gaps for its placeholders. A text made elsewhere is a single gap.
-fn logged(code: &str) -> Vec<String> {
-    let calls = CALLS.iter().flat_map(|call| code.split(call).skip(1));
+fn logged(code: &str, calls: &[&str]) -> Vec<String> {
+    let code = code.replace("fn log(", "").replace("fn warn(", "").replace("format_args!(", "format!(");
+    let calls = calls.iter().flat_map(|call| code.split(call).skip(1));
     calls
         .map(|arguments| {
             let first = arguments.trim_start().trim_start_matches('&').trim_start_matches("format!(");
             let Some(literal) = first.trim_start().strip_prefix('"') else { return GAP.to_owned() };
-            let parts = literal.split('"').next().unwrap().split('{');
+            let parts = literal.trim_start_matches("dqlite-node: ").split('"').next().unwrap().split('{');
             let fixed = parts.map(|part| part.split_once('}').map_or(part, |(_, after)| after));
             fixed.collect::<Vec<_>>().join(GAP)
         })
         .collect()
 }
 
-/// The code spans in the first column of the page's tables, and the second column of the catalogue.
+/// The second column of the catalogue.
 fn documented() -> Vec<String> {
-    let (page, catalogue) = (fs::read_to_string(PAGE).unwrap(), fs::read_to_string(CATALOGUE).unwrap());
-    let listed = catalogue.lines().skip(1).map(|row| row.split('\t').nth(1).unwrap());
-    let cells = page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
-    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).chain(listed).map(str::to_owned).collect()
+    let catalogue = fs::read_to_string(CATALOGUE).unwrap();
+    catalogue.lines().skip(1).map(|row| row.split('\t').nth(1).unwrap().to_owned()).collect()
 }
 
 fn covers(entry: &str, message: &str) -> bool {
@@ -105,15 +152,19 @@ fn occurs(entry: &str, code: &str) -> bool {
 
 #[test]
 fn every_warning_and_error_is_on_the_page() {
-    assert_eq!(logged("log::warn!(\n\"node {id}: {} left\", n);"), ["node ...: ... left"]);
-    assert_eq!(logged("log::error!(\"{text}\"); logged.warn(&text, now);"), [GAP, GAP]);
+    assert_eq!(logged("log::warn!(\n\"node {id}: {} left\", n);", CALLS), ["node ...: ... left"]);
+    assert_eq!(logged("log::error!(\"{text}\"); logged.warn(&text, now);", CALLS), [GAP, GAP]);
+    assert_eq!(
+        logged("fn warn() { print_error(format_args!(\"dqlite-node: no {x}\")) }", SERVER_CALLS),
+        ["no ..."]
+    );
     assert!(covers("the log could not be written...", "the log could not be written: ..."));
     assert!(!covers("the log ...", "the log could not be written: ..."));
 
     let entries = documented();
     let (mut missing, mut indirect) = (Vec::new(), Vec::new());
-    for (path, code) in library() {
-        for message in logged(&code) {
+    for (path, code) in logging_sources() {
+        for message in logged(&code, if path.starts_with("src") { CALLS } else { SERVER_CALLS }) {
             if message == GAP {
                 indirect.push(path.clone());
             } else if !entries.iter().any(|entry| covers(entry, &message)) {
@@ -137,7 +188,7 @@ fn every_message_on_the_page_is_in_the_code() {
     assert!(occurs("node ... left", "warn!(\"node {id} left\")"));
     assert!(!occurs("node ... left", "warn!(\"node {id} has gone\")"));
 
-    let (mut stale, library) = (documented(), library());
-    stale.retain(|entry| !library.iter().any(|(_, code)| occurs(entry, code)));
+    let (mut stale, files) = (documented(), logging_sources());
+    stale.retain(|entry| !files.iter().any(|(_, code)| occurs(entry, code)));
     assert!(stale.is_empty(), "documented, but not in the code:\n{}", stale.join("\n"));
 }

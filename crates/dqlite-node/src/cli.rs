@@ -35,7 +35,7 @@ enum Command {
     Backup(backup::Options),
     /// Store every commit of the running cluster in a directory or S3, until stopped
     Archive(archive::Options),
-    /// List what an archive can restore; exit status 1 if it is damaged
+    /// List what an archive can restore; exit status 1 if objects are missing or, with --verify, corrupt
     History(history::Options),
     /// Accept a cluster that began empty although its archive had data, so that it is no longer degraded
     Confirm(confirm::Options),

@@ -11,11 +11,11 @@ pub struct Setting {
     /// The library's environment variable; empty if the library does not read the setting.
     pub variable: &'static str,
     /// An earlier name of the variable, which is read if the variable is not set.
-    alias: Option<&'static str>,
+    pub alias: Option<&'static str>,
     /// Another spelling of a word in options, and that word.
     pub synonym: Option<(&'static str, &'static str)>,
     /// The unit of a bare number, for a size or a duration.
-    unit: Option<Unit>,
+    pub unit: Option<Unit>,
     pub flag: Option<Flag>,
 }
 

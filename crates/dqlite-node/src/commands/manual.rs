@@ -1,5 +1,7 @@
 //! `manual` and `completion`: both come from the definition of the command line, as `--help` does.
 
+mod description;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -13,6 +15,9 @@ pub struct Manual {
     /// The directory for the pages
     #[arg(value_name = "DIR")]
     dir: PathBuf,
+    /// Write dqlite-node.json instead, for tools/reference; its format is internal
+    #[arg(long, hide = true)]
+    describe: bool,
 }
 
 #[derive(Args)]
@@ -24,8 +29,12 @@ pub struct Completion {
 
 /// Writes a page for the program and one for each subcommand.
 pub fn write(options: &Manual, program: Command) -> anyhow::Result<ExitCode> {
-    clap_mangen::generate_to(program, &options.dir)
-        .with_context(|| format!("cannot write into {}", options.dir.display()))?;
+    let written = if options.describe {
+        std::fs::write(options.dir.join("dqlite-node.json"), description::describe(program).to_string())
+    } else {
+        clap_mangen::generate_to(program, &options.dir)
+    };
+    written.with_context(|| format!("cannot write into {}", options.dir.display()))?;
     Ok(ExitCode::SUCCESS)
 }
 

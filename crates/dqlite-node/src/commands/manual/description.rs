@@ -1,0 +1,56 @@
+//! The command line and the table of settings as JSON, from which `tools/reference` writes the manual's reference.
+
+use clap::{Arg, Command};
+use dqlite_settings::{Setting, Unit, Values};
+use serde_json::{Value, json};
+
+pub fn describe(program: Command) -> Value {
+    let mut program = program.disable_help_subcommand(true);
+    program.build();
+    let settings: Value = dqlite_settings::ALL.iter().map(setting).collect();
+    json!({ "program": command(&mut program), "settings": settings })
+}
+
+fn command(found: &mut Command) -> Value {
+    let usage = found.render_usage().to_string();
+    let commands: Value = found.get_subcommands_mut().filter(|it| !it.is_hide_set()).map(command).collect();
+    let arguments: Value = found.get_arguments().filter(|it| !it.is_hide_set()).map(argument).collect();
+    json!({
+        "name": found.get_name(),
+        "about": found.get_long_about().or(found.get_about()).map(ToString::to_string),
+        "details": found.get_after_long_help().or(found.get_after_help()).map(ToString::to_string),
+        "usage": usage,
+        "arguments": arguments,
+        "commands": commands,
+    })
+}
+
+fn argument(found: &Arg) -> Value {
+    let has_default = found.get_action().takes_values() && !found.is_hide_default_value_set();
+    let defaults = found.get_default_values().iter().filter(|_| has_default);
+    let choices = found.get_possible_values().into_iter().filter(|it| !it.is_hide_set());
+    let choices = choices.map(|it| json!([it.get_name(), it.get_help().map(ToString::to_string)]));
+    json!({
+        "form": found.to_string(),
+        "long": found.get_long(),
+        "short": found.get_short(),
+        "help": found.get_long_help().or(found.get_help()).map(ToString::to_string),
+        "defaults": defaults.map(|it| it.to_string_lossy()).collect::<Value>(),
+        "choices": choices.collect::<Value>(),
+    })
+}
+
+fn setting(row: &Setting) -> Value {
+    let unit = row.unit.map_or("", Unit::name);
+    let values = match row.values {
+        Values::Switch => "0 or 1".to_owned(),
+        Values::Number(min, max) => format!("{min} to {max} {unit}"),
+        Values::ZeroOr(min, max) => format!("0, or {min} to {max} {unit}"),
+        Values::Odd(max) => format!("an odd number from 1 to {max}"),
+        Values::Words(words) => format!("`{}`", words.join("`, `")),
+        Values::Name(max) => format!("1 to {max} bytes"),
+        Values::Paths(max) => format!("at most {max} files"),
+        Values::Text => String::new(),
+    };
+    json!({ "variable": row.variable, "alias": row.alias, "option": row.key(), "values": values.trim_end() })
+}
