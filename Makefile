@@ -68,7 +68,7 @@ SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-btree 
 link_names = for name in $(filter-out $(call realname,$(2)),$(call soname,$(2)) lib$(2).$(SO)); do \
 	ln -sf $(call realname,$(2)) '$(1)/'$$name || exit; done
 
-.PHONY: all help shared static vfs programs install install-libraries install-vfs install-node install-programs uninstall deb deps clean FORCE
+.PHONY: all help shared static vfs programs install install-libraries install-vfs install-node install-programs uninstall deb deps book clean FORCE
 .DELETE_ON_ERROR:
 
 all: shared static vfs
@@ -80,6 +80,7 @@ Build, into dist/. DEBUG=1 builds quickly, without optimisation.
   make programs           the server dqlite-node
   make deb                Debian packages
   make static-musl        libdqlite.a for musl, and a static dqlite-node
+  make book               the manual as a web site, with mdBook
   make clean              delete what was built
 Install, with PREFIX, LIBDIR, INCLUDEDIR, PKGCONFIGDIR and DESTDIR as usual.
   make install            the libraries, their headers, and dqlite-run
@@ -90,6 +91,7 @@ Try and test.
   make check              the tests for every change
   make clippy             the lints of all crates
   make header             write the C headers anew from src/ffi
+  make reference          write docs/reference anew from the code
   make bench              short benchmarks beside the C library
   make soak               the tests that take hours; PART=NAME for one, PART=list for the names
 CONTRIBUTING.md and the heads of the files in mk/ have the others.
@@ -195,7 +197,7 @@ uninstall:
 		'$(DESTDIR)$(PKGCONFIGDIR)/dqlite.pc'
 	rm -f '$(DESTDIR)$(PREFIX)/bin/dqlite-run' '$(DESTDIR)$(PREFIX)/bin/dqlite-node' \
 		$(UNITS:%='$(DESTDIR)$(PREFIX)/lib/systemd/system/%') '$(DESTDIR)$(PREFIX)/lib/sysusers.d/dqlite-node.conf' \
-		'$(DESTDIR)$(PREFIX)/lib/tmpfiles.d/dqlite-node.conf' \
+		'$(DESTDIR)$(PREFIX)/lib/tmpfiles.d/dqlite-node.conf' '$(SHARE)/dqlite-node/prometheus/alerts.yml' \
 		'$(SHARE)/man/man1/dqlite-node'*.1 '$(SHARE)/bash-completion/completions/dqlite-node' \
 		'$(SHARE)/zsh/site-functions/_dqlite-node' '$(SHARE)/fish/vendor_completions.d/dqlite-node.fish'
 	rm -f '$(DESTDIR)$(INCLUDEDIR)/dqlite.h'
@@ -220,6 +222,8 @@ SHARE = $(DESTDIR)$(PREFIX)/share
 install-node: $(if $(shell command -v $(CARGO) 2>/dev/null),programs)
 	$(INSTALL) -d '$(DESTDIR)$(PREFIX)/bin'
 	$(INSTALL) -m 755 $(DIST)/dqlite-node '$(DESTDIR)$(PREFIX)/bin'
+	$(INSTALL) -d '$(SHARE)/dqlite-node/prometheus'
+	$(INSTALL) -m 644 crates/dqlite-node/prometheus/alerts.yml '$(SHARE)/dqlite-node/prometheus'
 ifeq ($(SYSTEM),linux)
 	$(INSTALL) -d '$(DESTDIR)$(PREFIX)/lib/systemd/system' '$(DESTDIR)$(PREFIX)/lib/sysusers.d' '$(DESTDIR)$(PREFIX)/lib/tmpfiles.d'
 	$(INSTALL) -m 644 crates/dqlite-node/systemd/dqlite-node.sysusers '$(DESTDIR)$(PREFIX)/lib/sysusers.d/dqlite-node.conf'
@@ -242,6 +246,9 @@ install-programs: install-node install-vfs
 
 deps:
 	@tools/deps
+
+book:
+	@tools/book
 
 clean:
 	$(CARGO) clean

@@ -22,6 +22,11 @@
 header:
 	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked -p dqlite --test header
 
+.PHONY: reference
+reference:
+	$(BUILD_NODE)
+	tools/reference $(PROGRAMS_TARGET)/debug/dqlite-node
+
 # The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
 # builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
 check: deps
@@ -71,11 +76,13 @@ program-doc:
 deny:
 	@tools/deny
 
-# Scripts and Go files, except those in tools/unlinted.txt; and the manual's links.
+# Scripts and Go files, except those in tools/unlinted.txt; the manual's links and navigation; the Prometheus rules.
 lint:
 	@tests/system/skip_test.py
 	@tools/lint
 	@tools/check-links
+	@tools/book --check
+	@tests/system/alerts/run
 
 # Last, the checker of histories must find a seeded bug in the library that cargo built for the tests.
 test: shared
@@ -121,6 +128,7 @@ package-test: shared static vfs
 program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
 program-test: shared vfs
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
+	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -259,7 +267,7 @@ arm64-test:
 
 # Each part has a rule soak-NAME.
 SOAK_PARTS := programs incus go race cluster histories sessions packages arm64 vfs large \
-	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls
+	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
 UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))
@@ -271,6 +279,11 @@ soak-list:
 	@printf '%s\n' $(SOAK_PARTS)
 
 soak-earlier-tls: earlier-tls-test
+
+# Prometheus scrapes a cluster whose majority is stopped.
+soak-alerts:
+	$(BUILD_NODE)
+	tests/system/alerts/live $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 soak-file-systems: shared
