@@ -27,6 +27,7 @@ mod tests;
 
 pub use client_file::{ClientFile, CommitError};
 pub use control::{Control, Staged, set_read_hook, set_yield_hook, while_staging, with_binding};
+pub use read_ahead::allow_read_ahead;
 pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
 pub use temp_directories::{TempFallback, unlinked_file};

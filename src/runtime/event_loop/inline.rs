@@ -30,6 +30,7 @@ thread_local! {
 /// SQLite's progress callback: yields to commits, or releases the event loop early when the statement is long.
 /// Without a free processor that would only add threads, so the loop is then taken over when it is overdue.
 pub fn handle_progress() {
+    crate::vfs::allow_read_ahead();
     yielding::handle_progress();
     RUNNING.with(|running| {
         let Ok(mut running) = running.try_borrow_mut() else { return };
