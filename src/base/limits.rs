@@ -364,7 +364,8 @@ pub const RECLAIM_CLOSES_PER_SECOND: usize = 16;
 pub const RECLAIM_PAUSE: Duration = Duration::from_secs(3);
 
 /// Pages that SQLite allocates for the cache of a new connection. Readers need no more, since they read in place.
-pub const CONNECTION_CACHE_PAGES: u32 = 8;
+/// With fewer, SQLite would allocate none in advance, and twenty at the next read.
+pub const CONNECTION_CACHE_PAGES: u32 = 3;
 
 /// The size to which a writer fills SQLite's cache: SQLite's default, as in the C library.
 pub const WRITER_CACHE_BYTES: usize = 2000 << 10;
