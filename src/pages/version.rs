@@ -144,9 +144,10 @@ impl Version {
 
     /// The stored image of a page that SQLite may read in place. Not page 1, which SQLite sees in another
     /// form, nor a page that would make it read beyond the end, nor one that cannot be read.
+    /// The caller has checked [`Self::lends_pages`].
     #[must_use]
     pub fn lendable(&self, no: PageNo) -> Option<PageRef<'_>> {
-        if no <= PageNo(1) || no.0 > self.n_pages || page1::reserves_bytes(self.first()) {
+        if no <= PageNo(1) || no.0 > self.n_pages {
             return None;
         }
         let (leaf, at) = self.tree.find(no)?;
@@ -155,6 +156,12 @@ impl Version {
             Found::Evicted(address) => PageRef::Read(self.load(no, address, Caching::Keep).ok()?),
         };
         leaf.may_lend(at, &page).then_some(page)
+    }
+
+    /// Whether any page may be lent. The check of [`Self::lendable`] holds only for pages without reserved bytes.
+    #[must_use]
+    pub fn lends_pages(&self) -> bool {
+        !page1::reserves_bytes(self.first())
     }
 
     /// The stored image of a page that is in memory, as page 1 is for a connection.

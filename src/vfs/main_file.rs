@@ -11,10 +11,10 @@ use libsqlite3_sys as ffi;
 use super::control::{Control, report_many_reads};
 use super::erasure::Erasure;
 use super::growth::commit_bytes;
-use super::read_ahead::ReadAhead;
+use super::lending::Lending;
 use super::write_set::{fill, grow, locate, untouched};
 use crate::base::{PageNo, memory};
-use crate::pages::{Changes, PAGE_NO_MAX, Page, PageRef, Version, View};
+use crate::pages::{Changes, PAGE_NO_MAX, Page, Version, View};
 use crate::pages::{page1, pending_page};
 
 /// An error code of SQLite.
@@ -71,15 +71,10 @@ pub(super) struct MainFile {
     control: Arc<Control>,
     lock: Lock,
     pin: Option<Arc<Version>>,
-    /// Versions pinned before a commit, while pages of them may still be lent.
-    kept: Vec<Arc<Version>>,
     holds_lock: bool,
     writes: Option<Changes>,
     erasure: Erasure,
-    /// Pages that are lent now.
-    lent: usize,
-    /// Lent pages that no version holds.
-    borrowed: Vec<Page>,
+    lending: Lending,
     /// The highest change counter that the pager has seen or written.
     counter_seen: u64,
     /// The pager's cache has a change counter that does not match its content: make the next check fail.
@@ -87,7 +82,6 @@ pub(super) struct MainFile {
     mmap_limit: i64,
     /// Reads so far. They are reported each time that this wraps around.
     reads: u8,
-    read_ahead: ReadAhead,
 }
 
 impl MainFile {
@@ -96,17 +90,14 @@ impl MainFile {
             control,
             lock: Lock::None,
             pin: None,
-            kept: Vec::new(),
             holds_lock: false,
             writes: None,
             erasure: Erasure::default(),
-            lent: 0,
-            borrowed: Vec::new(),
+            lending: Lending::default(),
             counter_seen: 0,
             spoil: false,
             mmap_limit: 0,
             reads: 0,
-            read_ahead: ReadAhead::default(),
         }
     }
 
@@ -171,9 +162,7 @@ impl MainFile {
         }
         if level == Lock::None {
             self.pin = None;
-            self.kept.clear();
-            self.lent = 0;
-            self.borrowed.clear();
+            self.lending = Lending::default();
             self.control.note_unpinned();
         }
         self.lock = level;
@@ -272,26 +261,12 @@ impl MainFile {
             return None;
         }
         self.control.note_page_read(no);
-        let page = match self.pin.as_ref()?.lendable(no?)? {
-            PageRef::Held(page) => page,
-            PageRef::Read(page) => {
-                self.borrowed.push(page);
-                self.borrowed.last()?
-            }
-        };
-        let bytes = page.as_slice().get(within..within.checked_add(len)?)?;
-        self.lent += 1;
-        self.read_ahead.handle_fetch(offset, bytes);
-        Some(bytes)
+        self.lending.lend(self.pin.as_ref()?, no?)?.get(within..within.checked_add(len)?)
     }
 
     /// Returns a lent page, by its address in memory.
     pub(super) fn unfetch(&mut self, address: usize) {
-        self.lent = self.lent.saturating_sub(1);
-        let is_it = |page: &Page| page.as_slice().as_ptr().addr() == address;
-        if let Some(at) = self.borrowed.iter().rposition(is_it) {
-            self.borrowed.swap_remove(at);
-        }
+        self.lending.take_back(address);
     }
 
     /// Returns the limit that SQLite set for fetching, and sets a new one unless it is negative.
@@ -416,9 +391,7 @@ impl MainFile {
             return;
         };
         let written = writes.pages.get(&PageNo(1)).map(|page| page1::counter(page.as_slice()));
-        if self.lent > 0 {
-            self.kept.push(Arc::clone(&pin));
-        }
+        self.lending.handle_commit(&pin);
         // The store reuses the nodes of a version without other users, so the pin is dropped first.
         self.pin = None;
         let version = database.publish(who, pin, writes);

@@ -13,6 +13,7 @@ mod control;
 mod erasure;
 mod growth;
 mod journal;
+mod lending;
 mod main_file;
 mod raw;
 mod read_ahead;

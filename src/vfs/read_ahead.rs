@@ -6,6 +6,8 @@
 
 use std::cell::Cell;
 
+use crate::base::PageNo;
+
 const CACHE_LINE_BYTES: usize = 64;
 
 /// A progress call stands for 1,000 instructions. So this covers a scan with six or more rows in a page.
@@ -23,20 +25,20 @@ pub fn allow_read_ahead() {
 
 #[derive(Default)]
 pub(super) struct ReadAhead {
-    /// The offset after the last page that was lent.
-    next: u64,
+    /// The number after that of the last page that was lent.
+    next: u32,
 }
 
 impl ReadAhead {
-    pub(super) fn handle_fetch(&mut self, offset: u64, page: &[u8]) {
-        if self.continues_scan(offset, page.len()) {
+    pub(super) fn handle_fetch(&mut self, no: PageNo, page: &[u8]) {
+        if self.continues_scan(no) {
             std::hint::black_box(page.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all | byte));
         }
     }
 
     /// A lookup needs only a few rows of its pages, so only a page that follows the last one counts.
-    fn continues_scan(&mut self, offset: u64, len: usize) -> bool {
-        offset == std::mem::replace(&mut self.next, offset.saturating_add(len as u64))
+    fn continues_scan(&mut self, no: PageNo) -> bool {
+        no.0 == std::mem::replace(&mut self.next, no.0.saturating_add(1))
             && ALLOWANCE.with(|left| left.replace(left.get().saturating_sub(1))) > 0
     }
 }
@@ -49,10 +51,10 @@ mod tests {
     fn only_consecutive_pages_are_loaded_and_only_while_sqlite_executes_instructions() {
         let mut ahead = ReadAhead::default();
         allow_read_ahead();
-        assert!(!(1..100).rev().any(|no| ahead.continues_scan(no * 4096, 4096)));
-        let loaded = (2..1000).filter(|no| ahead.continues_scan(no * 4096, 4096)).count();
+        assert!(!(1..100).rev().any(|no| ahead.continues_scan(PageNo(no))));
+        let loaded = (2..1000).filter(|no| ahead.continues_scan(PageNo(*no))).count();
         assert_eq!(loaded, usize::from(PAGES_PER_PROGRESS_CALL));
         allow_read_ahead();
-        assert!(ahead.continues_scan(1000 * 4096, 4096));
+        assert!(ahead.continues_scan(PageNo(1000)));
     }
 }

@@ -3,11 +3,12 @@
 use super::harness::{Sql, sized};
 use crate::base::PageNo;
 use crate::pages::{Version, View};
+use crate::vfs::lending::Lending;
 
 /// The pages beside the first that are not lent.
 pub fn not_lent(version: &Version) -> Vec<PageNo> {
     let stored = (2..=version.n_pages()).map(PageNo).filter(|no| version.scan(*no).unwrap().is_some());
-    stored.filter(|no| version.lendable(*no).is_none()).collect()
+    stored.filter(|no| Lending::default().lend(version, *no).is_none()).collect()
 }
 
 #[test]
