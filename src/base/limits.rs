@@ -205,7 +205,7 @@ pub const BLOCKED_THREADS_MAX: usize = if IS_32_BIT { 4 } else { 64 };
 /// SQL threads of one kind, each with a stack of [`SQL_STACK_BYTES`]; with so many, work waits for a statement to end.
 pub const SQL_THREADS_MAX: usize = if IS_32_BIT { 8 } else { 256 };
 
-/// The same limit for each of the five groups of threads that run long reads.
+/// The same limit for each of the six groups of threads that run long reads.
 pub const READ_THREADS_MAX: usize = if IS_32_BIT { 3 } else { SQL_THREADS_MAX };
 
 /// Bytes of entries after which a message to a lagging peer ends, where it may.

@@ -22,7 +22,7 @@ use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, S
 use crate::runtime::peers::Peers;
 use crate::runtime::sql::SqlConn;
 use crate::runtime::sql::cost::StatementKind;
-use crate::runtime::sql::pool::SqlWork;
+use crate::runtime::sql::pool::{self, SqlWork};
 use crate::sqlite::Interrupter;
 
 /// Reads from one socket before the others have their turn.
@@ -221,9 +221,11 @@ impl EventLoop {
     }
 
     /// Short statements wait for the loop thread, long ones go to SQL threads. Long reads have their
-    /// own, unless other clients wait for their end.
+    /// own, unless other clients wait for their end. These also take short reads while the loop thread has a backlog.
     pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
-        match kind {
+        let may_overflow = kind == StatementKind::Short && !others_wait && pool::runs_in_parallel();
+        let overflow = self.costs.overflow(work.conn(), self.ready.len()).filter(|_| may_overflow);
+        match overflow.map_or(kind, StatementKind::LongRead) {
             StatementKind::Short => self.ready.push_back(work),
             StatementKind::LongRead(read) if !others_wait => self.pool.submit_long_read(work, read, now),
             StatementKind::Long | StatementKind::LongRead(_) => self.pool.submit(work, now),

@@ -17,6 +17,12 @@ pub const SHORT: Duration = Duration::from_micros(200);
 /// So many clients may try a new query on the loop thread at once. If it is long, each of them takes a thread.
 const TRIALS_MAX: u32 = 2;
 
+/// Passing a query to another thread costs the loop thread a good part of this.
+const SHARED_MIN: Duration = Duration::from_micros(25);
+
+/// The loop thread keeps so many waiting statements to itself.
+const BACKLOG_MAX: usize = 8;
+
 /// Expected cost of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatementKind {
@@ -109,6 +115,16 @@ impl StatementCosts {
     pub fn kind_of_rest(&self, conn: ConnectionId) -> StatementKind {
         let Some((text, _)) = self.running.get(&conn) else { return StatementKind::Short };
         self.known.get(&text.fingerprint.exact()).copied().unwrap_or_default().kind(*text)
+    }
+
+    /// The client's short query, if another processor should run it because `backlog` statements wait for the loop thread.
+    pub fn overflow(&self, conn: ConnectionId, backlog: usize) -> Option<LongRead> {
+        if backlog < BACKLOG_MAX {
+            return None;
+        }
+        let (text, _) = self.running.get(&conn).filter(|(text, _)| text.is_query)?;
+        let cost = self.known.get(&text.fingerprint.exact())?.average;
+        (cost >= SHARED_MIN).then_some(LongRead { is_large: false, cost: Some(cost) })
     }
 
     /// The client's request ended or paused, with so many more bytes of rows.
@@ -222,6 +238,22 @@ mod tests {
         assert_eq!(kinds, [StatementKind::Short, StatementKind::Short, queued]);
         costs.handle_ran(A, spent(10, false), 0);
         assert!((4..100).all(|conn| costs.kind(ConnectionId(conn), query) == StatementKind::Short));
+    }
+
+    #[test]
+    fn a_backlog_passes_on_queries_that_cost_more_than_passing_them() {
+        for (sql, micros, backlog, overflows) in [
+            ("SELECT 1", 50, 8, true),
+            ("SELECT 1", 50, 7, false),
+            ("SELECT 1", 5, 500, false),
+            ("DELETE FROM t", 50, 500, false),
+        ] {
+            let mut costs = StatementCosts::default();
+            costs.kind(A, text(sql));
+            costs.handle_ran(A, spent(micros, false), 0);
+            assert_eq!(costs.kind(A, text(sql)), StatementKind::Short);
+            assert_eq!(costs.overflow(A, backlog).is_some(), overflows, "{sql} {micros} {backlog}");
+        }
     }
 
     #[test]

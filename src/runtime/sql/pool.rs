@@ -26,9 +26,9 @@ use crate::runtime::os::{memory, threads};
 use crate::session::Access;
 use crate::sqlite::{ConnOptions, SqlError};
 
-/// The patience of each group of readers, in milliseconds. The first is for reads of unknown cost. Each other one takes
+/// The patience of each group of readers, in microseconds. The first is for reads of unknown cost. Each other one takes
 /// those that cost at most its patience, and the last one all that are left.
-const READERS_MS: [u64; 5] = [16, 2, 16, 128, 256];
+const READERS_MICROS: [u64; 6] = [16_000, 200, 2_000, 16_000, 128_000, 256_000];
 
 /// Work on a connection.
 pub enum SqlWork {
@@ -59,7 +59,9 @@ pub enum SqlWork {
 }
 
 impl SqlWork {
-    fn conn(&self) -> ConnectionId {
+    /// The client whose work this is.
+    #[must_use]
+    pub fn conn(&self) -> ConnectionId {
         match self {
             Self::Open { conn, .. }
             | Self::Run { conn, .. }
@@ -94,7 +96,7 @@ pub enum SqlDone {
 /// The event loop's end of the SQL threads.
 pub struct SqlPool {
     normal: ThreadGroup,
-    readers: [ThreadGroup; READERS_MS.len()],
+    readers: [ThreadGroup; READERS_MICROS.len()],
     writes: Arc<WriteActivity>,
 }
 
@@ -120,7 +122,7 @@ impl SqlPool {
         };
         let normal = ThreadGroup::new(rules, Arc::new(report));
         let post: Report = Arc::new(post);
-        let readers = READERS_MS.map(Duration::from_millis).map(|patience| {
+        let readers = READERS_MICROS.map(Duration::from_micros).map(|patience| {
             let rules = Rules {
                 name: "dqlite-read",
                 usual: threads::processors(),
@@ -172,6 +174,12 @@ impl SqlPool {
         self.normal.handle_timeout(now);
         self.readers.iter_mut().for_each(|group| group.handle_timeout(now));
     }
+}
+
+/// Whether two threads can be in SQLite at the same moment.
+#[must_use]
+pub fn runs_in_parallel() -> bool {
+    threads::processors() > 1 && crate::sqlite::threads::mode().is_some_and(|mode| !mode.locked)
 }
 
 /// Number of statements whose processor time is measured after one that looked long.
