@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 use mio::{Registry, Token};
 
-use super::EventLoop;
+use super::{EventLoop, Phase};
 use super::evicted_pages::PagesWanted;
 use super::run::FIRST_CONNECTION;
 use super::stats::SpaceRequests;
@@ -229,6 +229,17 @@ impl EventLoop {
             StatementKind::Short => self.ready.push_back(work),
             StatementKind::LongRead(read) if !others_wait => self.pool.submit_long_read(work, read, now),
             StatementKind::Long | StatementKind::LongRead(_) => self.pool.submit(work, now),
+        }
+    }
+
+    /// An idle loop thread closes the connection itself. Another thread would free the schema while the client's next
+    /// connection reads it, and both would contend for the allocator.
+    pub(super) fn close_sql(&mut self, conn: ConnectionId, now: Time) {
+        let Some(sql) = self.sockets.lend(conn) else { return };
+        if matches!(self.phase, Phase::Serving) && self.ready.is_empty() && !sql.holds_lock() {
+            self.ready.push_back(SqlWork::Close { conn, sql });
+        } else {
+            self.pool.submit(SqlWork::Close { conn, sql }, now);
         }
     }
 

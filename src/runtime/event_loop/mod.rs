@@ -418,11 +418,7 @@ impl EventLoop {
             }
             Effect::RunSql { conn, request } => self.begin_request(conn, request, now),
             Effect::ResumeSql { conn } => self.resume_request(conn, now),
-            Effect::CloseSql { conn } => {
-                if let Some(sql) = self.sockets.lend(conn) {
-                    self.pool.submit(SqlWork::Close { conn, sql }, now);
-                }
-            }
+            Effect::CloseSql { conn } => self.close_sql(conn, now),
             Effect::InterruptSql { conn } => {
                 if let Some(SqlOwner::Away(interrupter)) = self.sockets.sql.get(&conn) {
                     interrupter.interrupt();
