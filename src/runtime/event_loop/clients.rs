@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 use mio::{Registry, Token};
 
-use super::{EventLoop, Phase};
 use super::evicted_pages::PagesWanted;
 use super::run::FIRST_CONNECTION;
 use super::stats::SpaceRequests;
+use super::{EventLoop, Phase};
 use crate::base::Time;
 use crate::base::limits::FLUSH_PER_TURN_BYTES;
 use crate::engine::ConnectionId;

@@ -2,7 +2,7 @@
 
 use super::harness::{Sql, sized};
 use crate::base::PageNo;
-use crate::pages::{Version, View};
+use crate::pages::{Page, Version, View};
 use crate::vfs::lending::Lending;
 
 /// The pages beside the first that are not lent.
@@ -35,4 +35,18 @@ fn whole_pages_are_lent_whatever_their_size_and_content() {
         );
         assert_eq!(not_lent(&db.pin(View::Head)), [], "after changes, {size} bytes");
     }
+}
+
+#[test]
+fn nothing_is_lent_after_a_commit_that_reserves_bytes() {
+    let db = sized(4096);
+    Sql::open(&db, true).run("CREATE TABLE t(a)");
+    let (before, mut lending) = (db.pin(View::Head), Lending::default());
+    assert!(lending.lend(&before, PageNo(2)).is_some());
+    let mut first = before.held(PageNo(1)).unwrap().as_slice().to_vec();
+    first[20] = 32;
+    let mut after = Version::clone(&before);
+    after.keep(PageNo(1), Page::from_slice(&first));
+    lending.handle_commit(&before);
+    assert!(lending.lend(&after, PageNo(2)).is_none());
 }
