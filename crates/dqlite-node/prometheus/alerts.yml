@@ -65,11 +65,9 @@ groups:
           summary: Node {{ $labels.node }} at {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left.
           runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#low-disk-space'
 
-      # With a short busy timeout, writers fail with code 5 instead of waiting.
+      # The gauge also counts writers that were refused, so this works with any busy timeout.
       - alert: DqliteWriterBlocked
-        expr: |
-          max_over_time(dqlite_write_lock_wait_oldest_seconds[1m]) > 5
-          or (dqlite_write_lock_held_oldest_seconds > 30 and ignoring (code) increase(dqlite_failures_total{code="5"}[1m]) > 0)
+        expr: max_over_time(dqlite_write_lock_wait_oldest_seconds[1m]) > 5
         for: 2m
         labels:
           severity: warning
