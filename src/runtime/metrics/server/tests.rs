@@ -6,10 +6,16 @@ use std::time::Duration;
 
 use super::{ENDPOINTS, Registration, Shared, StatsSource, lock};
 use crate::base::NodeId;
+use crate::runtime::metrics::space::SpaceGauge;
 
 /// A node that has stopped.
 fn stopped(id: u64) -> StatsSource {
-    StatsSource { id: NodeId(id), request: Arc::new(drop), meters: Arc::default() }
+    StatsSource {
+        id: NodeId(id),
+        request: Arc::new(drop),
+        meters: Arc::default(),
+        space: SpaceGauge::new(|| None),
+    }
 }
 
 #[test]
