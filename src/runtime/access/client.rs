@@ -155,19 +155,20 @@ fn explain_absence(directory: &Path) -> String {
     let lock = directory.join(LOCK);
     match open_regular(&lock).ok().and_then(|file| platform::lock_holder(&file, &lock)) {
         Some(pid) => format!(
-            "process {pid} uses {place}, but offers no local access{}. If it is starting, try again. If it has the C \
+            "process {pid} uses {place}, but offers no local access. If it is starting, try again. {}If it has the C \
              library, a release before 5 or LIBDQLITE_LOCAL_ACCESS=0, restart it with this library and without that \
              variable, or use --servers. Otherwise its log has the reason",
             if is_published(directory) {
-                format!(" in this network namespace (try nsenter --net --target {pid})")
+                format!("If it is in a container, use nsenter --net --target {pid}. ")
             } else {
                 String::new()
             }
         ),
         // cowsql and old releases of the C library take no lock.
         None => format!(
-            "no running node found in {place}: start it, or read its files with dqlite-node check or export. If it does \
-             run, it needs this library in place of the C library or cowsql, and the command's network namespace"
+            "no running node found in {place}: start it, or read its files with dqlite-node check or export. If this is \
+             a copy, name the original. A node that runs must use this library, not the C library or cowsql, and share \
+             the command's network namespace"
         ),
     }
 }
