@@ -28,6 +28,18 @@ impl Token<'_> {
     }
 }
 
+/// The kind of a piece of text, including those that are no [`Token`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lexeme {
+    Word,
+    Symbol(u8),
+    /// Blanks or a comment.
+    Blank,
+    /// A number, up to its first byte that is no digit.
+    Digits,
+    Parameter,
+}
+
 /// The tokens of a text, up to its end or its first NUL.
 #[derive(Clone, Debug)]
 pub struct Tokens<'a>(&'a [u8]);
@@ -51,6 +63,47 @@ impl<'a> Tokens<'a> {
             *self = ahead;
         }
         is_next
+    }
+
+    /// Takes the next piece of the text.
+    #[inline]
+    pub fn next_lexeme(&mut self) -> Option<(Lexeme, &'a [u8])> {
+        let (end, lexeme) = match *self.0 {
+            [] | [0, ..] => return None,
+            [byte, ..] if is_blank(byte) => (self.end_of(1, is_blank), Lexeme::Blank),
+            // A byte order mark.
+            [0xef, 0xbb, 0xbf, ..] => (3, Lexeme::Blank),
+            [b'-', b'-', ..] => (self.end_of(2, |byte| byte != b'\n'), Lexeme::Blank),
+            [b'/', b'*', ..] => (self.end_of_comment(), Lexeme::Blank),
+            [quote @ (b'\'' | b'"' | b'`'), ..] => (self.end_of_quoted(quote), Lexeme::Word),
+            [b'[', ..] => (self.behind(self.end_of(1, |byte| byte != b']'), b']'), Lexeme::Word),
+            [b'0', b'x' | b'X', ..] => (self.end_of(2, |byte| byte.is_ascii_hexdigit()), Lexeme::Digits),
+            [b'0'..=b'9', ..] => (self.end_of(1, |byte| byte.is_ascii_digit()), Lexeme::Digits),
+            [b'?', ..] => (self.end_of(1, |byte| byte.is_ascii_digit()), Lexeme::Parameter),
+            [b'$' | b'@' | b':' | b'#', ..] => (self.end_of_parameter(), Lexeme::Parameter),
+            [byte, ..] if is_of_word(byte) => (self.end_of(1, is_of_word), Lexeme::Word),
+            [byte, ..] => (1, Lexeme::Symbol(byte)),
+        };
+        let (text, rest) = self.0.split_at_checked(end)?;
+        self.0 = rest;
+        Some((lexeme, text))
+    }
+
+    /// After [`Lexeme::Digits`], skips digit separators, a fraction and an exponent.
+    pub fn skip_rest_of_number(&mut self) {
+        loop {
+            self.0 = match self.0 {
+                [b'e' | b'E', b'+' | b'-', b'0'..=b'9', rest @ ..] => rest,
+                [byte, rest @ ..] if *byte == b'.' || is_of_word(*byte) => rest,
+                _ => return,
+            };
+        }
+    }
+
+    /// The text that is not taken yet.
+    #[must_use]
+    pub fn rest(&self) -> &'a [u8] {
+        self.0
     }
 
     /// The end of the run of such bytes that begins at `from`.
@@ -107,28 +160,10 @@ impl<'a> Iterator for Tokens<'a> {
     #[inline]
     fn next(&mut self) -> Option<Token<'a>> {
         loop {
-            let (end, is_word) = match *self.0 {
-                [] | [0, ..] => return None,
-                [byte, ..] if is_blank(byte) => (self.end_of(1, is_blank), false),
-                // A byte order mark.
-                [0xef, 0xbb, 0xbf, ..] => (3, false),
-                [b'-', b'-', ..] => (self.end_of(2, |byte| byte != b'\n'), false),
-                [b'/', b'*', ..] => (self.end_of_comment(), false),
-                [quote @ (b'\'' | b'"' | b'`'), ..] => (self.end_of_quoted(quote), true),
-                [b'[', ..] => (self.behind(self.end_of(1, |byte| byte != b']'), b']'), true),
-                [b'0', b'x' | b'X', ..] => (self.end_of(2, |byte| byte.is_ascii_hexdigit()), false),
-                [b'?' | b'0'..=b'9', ..] => (self.end_of(1, |byte| byte.is_ascii_digit()), false),
-                [b'$' | b'@' | b':' | b'#', ..] => (self.end_of_parameter(), false),
-                [byte, ..] if is_of_word(byte) => (self.end_of(1, is_of_word), true),
-                [byte, ref rest @ ..] => {
-                    self.0 = rest;
-                    return Some(Token::Symbol(byte));
-                }
-            };
-            let (token, rest) = self.0.split_at_checked(end)?;
-            self.0 = rest;
-            if is_word {
-                return Some(Token::Word(token));
+            match self.next_lexeme()? {
+                (Lexeme::Word, word) => return Some(Token::Word(word)),
+                (Lexeme::Symbol(byte), _) => return Some(Token::Symbol(byte)),
+                (Lexeme::Blank | Lexeme::Digits | Lexeme::Parameter, _) => {}
             }
         }
     }

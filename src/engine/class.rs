@@ -10,7 +10,7 @@ use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::OwnedParams;
 
 /// Bytes of a text that are read, and of parameters that tell statements apart.
-const SCANNED_BYTES: usize = 16 << 10;
+pub(super) const SCANNED_BYTES: usize = 16 << 10;
 
 /// Texts with more statements take long.
 const STATEMENTS_MAX: usize = 8;
@@ -26,6 +26,8 @@ pub struct StatementClass {
     pub writes: bool,
     /// The first statement begins or ends a transaction.
     pub bounds: bool,
+    /// The text may have several statements.
+    pub is_script: bool,
     /// The text is a single query.
     pub is_query: bool,
     /// The text takes long, whatever its earlier runs took.
@@ -64,6 +66,12 @@ impl Fingerprint {
 }
 
 impl StatementClass {
+    /// Whether the text does nothing but begin or end a transaction.
+    #[must_use]
+    pub fn only_bounds(self) -> bool {
+        self.bounds && !self.is_script
+    }
+
     #[must_use]
     pub fn of_text(sql: &[u8]) -> Self {
         let (text, is_cut) = sql.get(..SCANNED_BYTES).map_or((sql, false), |text| (text, true));
@@ -78,6 +86,7 @@ impl StatementClass {
         Self {
             writes: is(CHANGES_ROWS) || is(CHANGES_TABLES) || takes_lock,
             bounds: is(&["BEGIN", "COMMIT", "END"]) || rolls_back,
+            is_script: statements > 1 || is_cut,
             is_query: is(QUERIES) && statements == 1 && !is_cut,
             is_long: is(CHANGES_TABLES) || is(&["ANALYZE"]) || statements > STATEMENTS_MAX || is_cut,
             fingerprint: Fingerprint { shape, exact: hash(text) },
@@ -117,7 +126,7 @@ fn count_and_shape(tokens: Tokens<'_>) -> (usize, u64) {
     (statements, shape.finish())
 }
 
-fn hash(value: impl Hash) -> u64 {
+pub(super) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

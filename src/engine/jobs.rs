@@ -83,6 +83,18 @@ pub struct Observation {
     pub rows: u64,
 }
 
+/// The work of a request, for the statistics of statements.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WorkCounts {
+    /// Rows that it has returned or changed.
+    pub rows: u64,
+    /// Pages of the transactions that it has committed.
+    pub pages_written: u64,
+    pub full_scan_steps: u64,
+    pub sorts: u64,
+    pub auto_index_rows: u64,
+}
+
 /// Result of a finished request, and the state of its connection.
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -109,4 +121,5 @@ pub struct Outcome {
     pub observed: Option<Observation>,
     /// Whether the request has moved an overtaken transaction to the newest version.
     pub refreshed: bool,
+    pub work: WorkCounts,
 }

@@ -1,6 +1,7 @@
 //! Engine: the order of writers, replies that wait for commits, and the way of committed entries to the page
 //! stores. It does not use SQLite: a request is data, and the thread with the connection runs it.
 
+pub mod activity;
 pub mod apply;
 pub mod class;
 pub mod databases;

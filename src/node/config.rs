@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::snapshots::policy::SnapshotPolicy;
 use crate::base::{NodeId, Prng, limits};
 use crate::consensus;
-use crate::engine::Timeouts;
+use crate::engine::{ConnectionId, Timeouts};
 
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
@@ -28,6 +28,12 @@ impl CoreConfig {
     /// A random number that stands for this run of the node.
     pub(super) fn run(&self) -> u64 {
         Prng::new(!self.consensus.seed).next_u64()
+    }
+
+    /// The ID of a connection for administrators. Each run counts from a random number of 12 digits, so that an ID from another
+    /// node or an earlier run finds no connection.
+    pub(super) fn public_id(&self, conn: ConnectionId) -> u64 {
+        (100_000_000_000 + self.run() % 800_000_000_000).wrapping_add(conn.0)
     }
 
     /// How old a follower's data may be and still count as current.

@@ -111,6 +111,7 @@ impl Core {
         if are_followers_full {
             self.with_clients(now, Clients::handle_followers_full);
         }
+        self.clients.check_slow(&self.databases, now);
         self.databases.handle_timeout(now);
         self.release_frozen_locks(now);
         self.replica.handle_timeout(&mut self.databases, now);

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::base::histogram::{Latencies, Latency};
 use crate::base::{Index, NodeId, Role, Term};
 use crate::codec::client::Failure;
+use crate::engine::activity::ActivityMonitor;
 use crate::format::verdict::StoredVerdict;
 use crate::pages::{Database, Version};
 
@@ -23,6 +25,7 @@ pub(super) struct ClientCounters {
     pub reservations_unused: u64,
     pub readers_stopped: u64,
     pub writers_waited: Latency,
+    pub activity: ActivityMonitor,
 }
 
 impl ClientCounters {
@@ -30,6 +33,14 @@ impl ClientCounters {
         let fits = self.failures.len() < CODES_MAX || self.failures.contains_key(&failure.code);
         *self.failures.entry(if fits { failure.code } else { 0 }).or_default() += 1;
     }
+}
+
+/// The longest current times of all write locks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LockAges {
+    pub held: Duration,
+    /// A writer that was refused counts until the holder releases the lock.
+    pub waited: Duration,
 }
 
 /// Counters of snapshots.

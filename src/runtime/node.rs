@@ -202,6 +202,7 @@ impl RunningNode {
         let memory = NodeMemory::begin();
         core.set_cluster_files(files, options.founds_cluster, clock.now());
         core.set_reader_limits(options.settings.readers);
+        core.set_activity(options.settings.activity);
         core.set_keep_log(options.settings.keep_log);
         core.set_pages_access(options.settings.pages);
         if let Some(file) = &page_file {
@@ -465,7 +466,7 @@ fn register_metrics(text: &str, source: &StatsSource) -> Option<Box<Registration
 fn core_config(options: &NodeOptions) -> CoreConfig {
     let mut seed = [0; 8];
     // Without entropy, the address and the time still make the seeds of nodes differ. Only election timeouts
-    // depend on them.
+    // and the IDs of connections depend on them.
     if getrandom::fill(&mut seed).is_err() {
         seed = (clock::wall_ns() ^ options.id.0).to_le_bytes();
     }

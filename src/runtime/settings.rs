@@ -11,6 +11,7 @@ use super::net::address::parse_bind;
 use crate::base::{SLOT_BYTES, limits};
 use crate::consensus::Reads;
 use crate::engine::Timeouts;
+use crate::engine::activity::ActivitySettings;
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::node::snapshots::retention::KeepLog;
@@ -55,6 +56,8 @@ pub struct Settings {
     pub idle_transaction_timeout: Option<Duration>,
     /// Limits for readers of old versions.
     pub readers: ReaderLimits,
+    /// Statistics of statements, and the slow log.
+    pub activity: ActivitySettings,
     /// Threads that run SQL while statements are short.
     pub sql_workers: usize,
     pub memory: MemorySetting,
@@ -113,6 +116,10 @@ impl Settings {
             readers: ReaderLimits {
                 age: set.duration(&table::OLD_READER_GRACE_MS),
                 bytes: set.number(&table::OLD_READER_MIB_MAX) << 20,
+            },
+            activity: ActivitySettings {
+                has_statistics: set.is_on(&table::STATEMENT_STATISTICS),
+                slow: Some(set.duration(&table::SLOW_STATEMENT_MS)).filter(|it| !it.is_zero()),
             },
             sql_workers: workers.min(limits::SQL_THREADS_MAX),
             memory,

@@ -101,6 +101,7 @@ impl Client {
         // The node checks each statement again: a follower serves no writes.
         let served = if self.follower_reads { Ok(()) } else { leader_only.clone() };
         match request {
+            _ if !self.extensions && needs_offer(&request) => Err(REQUEST_TYPE),
             Request::Leader => Next::other(SessionEvent::Leader { legacy: self.legacy }),
             Request::Client { id } => Ok(self.welcome(id)),
             Request::Open { filename, flags, .. } => self.open(filename, flags, leading),
@@ -130,7 +131,8 @@ impl Client {
                 Next::run(Sql::QuerySql { sql: copied(sql)?, params: params.to_owned().ok_or(NO_MEMORY)? })
             }
             Request::Pages { body } => served.and_then(|()| self.pages(body, decode_pages)),
-            Request::Load { .. } | Request::Verify { .. } if !self.extensions => Err(REQUEST_TYPE),
+            Request::Activity { flags } => Next::other(SessionEvent::Activity { flags }),
+            Request::Cancel { id } => Next::other(SessionEvent::Cancel { id }),
             Request::Verify { body } => Next::verify(body),
             Request::Load { body } => leader_only.and_then(|()| self.pages(body, decode_load)),
             Request::Restrict { body } => self.restrict(body),
@@ -160,10 +162,6 @@ impl Client {
             Request::Describe { format: 0 } => Next::other(SessionEvent::Describe),
             Request::Describe { .. } => Err(DESCRIBE_FORMAT),
             Request::Weight { weight } => Next::other(SessionEvent::Weight { weight }),
-            // To all others these requests are as unknown as they are to the C library.
-            Request::Report | Request::DumpParts { .. } | Request::Follow { .. } if !self.extensions => {
-                Err(REQUEST_TYPE)
-            }
             Request::Follow { body } => self.follow(body),
             Request::Report => Next::other(SessionEvent::Report),
             Request::DumpParts { filename } => {
@@ -293,6 +291,20 @@ impl Client {
         };
         Response::Stmt { db: 0, id: stmt, params, tail }.encode()
     }
+}
+
+/// Whether the request is as unknown as it is to the C library, unless the client has asked for extensions.
+fn needs_offer(request: &Request<'_>) -> bool {
+    matches!(
+        request,
+        Request::Load { .. }
+            | Request::Verify { .. }
+            | Request::Report
+            | Request::DumpParts { .. }
+            | Request::Follow { .. }
+            | Request::Activity { .. }
+            | Request::Cancel { .. }
+    )
 }
 
 fn decode_pages(body: &[u8]) -> Result<PagesRequest, Failure> {

@@ -50,6 +50,10 @@ pub enum SessionEvent {
     Describe,
     /// Start a task of a verification, or tell its state: [`Reply::Message`].
     Verify(VerifyRequest),
+    /// List what clients run: [`Reply::Message`].
+    Activity { flags: u64 },
+    /// Stop the statement and the transaction of a connection: [`Reply::Message`].
+    Cancel { id: u64 },
     /// Set the weight: [`Reply::Empty`].
     Weight { weight: u64 },
     /// Keep these dates for reports and metrics: [`Reply::Empty`].
@@ -181,6 +185,13 @@ pub enum Reply {
     },
     /// Parts of a message that goes on: [`SessionEvent::MoreRows`] when they are sent.
     SomeParts(Vec<Arc<[u8]>>),
+}
+
+impl Reply {
+    #[must_use]
+    pub fn failure_code(&self) -> Option<u64> {
+        if let Self::Failure(failure) = self { Some(failure.code) } else { None }
+    }
 }
 
 /// A server of the cluster.

@@ -8,6 +8,7 @@ mod cache_limit;
 pub mod codes;
 mod columns;
 mod conn;
+mod counters;
 mod depth;
 pub mod extensions;
 mod heard;

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::{
-    archive, backup, certificate, changes, check, confirm, export, history, load, manual, members, recover,
-    renumber, restore, sql, status, verify,
+    archive, backup, cancel, certificate, changes, check, confirm, export, history, load, manual, members,
+    recover, renumber, restore, sql, status, top, verify,
 };
 use crate::{server, terminal};
 
@@ -28,6 +28,10 @@ enum Command {
     Sql(sql::Options),
     /// Show the members, the leader and any problems; exit status 1 if there are problems, 2 without a leader or a majority
     Status(status::Options),
+    /// Show the connections that run, wait or hold a transaction, and the statements that have cost the most
+    Top(top::Options),
+    /// Stop a connection's statement, and roll its transaction back
+    Cancel(cancel::Options),
     /// Compare the replicas of the running cluster and read their files back; exit status 1 on a finding, 2 if the check is
     /// incomplete
     Verify(verify::Options),
@@ -83,6 +87,8 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Some(command) => match command {
             Command::Sql(options) => sql::run(&options),
             Command::Status(options) => status::run(&options),
+            Command::Top(options) => top::run(&options),
+            Command::Cancel(options) => cancel::run(&options),
             Command::Verify(options) => verify::run(&options),
             Command::Backup(options) => backup::run(&options),
             Command::Archive(options) => {

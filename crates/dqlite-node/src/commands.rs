@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod backup;
+pub mod cancel;
 pub mod certificate;
 pub mod changes;
 pub mod check;
@@ -16,4 +17,5 @@ pub mod renumber;
 pub mod restore;
 pub mod sql;
 pub mod status;
+pub mod top;
 pub mod verify;

@@ -5,6 +5,7 @@
 //! show those as escapes, since logs end up on terminals too. Data is exact in files and pipes.
 
 pub mod cancel;
+pub mod elapsed;
 pub mod log;
 pub mod progress;
 

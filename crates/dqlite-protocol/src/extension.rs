@@ -20,9 +20,13 @@ pub const FRONT_END: u64 = 2;
 #[must_use]
 pub fn encode_welcome() -> Vec<u8> {
     let mut message = begin();
-    message
-        .u64(HEARTBEAT_TIMEOUT_MS)
-        .u64(REPORT_AND_PARTS | FRONT_END | crate::load::OFFERED | crate::verify::OFFERED);
+    message.u64(HEARTBEAT_TIMEOUT_MS).u64(
+        REPORT_AND_PARTS
+            | FRONT_END
+            | crate::load::OFFERED
+            | crate::verify::OFFERED
+            | crate::activity::OFFERED,
+    );
     finish(message, response::WELCOME, 0).unwrap_or_default()
 }
 

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod activity;
 pub mod archived;
 pub mod bytes;
 pub mod delta;
@@ -71,7 +72,7 @@ pub mod code {
     pub const NOT_LEADER: u64 = 10250;
     /// The node ceased to lead before the commit was certain.
     pub const LEADERSHIP_LOST: u64 = 10506;
-    /// No database of this name, to a dump.
+    /// No database of this name, to a dump; no connection with this ID, to a cancel.
     pub const NOT_FOUND: u64 = 1002;
     /// The request's type, schema or format is not known.
     pub const PARSE: u64 = 1005;

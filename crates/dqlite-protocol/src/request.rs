@@ -42,6 +42,8 @@ pub const FOLLOW: u8 = 73;
 pub const ARCHIVED: u8 = 74;
 pub const LOAD: u8 = 69;
 pub const VERIFY: u8 = 75;
+pub const ACTIVITY: u8 = 76;
+pub const CANCEL: u8 = 77;
 
 /// The longest name of a database, in bytes. A longer one closes the connection, as in C.
 pub const DATABASE_NAME_BYTES_MAX: usize = 504;
@@ -205,6 +207,14 @@ pub enum Request<'a> {
         /// The message's body, not decoded yet.
         body: &'a [u8],
     },
+    /// Asks what this node's clients run: see [`crate::activity`].
+    Activity {
+        flags: u64,
+    },
+    /// Stops the statement and the transaction of another connection.
+    Cancel {
+        id: u64,
+    },
     /// Reduces the connection's rights: see [`crate::front_end::Restriction`].
     Restrict {
         /// The message's body, not decoded yet.
@@ -294,6 +304,8 @@ impl<'a> Request<'a> {
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
             VERIFY => Self::Verify { body: frame.body },
+            ACTIVITY => Self::Activity { flags: r.u64("flags")? },
+            CANCEL => Self::Cancel { id: r.u64("connection")? },
             FOLLOW => Self::Follow { body: frame.body },
             RESTRICT => Self::Restrict { body: frame.body },
             ARCHIVED => Self::Archived { times: Archived::decode(&mut r)?, health: r.rest() },
@@ -329,7 +341,8 @@ impl<'a> Request<'a> {
     fn encode_body(&self, w: &mut Writer, schema: Schema) {
         match *self {
             Self::Leader | Self::Report => w.u64(0),
-            Self::Client { id } => w.u64(id),
+            Self::Client { id } | Self::Cancel { id } => w.u64(id),
+            Self::Activity { flags } => w.u64(flags),
             Self::Open { filename, flags, vfs } => append_text(append_text(w, filename).u64(flags), vfs),
             Self::Prepare { db, sql, .. } => append_text(w.u64(db), sql),
             Self::Exec { db, stmt, params, .. } | Self::Query { db, stmt, params, .. } => {
@@ -386,6 +399,8 @@ impl<'a> Request<'a> {
             Self::Pages { .. } => PAGES,
             Self::Load { .. } => LOAD,
             Self::Verify { .. } => VERIFY,
+            Self::Activity { .. } => ACTIVITY,
+            Self::Cancel { .. } => CANCEL,
             Self::Follow { .. } => FOLLOW,
             Self::Restrict { .. } => RESTRICT,
             Self::Archived { .. } => ARCHIVED,
@@ -412,7 +427,7 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
     match kind {
         PREPARE | EXEC | QUERY | EXEC_SQL | QUERY_SQL => Schema::from_code(schema).ok_or(STATEMENT_SCHEMA),
         CONNECT => Ok(Schema::V0),
-        REPORT | DUMP_PARTS | VERIFY if schema == 0 => Ok(Schema::V0),
+        REPORT | DUMP_PARTS | VERIFY | ACTIVITY | CANCEL if schema == 0 => Ok(Schema::V0),
         PAGES | LOAD | RESTRICT | EXPIRY | FOLLOW | ARCHIVED if schema == 0 => Ok(Schema::V0),
         2 | 20.. => Err(REQUEST_TYPE),
         _ if schema == 0 => Ok(Schema::V0),

@@ -46,6 +46,7 @@ table! {
         .variable("LIBDQLITE_OLD_READER_GRACE_MS").alias("LIBDQLITE_READER_AGE_MS");
     OLD_READER_MIB_MAX = number(1, 1 << 20).unit(Unit::Mib).default(64)
         .variable("LIBDQLITE_OLD_READER_MIB_MAX").alias("LIBDQLITE_READER_OLD_MIB");
+    STATEMENT_STATISTICS = switch().default(1).variable("LIBDQLITE_STATEMENT_STATISTICS");
     SQL_WORKERS = number(1, 64).default(2).variable("LIBDQLITE_SQL_WORKERS");
     /// For tests, in place of [`MEMORY_MIB`]: the pages of the cache. All snapshots then have page tables.
     TEST_CACHE_PAGES = number(8, 1 << 16).variable("LIBDQLITE_TEST_CACHE_PAGES");
@@ -106,6 +107,10 @@ table! {
         .variable("LIBDQLITE_KEEP_LOG_FOR").option("keep-log-for", "DURATION", Release5,
         "Keep commits in the log for this long, such as 12h, while disk space is ample, so that a stopped feed or \
          archiver can resume. By default the last 8,192 stay, up to 256 MiB. Set it on all nodes");
+    SLOW_STATEMENT_MS = number(0, DAY_MS).unit(Unit::Milliseconds).default(5000)
+        .variable("LIBDQLITE_SLOW_STATEMENT_MS").option("slow-statement", "DURATION", Release5,
+        "Log statements that take this long, and transactions that hold the write lock this long (ms, or as in 2s); \
+         5s by default, 0 for none. Set it on all nodes: the leader runs the SQL");
     EXTENSION = paths(64).option("extension", "PATH", Release5,
         "Load this SQLite extension into every connection, or off. Repeat the option for several, or separate them \
          with commas. Set it on all nodes: the leader runs the SQL");

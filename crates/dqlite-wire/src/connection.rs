@@ -275,7 +275,7 @@ impl Connection {
     }
 
     /// For requests that a server answers at once.
-    fn ask_shortly(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
+    pub(crate) fn ask_shortly(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
         let (before, soon) = (self.stream.patience, Instant::now() + SHORT);
         self.stream.patience = match before {
             Patience::Until(deadline) => Patience::Until(deadline.min(soon)),
@@ -291,7 +291,7 @@ impl Connection {
         self.ask_now(request, expected)
     }
 
-    fn ask_now(&mut self, request: Encoded, expected: u8) -> Result<Message, Error> {
+    pub(crate) fn ask_now(&mut self, request: Encoded, expected: u8) -> Result<Message, Error> {
         self.send_now(request)?;
         self.receive(expected)
     }

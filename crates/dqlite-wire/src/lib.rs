@@ -7,6 +7,7 @@
 //! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
 //! and each wait ends when the server answers nobody any more.
 
+mod activity;
 mod cluster;
 mod codec;
 mod connection;

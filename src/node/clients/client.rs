@@ -7,6 +7,8 @@
 //!
 //! This file opens and closes the connection and sends replies. No step of a client touches another client.
 
+mod activity;
+mod cancel;
 mod failures;
 mod statements;
 mod transactions;
@@ -21,6 +23,7 @@ use super::pages::{LastRequest, Program};
 use crate::base::Time;
 use crate::codec::client::follow::Subscription;
 use crate::codec::client::{Failure, RowDetail, failure};
+use crate::engine::activity::{ConnectionTrace, StatementText};
 use crate::engine::class::StatementClass;
 use crate::engine::databases::DatabaseState;
 use crate::engine::jobs::{SqlRequest, Stage};
@@ -44,6 +47,7 @@ pub(super) struct Client {
     confirmation: Confirmation,
     /// Known of a client that runs SQLite itself.
     program: Program,
+    trace: ConnectionTrace,
     gone: bool,
     /// When the client last sent bytes. `None` if it has got a large result since, which it may still be reading:
     /// sockets and proxies buffer megabytes, so the node cannot see its progress.
@@ -107,11 +111,12 @@ struct OpenOptions {
 /// The client's prepared statements, and what is known of the statement of its current request.
 #[derive(Default)]
 struct Statements {
-    prepared: BTreeMap<u32, StatementClass>,
+    prepared: BTreeMap<u32, (StatementClass, Option<Arc<StatementText>>)>,
     preparing: Option<(u32, StatementClass)>,
     running: Option<StatementClass>,
     /// The first version of the current request that changes a page.
     changed_from: Option<u64>,
+    cancellation: Option<cancel::Cancellation>,
 }
 
 /// A client's transaction, as of its last request.
@@ -127,7 +132,7 @@ struct Transaction {
 }
 
 impl Client {
-    pub fn new(conn: ConnectionId) -> Self {
+    pub fn new(conn: ConnectionId, public_id: u64) -> Self {
         Self {
             session: Session::default(),
             queued: None,
@@ -138,6 +143,7 @@ impl Client {
             transaction: Transaction::default(),
             confirmation: Confirmation::new(conn),
             program: Program::default(),
+            trace: ConnectionTrace::new(public_id),
             gone: false,
             silent_since: None,
         }
@@ -194,7 +200,7 @@ impl Client {
     /// The `PRAGMA dqlite_wait` that a request runs. SQLite gets texts with further statements.
     pub fn wait_pragma(&self, sql: &Sql) -> Option<WaitPragma> {
         match sql {
-            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => self.statements.prepared.get(stmt)?.wait,
+            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => self.statements.prepared.get(stmt)?.0.wait,
             Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
                 WaitPragma::parse(sql).and_then(|(pragma, has_tail)| (!has_tail).then_some(pragma))
             }
@@ -294,6 +300,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     }
 
     pub fn poll_event(&mut self) -> Option<SessionEvent> {
+        self.advance_cancel();
         if self.client.gone || self.client.is_cleaning_up() {
             return None;
         }
@@ -318,11 +325,13 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     fn end_request(&mut self, reply: Reply) {
         self.client.queued = None;
         self.client.confirmation.handle_replied();
+        self.trace_wait();
+        self.client.trace.handle_end(reply.failure_code(), &mut self.counters.activity, self.node.now);
         let statements = &mut self.client.statements;
         statements.changed_from = None;
         // The session counts a statement as prepared with this reply, too.
         if let (Some((stmt, prepared)), Reply::Prepared { .. }) = (statements.preparing.take(), &reply) {
-            statements.prepared.insert(stmt, prepared);
+            statements.prepared.insert(stmt, (prepared, self.client.trace.text()));
         }
         if let Reply::Failure(failure) = &reply {
             self.counters.handle_failure(failure);
@@ -432,6 +441,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
 
     /// Rolls back and closes the SQLite connection, if there is one. A request that runs there is interrupted first.
     fn close_sql(&mut self) {
+        self.trace_wait();
         let (conn, client) = (self.conn, &mut *self.client);
         match client.sql {
             SqlState::None | SqlState::Closing => return,
@@ -456,6 +466,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     }
 
     pub fn handle_closed(&mut self) {
+        self.client.trace.handle_closed(&mut self.counters.activity, self.node.now);
         (self.client.sql, self.client.database) = (SqlState::None, None);
     }
 

@@ -30,6 +30,10 @@ impl Context<'_> {
         self.databases.get(db).and_then(|state| state.database.lock_holder()) == Some(WriterId(conn.0))
     }
 
+    pub fn name_of(&self, db: DatabaseId) -> &[u8] {
+        self.databases.get(db).map_or(&[], |state| state.database.name())
+    }
+
     /// Whether this uncommitted version was discarded.
     pub fn was_discarded(&self, db: DatabaseId, seq: u64) -> bool {
         self.databases.get(db).is_some_and(|state| state.database.was_discarded(seq))

@@ -6,6 +6,7 @@
 //! This file handles events of connections and SQL threads, `requests` those of sessions, and `interruptions` what ends
 //! requests from outside.
 
+mod activity;
 mod client;
 pub(in crate::node) mod context;
 pub(in crate::node) mod drain;
@@ -27,7 +28,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::Time;
 use crate::codec::client::Failure;
-use crate::codec::client::failure::{LOCKED, STALLED};
+use crate::codec::client::failure::STALLED;
 use crate::consensus::ReadIndexId;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
@@ -99,6 +100,7 @@ impl Clients {
         Time::earliest([
             self.readers.poll_timeout(),
             self.drain.poll_timeout(),
+            self.counters.activity.slow_log.poll_timeout(),
             self.watchers_due_at(),
             interrupt,
         ])
@@ -159,8 +161,8 @@ impl Clients {
         self.is(conn, Client::commits_soon)
     }
 
-    pub fn handle_connected(&mut self, conn: ConnectionId) {
-        self.connected.insert(conn, Client::new(conn));
+    pub fn handle_connected(&mut self, conn: ConnectionId, public_id: u64) {
+        self.connected.insert(conn, Client::new(conn, public_id));
     }
 
     /// The client's OPEN is to fail for this reason.
@@ -245,7 +247,7 @@ impl Clients {
                     state.forecasts.handle_lapsed(conn, node.now);
                 }
             }
-            QueueEffect::Busy(conn) => _ = self.with(conn, node, |client| client.fail_waiting(LOCKED)),
+            QueueEffect::Busy(conn) => self.refuse_writer(conn, db, node),
             QueueEffect::Stalled(conn) => _ = self.with(conn, node, |client| client.fail_waiting(STALLED)),
             QueueEffect::RollBack(conn) => _ = self.with(conn, node, |client| client.roll_back_idle()),
         }
@@ -318,10 +320,16 @@ impl Clients {
         let mut active = ActiveClient::new(conn, client, &mut self.reads, &mut self.counters, node);
         let result = step(&mut active);
         let goes_on = active.goes_on();
+        let cancelled = client.take_cancelled();
         if client.is_finished() {
             self.connected.remove(&conn);
         } else if goes_on {
             self.serve(conn, node);
+        }
+        if let Some((requester, outcome)) = cancelled
+            && self.session(requester).is_some()
+        {
+            self.reply(requester, Reply::Message(outcome.encode()), node);
         }
         Some(result)
     }

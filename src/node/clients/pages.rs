@@ -179,6 +179,19 @@ pub(super) fn class(request: &PagesRequest) -> StatementClass {
     }
 }
 
+/// What stands for the request where others have their SQL.
+pub(super) fn label(request: &PagesRequest) -> &'static str {
+    match request {
+        PagesRequest::Begin { access: Access::Read, .. } => "(dqlite-run: begin read)",
+        PagesRequest::Begin { .. } => "(dqlite-run: begin write)",
+        PagesRequest::Read { .. } => "(dqlite-run: read pages)",
+        PagesRequest::Commit { .. } => "(dqlite-run: commit)",
+        PagesRequest::End => "(dqlite-run: end)",
+        PagesRequest::Outcome { .. } => "(outcome of a commit)",
+        PagesRequest::Load(_) => "(dqlite-node load)",
+    }
+}
+
 /// How long the client waits for the write lock, if it says so. SQLite does not repeat a refused upgrade, so one that
 /// only a pause of the queue holds up waits for its end.
 pub(super) fn wait(request: &SqlRequest, queue: &WriteQueue) -> Option<Duration> {

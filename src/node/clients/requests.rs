@@ -48,6 +48,8 @@ impl Clients {
             SessionEvent::DumpParts { name } => self.start_dump(conn, name, true, node),
             SessionEvent::Follow(request) => self.start_stream(conn, *request, node),
             SessionEvent::Verify(request) => node.outbox.push(Effect::Verify { conn, request }),
+            SessionEvent::Activity { flags } => self.reply(conn, self.activity_reply(flags, node), node),
+            SessionEvent::Cancel { id } => self.cancel(conn, id, node),
             // Another thread looks at the disk, which may hang.
             SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
             SessionEvent::Expiry(expiry) => {

@@ -3,6 +3,7 @@
 use super::Core;
 use crate::base::{Entry, Event, PageNo, Time, Unread};
 use crate::codec::client::Failure;
+use crate::engine::activity::ActivitySettings;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 use crate::engine::{ConnectionId, DatabaseId, QueueEffect};
@@ -13,6 +14,7 @@ use crate::node::clients::{ClientEvent, Clients};
 use crate::node::cluster::frozen_members;
 use crate::node::cluster::peers::Opening;
 use crate::node::effect::{Effect, LogRead};
+use crate::node::stats::LockAges;
 use crate::node::status::NodeStatus;
 use crate::pages::{Page, PageError};
 use crate::roles::NodeMetadata;
@@ -23,6 +25,15 @@ impl Core {
     pub fn set_pages_access(&mut self, access: PagesAccess) {
         self.clients.set_pages_access(access);
         self.databases.set_takes_pages(access == PagesAccess::Write);
+    }
+
+    pub fn set_activity(&mut self, settings: ActivitySettings) {
+        self.clients.set_activity(settings);
+    }
+
+    #[must_use]
+    pub fn lock_ages(&self, now: Time) -> LockAges {
+        self.clients.lock_ages(&self.databases, now)
     }
 
     pub fn set_reader_limits(&mut self, limits: ReaderLimits) {
@@ -37,7 +48,7 @@ impl Core {
 
     /// A client has connected.
     pub fn handle_connected(&mut self, conn: ConnectionId) {
-        self.clients.handle_connected(conn);
+        self.clients.handle_connected(conn, self.config.public_id(conn));
     }
 
     /// The connection, which has just been made, is beyond the limit for clients: its OPEN fails for this reason. It

@@ -1,5 +1,6 @@
 //! Tests of the core with real page stores and consensus; they simulate the log writer and the SQL threads.
 
+mod activity;
 mod admission;
 mod bursts;
 mod drain;

@@ -67,6 +67,7 @@ impl EventLoop {
         StatsReport {
             stats: self.core.stats(),
             readiness: self.core.readiness(self.clock.now()),
+            lock_ages: self.core.lock_ages(self.clock.now()),
             sql_connections: open.count() as u64,
             snapshots_running: self.snapshots_running as u64,
             sent: self.peers.transfers().collect(),

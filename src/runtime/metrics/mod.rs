@@ -86,6 +86,7 @@ impl Default for Meters {
 /// Statistics of a node, as its event loop reports them.
 #[derive(Clone, Debug)]
 pub struct StatsReport {
+    pub lock_ages: crate::node::stats::LockAges,
     /// Statistics of the core.
     pub stats: NodeStats,
     pub readiness: Readiness,
@@ -220,6 +221,8 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
         ("dqlite_prepared_statements", stats.prepared),
         ("dqlite_statements_total", stats.statements),
         ("dqlite_writers_waiting", stats.writers_waiting),
+        ("dqlite_write_lock_wait_oldest_seconds", report.lock_ages.waited.as_secs()),
+        ("dqlite_write_lock_held_oldest_seconds", report.lock_ages.held.as_secs()),
         ("dqlite_uncommitted_transactions", stats.uncommitted),
         ("dqlite_commits_total", stats.commits),
         ("dqlite_idle_transactions_aborted_total", stats.rolled_back),

@@ -73,6 +73,16 @@ pub const METRICS: &[Metric] = &[
         Histogram,
         "Time that writers waited until they got the write lock.",
     ),
+    metric(
+        "dqlite_write_lock_wait_oldest_seconds",
+        Gauge,
+        "Longest time for which writers are currently blocked.",
+    ),
+    metric(
+        "dqlite_write_lock_held_oldest_seconds",
+        Gauge,
+        "Longest time for which a write lock is currently held.",
+    ),
     metric("dqlite_uncommitted_transactions", Gauge, "Finished transactions waiting to be committed."),
     metric("dqlite_commits_total", Counter, "Transactions committed while the node was leader."),
     metric("dqlite_commit_seconds", Histogram, "Time from proposal to commit of an entry, on the leader."),

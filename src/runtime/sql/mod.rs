@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::base::limits::IDLE_CACHE_BYTES_MAX;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
-use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
+use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage, WorkCounts};
 use crate::pages::{CacheShare, Database, FirstPageUse, View, WriterId};
 use crate::session::{Reply, Sql};
 use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, codes, threads};
@@ -68,6 +68,7 @@ pub struct SqlConn {
     read: Option<u64>,
     /// The first version of this request that changes a page.
     changed_from: Option<u64>,
+    work: WorkCounts,
     /// The file of a client that runs SQLite itself.
     pages: Option<ClientFile>,
     cache_share: Option<CacheShare>,
@@ -154,6 +155,7 @@ impl SqlConn {
             published: None,
             read: None,
             changed_from: None,
+            work: WorkCounts::default(),
             pages: None,
             cache_share,
             _first_page: first_page,
@@ -295,6 +297,10 @@ impl SqlConn {
         }
         let (released_lock, stage) = (self.control.has_released_lock(), self.stage());
         self.limit_cache(stage == Stage::Writing);
+        if released_lock {
+            let written = self.conn.take_pages_written();
+            self.work.pages_written += self.changed_from.map_or(0, |_| written);
+        }
         let (observed, refreshed) = self.refresh.take_report();
         Progress::Done(Outcome {
             reply,
@@ -310,6 +316,7 @@ impl SqlConn {
             prepared_writes,
             observed,
             refreshed,
+            work: std::mem::take(&mut self.work),
         })
     }
 

@@ -70,6 +70,7 @@ impl SqlConn {
             PagesRequest::Commit { id, n_pages, pages, images } => file
                 .commit(id, n_pages, &pages, &images)
                 .map_err(commit_failure)
+                .inspect(|()| self.work.pages_written += pages.len() as u64)
                 .and_then(|()| read(file, &[])),
             PagesRequest::End => {
                 // The client may tell what it found in this version: that it had nothing to change, for example.

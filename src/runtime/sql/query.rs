@@ -127,6 +127,7 @@ impl SqlConn {
             if let Err(failure) = self.push_row(&mut rows) {
                 return self.stop_rows(&rows, failure);
             }
+            self.work.rows += 1;
             if rows.writer.is_full() {
                 if !gather(&mut rows.messages, rows.writer.take_part()) {
                     return self.stop_rows(&rows, failure::NO_MEMORY);
@@ -148,6 +149,9 @@ impl SqlConn {
                     return self.fail_rows(rows.running, failure);
                 }
             };
+        }
+        if rows.classes.is_empty() {
+            self.work.rows += self.conn.changed_rows(id);
         }
         self.end_rows(rows.running, true);
         let mut messages = rows.messages;

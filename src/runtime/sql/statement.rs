@@ -290,6 +290,10 @@ impl SqlConn {
             log::trace!("a statement ended: {error}");
         }
         self.record_end(id);
+        let [full_scan_steps, sorts, auto_index_rows] = self.conn.take_scan_counts(id);
+        self.work.full_scan_steps += full_scan_steps;
+        self.work.sorts += sorts;
+        self.work.auto_index_rows += auto_index_rows;
         // After a failed write to FTS5, older releases of SQLite keep their read lock until another statement ends. That
         // one would miss later commits.
         if self.control.pinned_seq().is_some()
@@ -325,6 +329,8 @@ impl SqlConn {
         if returning && step == Step::Row {
             // Resetting it would commit.
             self.conn.abort(id);
+        } else {
+            self.work.rows += self.conn.changed_rows(id);
         }
         self.end_run(id);
         if self.conn.is_ignored_setting(id) { Ok(()) } else { no_rows(step) }

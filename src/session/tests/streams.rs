@@ -70,6 +70,8 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         | SessionEvent::Transfer { .. }
         | SessionEvent::Dump { .. }
         | SessionEvent::Verify(_)
+        | SessionEvent::Activity { .. }
+        | SessionEvent::Cancel { .. }
         | SessionEvent::Weight { .. }
         | SessionEvent::Expiry(_)
         | SessionEvent::Archived(..)

@@ -5,6 +5,7 @@ mod archive;
 mod expiry;
 mod extensions;
 mod member;
+mod statements;
 mod verification;
 
 use std::io;
@@ -146,6 +147,7 @@ impl Status {
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let mut problems: Vec<String> = members.iter().flat_map(|member| member.problems(LAG_MAX)).collect();
         problems.extend(verification::problems(&members));
+        problems.extend(statements::problems(&members));
         problems.extend(expiry::problems(&members));
         problems.extend(extensions::problems(&members, address.as_deref()));
         let archive = ArchiveState::of(&members, dqlite_wire::tls::now().try_into().unwrap_or(0));
@@ -194,6 +196,7 @@ impl Status {
         }
         print("")?;
         self.archive.iter().flat_map(ArchiveState::lines).try_for_each(print)?;
+        statements::slow(&self.members).into_iter().try_for_each(print)?;
         let problems: Vec<String> = self.problems.iter().map(visible).collect();
         match self.state {
             State::Healthy => print("healthy"),
@@ -210,7 +213,7 @@ impl Status {
         };
         let members: Vec<_> = self.members.iter().map(Member::json).collect();
         let archive = self.archive.as_ref().map(ArchiveState::json);
-        let status = json!({ "archive": archive, "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "members": members });
+        let status = json!({ "archive": archive, "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "slow_statements": statements::slow(&self.members), "members": members });
         print_lines(format_args!("{status:#}"))
     }
 }
@@ -225,7 +228,15 @@ mod tests {
     fn member(report: &[(&str, &str)], lag: u64) -> Member {
         let server = Server { id: 1, address: "a:1".to_owned(), role: Role::Voter };
         let report = report.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Member { server, answer: Ok(report), view: None, foreign: None, lag: Some(lag), catches_up: false }
+        Member {
+            server,
+            answer: Ok(report),
+            view: None,
+            foreign: None,
+            lag: Some(lag),
+            catches_up: false,
+            connections: Vec::new(),
+        }
     }
 
     #[test]

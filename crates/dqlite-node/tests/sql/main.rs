@@ -9,6 +9,7 @@ use std::process::{Command, Output};
 use support::{Node, address, program};
 use tempfile::TempDir;
 
+mod cancel;
 mod dump;
 mod import;
 mod output;
@@ -16,6 +17,7 @@ mod scripts;
 #[path = "../support/mod.rs"]
 mod support;
 mod terminal;
+mod top;
 
 /// A node, and a working directory for the commands.
 struct Scene {

@@ -38,6 +38,7 @@ impl ActiveClient<'_, '_> {
 
     /// Fails the current request, if it waits for the write lock.
     pub fn fail_waiting(&mut self, failure: Failure) {
+        self.trace_wait();
         match std::mem::replace(&mut self.client.sql, SqlState::Idle) {
             SqlState::AwaitsLock { request: Some(_), .. } => self.fail(failure),
             // The SQLite connection still has the paused request, with all its parameters.
@@ -177,6 +178,7 @@ impl ActiveClient<'_, '_> {
 
     /// Runs a request of this node on the connection.
     pub fn clean_up(&mut self, request: SqlRequest) {
+        self.trace_wait();
         (self.client.sql, self.client.statements.running) = (SqlState::CleaningUp, None);
         self.node.outbox.push(Effect::RunSql { conn: self.conn, request });
     }

@@ -1,8 +1,9 @@
 //! The way of a statement: write lock, SQL thread, commit of the version that the reply depends on.
 
-use super::{ActiveClient, SqlState, Statements};
+use super::{ActiveClient, SqlState};
 use crate::codec::client::{Failure, failure};
 use crate::consensus::ReadIndexId;
+use crate::engine::activity::CallKind;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::{Outcome, Progress, SqlRequest, Stage};
 use crate::engine::{ConnectionId, DatabaseId, Hold};
@@ -12,23 +13,62 @@ use crate::node::clients::pages::{self, PagesAccess};
 use crate::node::effect::Effect;
 use crate::session::{Reply, Sql};
 
-impl Statements {
-    /// The class of the statement that a request runs, if any. A prepared text is classified once.
-    fn classify(&mut self, sql: &Sql) -> Option<StatementClass> {
-        match sql {
-            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => return self.prepared.get(stmt).copied(),
-            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
-                return Some(StatementClass::of_text(sql));
-            }
-            Sql::Pages(request) => return Some(pages::class(request)),
-            Sql::Prepare { stmt, sql, .. } => self.preparing = Some((*stmt, StatementClass::of_text(sql))),
-            Sql::Finalize { stmt } => drop(self.prepared.remove(stmt)),
-        }
-        None
-    }
-}
-
 impl ActiveClient<'_, '_> {
+    /// Begins the trace of a request, and returns the class of the statement that it runs, if any. A prepared text is
+    /// classified once.
+    fn classify(&mut self, db: DatabaseId, request: &Sql) -> Option<StatementClass> {
+        let (statements, monitor, node) =
+            (&mut self.client.statements, &mut self.counters.activity, &*self.node);
+        let (class, text) = match request {
+            Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => statements.prepared.get(stmt)?.clone(),
+            Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } | Sql::Prepare { sql, .. } => {
+                let class = StatementClass::of_text(sql);
+                let only_first = class.is_script && matches!(request, Sql::Prepare { .. });
+                (
+                    class,
+                    monitor.table.text_of((db, || node.name_of(db)), (sql, class.fingerprint), only_first),
+                )
+            }
+            Sql::Pages(request) => {
+                (pages::class(request), monitor.table.label(node.name_of(db), pages::label(request)))
+            }
+            Sql::Finalize { stmt } => {
+                statements.prepared.remove(stmt);
+                return None;
+            }
+        };
+        let call = match request {
+            Sql::Prepare { stmt, .. } => {
+                statements.preparing = Some((*stmt, class));
+                CallKind::Prepare
+            }
+            _ if class.only_bounds() && !matches!(request, Sql::Pages(_)) => CallKind::Boundary,
+            _ => CallKind::Statement,
+        };
+        self.client.trace.handle_request(call, text, &mut monitor.slow_log, node.now);
+        (call != CallKind::Prepare).then_some(class)
+    }
+
+    /// The request no longer waits for the write lock or for its client, if it did.
+    pub(super) fn trace_wait(&mut self) {
+        let (trace, log) = (&mut self.client.trace, &mut self.counters.activity.slow_log);
+        match self.client.sql {
+            SqlState::AwaitsLock { since, .. } => trace.handle_waited(since, log, self.node.now),
+            SqlState::SendsRows => trace.handle_resumed(log, self.node.now),
+            _ => {}
+        }
+    }
+
+    fn trace_progress(&mut self, db: DatabaseId, progress: &Progress) {
+        let (trace, monitor, now) = (&mut self.client.trace, &mut self.counters.activity, self.node.now);
+        match progress {
+            Progress::Done(outcome) => trace.handle_outcome(outcome, monitor, now),
+            Progress::Batch { .. } | Progress::NeedsLock { .. } => {
+                trace.handle_paused(self.node.holds_lock(self.conn, db), monitor, now)
+            }
+        }
+    }
+
     /// Starts a request, or lets it wait for the write lock. Returns the request's number if its interrupt has arrived
     /// together with it. `is_draining`: a transfer of leadership waits for programs.
     ///
@@ -40,12 +80,13 @@ impl ActiveClient<'_, '_> {
         access: PagesAccess,
         is_draining: bool,
     ) -> Result<Option<u64>, Failure> {
-        let (conn, client, leads) = (self.conn, &mut *self.client, self.node.replica.is_leading());
+        let (conn, leads) = (self.conn, self.node.replica.is_leading());
         if let Sql::Pages(request) = &sql {
             access.check(request, leads)?;
         }
-        let db = client.database.filter(|_| client.is_idle()).ok_or(failure::NO_DATABASE)?;
-        client.statements.running = client.statements.classify(&sql);
+        let db = self.client.database.filter(|_| self.client.is_idle()).ok_or(failure::NO_DATABASE)?;
+        self.client.statements.running = self.classify(db, &sql);
+        let client = &mut *self.client;
         let StatementClass { writes, bounds, .. } = client.statements.running.unwrap_or_default();
         // SQLite refuses the writes of a read-only client, without the write lock.
         let writes = writes && !client.is_read_only();
@@ -78,6 +119,7 @@ impl ActiveClient<'_, '_> {
             Some(request) => Effect::RunSql { conn: self.conn, request },
             None => Effect::ResumeSql { conn: self.conn },
         });
+        self.trace_wait();
         self.client.sql = SqlState::Running;
         self.on_database(|state, conn, now| state.queue.handle_started(conn, now));
         true
@@ -85,6 +127,7 @@ impl ActiveClient<'_, '_> {
 
     /// The client has read the rows that were sent: its query continues.
     pub fn resume(&mut self) {
+        self.trace_wait();
         self.client.sql = SqlState::Running;
         self.on_database(|state, conn, _| state.queue.handle_activity(conn));
         self.node.outbox.push(Effect::ResumeSql { conn: self.conn });
@@ -93,6 +136,7 @@ impl ActiveClient<'_, '_> {
     /// The request ended or paused. If it needs the write lock, `holder` is another client that has the lock, and
     /// whether that client runs nothing.
     pub fn handle_ran(&mut self, db: DatabaseId, progress: Progress, holder: Option<(ConnectionId, bool)>) {
+        self.trace_progress(db, &progress);
         let state = std::mem::replace(&mut self.client.sql, SqlState::Idle);
         if let SqlState::Cancelled { replies } = state {
             self.close_sql();
@@ -155,6 +199,7 @@ impl ActiveClient<'_, '_> {
             // The interrupt came while the request ended with `NeedsLock`, and would be lost.
             self.interrupt();
         }
+        self.advance_cancel();
     }
 
     /// A query has paused with full messages of rows.
@@ -171,7 +216,8 @@ impl ActiveClient<'_, '_> {
         self.hold_or_send(db, (read_seq, None), holds_lock);
     }
 
-    fn finish(&mut self, db: DatabaseId, outcome: Outcome) {
+    fn finish(&mut self, db: DatabaseId, mut outcome: Outcome) {
+        self.follow_cancel(&mut outcome);
         self.on_database(|state, conn, now| state.queue.handle_done(conn, outcome.holds_lock, now));
         self.node.databases.pause_or_resume(db);
         self.follow_transaction(db, &outcome);

@@ -102,7 +102,15 @@ mod tests {
             let report = usual.iter().chain(items.iter().filter(|_| server.id == 3));
             let answer = Ok(report.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect());
             let view = Some(View { leader: None, servers: servers.clone() });
-            Member { server: server.clone(), answer, view, foreign: None, lag: None, catches_up: false }
+            Member {
+                server: server.clone(),
+                answer,
+                view,
+                foreign: None,
+                lag: None,
+                catches_up: false,
+                connections: Vec::new(),
+            }
         };
         let mut members: Vec<Member> = servers.iter().map(member).collect();
         mark_foreign(&mut members);

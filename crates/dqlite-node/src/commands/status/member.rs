@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use dqlite_cluster::{ClusterIdentity, REPORT_ITEM};
+use dqlite_protocol::activity::ActiveConnection;
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 
+use super::statements;
 use crate::connect::{CATCHING_UP, ids};
 
 /// Room that a node needs beside that for its next snapshot.
@@ -23,6 +25,8 @@ pub struct Member {
     pub lag: Option<u64>,
     /// The leader promotes it, or sends it a snapshot.
     pub catches_up: bool,
+    /// Its clients that have a request or a transaction.
+    pub connections: Vec<ActiveConnection>,
 }
 
 /// What nodes of all libraries tell.
@@ -35,8 +39,10 @@ pub struct View {
 impl Member {
     /// Asks the member over its connection.
     pub fn of(server: Server, connection: Result<Connection, Error>) -> Self {
+        let mut connections = Vec::new();
         let ask = |mut connection: Connection| {
             let report = connection.report_if_offered()?;
+            connections = statements::ask(&mut connection)?;
             Ok((
                 report,
                 View { leader: connection.leader()?.map(|(id, _)| id), servers: connection.servers()? },
@@ -46,7 +52,7 @@ impl Member {
             Ok((report, view)) => (Ok(report.into_iter().collect()), Some(view)),
             Err(error) => (Err(error.to_string()), None),
         };
-        Self { server, answer, view, foreign: None, lag: None, catches_up: false }
+        Self { server, answer, view, foreign: None, lag: None, catches_up: false, connections }
     }
 
     /// The identity of its cluster, if it has one.

@@ -1,0 +1,94 @@
+//! Statements that block writers or run for long.
+
+use dqlite_protocol::activity::{ActiveConnection, State};
+use dqlite_wire::{Connection, Error, code};
+
+use super::member::Member;
+use crate::terminal::elapsed::elapsed;
+use crate::terminal::visible;
+
+const LONG_NS: u64 = 5_000_000_000;
+
+/// Limits for the lines of each kind, and for the characters of a statement: `top` shows the rest.
+const LINES_MAX: usize = 5;
+const SQL_CHARS_MAX: usize = 300;
+
+/// A member's active connections; none if it does not tell, or not to this certificate.
+pub fn ask(member: &mut Connection) -> Result<Vec<ActiveConnection>, Error> {
+    if !member.offers_activity()? {
+        return Ok(Vec::new());
+    }
+    match member.activity(0) {
+        Err(Error::Refused { code: code::NOT_AUTHORIZED, .. }) => Ok(Vec::new()),
+        activity => Ok(activity?.connections),
+    }
+}
+
+/// The connections that have blocked writers for long.
+pub fn problems(members: &[Member]) -> Vec<String> {
+    lines(members, |it| {
+        let time = elapsed(it.blocking_ns.filter(|ns| *ns > LONG_NS)?);
+        let (database, state) = (visible(&it.database), it.state.name());
+        Some(format!("({state}) has blocked writers of {database} for {time}{}", quoted(&it.lock_sql)))
+    })
+}
+
+/// The statements that have run for long. By itself that is no problem of the cluster.
+pub fn slow(members: &[Member]) -> Vec<String> {
+    lines(members, |it| {
+        (matches!(it.state, State::Running | State::Sending) && it.age_ns > LONG_NS).then(|| {
+            format!(
+                "has run a statement on {} for {}{}",
+                visible(&it.database),
+                elapsed(it.age_ns),
+                quoted(&it.sql)
+            )
+        })
+    })
+}
+
+fn lines(members: &[Member], describe: impl Fn(&ActiveConnection) -> Option<String>) -> Vec<String> {
+    let connections = members.iter().filter(|it| it.foreign.is_none()).flat_map(|it| &it.connections);
+    let mut all = connections.filter_map(|it| Some(format!("connection {} {}", it.id, describe(it)?)));
+    let mut lines: Vec<_> = all.by_ref().take(LINES_MAX).collect();
+    let more = all.count();
+    lines.extend((more > 0).then(|| format!("and {more} more: see dqlite-node top")));
+    lines
+}
+
+fn quoted(sql: &str) -> String {
+    let head: String = sql.chars().take(SQL_CHARS_MAX).collect();
+    let cut = if head.len() < sql.len() { " ..." } else { "" };
+    if sql.is_empty() { head } else { format!(": {head}{cut}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use dqlite_wire::{Role, Server};
+
+    use super::*;
+
+    #[test]
+    fn long_reads_are_named_and_are_no_problem() {
+        let server = Server { id: 1, address: "a:1".to_owned(), role: Role::Voter };
+        let running = |id| ActiveConnection {
+            id,
+            state: State::Running,
+            age_ns: id * 1_000_000_000,
+            transaction_ns: None,
+            lock_ns: None,
+            blocking_ns: None,
+            database: b"app".to_vec(),
+            sql: "SELECT ?".to_owned(),
+            lock_sql: String::new(),
+        };
+        let members = [Member {
+            connections: (1..=12).map(running).collect(),
+            ..Member::of(server, Err(Error::NoLeader(Vec::new())))
+        }];
+        let lines = slow(&members);
+        assert_eq!(lines[0], "connection 6 has run a statement on app for 6.0s: SELECT ?");
+        assert_eq!(lines[LINES_MAX..], ["and 2 more: see dqlite-node top"]);
+        assert!(problems(&members).is_empty());
+    }
+}

@@ -1,0 +1,113 @@
+//! Shows what a node's clients run now, and which statements have cost the most.
+
+mod json;
+#[cfg(feature = "screen")]
+mod screen;
+mod tables;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use dqlite_protocol::activity::{Activity, WITH_STATEMENTS};
+use dqlite_wire::{Cluster, Connection};
+
+use crate::connect;
+use crate::terminal::{print, print_lines};
+use tables::Column;
+
+/// The statements of a printed table, by default.
+const PRINTED: usize = 20;
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    #[command(flatten)]
+    cluster: connect::Options,
+    /// Show this node instead of the leader, as for follower reads or a former leader's statistics
+    #[arg(long, value_name = "HOST:PORT")]
+    node: Option<String>,
+    /// The column by which statements are sorted
+    #[arg(long, value_name = "COLUMN", default_value = "total")]
+    sort: Column,
+    /// Print once, with this many statements; by default a printed table has 20, and --json has all
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<usize>,
+    /// Print once, even on a terminal
+    #[arg(long)]
+    once: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// One node's activity at one moment.
+struct Sample {
+    node: String,
+    activity: Activity,
+}
+
+/// Takes samples from the chosen node, or from whichever leads.
+struct Sampler {
+    cluster: Cluster,
+    patience: Duration,
+    node: Option<String>,
+    connection: Option<Connection>,
+}
+
+impl Sampler {
+    fn sample(&mut self) -> anyhow::Result<Sample> {
+        let is_wanted = |mut it: Connection| {
+            (self.node.is_some() || it.leader().ok()??.1 == it.member_address()).then_some(it)
+        };
+        let mut connection = self.connection.take().and_then(is_wanted).map_or_else(|| self.connect(), Ok)?;
+        let node = connection.member_address().to_owned();
+        let activity = connection
+            .activity(WITH_STATEMENTS)
+            .with_context(|| format!("cannot list the statements of {node}"))?;
+        self.connection = Some(connection);
+        Ok(Sample { node, activity })
+    }
+
+    fn connect(&self) -> anyhow::Result<Connection> {
+        let mut connection = match &self.node {
+            Some(address) => self.cluster.connect(address)?,
+            None => connect::leader(&self.cluster, self.patience)?,
+        };
+        ensure!(
+            connection.offers_activity()?,
+            "{} runs the C library or a release before 5, which do not report statements: upgrade that node",
+            connection.address()
+        );
+        Ok(connection)
+    }
+}
+
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let (cluster, patience) = (options.cluster.cluster()?, options.cluster.patience());
+    let mut sampler = Sampler { cluster, patience, node: options.node.clone(), connection: None };
+    let mut sample = sampler.sample()?;
+    if !options.once && !options.json && options.limit.is_none() {
+        #[cfg(feature = "screen")]
+        if screen::is_available() {
+            return screen::run(sampler, sample, options.sort).map(|()| ExitCode::SUCCESS);
+        }
+    }
+    let summary = tables::summary(&sample, options.sort);
+    options.sort.sort(&mut sample.activity.statements);
+    sample.activity.statements.truncate(options.limit.unwrap_or(if options.json {
+        usize::MAX
+    } else {
+        PRINTED
+    }));
+    if options.json {
+        print_lines(format_args!("{:#}", json::of(&sample)))?;
+    } else {
+        let Activity { connections, statements, .. } = &sample.activity;
+        let parts =
+            [vec![summary], tables::connections(connections), tables::statements(statements, &Column::ALL)];
+        parts.join(&String::new()).into_iter().try_for_each(print)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
