@@ -6,8 +6,9 @@ pub mod optional;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use dqlite_archive::{Archiver, Encrypt, Notice};
+use dqlite_settings::Unit;
 use jiff::{Span, SpanRelativeTo};
 
 pub use self::location::Location;
@@ -16,6 +17,9 @@ use crate::terminal::log;
 pub const INTERVAL: &str = "1s";
 pub const KEEP_FOR: &str = "7d";
 pub const CACHE_MIB: u64 = 256;
+
+/// Keeps the archiver's arithmetic on times from overflowing.
+const KEEP_FOR_MAX: Duration = Duration::from_secs(100_000 * 366 * 86_400);
 
 pub fn stop(archiver: &Archiver, limit: Duration) -> anyhow::Result<()> {
     archiver.stop();
@@ -45,11 +49,15 @@ pub fn parse_interval(text: &str) -> anyhow::Result<Duration> {
 /// A number alone is refused: in the wrong unit it would delete backups.
 pub fn parse_keep_for(text: &str) -> anyhow::Result<Duration> {
     let duration = parse_duration(text).filter(|it| it.as_secs() > 0);
+    ensure!(duration.is_none_or(|it| it <= KEEP_FOR_MAX), "a duration of at most 100,000 years expected");
     duration.context("a duration of at least 1s expected, with a unit up to weeks: 12h, 30d")
 }
 
+/// A duration with a unit, as for all other options, or one of jiff's further forms, such as `P7D` and `01:30:00`.
 fn parse_duration(text: &str) -> Option<Duration> {
-    text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
+    let common = Unit::Seconds.duration(text).ok().filter(|_| text.contains(char::is_alphabetic));
+    let span = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
+    common.or_else(|| span()?.try_into().ok())
 }
 
 #[cfg(test)]
@@ -63,5 +71,15 @@ mod tests {
         assert_eq!(found, [2000, 500, 250, 60_000, 0, 0, 0, 0]);
         let found = ["7d", "2 weeks", "90m", "7", "1 month", "0s", "1d ago"].map(parse_keep_for);
         assert_eq!(found.map(|it| it.map_or(0, |it| it.as_secs())), [604_800, 1_209_600, 5400, 0, 0, 0, 0]);
+    }
+
+    #[test]
+    fn durations_may_have_fractions_or_be_in_iso_8601() {
+        for text in ["1.5d", " 1d 12h ", "P1DT12H", "36:00:00", "1 day, 12 hours"] {
+            assert_eq!(parse_keep_for(text).unwrap().as_secs(), 129_600, "{text}");
+        }
+        for text in ["1.5", " +7 ", "1M", "18446744073709551615s"] {
+            parse_keep_for(text).unwrap_err();
+        }
     }
 }
