@@ -15,6 +15,7 @@ mod limits;
 mod pem;
 mod provider;
 mod revoked;
+mod signatures;
 mod trust;
 
 use std::io::{self, Read, Write};
