@@ -16,8 +16,8 @@ use dqlite_wire::{Cluster, CommitId, Connection, Error, PageSet, Value};
 
 use crate::sources::import::{self, Import};
 use crate::terminal::cancel::until_signal;
-use crate::terminal::print;
 use crate::terminal::progress::Progress;
+use crate::terminal::{print, print_error};
 use crate::{connect, sqlite};
 
 /// How many leaders get the file, if each is lost without committing it: the load may be the reason.
@@ -29,12 +29,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const IN_DOUBT: &str = "the database is either unchanged or completely replaced: check which, or repeat the command \
                         with --replace";
 
+/// Revisions and row IDs go backwards, which such programs do not notice.
+const RESTART: &str =
+    "restart all programs that cache this data, such as Kubernetes, or they may give wrong answers";
+
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
     #[command(flatten)]
     cluster: connect::Options,
-    /// Replace a database that has tables; all its content is lost
+    /// Replace a database that has tables; all its content is lost. Then restart programs that cache its data
     #[arg(long)]
     replace: bool,
     /// The database to create or replace
@@ -67,6 +71,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         anyhow::Ok(bytes)
     })?;
     print(format_args!("{bytes} bytes loaded"))?;
+    if options.replace {
+        print_error(format_args!("dqlite-node: {RESTART}"));
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -55,7 +55,10 @@ fn a_file_replaces_one_database_under_its_clients() {
     }
     assert!(refused(&on(&node[0], "load", &["app", text(&file)])).contains("add --replace"));
     let output = on(&node[0], "load", &["--replace", "app", text(&file)]);
-    assert!(stdout(&output).ends_with(" bytes loaded\n") && stderr(&output).is_empty());
+    assert!(stdout(&output).ends_with(" bytes loaded\n"));
+    let warning = stderr(&output);
+    assert!(warning.contains("restart all programs that cache") && warning.lines().count() == 1, "{warning}");
+    assert_eq!(stderr(&on(&node[0], "load", &["new", text(&file)])), "");
 
     assert_eq!(value(&mut reader, "SELECT count(*) FROM old"), Value::Integer(1), "its transaction goes on");
     reader.execute("INSERT INTO t VALUES(3)").unwrap_err();
