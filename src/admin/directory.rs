@@ -3,14 +3,25 @@
 use std::io;
 use std::path::Path;
 
+use dqlite_cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
+
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk, check_directory, probe};
-use crate::format::names::FileName;
+use crate::format::names::{FileName, PAGES};
 use crate::storage::loader::{self, LoadError};
+use crate::storage::records;
 
 /// Length limit for error texts in C's inner library.
 const INNER_TEXT_BYTES_MAX: usize = 255;
 
 const PREFIX: &str = "raft_init(): ";
+
+/// Whether a node would take a file of this name in its directory for a part of its state, or delete it.
+#[must_use]
+pub fn is_node_file(name: &str) -> bool {
+    !matches!(FileName::parse(name), FileName::Other | FileName::Corrupt)
+        || [PAGES, BEFORE_RECOVER, SERVER_INFO, NODE_STORE].contains(&name)
+        || records::FILES.contains(&name)
+}
 
 /// Checks the directory and deletes files that an interrupted run left incomplete.
 ///

@@ -7,7 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::base::{Index, NodeId, PageNo, SLOT_BYTES, slot_offset};
+use super::member::Member;
+use crate::base::{Index, NodeId, PageNo, Role, SLOT_BYTES, slot_offset};
+use crate::codec::membership::Server;
 use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
 use crate::format::names::{LOCK, PAGES};
@@ -28,7 +30,7 @@ pub enum Subject {
     /// The end of the log.
     Log,
     Database,
-    Member(super::member::Member),
+    Member(Member),
     /// The identity of the cluster.
     Cluster,
     /// The name of a recovery with which no node has started yet.
@@ -67,6 +69,14 @@ impl Subject {
 pub fn inspect(path: &Path, id: NodeId, mut report: impl FnMut(Subject, String)) -> bool {
     let _temp_fallback = crate::vfs::TempFallback::new(path);
     look(path, id, &mut report).map_err(|text| report(Subject::Error, text)).is_ok()
+}
+
+/// The members in the log of a stopped node, as a recovery would find them; so the log may be damaged.
+///
+/// # Errors
+/// If not even a recovery could load the directory.
+pub fn members(path: &Path) -> Result<Vec<Member>, String> {
+    members_on(&RealDisk::open(path).map_err(|error| error.to_string())?)
 }
 
 fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Result<(), String> {
@@ -121,9 +131,17 @@ fn options(id: NodeId) -> LoadOptions {
     LoadOptions { auto_recovery: true, id, wall_ns: clock::wall_ns() }
 }
 
+fn members_on(disk: &RealDisk) -> Result<Vec<Member>, String> {
+    let loaded = loader::load_to_recover(&mut Overlay::new(disk.clone()), &options(NodeId(0)));
+    Ok(loaded.map_err(|error| error.to_string())?.configuration.servers.iter().map(member).collect())
+}
+
+fn member(server: &Server) -> Member {
+    Member { id: server.id, address: server.address.clone().into(), role: server.role }
+}
+
 fn only_voter(disk: &RealDisk) -> Option<NodeId> {
-    let loaded = loader::load_to_recover(&mut Overlay::new(disk.clone()), &options(NodeId(0))).ok()?;
-    let mut voters = loaded.configuration.voters();
+    let mut voters = members_on(disk).ok()?.into_iter().filter(|member| member.role == Role::Voter);
     voters.next().filter(|_| voters.next().is_none()).map(|voter| voter.id)
 }
 
@@ -172,13 +190,8 @@ fn describe(
         report(Subject::Database, format!("{name}, {} bytes", database.pin(View::Committed).bytes()));
     }
     for server in &loaded.configuration.servers {
-        let member = super::member::Member {
-            id: server.id,
-            address: server.address.clone().into(),
-            role: server.role,
-        };
         let text = format!("{}, {}, with the id {}", server.address, server.role.name(), server.id);
-        report(Subject::Member(member), text);
+        report(Subject::Member(member(server)), text);
     }
     if let Some(entry) = loaded.recovery {
         report(Subject::Recovery, entry.to_string());

@@ -37,6 +37,10 @@ const ARCHIVE_EXPECTED: &str = "archive-expected";
 /// The file with the findings of verifications. They describe the data, so a recovery does not void them.
 const LAST_VERIFY: &str = "last-verify";
 
+/// The files of this module that have fixed names.
+pub const FILES: [&str; 6] =
+    [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY, ARCHIVE_EXPECTED, LAST_VERIFY];
+
 /// Limit for what is read of a record: more than two of the longest identities, or the longest verdict.
 const RECORD_BYTES_MAX: usize = 16 << 10;
 

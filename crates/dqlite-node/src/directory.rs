@@ -169,7 +169,8 @@ fn stored_members(directory: &Path) -> Vec<Member> {
 pub fn check_owner(directory: &Path) -> anyhow::Result<()> {
     // The node writes one of them itself. A mounted directory may belong to somebody else, so that says less: root is
     // refused, who could write there all the same.
-    let found = [SERVER_INFO, APP[0]].iter().find_map(|name| fs::metadata(directory.join(name)).ok());
+    let found =
+        [SERVER_INFO, APP[0], "metadata1"].iter().find_map(|name| fs::metadata(directory.join(name)).ok());
     let user = rustix::process::geteuid().as_raw();
     let is_node = found.is_some();
     let owner = found.map_or_else(|| fs::metadata(directory), Ok)?.uid();

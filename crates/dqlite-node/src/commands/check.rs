@@ -1,13 +1,13 @@
 //! `check`: inspects the directory of a node that does not run.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 
 use crate::directory::journal::Journal;
-use crate::directory::offline::{Subject, inspect};
-use crate::directory::{Content, LOCK, names, restoration};
+use crate::directory::offline::{Subject, has_run, inspect, no_node};
+use crate::directory::{Content, restoration};
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
 
@@ -30,7 +30,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         && !has_run(directory)
         && !found.iter().any(|(kind, _)| matches!(kind, Subject::Member(_)))
     {
-        (starts, found) = (false, vec![(Subject::Error, no_node(directory))]);
+        (starts, found) = (false, vec![(Subject::Error, no_node(directory, "check"))]);
     }
     let renumbered = || Journal::read(directory)?.map_or(Ok(()), |journal| journal.check_finished(directory));
     if let Err(error) = restoration::check_finished(directory).and_then(|()| renumbered()) {
@@ -42,17 +42,4 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
     let repairs = found.iter().any(|(kind, _)| matches!(kind, Subject::Repair | Subject::Damage));
     Ok(ExitCode::from(if starts { u8::from(repairs) } else { 2 }))
-}
-
-/// Whether a node has run here, even one that has no log yet.
-fn has_run(directory: &Path) -> bool {
-    [LOCK, "metadata1", "metadata2"].iter().any(|name| directory.join(name).exists())
-}
-
-/// The error for a directory without a node. It names a subdirectory with one, as in the container image.
-fn no_node(directory: &Path) -> String {
-    let below = names(directory).unwrap_or_default().into_iter().map(|name| directory.join(name));
-    let hint =
-        below.filter(|path| has_run(path)).min().map(|path| format!(": check {} instead", path.display()));
-    format!("{} has no node{}", directory.display(), hint.unwrap_or_default())
 }

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use dqlite::admin::SettingValues;
-use dqlite_cluster::names::BEFORE_RECOVER;
+use dqlite_cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
 use dqlite_cluster::{Member, NodeId, Role};
 
 use crate::directory::app_files;
 use crate::directory::journal::Journal;
 use crate::directory::offline::{self, Subject, inspect};
-use crate::directory::{Content, check_owner, keep_only_member};
+use crate::directory::{APP, Content, REMOVED, check_owner, keep_only_member, names, restoration};
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
 
@@ -21,24 +21,35 @@ pub struct Options {
     /// The data directory of the surviving node
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    /// The node's ID, if its program stores that outside the directory, as LXD and Incus do
+    #[arg(long)]
+    id: Option<u64>,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let directory = &options.directory;
-    let content = Content::of(directory)?;
-    let Some((id, address)) = content.identity() else { bail!("{} has no node", directory.display()) };
+    let has_any = |names: &[&str]| names.iter().any(|name| directory.join(name).exists());
+    let (id, address) = if has_any(&[SERVER_INFO, APP[0], REMOVED]) {
+        stored_identity(directory, options.id)?
+    } else {
+        identity_in_log(directory, options.id)?
+    };
+    let address = address.as_str();
     check_owner(directory)?;
     Journal::close(directory)?;
     let own = Member { id: NodeId(id), address: address.into(), role: Role::Voter };
     offline::node(own.id, address, directory, &SettingValues::default())?
         .recover(vec![own])
         .map_err(offline::reason)?;
-    // Else the next start would look for the old members, and might find some.
-    keep_only_member(directory, id, address).with_context(|| {
+    let lists_members = has_any(&[SERVER_INFO, NODE_STORE, APP[1]]);
+    if lists_members {
+        // Else the next start would look for the old members, and might find some.
+        keep_only_member(directory, id, address).with_context(|| {
         format!(
             "the log has {address} as the only member now, but the recovery has not finished: run it again"
         )
     })?;
+    }
 
     let mut lacks = lacks(directory, id);
     // The log's members before the recovery. `node-store` lags behind a change of role, and a first run replaces it.
@@ -48,10 +59,14 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         lacks.push(format!("its role was {}, so it may have missed writes", role.name()));
     }
     if lacks.is_empty() {
-        print(format_args!(
-            "{address} is the only member now. Start it and check its data, then let others join it with empty \
-             directories (--join {address})"
-        ))?;
+        print(if lists_members && options.id.is_none() {
+            format!(
+                "{address} is the only member now. Start it and check its data, then let others join it with empty \
+                 directories (--join {address})"
+            )
+        } else {
+            format!("node {id} is the only member now. Start the program that runs it, and check its data")
+        })?;
         return Ok(ExitCode::SUCCESS);
     }
     print(format_args!("{address} is the only member now, but it lacks data:"))?;
@@ -61,6 +76,33 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     )?;
     print("node instead and do not start this one. Else start it, and let others join it.")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The ID and the address that the directory's own files give its node.
+fn stored_identity(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64, String)> {
+    let (content, place) = (Content::of(directory)?, directory.display());
+    let Some((id, address)) = content.identity() else { bail!("{place} has no node") };
+    if let Some(given) = given.filter(|given| *given != id) {
+        let file = if matches!(content, Content::App { .. }) { APP[0] } else { SERVER_INFO };
+        bail!("--id: {id} expected, as in {place}/{file}, found {given}");
+    }
+    Ok((id, address.to_owned()))
+}
+
+/// The ID and the address of the given member of the log, or of its only one. A log does not say whose it is.
+fn identity_in_log(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64, String)> {
+    restoration::check_finished(directory)?;
+    let members = if names(directory)?.is_empty() { Vec::new() } else { offline::members(directory)? };
+    ensure!(!members.is_empty(), offline::no_node(directory, "recover"));
+    let own = members.iter().find(|member| given.map_or(members.len() == 1, |id| member.id == id));
+    own.map(|own| (own.id, own.address.clone())).with_context(|| {
+        let problem = match given {
+            Some(id) => format!("has no member with the ID {id}"),
+            None => "does not say which member it belongs to".to_owned(),
+        };
+        let choices: Vec<_> = members.iter().map(|it| format!("--id {} for {}", it.id, it.address)).collect();
+        format!("{} {problem}: give {}", directory.display(), choices.join(", or "))
+    })
 }
 
 /// What is missing or damaged in the recovered directory.

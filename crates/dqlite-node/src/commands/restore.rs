@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::Args;
 use dqlite::admin::restore::DatabaseFile;
-use dqlite::admin::{SettingValues, node_id};
+use dqlite::admin::{NodeId, SettingValues, node_id};
 use dqlite_archive::{Archive, Target};
 
 use self::sources::{Source, databases};
@@ -21,17 +21,23 @@ use crate::sources::archive::{Access, Choice};
 use crate::sources::import::{AS_IT_IS, Flaw, Import};
 use crate::sources::restore::{Prepared, replay, write_node};
 use crate::terminal::cancel::until_signal;
-use crate::terminal::print;
 use crate::terminal::progress::Progress;
+use crate::terminal::{print, warn};
+
+/// The address that LXD and Incus give their node while they are not in a cluster.
+const UNCLUSTERED_ADDRESS: &str = "1";
 
 #[derive(Args)]
 pub struct Options {
-    /// The directory for the new cluster's first node; it must be empty, and is created if missing
+    /// The directory for the new cluster's first node; it is created if missing, and must have no files of a node
     #[arg(long, value_name = "DIR", required = true)]
     new: PathBuf,
     /// The address at which other nodes and clients reach the node
     #[arg(long, value_name = "HOST:PORT")]
     address: String,
+    /// The node's ID, for a program that stores it outside the directory, as LXD and Incus do [default: a new one]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=u64::MAX))]
+    id: Option<u64>,
     /// For databases larger than memory: the memory budget for their pages in MiB, during the restore and when the node
     /// runs
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| dqlite_settings::MEMORY_MIB.parse_option(text))]
@@ -65,9 +71,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         None => Origin::Files(databases(&options.files)?),
     };
     let (target, place) = (&options.new, options.new.display());
+    check_apart(options)?;
     let made = Restoration::begin(target)?;
-    // An id that no cluster has: nodes of an old one must not take the node for one of theirs.
-    let id = node_id::generate_now(options.address.as_bytes());
+    // By default an id that no cluster has: nodes of an old one must not take the node for one of theirs.
+    let id = options.id.map_or_else(|| node_id::generate_now(options.address.as_bytes()), NodeId);
     let node_in = |directory| offline::node(id, &options.address, directory, &values);
     if let Err(error) = node_in(made.unfinished()) {
         // The same error is clearer with the user's directory in it. The probe could leave a file there, so not before.
@@ -93,10 +100,29 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         settings.keep(made.unfinished())?;
     }
     made.finish()?;
-    print(format_args!(
-        "{restored}; start the node with --data {place}, and --cert and --key if it uses TLS"
-    ))?;
+    let next = match options.id {
+        Some(id) => format!("start the program that runs node {id} in {place}"),
+        None => format!("start the node with --data {place}, and --cert and --key if it uses TLS"),
+    };
+    print(format_args!("{restored}; {next}"))?;
+    if options.id.is_none() && options.address == UNCLUSTERED_ADDRESS {
+        warn(
+            "LXD and Incus will find no leader in this directory: for them, empty it and restore with --id 1",
+        );
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if the target is a source: the node's files would make that backup unusable.
+fn check_apart(options: &Options) -> anyhow::Result<()> {
+    let Ok(target) = options.new.canonicalize() else { return Ok(()) };
+    let mut sources = options.files.iter().map(Path::new).chain(options.from.as_deref());
+    ensure!(
+        !sources.any(|source| source.canonicalize().is_ok_and(|source| source == target)),
+        "--new: a directory for the node expected, found the backup {}",
+        options.new.display()
+    );
+    Ok(())
 }
 
 fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::Result<Prepared> {

@@ -16,7 +16,7 @@ use crate::directory::{Content, Member};
 use crate::files;
 use crate::settings::{KEPT, Settings};
 
-const JOURNAL: &str = "renumbering";
+pub(super) const JOURNAL: &str = "renumbering";
 
 /// The last `renumber` of a directory.
 #[derive(Deserialize, Serialize)]

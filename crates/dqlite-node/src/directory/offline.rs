@@ -1,11 +1,13 @@
 //! What the library does with the directory of a node that does not run.
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 pub use dqlite::admin::inspect::Subject;
 use dqlite::admin::{self, AdminError, Node, NodeId, SettingValues};
+
+use super::{LOCK, Member, names};
 
 /// The node with this identity, whose data are in `directory`.
 pub fn node(id: NodeId, address: &str, directory: &Path, settings: &SettingValues) -> anyhow::Result<Node> {
@@ -25,4 +27,28 @@ pub fn inspect(directory: &Path, id: u64) -> (bool, Vec<(Subject, String)>) {
     let mut found = Vec::new();
     let starts = admin::inspect::inspect(directory, NodeId(id), |subject, text| found.push((subject, text)));
     (starts, found)
+}
+
+/// The members in the directory's log, which may be damaged.
+pub fn members(directory: &Path) -> anyhow::Result<Vec<Member>> {
+    let members =
+        admin::inspect::members(directory).map_err(|text| anyhow!("{}: {text}", directory.display()))?;
+    Ok(members.iter().map(Member::of_stored).collect())
+}
+
+/// Whether a node has run here, even one that has no log yet.
+pub fn has_run(directory: &Path) -> bool {
+    [LOCK, "metadata1", "metadata2"].iter().any(|name| directory.join(name).exists())
+}
+
+/// A subdirectory with a node, as in the container image and in LXD's `database`.
+pub fn node_below(directory: &Path) -> Option<PathBuf> {
+    let below = names(directory).unwrap_or_default().into_iter().map(|name| directory.join(name));
+    below.filter(|path| has_run(path)).min()
+}
+
+/// The error of `command` for a directory without a node.
+pub fn no_node(directory: &Path, command: &str) -> String {
+    let hint = node_below(directory).map(|path| format!(": {command} {} instead", path.display()));
+    format!("{} has no node{}", directory.display(), hint.unwrap_or_default())
 }

@@ -9,9 +9,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use dqlite::admin::directory::is_node_file;
 
-use crate::directory::{APP, check_owner, make, names};
+use crate::directory::journal::JOURNAL;
+use crate::directory::{APP, REMOVED, check_owner, make, names, offline};
 use crate::files;
+use crate::settings::KEPT;
 use crate::terminal::print_error;
 
 /// The subdirectory in which a restore makes its node.
@@ -22,6 +25,12 @@ const MOVING: &str = ".moving";
 
 /// The file that moves last: without it there is no node.
 const LAST: &str = APP[0];
+
+/// What this program and go-dqlite's `app` know about a node. With `join`, that package would look for the old cluster.
+const PROGRAM_FILES: [&str; 6] = [APP[0], APP[1], "join", KEPT, REMOVED, JOURNAL];
+
+/// Limit for the files that an error names.
+const NAMED_FILES_MAX: usize = 8;
 
 /// Fails if a restore may have moved only some of its files into the directory.
 pub fn check_finished(directory: &Path) -> anyhow::Result<()> {
@@ -35,6 +44,27 @@ pub fn discard_unfinished(directory: &Path) -> anyhow::Result<()> {
     if directory.join(UNFINISHED).exists() { Restoration::clear(directory).map(drop) } else { Ok(()) }
 }
 
+/// Fails if the directory has any part of a node. Other files, such as a host program's certificate, may be there.
+fn check_vacant(directory: &Path) -> anyhow::Result<()> {
+    let (place, names) = (directory.display(), names(directory)?);
+    let is_of_node = |name: &&str| is_node_file(name) || PROGRAM_FILES.contains(name);
+    let mut found: Vec<_> = names.iter().filter_map(|name| name.to_str()).filter(is_of_node).collect();
+    found.sort_unstable();
+    if found.len() > NAMED_FILES_MAX {
+        found.truncate(NAMED_FILES_MAX);
+        found.push("...");
+    }
+    ensure!(
+        found.is_empty(),
+        "{place}: an empty directory expected, found files of a node ({}): move them away; other files may stay",
+        found.join(", ")
+    );
+    if let Some(below) = offline::node_below(directory) {
+        bail!("{place}: a data directory expected, found the parent of one, {}", below.display());
+    }
+    Ok(())
+}
+
 /// A restore in progress. Dropping this removes its files, unless it has finished.
 pub struct Restoration {
     directory: PathBuf,
@@ -45,10 +75,10 @@ pub struct Restoration {
 }
 
 impl Restoration {
-    /// Takes an empty directory, or makes one. Removes what an interrupted restore has left.
+    /// Takes a directory without a node, or makes one. Removes what an interrupted restore has left.
     pub fn begin(directory: &Path) -> anyhow::Result<Self> {
         let (restoration, place) = (Self::clear(directory)?, directory.display());
-        ensure!(names(directory)?.is_empty(), "{place}: an empty directory expected, found files");
+        check_vacant(directory)?;
         let made = DirBuilder::new().mode(0o700).create(&restoration.unfinished);
         made.with_context(|| format!("cannot write to {place}"))?;
         Ok(restoration)

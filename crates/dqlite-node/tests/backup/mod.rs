@@ -1,6 +1,7 @@
 //! Backups, and the nodes that are restored from them.
 
 mod files;
+mod hosts;
 mod load;
 mod random;
 mod sources;
