@@ -266,7 +266,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 # Each part has a rule soak-NAME.
-SOAK_PARTS := programs incus go race cluster histories sessions packages arm64 vfs large \
+SOAK_PARTS := programs incus hosts go race cluster histories sessions packages arm64 vfs large \
 	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
@@ -325,6 +325,12 @@ soak-programs: shared
 # As root: it makes namespaces.
 soak-incus: shared
 	tests/system/interop/incus '$(abspath $(DIST))'
+
+# As root: the steps of docs/hosts.md on a single LXD; then also on Incus, on clusters of both, and on go-dqlite's app.
+.PHONY: host-test
+host-test soak-hosts: shared
+	$(BUILD_NODE)
+	tests/system/hosts/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node $(if $(filter host-test,$@),--only lxd)
 
 # GO=v2 for one release, GO='v2 v1' for some; GO=cowsql for go-cowsql.
 soak-go: shared
