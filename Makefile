@@ -68,7 +68,7 @@ SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-btree 
 link_names = for name in $(filter-out $(call realname,$(2)),$(call soname,$(2)) lib$(2).$(SO)); do \
 	ln -sf $(call realname,$(2)) '$(1)/'$$name || exit; done
 
-.PHONY: all help shared static vfs programs install install-libraries install-vfs install-node install-programs uninstall deb deps book clean FORCE
+.PHONY: all help shared static vfs programs install install-libraries install-vfs install-node install-programs uninstall deb tarballs deps book clean FORCE
 .DELETE_ON_ERROR:
 
 all: shared static vfs
@@ -79,6 +79,7 @@ Build, into dist/. DEBUG=1 builds quickly, without optimisation.
   make all                the shared and the static library, and dqlite-run (the default)
   make programs           the server dqlite-node
   make deb                Debian packages
+  make tarballs           the source and vendor tarballs, and Debian's source package
   make static-musl        libdqlite.a for musl, and a static dqlite-node
   make book               the manual as a web site, with mdBook
   make clean              delete what was built
@@ -206,6 +207,9 @@ uninstall:
 deb:
 	@tools/deps deb $(filter-out $(MACHINE),$(ARCH))
 	ARCH='$(ARCH)' PROFILE='$(PROFILE)' tools/package '$(DIST)/deb'
+
+tarballs:
+	tools/tarballs dist/source
 
 # The program dqlite-node, which contains the library. install-programs takes it as it lies in dist/ where there is no cargo.
 programs:

@@ -64,6 +64,6 @@ fn the_build_asks_for_the_rust_version_of_the_workspace() {
 #[test]
 fn the_packages_have_the_number_of_the_release() {
     let changelog = fs::read_to_string("debian/changelog").unwrap();
-    let expected = format!("dqlite-rs ({}+rs{}) ", env!("CARGO_PKG_VERSION"), dqlite::codec::RELEASE);
+    let expected = format!("dqlite-rs ({}+rs{}-", env!("CARGO_PKG_VERSION"), dqlite::codec::RELEASE);
     assert!(changelog.starts_with(&expected), "debian/changelog must begin with '{expected}'");
 }
