@@ -266,7 +266,7 @@ arm64-test:
 	@MAKE='$(MAKE)' tests/system/architecture arm64 --short
 
 # Each part has a rule soak-NAME.
-SOAK_PARTS := programs incus hosts go race cluster histories sessions packages arm64 vfs large \
+SOAK_PARTS := programs incus hosts go race cluster histories sessions packages package-source package-upgrade arm64 vfs large \
 	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
@@ -314,6 +314,18 @@ soak-packages: deb
 	tests/system/packages/upgrade '$(DIST)/deb'
 	tests/system/packages/cowsql '$(DIST)/deb'
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' DQLITE_TEST_CINSTALL=yes tests/system/consumers.sh
+
+# From the tarballs without a network, then lintian and autopkgtest.
+soak-package-source: deps tarballs
+	@tools/deps autopkgtest
+	rm -rf '$(TARGET)/package-source' && mkdir -p '$(TARGET)'
+	tests/system/packages/from-source dist/source '$(TARGET)/package-source'
+	tests/system/packages/installed dist/source '$(TARGET)/package-source'
+
+# apt upgrades the packages of the last release, with their data.
+soak-package-upgrade: deb
+	earlier=$$(PROFILE=dev tools/build-commit $(LAST_RELEASE) packages) && \
+		{ [ -z "$$earlier" ] || tests/system/packages/from-release "$$earlier/deb" '$(DIST)/deb'; }
 
 soak-arm64: shared
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/architecture arm64 '$(DIST)'
