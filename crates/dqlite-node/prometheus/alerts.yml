@@ -16,7 +16,7 @@ groups:
           severity: critical
         annotations:
           summary: The dqlite cluster of job {{ $labels.job }} has no leader.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#no-leader'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#no-leader'
 
       - alert: DqliteNodeDown
         expr: |
@@ -27,7 +27,7 @@ groups:
           severity: warning
         annotations:
           summary: The dqlite node at {{ $labels.instance }} does not answer, or has had a fatal error.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#a-member-lags'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-member-lags'
 
       # A rolling restart of five voters stays below the limit.
       - alert: DqliteRepeatedElections
@@ -36,7 +36,7 @@ groups:
           severity: warning
         annotations:
           summary: The dqlite cluster of job {{ $labels.job }} has had at least {{ $value }} elections in 15 minutes.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#repeated-elections'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#repeated-elections'
 
       # Lag is measured in time, so the limit suits any rate of writes.
       # The labels of the leader are dropped, so an election does not end the alert.
@@ -51,7 +51,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.peer }} of job {{ $labels.job }} is over a minute behind its leader, or does not answer it.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#a-member-lags'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-member-lags'
 
       # The log can be compacted only while another snapshot fits.
       - alert: DqliteLowDiskSpace
@@ -63,7 +63,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.node }} at {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#low-disk-space'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#low-disk-space'
 
       # The gauge also counts writers that were refused, so this works with any busy timeout.
       - alert: DqliteWriterBlocked
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.node }} at {{ $labels.instance }} has writers that do not get the write lock.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#database-is-locked'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#database-is-locked'
 
       # The latest deadline counts, since a node may have missed the archiver's report.
       - alert: DqliteArchiveStale
@@ -83,7 +83,7 @@ groups:
           severity: critical
         annotations:
           summary: The archive of job {{ $labels.job }} is behind or failing.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#the-archive-is-stale'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#the-archive-is-stale'
 
       - alert: DqliteVerifyFailed
         expr: dqlite_verify_findings > 0
@@ -91,7 +91,7 @@ groups:
           severity: critical
         annotations:
           summary: Node {{ $labels.node }} at {{ $labels.instance }} has failed the {{ $labels.check }} check.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#verification-fails-or-is-overdue'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#verification-fails-or-is-overdue'
 
       # The second term finds nodes that were never verified, and gives new ones two days.
       - alert: DqliteVerifyOverdue
@@ -103,7 +103,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.node }} at {{ $labels.instance }} has not been verified for two days.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#verification-fails-or-is-overdue'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#verification-fails-or-is-overdue'
 
       # The date depends on the certificate's lifetime, so short-lived certificates do not always alert.
       - alert: DqliteCertificateExpires
@@ -112,4 +112,4 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.node }} at {{ $labels.instance }} has a certificate or CA that expires soon.
-          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html" }}/troubleshooting.html#a-certificate-expires'
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-certificate-expires'
