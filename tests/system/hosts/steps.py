@@ -41,7 +41,8 @@ class Administrator:
             self._launch("archive", "--to", self._archive) as archiver,
             self._launch("changes", "--state", self._folder / "state", "--table", self._host.TABLE, self._host.DATABASE) as feed,
         ):
-            archiver.wait_for("keeps every moment")
+            export = ("export", "--from", self._archive, self._host.DATABASE, self._folder / "base.db")
+            until("a base in the archive", lambda: self._program.attempt(*export))
             feed.wait_for('"start":true')
             before = self._insertions_in_top()
             self._create("watched")
