@@ -3,7 +3,7 @@
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
 #   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, an older go-dqlite, the optimised builds,
-#                           large databases, mixed clusters, operators' procedures, and short tests of other platforms and SQLites
+#                           large databases, mixed clusters, LXD, operators' procedures, and short tests of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      `make check` and the crash tests on the portable platform layer
 
@@ -36,7 +36,7 @@ SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
 shipped-check:
 	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test portable-short' \
 		'package-test shipped-build shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test' \
-		then other-systems-check 'shipped-programs-test shipped-large-test' 'operator-test interop-test'
+		then 'other-systems-check host-test' 'shipped-programs-test shipped-large-test' 'operator-test interop-test'
 
 OLDER_GO := v2 v1 v1.20 v1.11
 older-go-test:
