@@ -6,6 +6,7 @@ use std::io::Cursor;
 
 use dqlite::base::crc::checksum;
 use dqlite::base::{EntryKind, Index, NodeId, PageNo, Payload};
+use dqlite::codec::client::activity::{Activity, CancelOutcome};
 use dqlite::codec::client::follow::{Record, Subscription};
 use dqlite::codec::client::verify::{VerifyRequest, VerifyResponse};
 use dqlite::codec::client::{Context, Format, FrameReader, Position, Request, Response, failure};
@@ -86,6 +87,12 @@ pub fn client_response(data: &[u8]) {
                 let mut encoded = Vec::new();
                 record.encode(&mut encoded);
                 assert_eq!(Record::decode(&encoded[8..]), Ok(record));
+            }
+            if let Ok(activity) = Activity::decode(frame.body) {
+                assert_eq!(Activity::decode(&activity.encode()[8..]), Ok(activity));
+            }
+            if let Ok(outcome) = CancelOutcome::decode(frame.body) {
+                assert_eq!(CancelOutcome::decode(&outcome.encode()[8..]), Ok(outcome));
             }
             let _any = Response::decode(frame, Context { legacy, format: Format::Roles });
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use dqlite::base::{Entry, EntryKind, Index, NodeId, PageAddress, PageNo, Payload, Role, Term};
+use dqlite::codec::client::activity::Activity;
 use dqlite::codec::client::follow::{CommitTime, Record, Subscription};
 use dqlite::codec::client::{OwnedParams, PROTOCOL_VERSION, Param, Position, Request, Schema};
 use dqlite::codec::command::encode_frames;
@@ -50,6 +51,7 @@ pub fn write(folder: &Path) {
         put(folder, "client_response", name, &bytes);
     }
     write_follow(folder);
+    write_activity(folder);
     for (name, bytes) in peer_messages() {
         put(folder, "peer_stream", name, &bytes);
     }
@@ -132,6 +134,20 @@ fn write_follow(folder: &Path) {
         record.encode(&mut stream);
     }
     put(folder, "client_response", "follow", &stream);
+}
+
+fn write_activity(folder: &Path) {
+    let words = |words: &[u64]| words.iter().flat_map(|it| it.to_le_bytes()).collect::<Vec<_>>();
+    let requests =
+        [message(1, &[b"extends?"]), message(76, &[&words(&[1])]), message(77, &[&words(&[7])])].concat();
+    put(folder, "client_request", "activity", &requests);
+    put(folder, "client_session", "activity", &[words(&[PROTOCOL_VERSION]), requests].concat());
+    let (name, sql) = (b"test\0\0\0\0", b"VACUUM\0\0");
+    let (head, connection) = (words(&[1, 0, 0, 1]), words(&[7, 4, 9, 9, 9, u64::MAX]));
+    let activity =
+        message(76, &[&head, &connection, name, sql, sql, &words(&[1]), name, sql, &words(&[3; 12])]);
+    assert_eq!(Activity::decode(&activity[8..]).unwrap().encode(), activity);
+    put(folder, "client_response", "activity", &[activity, message(77, &[&words(&[3])])].concat());
 }
 
 /// A message of the protocol, by hand.

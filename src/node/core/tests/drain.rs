@@ -1,6 +1,7 @@
 //! A planned transfer of leadership waits for the transactions of programs.
 
 use super::*;
+use crate::codec::client::activity::{Activity, CancelOutcome, State};
 use crate::codec::client::pages::{Access, PagesRequest};
 use crate::node::clients::pages::PagesAccess;
 
@@ -74,6 +75,32 @@ fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_writers_wait_un
         world.step();
     }
     assert!(world.answers(C)[0].starts_with("failure"));
+    assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+}
+
+#[test]
+fn a_queued_request_that_is_cancelled_fails_at_once_and_never_runs() {
+    let (mut world, admin) = (World::draining(), ConnectionId(9));
+    world.ask_to_begin(B, Access::Write { shows_no_row: false });
+    world.connect(admin);
+    world.send(admin, &Request::Client { id: extension::ASK });
+    world.take(admin, usize::MAX);
+    world.send(admin, &Request::Activity { flags: 0 });
+    let listed = Activity::decode(&world.take(admin, usize::MAX)[8..]).unwrap().connections;
+    let id = listed.iter().find(|it| it.state == State::Queued).unwrap().id;
+    world.send(admin, &Request::Cancel { id });
+    assert_eq!(world.answers(B), ["failure 9 interrupted: cancelled by an administrator"]);
+    world.end_rollback(B, false);
+    assert_eq!(
+        world.take(admin, usize::MAX),
+        CancelOutcome { stopped: true, ..CancelOutcome::default() }.encode()
+    );
+    world.program_reads(false);
+    while world.transfers() {
+        world.step();
+    }
+    assert!(world.jobs.is_empty() && world.answers(B).is_empty());
+    world.ask_to_begin(B, Access::Read);
     assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
 }
 
