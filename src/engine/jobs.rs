@@ -18,6 +18,8 @@ pub enum SqlRequest {
         /// Whether the last request that ran on the connection was answered with this failure. If it had begun
         /// the transaction, the client knows of none.
         failed: bool,
+        /// Whether an administrator asks for it. Then a transaction that the failed request was to leave open is lost too.
+        cancels: bool,
     },
 }
 

@@ -37,6 +37,7 @@ pub mod yielding;
 use query::Rows;
 use refresh::Refresh;
 use statement::{Halt, TooMany};
+use transaction::Began;
 
 #[cfg(test)]
 mod tests;
@@ -52,8 +53,8 @@ pub struct SqlConn {
     job: Option<Job>,
     /// The statement that began the client's transaction, up to the one that ends it.
     opener: Option<Boundary>,
-    /// The client's current request, or the one that failed with a rollback, began that transaction.
-    began: bool,
+    /// Whether the client's current request, or the one that failed with a rollback, began that transaction.
+    began: Began,
     /// The client's transaction is over, but not ended by the client.
     lost: Option<LostTransaction>,
     /// What rows tell apart.
@@ -146,7 +147,7 @@ impl SqlConn {
             schema_epoch,
             job: None,
             opener: None,
-            began: false,
+            began: Began::No,
             lost: None,
             detail: RowDetail::default(),
             defensive: options.defensive,
@@ -196,7 +197,7 @@ impl SqlConn {
             matches!(request, SqlRequest::Abandon) && !matches!(self.job, None | Some(Job::Rows(_)));
         self.drop_job();
         (self.published, self.read, self.changed_from) = (None, None, None);
-        self.began &= matches!(request, SqlRequest::Rollback { failed: true, .. });
+        self.note_request(&request);
         self.first_view = View::Committed;
         if matches!(request, SqlRequest::Reserved(_)) {
             self.first_view = View::Head;
@@ -332,8 +333,10 @@ impl SqlConn {
 
     /// Ends a request that is no longer needed.
     fn drop_job(&mut self) {
-        if let Some(Job::Rows(rows)) = self.job.take() {
-            self.end_rows(rows.statement(), true);
+        match self.job.take() {
+            Some(Job::Rows(rows)) => self.end_rows(rows.statement(), true),
+            Some(Job::Script(script)) => self.note_stopped(&script),
+            Some(Job::Exec { .. } | Job::Query { .. } | Job::Pages(_)) | None => {}
         }
     }
 
@@ -384,7 +387,10 @@ impl SqlConn {
                 Ok(true) => threads::yield_now(),
                 Ok(false) => return Turn::Reply(self.result()),
                 Err(Halt::NeedsLock) => return Turn::NeedsLock(Job::Script(script)),
-                Err(Halt::Failed(failure)) => return Turn::Reply(Reply::Failure(failure)),
+                Err(Halt::Failed(failure)) => {
+                    self.note_stopped(&script);
+                    return Turn::Reply(Reply::Failure(failure));
+                }
             }
         }
     }

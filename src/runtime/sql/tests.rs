@@ -441,7 +441,7 @@ fn every_error_leaves_the_slot_free() {
         assert_eq!(outcome.holds_lock, in_transaction, "{sql}");
         failure_of(outcome);
         let lost = LostTransaction { failure: failure::LOCKED, reported: true };
-        let rolled_back = done(conn.start(SqlRequest::Rollback { lost, failed: true }));
+        let rolled_back = done(conn.start(SqlRequest::Rollback { lost, failed: true, cancels: false }));
         assert!(rolled_back.reply.is_none() && !rolled_back.holds_lock, "{sql}");
         assert_eq!(database.lock_holder(), None, "{sql}");
     }

@@ -6,15 +6,47 @@
 //! begins or ends a transaction.
 //!
 //! If the request that failed had begun the transaction itself, nothing is refused: for its client none has begun,
-//! so it sends no ROLLBACK, and a pool may use the connection again.
+//! so it sends no ROLLBACK, and a pool may use the connection again. The exception is a script that an administrator
+//! cancels, and that was to leave its transaction open: the rest of that transaction comes in later requests.
 
-use super::SqlConn;
+use super::{Script, SqlConn};
+use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::Failure;
-use crate::engine::jobs::{LostTransaction, Stage};
+use crate::engine::jobs::{LostTransaction, SqlRequest, Stage};
 use crate::session::Sql;
 use crate::sqlite::{Boundary, SqlError, StmtId, codes};
 
+/// Whether a request began the client's transaction.
+#[derive(PartialEq, Eq)]
+pub(super) enum Began {
+    No,
+    Yes,
+    /// With this statement, in a script that has stopped early and would not have ended the transaction.
+    ToLeaveOpen(Boundary),
+}
+
 impl SqlConn {
+    /// A request starts. Only the rollback for a failure looks back at the request before it.
+    pub(super) fn note_request(&mut self, request: &SqlRequest) {
+        match (std::mem::replace(&mut self.began, Began::No), request) {
+            (Began::ToLeaveOpen(opener), SqlRequest::Rollback { failed: true, cancels: true, .. }) => {
+                self.opener = Some(opener);
+            }
+            (began, SqlRequest::Rollback { failed: true, .. }) => self.began = began,
+            _ => {}
+        }
+    }
+
+    /// The rest of this script will not run.
+    pub(super) fn note_stopped(&mut self, script: &Script) {
+        if self.began == Began::Yes
+            && let Some(opener) = &self.opener
+            && leaves_open(script.sql.get(script.at..).unwrap_or_default(), opener)
+        {
+            self.began = Began::ToLeaveOpen(opener.clone());
+        }
+    }
+
     /// How far the transaction has come, between two statements.
     pub(super) fn stage(&self) -> Stage {
         match () {
@@ -30,7 +62,7 @@ impl SqlConn {
         let boundary = self.conn.boundary(id);
         if self.conn.in_transaction() {
             self.opener = boundary.cloned();
-            self.began = true;
+            self.began = Began::Yes;
         } else if self.bounds(boundary) {
             self.opener = None;
         }
@@ -78,7 +110,7 @@ impl SqlConn {
     /// Rolls back the client's transaction, if there is one: in SQLite, or `in_pages` of a client that runs
     /// SQLite itself.
     pub(super) fn roll_back(&mut self, lost: LostTransaction, in_pages: bool) {
-        let opener = self.opener.take().filter(|_| !self.began);
+        let opener = self.opener.take().filter(|_| self.began == Began::No);
         self.end_transaction();
         if opener.is_some() || in_pages {
             self.opener = opener;
@@ -113,7 +145,7 @@ impl SqlConn {
         }
         // Only ON CONFLICT ROLLBACK and RAISE(ROLLBACK) do that, so the client has asked for it.
         let asked_for = failure.code & 0xff == u64::from(codes::CONSTRAINT.unsigned_abs());
-        if self.began || asked_for {
+        if self.began != Began::No || asked_for {
             self.opener = None;
             return;
         }
@@ -123,5 +155,49 @@ impl SqlConn {
     fn lose_transaction(&mut self, mut lost: LostTransaction) -> Failure {
         lost.failure.text.to_mut().extend_from_slice(b"; the transaction was rolled back");
         self.lost.insert(lost).failure.clone()
+    }
+}
+
+/// Whether a transaction would be open after these statements, which follow `opener`. SQLite cannot compile them to tell,
+/// since each may need the effects of those before it.
+fn leaves_open(sql: &[u8], opener: &Boundary) -> bool {
+    let (mut tokens, mut is_open, mut in_trigger) = (Tokens::new(sql), true, false);
+    let is_opener = |name: Token<'_>| match (name.unquoted(), &opener.savepoint) {
+        (Token::Word(name), Some(savepoint)) => name.eq_ignore_ascii_case(savepoint),
+        _ => false,
+    };
+    while let Some(verb) = tokens.find(|token| *token != Token::Symbol(b';')) {
+        let mut rest = tokens.clone().take_while(|token| *token != Token::Symbol(b';'));
+        if in_trigger {
+            in_trigger = !verb.is(&["END"]);
+        } else if verb.is(&["CREATE"]) {
+            in_trigger = rest.find(|it| !it.is(&["TEMP", "TEMPORARY"])).is_some_and(|it| it.is(&["TRIGGER"]));
+        } else if verb.is(&["BEGIN"]) {
+            is_open = true;
+        } else if verb.is(&["COMMIT", "END"])
+            || (verb.is(&["ROLLBACK"]) && !rest.any(|it| it.is(&["TO"])))
+            || (verb.is(&["RELEASE"]) && rest.last().is_some_and(is_opener))
+        {
+            is_open = false;
+        }
+        tokens.find(|token| *token == Token::Symbol(b';'));
+    }
+    is_open
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_end_of_the_whole_transaction_closes_a_script() {
+        let opener = Boundary { savepoint: Some(b"s".as_slice().into()) };
+        let trigger = "CREATE TEMP TRIGGER g DELETE ON t BEGIN SELECT 1; END";
+        for sql in ["", "SELECT '; COMMIT' -- ; END", "ROLLBACK TO s", "RELEASE t", "END; BEGIN", trigger] {
+            assert!(leaves_open(sql.as_bytes(), &opener), "{sql}");
+            for end in ["commit", "END; SELECT 1", "ROLLBACK", "RELEASE SAVEPOINT [S]"] {
+                assert!(!leaves_open(format!("{sql}\n;; {end}").as_bytes(), &opener), "{sql}; {end}");
+            }
+        }
     }
 }

@@ -73,6 +73,33 @@ fn running_reads_and_writes_stop_even_if_they_occupy_all_of_sqlite() {
 }
 
 #[test]
+fn a_script_that_was_to_leave_its_transaction_open_loses_it_and_a_complete_one_leaves_nothing_to_end() {
+    let scene = Scene::with_table(&[]);
+    let write = format!("INSERT INTO t {ENDLESS}");
+    for (other, sql, state) in
+        [("", ENDLESS, "running"), ("", &write, "running"), ("BEGIN IMMEDIATE", &write, "waiting")]
+    {
+        let _other = scene.client(other);
+        // A script that is cancelled before its BEGIN has no transaction. Only a repetition can tell.
+        let client = wait_for("a rollback", || {
+            let script = in_background(scene.client(""), &format!("BEGIN; {sql}"));
+            let said = cancel(&scene, state);
+            let (result, client) = script.join().unwrap();
+            assert_cancelled(result);
+            if said == BOTH { Ok(client) } else { Err(said) }
+        });
+        assert_transaction_lost(client);
+
+        let script = in_background(scene.client(""), &format!("BEGIN; {sql}; COMMIT"));
+        assert_eq!(cancel(&scene, state), "statement stopped");
+        let (result, mut client) = script.join().unwrap();
+        assert_cancelled(result);
+        client.query("SELECT 1").unwrap();
+    }
+    assert_eq!(count(&scene), 0);
+}
+
+#[test]
 fn the_committed_part_of_a_script_stays_and_is_reported() {
     let scene = Scene::with_table(&[]);
     let script = format!("COMMIT; {ENDLESS}; INSERT INTO t VALUES(2)");

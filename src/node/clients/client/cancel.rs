@@ -67,8 +67,9 @@ impl ActiveClient<'_, '_> {
                 if self.client.waits_since().is_some() {
                     self.leave_queue();
                 }
-                self.fail_and_roll_back(cancelled());
                 (it.phase, it.outcome.stopped) = (Phase::RollingBack, true);
+                self.client.statements.cancellation = Some(it);
+                return self.fail_and_roll_back(cancelled());
             }
             SqlState::Idle => it.phase = self.cancel_idle(&mut it.outcome),
             // The state changes by itself.
@@ -88,7 +89,7 @@ impl ActiveClient<'_, '_> {
             return Phase::Done;
         }
         let lost = LostTransaction { failure: cancelled(), reported: outcome.stopped };
-        self.clean_up(SqlRequest::Rollback { lost, failed });
+        self.clean_up(SqlRequest::Rollback { lost, failed, cancels: true });
         Phase::RollingBack
     }
 

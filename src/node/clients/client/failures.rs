@@ -165,7 +165,9 @@ impl ActiveClient<'_, '_> {
     pub(super) fn fail_and_roll_back(&mut self, failure: Failure) {
         let failed = !matches!(self.client.sql, SqlState::AwaitsLock { request: Some(_), .. });
         self.end_request(Reply::Failure(failure.clone()));
-        self.clean_up(SqlRequest::Rollback { lost: LostTransaction { failure, reported: true }, failed });
+        let lost = LostTransaction { failure, reported: true };
+        let cancels = self.client.statements.cancellation.is_some();
+        self.clean_up(SqlRequest::Rollback { lost, failed, cancels });
     }
 
     /// Rolls back the transaction, if there is one, while no request runs.
@@ -173,6 +175,7 @@ impl ActiveClient<'_, '_> {
         self.clean_up(SqlRequest::Rollback {
             lost: LostTransaction { failure, reported: false },
             failed: false,
+            cancels: false,
         });
     }
 

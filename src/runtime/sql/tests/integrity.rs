@@ -185,9 +185,10 @@ fn a_connection_whose_rollback_fails_is_closed_and_frees_the_write_lock() {
     use crate::runtime::sql::pool::{SqlDone, SqlWork, execute};
 
     let lost = LostTransaction { failure: failure::LOCKED, reported: false };
-    for request in
-        [SqlRequest::Client(exec_sql("ROLLBACK", &[])), SqlRequest::Rollback { lost, failed: false }]
-    {
+    for request in [
+        SqlRequest::Client(exec_sql("ROLLBACK", &[])),
+        SqlRequest::Rollback { lost, failed: false, cancels: false },
+    ] {
         let (database, mut conn) = with_table();
         exec(&mut conn, "BEGIN; INSERT INTO t VALUES(1, 1)");
         assert_eq!(refused(&mut conn, "ROLLBACK TO missing").0, 1);

@@ -9,7 +9,7 @@ fn roll_back(conn: &mut SqlConn, failed: bool) -> bool {
 
 fn roll_back_for(conn: &mut SqlConn, reported: bool, failed: bool) -> bool {
     let lost = LostTransaction { failure: failure::LOCKED, reported };
-    done(conn.start(SqlRequest::Rollback { lost, failed })).lost_transaction
+    done(conn.start(SqlRequest::Rollback { lost, failed, cancels: false })).lost_transaction
 }
 
 #[test]
