@@ -83,3 +83,11 @@ fn the_clocks_advance_and_never_go_back() {
         assert!(last > first);
     }
 }
+
+/// Linux reports the same PID for a missing peer as for one outside the PID namespace.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_peer_may_have_the_pid_zero() {
+    let socket = std::os::unix::net::UnixDatagram::unbound().unwrap();
+    assert_eq!(peer_pid(socket.as_fd()), Ok(0));
+}

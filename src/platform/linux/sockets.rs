@@ -62,12 +62,12 @@ pub fn local_address(name: &[u8]) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }
 
-/// The process at the other end of a Unix socket.
+/// The process at the other end of a Unix socket; 0 if it is outside this PID namespace.
 ///
 /// # Errors
 /// The system's error.
 pub fn peer_pid(socket: BorrowedFd<'_>) -> Result<u32> {
-    Ok(sockopt::socket_peercred(socket)?.pid.as_raw_nonzero().get().unsigned_abs())
+    Ok(crate::platform::access_socket::peer_credentials(socket)?.pid.unsigned_abs())
 }
 
 /// The address family of a socket.

@@ -7,7 +7,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::io::{Errno, Result};
-use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, bind, sockopt};
+use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, bind};
 
 pub use super::options::{preallocate, prefetch, sync_all, sync_data};
 pub use super::suspend::boot_time;
@@ -23,7 +23,7 @@ pub fn set_ack_timeout(_tcp: BorrowedFd<'_>, _timeout: Duration) -> Result<()> {
 }
 
 pub fn peer_pid(socket: BorrowedFd<'_>) -> Result<u32> {
-    Ok(sockopt::socket_peercred(socket)?.pid.as_raw_nonzero().get().unsigned_abs())
+    Ok(crate::platform::access_socket::peer_credentials(socket)?.pid.unsigned_abs())
 }
 
 /// The second socket of a name: a client that was compiled for Linux, as go-dqlite, never dials the socket file.
