@@ -44,7 +44,8 @@ pub enum ConnectError {
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(code) => write!(f, "connect function: 0 expected, found {code}"),
+            Self::Refused(NO_CONNECTION) => f.write_str("the node is down or unreachable, or refused the connection"),
+            Self::Refused(code) => write!(f, "the program's connect function failed with code {code}"),
             Self::NotAStreamSocket => f.write_str(
                 "connect function: a connected TCP or Unix stream socket expected, found another file descriptor",
             ),

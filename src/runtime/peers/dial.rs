@@ -206,7 +206,10 @@ mod tests {
     #[test]
     fn what_fails_is_reported_with_its_reason() {
         let refusing = dials(Connector::new(|_| Err(NO_CONNECTION)));
-        assert_eq!(result_of(&refusing, "a").unwrap_err(), "connect function: 0 expected, found 16");
+        assert_eq!(
+            result_of(&refusing, "a").unwrap_err(),
+            "the node is down or unreachable, or refused the connection"
+        );
         let panicking = dials(Connector::new(|_| std::panic::resume_unwind(Box::new("planned"))));
         assert_eq!(result_of(&panicking, "a").unwrap_err(), "the connect function panicked");
         let (near, far) = UnixStream::pair().unwrap();
