@@ -204,6 +204,9 @@ int cowsql_node_handover(struct cowsql_node *n);
  * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its
  * lease. Returns COWSQL_MISUSE if the node is not running. It may be called from any thread except those that run
  * the connect function.
+ *
+ * Running calls of the connect function get at least a second to return, and are then left running. Keep its
+ * argument valid until they have returned.
  */
 COWSQL_API
 int cowsql_node_stop(struct cowsql_node *n);

@@ -224,6 +224,9 @@ int dqlite_node_handover(struct dqlite_node *n);
  * Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its
  * lease. Returns DQLITE_MISUSE if the node is not running. It may be called from any thread except those that run
  * the connect function.
+ *
+ * Running calls of the connect function get at least a second to return, and are then left running. Keep its
+ * argument valid until they have returned.
  */
 DQLITE_API
 int dqlite_node_stop(struct dqlite_node *n);

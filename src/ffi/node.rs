@@ -95,6 +95,9 @@ pub unsafe extern "C" fn dqlite_node_handover(n: *mut dqlite_node) -> c_int {
 /// Blocks until that is done. A follower that cannot reach its leader waits up to 0.9 seconds for the end of its
 /// lease. Returns DQLITE_MISUSE if the node is not running. It may be called from any thread except those that run
 /// the connect function.
+///
+/// Running calls of the connect function get at least a second to return, and are then left running. Keep its
+/// argument valid until they have returned.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_stop(n: *mut dqlite_node) -> c_int {
     // SAFETY: the caller passes null or a live handle.
