@@ -8,6 +8,7 @@ mod access_socket;
 mod address_space;
 mod allocator;
 mod bound_socket;
+mod open_files;
 mod posix;
 mod signals;
 mod socket_file;
@@ -38,6 +39,7 @@ pub use implementation::sockets::{
     accept, adopt_socket, bind_local, interface_index, local_address, peer_pid, send, send_parts,
     set_ack_timeout, socket_family, stream_socket,
 };
+pub use open_files::writer_in;
 pub use posix::{is_unavailable, is_unsupported, keep_alive, thread_cpu_time};
 pub use signals::with_signals_blocked;
 pub use socket_file::SocketFile;

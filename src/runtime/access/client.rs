@@ -13,7 +13,7 @@ use rustix::io::{Errno, ioctl_fionbio, retry_on_intr};
 use super::file::{AccessFile, open_regular};
 use super::message::AccessAnswer;
 use super::stored_members;
-use crate::format::names::{LOCK, METADATA};
+use crate::format::names::{FileName, LOCK, METADATA};
 use crate::platform;
 
 /// Limits of the search below a directory without a node: its levels, and the entries read of each directory.
@@ -152,11 +152,10 @@ fn explain_absence(directory: &Path) -> String {
             format!("{place} is not a node's data directory: use {}", options.join(" or "))
         };
     }
-    let lock = directory.join(LOCK);
-    match open_regular(&lock).ok().and_then(|file| platform::lock_holder(&file, &lock)) {
+    match lock_holder(directory).or_else(|| unlocked_writer(directory)) {
         Some(pid) => format!(
             "process {pid} uses {place}, but offers no local access. If it is starting, try again. {}If it has the C \
-             library, a release before 5 or LIBDQLITE_LOCAL_ACCESS=0, restart it with this library and without that \
+             library, cowsql, a release before 5 or LIBDQLITE_LOCAL_ACCESS=0, restart it with this library and without that \
              variable, or use --servers. Otherwise its log has the reason",
             if is_published(directory) {
                 format!("If it is in a container, use nsenter --net --target {pid}. ")
@@ -164,13 +163,25 @@ fn explain_absence(directory: &Path) -> String {
                 String::new()
             }
         ),
-        // cowsql and old releases of the C library take no lock.
+        // A node without a lock is not found before its first write.
         None => format!(
             "no running node found in {place}: start it, or read its files with dqlite-node check or export. If this is \
              a copy, name the original. A node that runs must use this library, not the C library or cowsql, and share \
              the command's network namespace"
         ),
     }
+}
+
+fn lock_holder(directory: &Path) -> Option<u32> {
+    let lock = directory.join(LOCK);
+    platform::lock_holder(&open_regular(&lock).ok()?, &lock)
+}
+
+/// A process that writes the directory's log without its lock, as cowsql and old releases of the C library do.
+#[must_use]
+pub fn unlocked_writer(directory: &Path) -> Option<u32> {
+    platform::writer_in(directory, |name| matches!(FileName::parse(name), FileName::Open { .. }))
+        .filter(|_| lock_holder(directory).is_none())
 }
 
 fn is_published(directory: &Path) -> bool {

@@ -23,7 +23,7 @@ use super::net::connector::Connector;
 use crate::base::lock;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
-pub use client::LocalNode;
+pub use client::{LocalNode, unlocked_writer};
 use dialer::AccessDialer;
 pub use dialer::KnownMembers;
 use file::AccessFile;

@@ -153,6 +153,21 @@ def local_access_leaves_a_file_that_c_ignores(site: Deployment) -> None:
             expect_refusal(site.program, data, "the C library")
 
 
+def local_access_and_recover_notice_a_node_without_a_lock(site: Deployment) -> None:
+    if subprocess.run([ROOT / "tools/fetch-c-library", "bookworm"], capture_output=True, check=False).returncode:
+        skip("local access with bookworm", "its packages cannot be fetched")
+        return
+    data = site.folder / "data"
+    with Library("bookworm", site.folder).start(data, free_address()) as node:
+        node.open("app").execute("CREATE TABLE t(a)")
+        expect_failure(site.program.run("recover", data), f"in use by process {node.pid}: stop it first")
+        expect_refusal(site.program, data, f"process {node.pid} uses {data}, but offers no local access.")
+        site.program.require("recover", shutil.copytree(data, site.folder / "copy", ignore=shutil.ignore_patterns("open-[2-9]")))
+    # A reader, such as a backup program, is no obstacle.
+    with (data / "open-1").open("rb"):
+        site.program.require("recover", data)
+
+
 def local_access_is_optional_for_a_start(site: Deployment) -> None:
     if not shutil.which("strace"):
         skip("a start without local access", "strace not found")
@@ -178,5 +193,6 @@ SCENARIOS = [
     local_access_needs_no_certificate,
     local_access_explains_wrong_directories,
     local_access_leaves_a_file_that_c_ignores,
+    local_access_and_recover_notice_a_node_without_a_lock,
     local_access_is_optional_for_a_start,
 ]
