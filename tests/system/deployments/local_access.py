@@ -161,6 +161,7 @@ def local_access_and_recover_notice_a_node_without_a_lock(site: Deployment) -> N
     with Library("bookworm", site.folder).start(data, free_address()) as node:
         node.open("app").execute("CREATE TABLE t(a)")
         expect_failure(site.program.run("recover", data), f"in use by process {node.pid}: stop it first")
+        expect_failure(site.program.run("renumber", data, f"{node.address}={free_address()}"), f"in use by process {node.pid}")
         expect_refusal(site.program, data, f"process {node.pid} uses {data}, but offers no local access.")
         site.program.require("recover", shutil.copytree(data, site.folder / "copy", ignore=shutil.ignore_patterns("open-[2-9]")))
     # A reader, such as a backup program, is no obstacle.

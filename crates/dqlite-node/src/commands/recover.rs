@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use dqlite::admin::{SettingValues, unlocked_writer};
+use dqlite::admin::SettingValues;
 use dqlite_cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
 use dqlite_cluster::{Member, NodeId, Role};
 
@@ -28,9 +28,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let directory = &options.directory;
-    if let Some(pid) = unlocked_writer(directory) {
-        bail!("{} is in use by process {pid}: stop it first", directory.display());
-    }
+    offline::check_no_unlocked_writer(directory)?;
     let has_any = |names: &[&str]| names.iter().any(|name| directory.join(name).exists());
     let (id, address) = if has_any(&[SERVER_INFO, APP[0], REMOVED]) {
         stored_identity(directory, options.id)?

@@ -13,7 +13,7 @@ use dqlite_cluster::names::MOVED_MEMBERS;
 use dqlite_wire::with_port;
 
 use crate::directory::journal::{Journal, NewFiles};
-use crate::directory::offline::Subject;
+use crate::directory::offline::{self, Subject};
 use crate::directory::renumbering::{check_new, findings, logged_members};
 use crate::directory::{Content, LOCK, Member, check_owner};
 use crate::settings::{KEPT, Settings};
@@ -33,6 +33,7 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let (directory, changes) = (&options.directory, parse(&options.changes)?);
     let changes = changes.into_iter().map(|(old, new)| (old.to_owned(), new.to_owned())).collect();
+    offline::check_no_unlocked_writer(directory)?;
     let mut journal = match Journal::read(directory)? {
         Some(earlier) if earlier.changes == changes => earlier,
         Some(earlier) => earlier.check_finished(directory).and_then(|()| plan(directory, changes))?,

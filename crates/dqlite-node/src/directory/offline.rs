@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 pub use dqlite::admin::inspect::Subject;
 use dqlite::admin::{self, AdminError, Node, NodeId, SettingValues};
 
@@ -14,6 +14,14 @@ pub fn node(id: NodeId, address: &str, directory: &Path, settings: &SettingValue
     let (node, failure) =
         Node::create_with(id, Some(address.as_bytes()), Some(directory.as_os_str().as_bytes()), settings);
     failure.map(reason).map_or(Ok(node), Err)
+}
+
+/// Fails if a node that takes no lock, such as one of cowsql, is seen to write the directory's log.
+pub fn check_no_unlocked_writer(directory: &Path) -> anyhow::Result<()> {
+    if let Some(pid) = admin::unlocked_writer(directory) {
+        bail!("{} is in use by process {pid}: stop it first", directory.display());
+    }
+    Ok(())
 }
 
 /// A failure of the library, for users of the program.
