@@ -15,7 +15,7 @@ def in_turns(sides, runs, measure):
     return kept
 
 
-def ratio(values, bases):
+def ratio(values, bases, digits=2):
     """The geometric mean of the ratios of all pairs, with its 95 % confidence interval by bootstrap, as text."""
     logs = [math.log(value / base) for value, base in zip(values, bases) if value and base]
     if not logs:
@@ -23,4 +23,4 @@ def ratio(values, bases):
     draw = random.Random(1)
     means = sorted(statistics.fmean(draw.choices(logs, k=len(logs))) for _ in range(RESAMPLES))
     mean, low, high = (math.exp(log) for log in (statistics.fmean(logs), means[RESAMPLES // 40], means[-RESAMPLES // 40]))
-    return f"{mean:.2f} ({low:.2f}-{high:.2f})"
+    return f"{mean:.{digits}f} ({low:.{digits}f}-{high:.{digits}f})"
