@@ -6,7 +6,7 @@ mod support;
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -80,6 +80,26 @@ fn a_self_signed_pair_is_accepted_by_all_that_share_it() {
     let first = start(place.path(), "1", &pair, &["--new-cluster"]);
     let _second = start(place.path(), "2", &pair, &["--join", &first.address]);
     first.wait_for_roles(2, 0);
+}
+
+#[test]
+fn a_node_joins_one_that_closes_connections_while_it_starts() {
+    let (place, own) = (TempDir::new().unwrap(), address());
+    let pair = self_signed(place.path(), "cluster", |_| {});
+    let starting = TcpListener::bind(&own).unwrap();
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| start(place.path(), "2", &pair, &["--join", &own]));
+        // With no unread bytes, the client sees the end of the stream instead of a reset.
+        let (mut early, _) = starting.accept().unwrap();
+        early.shutdown(Shutdown::Write).unwrap();
+        early.read_to_end(&mut Vec::new()).unwrap();
+        drop((starting, early));
+        let mut options = vec!["--new-cluster", "--address", &own];
+        options.extend(pair.iter().map(String::as_str));
+        let first = Node::start(&place.path().join("1"), &options);
+        let _second = second.join().unwrap();
+        first.wait_for_roles(2, 0);
+    });
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
             Ok(None) if Instant::now() > end => bail!(
                 "--join: the nodes answer, but none knows a leader: start more nodes of the cluster, or name another one"
             ),
-            Err(errors) if Instant::now() > end || !errors.iter().any(does_not_listen) => {
+            Err(errors) if Instant::now() > end || !errors.iter().any(may_be_starting) => {
                 let reasons: Vec<String> = errors.iter().map(Error::to_string).collect();
                 bail!("--join: no node of the cluster can be used: {}", reasons.join("; "));
             }
@@ -50,10 +50,11 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
     }
 }
 
-/// A node that starts first checks its address with a socket of its own, and resets the connections that arrive there.
-fn does_not_listen(error: &Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset};
-    matches!(error, Error::Io { error, .. } if matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe))
+/// A node listens on its address before its library does. Until then it resets connections, or closes them if it has TLS.
+fn may_be_starting(error: &Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+    let Error::Io { error, .. } = error else { return false };
+    matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
 }
 
 /// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
