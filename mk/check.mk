@@ -182,7 +182,7 @@ operator-test: shared
 	$(COMMAND_FAULTS)
 	$(OPERATOR) --seconds 60
 
-LAST_RELEASE := ca9bba1d
+LAST_RELEASE := 711fc406
 soak-operator: shared
 	$(BUILD_NODE)
 	$(COMMAND_FAULTS) --all
