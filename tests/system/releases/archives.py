@@ -11,6 +11,7 @@ if it is encrypted. The description has these keys:
 from __future__ import annotations
 
 import re
+import shutil
 import sqlite3
 from collections.abc import Iterator, Mapping
 from contextlib import closing
@@ -94,6 +95,22 @@ class ArchiveSample(Sample):
                     raise Failure(f"{name} exists at {moment['position']}")
             if "time" in moment:
                 archive.compare("app", moment["databases"]["app"], "--at", moment["time"])
+
+
+class MarksSample(Sample):
+    """The kind `archive-marks`: a clock was set back after `moment`, a confirmed timeline has `databases`, and that of `node` is unconfirmed."""
+
+    def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
+        archive, address, moment = Archive(self._installation, directory, None), self._info["address"], self._info["moment"]
+        program = archive.program
+        program.require("history", "--verify", "store")
+        archive.compare("app", moment["databases"]["app"], "--at", moment["time"])
+        shutil.copytree(directory / "store", directory / "copy")
+        with program.serve(directory / "new", address, "--new-cluster", "--address", address, "--archive", "copy", "--restore-if-empty") as node:
+            until("the restored cluster", lambda: program.attempt("sql", "--servers", address, "app", "SELECT 1"))
+            samples.compare("--restore-if-empty", node.open("app").query, self._info["databases"]["app"])
+        with program.serve(directory / "node", address, *NODE_OPTIONS, environment=environment):
+            until("the request to confirm", lambda: "confirm" in program.run("status", "--servers", address).stdout)
 
 
 def _bounds(history: str) -> list[tuple[str, str]]:

@@ -2,12 +2,13 @@
 
 The tar file has the directory `state` of a feed that was killed, and the data directory `node` and the archive `store` with later
 commits. output.jsonl has all events from --initial on, and summary.jsonl those of --summary after the first commit. The description
-names the `database`, and the `position` at which the feed was killed.
+names the `database`, and the `position` at which the feed was killed. `states` may list several state directories.
 """
 
 import json
 import shutil
 from collections.abc import Iterator, Mapping
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -43,11 +44,33 @@ class FeedSample(Sample):
         with program.serve(directory / "node", self._info["address"], environment=environment) as node:
             node.wait_for_leader()
             # Where it was killed, and back through its whole journal.
-            for position in (self._info["position"], first):
-                state = shutil.copytree(directory / "state", directory / position)
+            for name, position in product(self._info.get("states", ["state"]), (self._info["position"], first)):
+                state = shutil.copytree(directory / name, directory / f"{name}-{position}")
                 with _follow(program, directory, node.address, "--state", str(state), "--after", position, database) as feed:
                     later = [commit for commit in commits if commits[commit] > commits[position]]
                     compare("the state directory", _wait_for_commits(feed, len(later), position), position)
+
+
+class BufferSample(Sample):
+    """The kind `feed-buffer`: the rows `inserted` after `position` are only in the buffer of `state`, not in the log of `node`."""
+
+    LOSABLE = "state/replica/backlog/*"
+
+    def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
+        program, database = samples.program_in(self._installation, directory), self._info["database"]
+        later = [99, "later"]
+        with program.serve(directory / "node", self._info["address"], environment=environment) as node:
+            node.wait_for_leader()
+            node.open(database).execute("INSERT INTO t VALUES(99, 'later')")
+            with _follow(program, directory, node.address, "--state", "state", "--after", self._info["position"], database) as feed:
+
+                def rows() -> list[list[object]]:
+                    feed.require_running()
+                    return [list(event["new"].values()) for event in _events(feed.output()) if event["op"] != "commit"]
+
+                until("the new row in the feed", lambda: later in rows())
+                if rows() != [*self._info["inserted"], later]:
+                    raise Failure("the buffer has other rows")
 
 
 def _follow(program: NodeProgram, folder: Path, address: str, *options: str) -> Process:

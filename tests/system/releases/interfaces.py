@@ -15,13 +15,14 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-from harness import ROOT, Failure, Installation, Node, free_address
+from harness import ROOT, Failure, Installation, Node, free_address, until
 
 FILES = ("bin/*", "include/*.h", "lib/*.so", "lib/*.so.0", "lib/*.a", "lib/pkgconfig/*.pc")
+NODE_FILES = ("lib/systemd/system/*", "lib/*.d/*.conf", "share/dqlite-node/*/*")
 LIBRARIES = ("libdqlite.so.0", "libcowsql.so.0", "libdqlitevfs.so", "libdqlite.a", "libcowsql.a")
 SHELLS = ("bash", "elvish", "fish", "powershell", "zsh")
 # Labels with a fixed set of values, which queries name.
-ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role")
+ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role", "check")
 
 
 def recorded(folder: Path) -> set[str]:
@@ -40,20 +41,24 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
 
     variables = candidates("variable", r'"((?:LIBDQLITE|LIBCOWSQL|DQLITE)_(?!TEST_)[A-Z_]+)"')
     found = {*_files(installation), *_commands(installation, scratch), *_variables(installation, scratch, variables)}
+    found |= set(_node_files(installation, scratch / "node-files"))
     address, metrics = free_address(), free_address()
-    options = ["--new-cluster", "--address", address, "--metrics", metrics, "--memory", "16", "--pages", "write"]
+    options = ["--new-cluster", "--address", address, "--metrics", metrics, "--memory", "16", "--pages", "write", "--archive", str(scratch / "store")]
     with installation.serve(scratch / "interfaces", address, *options) as node:
         node.wait_for_leader()
         client = node.open("x")
         client.execute("CREATE TABLE t(a)")
+        until("the archive", lambda: installation.program.attempt("export", "--from", scratch / "store", "x", scratch / "exported.db"))
+        found |= until("the archiver's report", lambda: _archive_keys(installation, address))
         # First the requests: those of a front end add keys and metrics.
-        found |= {*_requests(node), *_shell(installation, address), *_waits(installation, node)}
+        found |= {*_requests(node), *_shell(installation, address), *_waits(installation, node), *_reports(installation, node)}
         status = installation.run(installation.node_program, "status", "--servers", address, "--json", check=False)
-        found |= {*_keys(json.loads(status), ""), *_stubs(installation, scratch, address)}
+        found |= {*_keys("status", json.loads(status)), *_stubs(installation, scratch, address)}
         # Some metrics appear only after a failure, or with a second member.
         with suppress(Failure):
             client.query("SELECT no_such_column")
         node.call("add", id=2, address=free_address())
+        node.call("assign", id=2, role=1)
         found |= set(_routes(metrics, candidates("route", r'\bb"(/[a-z]*)"')))
     return found
 
@@ -83,6 +88,33 @@ def _files(installation: Installation) -> Iterator[str]:
         code = re.sub(r"/\*.*?\*/", "", header.read_text(encoding="utf-8"), flags=re.DOTALL)
         names = re.findall(r"\b(?:DQLITE|COWSQL)_[A-Z0-9_]+", code)
         yield from _lines(f"constant {header.name}", (name for name in names if not name.endswith("_H")))
+
+
+def _node_files(installation: Installation, prefix: Path) -> Iterator[str]:
+    """What is installed beside `dqlite-node`."""
+    places = [f"DIST={installation.node_program.parent}", f"PREFIX={prefix}", "DESTDIR="]
+    installation.run("make", "-C", ROOT, "install-node", "CARGO=/nonexistent", *places)
+    yield from _lines("file", (str(path.relative_to(prefix)) for pattern in NODE_FILES for path in prefix.glob(pattern)))
+    yield from _lines("alert", re.findall(r"- alert: (\w+)", (prefix / "share/dqlite-node/prometheus/alerts.yml").read_text()))
+
+
+def _archive_keys(installation: Installation, address: str) -> set[str] | bool:
+    keys = set(_keys("status", json.loads(installation.program.run("status", "--servers", address, "--json").stdout)))
+    return "status-key members[].report.archive_writer" in keys and keys
+
+
+def _reports(installation: Installation, node: Node) -> Iterator[str]:
+    """The output of `verify`, and of `top` during a transaction, which is then cancelled."""
+    program, servers = installation.program, ("--servers", node.address)
+    yield from _keys("verify", json.loads(program.run("verify", *servers, "--json").stdout))
+    writer = node.open("x")
+    writer.execute("BEGIN IMMEDIATE")
+    top = json.loads(program.require("top", *servers, "--json"))
+    yield from _keys("top", top)
+    holder = next(connection["id"] for connection in top["connections"] if connection["holds_lock"])
+    if program.run("cancel", *servers, str(holder)).returncode == 0:
+        yield "request 77 cancel"
+    writer.close()
 
 
 def _commands(installation: Installation, scratch: Path) -> Iterator[str]:
@@ -138,15 +170,15 @@ def _variables(installation: Installation, scratch: Path, candidates: set[str]) 
                 yield f"variable {name}"
 
 
-def _keys(value: object, path: str) -> Iterator[str]:
+def _keys(command: str, value: object, path: str = "") -> Iterator[str]:
     if isinstance(value, list):
         for item in value:
-            yield from _keys(item, f"{path}[]")
+            yield from _keys(command, item, f"{path}[]")
     elif isinstance(value, dict):
         for key, item in value.items():
             name = f"{path}.{key}".removeprefix(".")
-            yield f"status-key {name}"
-            yield from _keys(item, name)
+            yield f"{command}-key {name}"
+            yield from _keys(command, item, name)
 
 
 def _stubs(installation: Installation, scratch: Path, address: str) -> Iterator[str]:
@@ -190,6 +222,8 @@ def _requests(node: Node) -> Iterator[str]:
         (72, "expiry", struct.pack("<3Q", *[2**33] * 3), 8),
         (73, "follow", bytes(56), 73),
         (74, "archived", struct.pack("<3Q", *[int(time.time())] * 3), 8),
+        (75, "verify", bytes(8), 75),
+        (76, "activity", bytes(8), 76),
     ):
         client = node.connect()
         if len(client.call_raw(1, b"extends?")[1]) < 16:

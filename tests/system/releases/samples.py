@@ -8,8 +8,10 @@ A sample is NAME.tar.gz, a data directory or a backup, and NAME.json, which has 
     environments  optional: the sample is opened once with each of these sets of variables
     databases     for each database, queries and their rows; a blob is {"blob": HEX}
     keeps         optional: options that dqlite-node.toml keeps; the node also archives to `store` for the secret key `identity`
+    finding       optional: what a verification found at the time `verified`; the node also expects an archive
+    extension     optional: the C source of answer.so, which the node loads
 
-archives.py and feeds.py describe two more kinds.
+archives.py and feeds.py describe more kinds.
 """
 
 import json
@@ -67,6 +69,10 @@ class Sample:
 
     def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
         """The directory has all rows and accepts a write. After a kill it has both."""
+        if "extension" in self._info:
+            source = _working_directory(directory) / "answer.c"
+            source.write_text(self._info["extension"])
+            self._installation.run("cc", "-shared", "-fPIC", source, "-o", source.with_suffix(".so"))
         with self._start(directory, environment) as node:
             node.wait_for_leader()
             self._compare(node)
@@ -78,6 +84,10 @@ class Sample:
                 self._check_kept_options()
             if "keeps" in self._info:
                 self._check_later_options(node, directory)
+            if "extension" in self._info:
+                compare("--extension", node.open("app").query, {"SELECT answer()": [[42]]})
+            if "finding" in self._info:
+                self._check_finding(node)
 
     def check_replicates(self) -> None:
         """Two new nodes get all rows, and go on while the old one is cut off. That one then catches up."""
@@ -111,6 +121,14 @@ class Sample:
         if "dqlite_page_cache_bytes{" not in (http_get(self._info["metrics"], "/metrics") or ""):
             raise Failure("--memory was not kept")
         self._installation.run_python(f"sqlite3.connect('dqlite://{self._info['address']}/{NEW_DATABASE}').execute('PRAGMA user_version = 1')")
+
+    def _check_finding(self, node: Node) -> None:
+        status = self._installation.program.status([node.address])
+        if status["code"] != 1 or not status.get("archive") or not any(self._info["finding"] in it for it in status["problems"]):
+            raise Failure(f"the finding or the expected archive was not kept: {status}")
+        metrics = http_get(self._info["metrics"], "/metrics") or ""
+        if not re.search(rf"^dqlite_verify_timestamp_seconds\S* {self._info['verified']}$", metrics, re.MULTILINE):
+            raise Failure("the time of the verification was not kept")
 
     def _check_later_options(self, node: Node, directory: Path) -> None:
         """The options that are kept from release 4 on."""
