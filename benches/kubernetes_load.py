@@ -55,7 +55,7 @@ def measure(program: Path, library_names: list[str], parent: str, options: list[
         # That release has no busy timeout.
         node_options = [] if "bookworm" in libraries else NODE_OPTIONS
         with Cluster(libraries[library_names[0]], None, *node_options) as cluster:
-            nodes = [cluster.add(folder / f"node{at}", library=libraries[name]) for at, name in enumerate(library_names, 1)]
+            nodes = [cluster.add(folder / f"node{at}", host=libraries[name]) for at, name in enumerate(library_names, 1)]
             follower = cluster.on_leader(lambda leader: next(node for node in nodes if node is not leader), nodes)
             return run_load([str(program), "-servers=" + ",".join(node.address for node in nodes), *options], nodes, follower, seconds)
 

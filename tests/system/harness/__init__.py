@@ -1,6 +1,6 @@
 """Starts nodes and clusters for system tests and benchmarks, with delays and cuts between the nodes.
 
-A script puts `tests/system` on `sys.path` and imports from here:
+Scenarios get all this from the fixtures in `tests/system/conftest.py`. A script puts `tests/system` on `sys.path` and imports from here:
 
     with workspace() as folder, Network(round_trip_ms=10) as network:
         with Cluster(Library("dist/dev", folder), network) as cluster:
@@ -20,17 +20,19 @@ Every wait is for a condition and has a time limit. Whatever goes wrong raises `
 """
 
 from .client import Busy, Client, Value
-from .cluster import Cluster, make_voter, on_leader
+from .cluster import Cluster
 from .installation import Installation
-from .machine import enter_private_network, free_address, require_free, workspace
+from .machine import compile_shim, enter_private_network, free_address, require_free, workspace
+from .machines import Machines
+from .membership import make_voter, on_leader
 from .network import Network
-from .node import Library, Node
+from .node import GoApp, Library, Node
 from .process import Process
 from .relays import Relays
 from .servers import NodeProgram, Servers
-from .skips import skip
+from .skips import require, skip
 from .tools import ROOT
-from .waiting import Failure, until
+from .waiting import Failure, Missing, Unavailable, until
 
 __all__ = [
     "ROOT",
@@ -38,19 +40,25 @@ __all__ = [
     "Client",
     "Cluster",
     "Failure",
+    "GoApp",
     "Installation",
     "Library",
+    "Machines",
+    "Missing",
     "Network",
     "Node",
     "NodeProgram",
     "Process",
     "Relays",
     "Servers",
+    "Unavailable",
     "Value",
+    "compile_shim",
     "enter_private_network",
     "free_address",
     "make_voter",
     "on_leader",
+    "require",
     "require_free",
     "skip",
     "until",

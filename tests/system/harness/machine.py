@@ -31,6 +31,13 @@ def workspace(parent: Path | None = None) -> Iterator[Path]:
     shutil.rmtree(folder)
 
 
+def compile_shim(source: Path, folder: Path) -> Path:
+    """Compiles a library for LD_PRELOAD into `folder`."""
+    built = folder / f"{source.stem}.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", built, source, "-ldl"], check=True)
+    return built
+
+
 def free_address() -> str:
     """A loopback address that is reserved for this process."""
     return str(nodes.free_address())

@@ -1,4 +1,4 @@
-"""Nodes as processes, and the library that they run on."""
+"""Nodes as processes, and the hosts that run them."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from .client import Client
+from .machine import free_address
 from .process import Process
 from .tools import ROOT, library
 from .waiting import until
@@ -19,18 +20,18 @@ READY = re.compile(r"^READY | serves at ", re.MULTILINE)
 
 
 class Node(Process):
-    """A process that accepts clients at `address`."""
+    """A process that accepts clients at `address`. A `Cluster` sets its `id`, and can start it again."""
 
     def __init__(
         self, command: Sequence[str | Path], environment: Mapping[str, str], directory: Path, address: str, cwd: Path | None = None, wait: bool = True
     ) -> None:
         """With `wait`, waits until the node is ready. Its output goes to a file named after `directory`, with the suffix `.log`."""
-        super().__init__(command, environment, directory.with_name(directory.name + ".log"), cwd)
-        self.address = address
+        self.address, self.directory, self.id = address, directory, 0
         self._clients: list[Client] = []
+        super().__init__(command, environment, directory.with_name(directory.name + ".log"), cwd)
         try:
             if wait:
-                until(f"the start of {directory}", self._is_ready)
+                until(f"the start of {directory}", self.says_ready)
         except BaseException:
             self.kill()
             raise
@@ -59,9 +60,22 @@ class Node(Process):
     def wait_for_leader(self) -> None:
         until(f"a leader at {self.address}", lambda: bool(self.call("leader")["address"]))
 
-    def _is_ready(self) -> bool:
+    def says_ready(self) -> bool:
         self.require_running()
         return READY.search(self.output()) is not None
+
+
+class Host(Protocol):
+    """A program that runs the nodes of a `Cluster`."""
+
+    def launch(self, node: Node, address: str, options: Sequence[str], environment: Mapping[str, str], wrapper: Sequence[str]) -> None:
+        """Starts the node, which its cluster knows by `address`."""
+
+    def is_ready(self, node: Node) -> bool:
+        """Whether the node accepts connections."""
+
+    def options_to_join(self, members: Sequence[str]) -> list[str] | None:
+        """The options of a first start, which founds the cluster if there are no members. None if a client has to add the node."""
 
 
 class Library:
@@ -92,3 +106,36 @@ class Library:
         bind = bind or address
         command = self._library.command([self._host, str(node_id), address, str(directory), f"bind={bind}", *options])
         return Node([*wrapper, *command], self._library.environment(**(environment or {})), directory, bind)
+
+    def launch(self, node: Node, address: str, options: Sequence[str], environment: Mapping[str, str], wrapper: Sequence[str]) -> None:
+        node.directory.mkdir(exist_ok=True)
+        command = self._library.command([self._host, str(node.id), address, str(node.directory), f"bind={node.address}", *options])
+        node.launch([*wrapper, *command], self._library.environment(**environment))
+
+    def is_ready(self, node: Node) -> bool:
+        return node.says_ready()
+
+    def options_to_join(self, members: Sequence[str]) -> None:
+        return None
+
+
+class GoApp:
+    """Debian's unchanged `dqlite-demo`, which embeds a library through go-dqlite's package `app`."""
+
+    def __init__(self, name: str) -> None:
+        """`name` is as for `Library`."""
+        self._library = library.Library(name, "sid")
+
+    def launch(self, node: Node, address: str, options: Sequence[str], environment: Mapping[str, str], wrapper: Sequence[str]) -> None:
+        node.directory.mkdir(exist_ok=True)
+        # The program names its directory after its address.
+        library.link(str(node.directory), node.directory.with_name(address))
+        command = self._library.command(["dqlite-demo", "--api", free_address(), "--db", address, "--dir", str(node.directory.parent), *options])
+        node.launch([*wrapper, *command], self._library.environment(**environment))
+
+    def is_ready(self, node: Node) -> bool:
+        node.require_running()
+        return bool(node.call("leader"))
+
+    def options_to_join(self, members: Sequence[str]) -> list[str]:
+        return ["--join", ",".join(members)] if members else []

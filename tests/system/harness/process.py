@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -17,17 +18,29 @@ class Process:
     """The end of its `with` block kills it, as a crash would."""
 
     def __init__(self, command: Sequence[str | Path], environment: Mapping[str, str], log: Path, cwd: Path | None = None) -> None:
-        """Appends its standard output and standard error to `log`. Its standard input stays open."""
-        self._log = log
-        with log.open("ab") as file:
-            self._log_start = file.tell()
-            self._process = subprocess.Popen(command, cwd=cwd, env=environment, stdin=subprocess.PIPE, stdout=file, stderr=file)
+        """Appends its standard output and standard error to `log`. Without a command, nothing runs until `launch`."""
+        self._log, self._log_start = log, 0
+        self._launched: subprocess.Popen[bytes] | None = None
+        if command:
+            self.launch(command, environment, cwd)
 
     def __enter__(self: Self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.kill()
+
+    def launch(self, command: Sequence[str | Path], environment: Mapping[str, str], cwd: Path | None = None) -> None:
+        """Runs a command in place of one that has ended. Its standard input stays open."""
+        if self.is_running():
+            raise Failure(f"{self._log.stem} is running already")
+        self.kill()
+        with self._log.open("ab") as file:
+            self._log_start = file.tell()
+            self._launched = subprocess.Popen(command, cwd=cwd, env=environment, stdin=subprocess.PIPE, stdout=file, stderr=file)
+
+    def is_running(self) -> bool:
+        return self._launched is not None and self.exit_status() is None
 
     @property
     def pid(self) -> int:
@@ -38,8 +51,12 @@ class Process:
         return self._process.poll()
 
     def output(self) -> str:
-        """What it has printed so far."""
+        """What it has printed since it was last launched."""
         return self._log.read_bytes()[self._log_start :].decode(errors="replace")
+
+    def log(self) -> str:
+        """What it has printed in all its runs."""
+        return self._log.read_text(errors="replace")
 
     def require_running(self) -> None:
         if self.exit_status() is not None:
@@ -57,6 +74,17 @@ class Process:
     def send_signal(self, number: signal.Signals) -> None:
         self._process.send_signal(number)
 
+    def pause(self) -> None:
+        """Suspends all its threads until `resume`."""
+        self.send_signal(signal.SIGSTOP)
+        until(f"the pause of {self._log.stem}", self.is_paused)
+
+    def is_paused(self) -> bool:
+        return self.is_running() and os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+    def resume(self) -> None:
+        self.send_signal(signal.SIGCONT)
+
     def stop(self) -> None:
         """Sends SIGTERM, and expects a clean exit."""
         self._process.terminate()
@@ -64,10 +92,18 @@ class Process:
             raise self._exited()
 
     def kill(self) -> None:
+        if not self._launched:
+            return
         self._process.kill()
         self._process.wait()
         if self._process.stdin:
             self._process.stdin.close()
+
+    @property
+    def _process(self) -> subprocess.Popen[bytes]:
+        if not self._launched:
+            raise Failure(f"{self._log.stem} was never started")
+        return self._launched
 
     def _exited(self) -> Failure:
         return Failure(f"{self._log.stem} exited with {self._process.returncode}: {self.output()[-2000:].strip()}")

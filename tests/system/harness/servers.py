@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from .lan import SUBNET
 from .machine import free_address
 from .node import Node
 from .waiting import TIMEOUT, Failure, Unavailable, until
@@ -18,7 +19,7 @@ class NodeProgram:
     """A `dqlite-node`. `command` ends with its path, after any wrapper such as an emulator; `environment` leads it to its library."""
 
     def __init__(self, command: Sequence[str | Path], environment: Mapping[str, str], cwd: Path | None = None) -> None:
-        self.command, self.environment, self._cwd = [str(word) for word in command], environment, cwd
+        self.command, self.environment, self._cwd = [str(word) for word in command], dict(environment), cwd
 
     def run(self, *words: str | Path) -> subprocess.CompletedProcess[str]:
         """Runs a command, which may fail."""
@@ -74,6 +75,24 @@ class NodeProgram:
         """
         command = [*wrapper, *self.command, "--data", str(directory), *options]
         return Node(command, {**self.environment, **(environment or {})}, log_name or directory, address, cwd=self._cwd, wait=wait)
+
+    def launch(self, node: Node, address: str, options: Sequence[str], environment: Mapping[str, str], wrapper: Sequence[str]) -> None:
+        place = ["--data", str(node.directory), "--address", address]
+        if node.address != address:
+            place += ["--bind", node.address]
+        if address.startswith(SUBNET) and "--cert" not in options:
+            place.append("--insecure")
+        node.launch([*wrapper, *self.command, *place, *options], {**self.environment, **environment}, self._cwd)
+
+    def is_ready(self, node: Node) -> bool:
+        return node.says_ready()
+
+    def options_to_join(self, members: Sequence[str]) -> list[str]:
+        return ["--join", ",".join(members)] if members else ["--new-cluster"]
+
+    def within(self, *wrapper: str) -> NodeProgram:
+        """The same program, executed by a wrapper."""
+        return NodeProgram([*wrapper, *self.command], self.environment, self._cwd)
 
 
 class Servers(ExitStack):

@@ -1,8 +1,17 @@
 """Tests that this machine cannot run."""
 
+import shutil
 import subprocess
 
 from .tools import ROOT
+from .waiting import Missing
+
+
+def require(*programs: str) -> None:
+    """Skips the scenario unless these programs are installed."""
+    for program in programs:
+        if not shutil.which(program):
+            raise Missing(f"{program} not found")
 
 
 def skip(what: str, reason: str) -> None:

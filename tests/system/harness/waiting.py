@@ -18,9 +18,13 @@ class Unavailable(Failure):
     """A node is unreachable or is not the leader. Another try may succeed."""
 
 
-def until(what: str, attempt: Callable[[], T]) -> T:
+class Missing(Exception):
+    """The machine lacks a tool or a permission. This skips a scenario, under the rule of `tools/skip`."""
+
+
+def until(what: str, attempt: Callable[[], T], seconds: float = TIMEOUT) -> T:
     """Repeats `attempt` while it returns False or raises `Unavailable`. Returns its result."""
-    deadline, reason = time.monotonic() + TIMEOUT, ""
+    deadline, reason = time.monotonic() + seconds, ""
     while time.monotonic() < deadline:
         try:
             result = attempt()
@@ -29,4 +33,4 @@ def until(what: str, attempt: Callable[[], T]) -> T:
         except Unavailable as error:
             reason = f": {error}"
         time.sleep(0.01)
-    raise Failure(f"waited {TIMEOUT:g} s for {what}{reason}")
+    raise Failure(f"waited {seconds:g} s for {what}{reason}")

@@ -1,0 +1,187 @@
+"""The options, fixtures and reports of all scenarios. docs/internals/testing.md introduces them."""
+
+import functools
+import os
+import random
+import shlex
+import shutil
+import subprocess
+import tempfile
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgram, compile_shim
+from harness.namespaces import NetworkNamespace
+
+STAGES = {"check", "shipped", "soak"}
+LOG_LINES = 40
+FOLDER, FAILED = pytest.StashKey(), pytest.StashKey()
+
+
+def pytest_addoption(parser):
+    group = parser.getgroup("dqlite")
+    group.addoption("--libraries", default="dist/dev", metavar="DIR", help="the folder with the built libraries")
+    group.addoption("--program", default="target/crates/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
+    group.addoption("--seed", type=int, default=1, help="the first seed of random scenarios")
+    group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
+
+
+def pytest_generate_tests(metafunc):
+    if "seed" in metafunc.fixturenames:
+        options = metafunc.config.option
+        metafunc.parametrize("seed", range(options.seed, options.seed + options.seeds), ids="seed{}".format)
+
+
+def pytest_itemcollected(item):
+    if not STAGES & {marker.name for marker in item.iter_markers()}:
+        item.add_marker("check")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item, call):
+    report = yield
+    if call.excinfo and call.excinfo.errisinstance((Missing, pytest.skip.Exception)):
+        apply_skip_rule(item, report, str(call.excinfo.value))
+    if report.failed:
+        item.stash[FAILED] = True
+        for log in sorted(item.stash[FOLDER].glob("*.log")) if FOLDER in item.stash else ():
+            if log.is_file():
+                report.sections.append((str(log), "\n".join(log.read_text(errors="replace").splitlines()[-LOG_LINES:])))
+        report.sections.append(("to repeat it", repeating_command(item)))
+    return report
+
+
+def apply_skip_rule(item, report, reason):
+    what = f"{item.path.parent.name} {item.name.removeprefix('test_')}"
+    done = subprocess.run([ROOT / "tools/skip", what, reason], capture_output=True, text=True, check=False)
+    report.outcome, report.longrepr = ("failed", done.stderr) if done.returncode else ("skipped", (str(item.path), item.location[1] + 1, reason))
+
+
+def repeating_command(item):
+    options = {name: item.config.getoption(name) for name in ("libraries", "program")}
+    if "seed" in item.fixturenames:
+        options["seed"] = item.callspec.params["seed"]
+    return shlex.join(["tools/scenarios", *(f"--{name}={value}" for name, value in options.items()), item.nodeid])
+
+
+@pytest.fixture(scope="session")
+def dist(pytestconfig):
+    """The folder with the libraries under test."""
+    return Path(pytestconfig.option.libraries).resolve(strict=True)
+
+
+@pytest.fixture(scope="session")
+def program_path(pytestconfig):
+    return Path(pytestconfig.option.program).resolve(strict=True)
+
+
+@pytest.fixture(scope="session")
+def build_folder():
+    """For what a worker compiles once."""
+    with tempfile.TemporaryDirectory(prefix="dqlite-test-") as name:
+        yield Path(name)
+
+
+@pytest.fixture(scope="session")
+def debian():
+    """Takes a name of tools/fetch-c-library, and returns the folder with those packages."""
+
+    @functools.cache
+    def fetch(name):
+        with ExitStack() as stack:
+            if not os.path.samefile(outside.path, "/proc/thread-self/ns/net"):
+                stack.enter_context(outside.entered())
+            done = subprocess.run([ROOT / "tools/fetch-c-library", name], stdout=subprocess.PIPE, text=True, check=False)
+        if done.returncode:
+            raise Missing(f"the packages of {name} cannot be fetched")
+        return Path(done.stdout.strip())
+
+    with closing(NetworkNamespace()) as outside:
+        yield fetch
+
+
+@pytest.fixture(scope="session")
+def c_host(dist, build_folder):
+    """tools/host.c on the library under test."""
+    return Library(str(dist), build_folder)
+
+
+@pytest.fixture(scope="session")
+def c_library(debian, build_folder):
+    """tools/host.c on the newest C library."""
+    debian("sid")
+    return Library("sid", build_folder)
+
+
+@pytest.fixture(scope="session")
+def go_host(debian, dist):
+    """go-dqlite's `app` on the library under test."""
+    debian("sid")
+    return GoApp(str(dist))
+
+
+@pytest.fixture(scope="session")
+def disk_faults(build_folder):
+    return compile_shim(ROOT / "tests/system/harness/disk_faults.c", build_folder)
+
+
+@pytest.fixture(autouse=True)
+def has_private_network(debian):
+    """Gives each scenario a network namespace, where that is allowed. Fixtures of a wider scope, such as `debian`, come first and can download."""
+    try:
+        namespace = NetworkNamespace.create()
+    except Missing:
+        yield False
+    else:
+        with closing(namespace), namespace.entered():
+            yield True
+
+
+@pytest.fixture
+def private_network(has_private_network):
+    """For scenarios that must not run in the machine's network."""
+    if not has_private_network:
+        raise Missing("no right to make a network namespace")
+
+
+@pytest.fixture
+def folder(request):
+    """Kept after a failure, whose report shows its files `*.log`. Unlike `tmp_path`, it is short enough for the path of a socket."""
+    path = request.node.stash[FOLDER] = Path(tempfile.mkdtemp(prefix="dqlite-test-"))
+    yield path
+    if FAILED not in request.node.stash:
+        shutil.rmtree(path)
+
+
+@pytest.fixture
+def chance(seed):
+    return random.Random(seed)
+
+
+@pytest.fixture
+def server(dist, program_path, folder):
+    """`dqlite-node`, run in `folder`. It inherits few variables, since the machine may have credentials and a proxy."""
+    environment = {name: value for name, value in os.environ.items() if name.startswith(("LIBDQLITE_TEST_", "LIBDQLITE_TRACE", "RUST_"))}
+    environment.update(PATH=f"{program_path.parent}:{os.environ['PATH']}", LD_LIBRARY_PATH=str(dist), TMPDIR=str(folder))
+    return NodeProgram([program_path], environment, folder)
+
+
+@pytest.fixture(params=["server", "c_host", "go_host"])
+def host(request):
+    """Runs a scenario once in each host. To choose: `parametrize("host", ["c_host", "c_library"], indirect=True)`."""
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def cluster(server, folder):
+    """A `Cluster` on loopback, without nodes yet."""
+    with Cluster(server, folder=folder) as made:
+        yield made
+
+
+@pytest.fixture
+def machines(server, folder, disk_faults, private_network):
+    """The same with a machine for each node, whose power, links and disk can fail. Needs root."""
+    with Machines(server, folder, disk_faults) as made:
+        yield made
