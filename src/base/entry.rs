@@ -37,11 +37,16 @@ impl EntryKind {
     }
 }
 
+/// The start of a payload that its fingerprint covers. Nodes compare fingerprints, so this must never change.
+const FINGERPRINT_BYTES: usize = 64 << 10;
+
 /// Immutable bytes in shared parts, so that page images are never copied to become part of an entry.
 #[derive(Clone, Debug, Default)]
 pub struct Payload {
     parts: Arc<Parts>,
     len: usize,
+    /// The fingerprint of bytes that were dropped.
+    dropped: Option<u32>,
 }
 
 /// The parts. Page buffers among them go back to the pool with the last reference.
@@ -59,7 +64,7 @@ impl Payload {
     #[must_use]
     pub fn from_parts(parts: Vec<Arc<[u8]>>) -> Self {
         let len = parts.iter().map(|part| part.len()).sum();
-        Self { parts: Arc::new(Parts(parts)), len }
+        Self { parts: Arc::new(Parts(parts)), len, dropped: None }
     }
 
     /// A payload that owns `bytes`.
@@ -71,7 +76,32 @@ impl Payload {
     /// A payload that is only in the log on disk: of its bytes only the number is known.
     #[must_use]
     pub fn on_disk(len: usize) -> Self {
-        Self { parts: Arc::default(), len }
+        Self { parts: Arc::default(), len, dropped: None }
+    }
+
+    /// The same payload without its bytes. Length and fingerprint stay.
+    #[must_use]
+    pub fn without_bytes(&self) -> Self {
+        Self { dropped: self.fingerprint(), ..Self::on_disk(self.len) }
+    }
+
+    /// A checksum of the length and the first bytes; `None` if they were never read.
+    #[must_use]
+    pub fn fingerprint(&self) -> Option<u32> {
+        if !self.is_here() {
+            return self.dropped;
+        }
+        let (mut hasher, mut left) = (crc32fast::Hasher::new(), FINGERPRINT_BYTES);
+        hasher.update(&(self.len as u64).to_le_bytes());
+        for part in self.parts() {
+            if let Some(last) = part.get(..left) {
+                hasher.update(last);
+                break;
+            }
+            hasher.update(part);
+            left -= part.len();
+        }
+        Some(hasher.finalize())
     }
 
     /// Whether the bytes are in memory, and not only in the log on disk.

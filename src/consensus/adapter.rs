@@ -108,7 +108,8 @@ impl Consensus {
     fn report_failure(&mut self) {
         let Some(text) = self.replica.take_failure() else { return };
         // Callers that wait for the end of a transfer get no other event.
-        self.effects.retain(|effect| matches!(effect, Effect::TransferEnded { .. }));
+        self.effects
+            .retain(|effect| matches!(effect, Effect::TransferEnded { .. } | Effect::Diverged { .. }));
         self.effects.push_back(Effect::Unavailable { text });
         self.check_transfer();
     }

@@ -32,6 +32,7 @@ pub(super) struct Application {
     /// When to read the chunk again for which there was no descriptor, thread or memory.
     again_at: Option<Time>,
     may_run_ahead: bool,
+    may_rewind: bool,
 }
 
 impl Application {
@@ -44,6 +45,7 @@ impl Application {
             failures: 0,
             again_at: None,
             may_run_ahead: true,
+            may_rewind: true,
         }
     }
 
@@ -56,6 +58,19 @@ impl Application {
 
     pub(super) fn allow_running_ahead(&mut self, allows: bool) {
         self.may_run_ahead = allows;
+    }
+
+    pub(super) fn allow_rewinding(&mut self, allows: bool) {
+        self.may_rewind = allows;
+    }
+
+    /// Takes back the applied barriers after `kept`, if that is allowed and the whole log is applied. Returns whether it did.
+    pub(super) fn rewind(&mut self, replica: &RaftReplica, kept: Index) -> bool {
+        let rewinds = self.may_rewind && self.applied == replica.last_index();
+        if rewinds {
+            (self.committed, self.handed_out, self.applied) = (kept, kept, kept);
+        }
+        rewinds
     }
 
     /// Hands out a leader's committed entries that are not durable here yet. They are of its own term, since a

@@ -10,6 +10,8 @@ use raft::eraftpb::MessageType;
 
 pub use self::install::Offer;
 use self::install::PendingInstall;
+use super::divergence::Divergence;
+use super::history::find_conflict;
 use super::log_view::handle;
 use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
@@ -39,9 +41,18 @@ pub(super) struct Follower {
     /// The term in which another node took over leadership without raising the term.
     taken_over: Option<Term>,
     staleness: Staleness,
+    divergence: Divergence,
 }
 
 impl Follower {
+    pub(super) fn divergence(&self) -> &Divergence {
+        &self.divergence
+    }
+
+    pub(super) fn divergence_mut(&mut self) -> &mut Divergence {
+        &mut self.divergence
+    }
+
     /// Returns whether an append is valid and comes from the leader. Any other is refused or ignored here.
     pub(super) fn admit_append(
         &mut self,
@@ -258,17 +269,6 @@ fn skip_committed(append: &mut AppendEntries, committed: Index) {
     {
         (append.prev_index, append.prev_term) = (last.index, last.term);
     }
-}
-
-/// The first committed entry that has another term in the sender's log, with both terms. Then the two
-/// nodes were never of one cluster, or one of them has lost entries.
-fn find_conflict(replica: &RaftReplica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
-    let names = append.entries.iter().map(|entry| (entry.index, entry.term));
-    let mut names = std::iter::once((append.prev_index, append.prev_term)).chain(names);
-    names.find_map(|(index, theirs)| {
-        let ours = replica.committed_term_at(index).filter(|ours| *ours != theirs && index > Index(0))?;
-        Some((index, theirs, ours))
-    })
 }
 
 /// Whether raft-rs may search for the point where this log and the leader's differ. The search must end

@@ -16,6 +16,7 @@
 
 mod bounds;
 mod cache;
+mod fingerprints;
 mod storage;
 mod supply;
 
@@ -28,11 +29,15 @@ use super::Restored;
 use crate::base::{Entry, EntryKind, Index, Payload, Term, limits};
 use crate::codec::membership::SnapshotMeta;
 use cache::PayloadCache;
+use fingerprints::Fingerprints;
 use supply::Supply;
 pub(super) use supply::{SnapshotPause, Wanted};
 
 /// `Entry.context` of a configuration entry inside raft-rs.
 pub(super) const CHANGE_CONTEXT: [u8; 1] = [EntryKind::Change as u8];
+
+/// Fingerprints that stay before the first entry, so that the longest digest is known for all entries.
+const FINGERPRINTS_KEPT: u64 = 1024;
 
 /// Kind and payload length of one entry in eight bytes.
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +95,7 @@ pub(super) struct LogView {
     shapes: VecDeque<Shape>,
     /// First index and term of each stretch of entries with one term.
     runs: VecDeque<(u64, u64)>,
+    fingerprints: Fingerprints,
     cache: PayloadCache,
     /// Bytes of the payloads of all entries, in memory or on disk.
     kept_bytes: u64,
@@ -167,6 +173,7 @@ impl LogView {
         self.before = before;
         self.pinned_after = self.pinned_after.min(before.0);
         self.shapes.clear();
+        self.fingerprints = Fingerprints::default();
         self.runs.clear();
         self.cache.clear();
         self.staged.clear();
@@ -210,6 +217,10 @@ impl LogView {
         }
         let run = self.runs.partition_point(|&(first, _)| first <= index).checked_sub(1)?;
         self.runs.get(run).map(|&(_, term)| Term(term))
+    }
+
+    pub(super) fn fingerprints(&self) -> &Fingerprints {
+        &self.fingerprints
     }
 
     /// The highest term in the log: not always the last.
@@ -382,6 +393,7 @@ impl LogView {
     pub(super) fn truncate(&mut self, from: Index) {
         assert!(from.0 > self.before.0, "truncation: index above {} expected, found {from}", self.before.0);
         self.pinned_after = self.pinned_after.min(from.0 - 1);
+        self.fingerprints.truncate(from);
         while self.last() >= from.0 {
             self.kept_bytes -= self.shapes.pop_back().map_or(0, Shape::len);
             self.cache.drop_last();
@@ -422,6 +434,7 @@ impl LogView {
             self.before.0 += 1;
         }
         self.before.1 = term.0;
+        self.fingerprints.drop_front(Index(new_before.saturating_sub(FINGERPRINTS_KEPT)));
         let first = self.first();
         while self.runs.get(1).is_some_and(|&(start, _)| start <= first) {
             self.runs.pop_front();
@@ -440,7 +453,9 @@ impl LogView {
             self.runs.push_back((index, term));
         }
         self.kept_bytes += payload.len() as u64;
-        self.cache.push(payload);
+        let entry = Entry { index: Index(index), term: Term(term), kind, payload };
+        self.fingerprints.push(&entry);
+        self.cache.push(entry.payload);
         self.evict();
     }
 

@@ -16,7 +16,7 @@
 //! | `Clock` | `timer` | the time and the next tick |
 //! | `VisibleRole` | `role` | the announced role, and the state of a full disk |
 //! | `Leader` | `leader` | a term's peers, snapshots to peers, `lease`, `read_index`, `known_peers` |
-//! | `Follower` | `inbound` | a leader's snapshot, conflicts between leaders, `staleness` |
+//! | `Follower` | `inbound` | a leader's snapshot, conflicts between leaders, `divergence`, `staleness` |
 //! | `Elections` | `votes` | the `promise` not to vote, and `failover` |
 //! | `PendingChanges` | `membership_change` | the promotion and the transfer under way |
 //! | `Persistence` | `ready` | work for the disk, and the messages that wait for that work |
@@ -61,8 +61,10 @@ mod adapter;
 mod addresses;
 mod application;
 mod disk_stall;
+mod divergence;
 mod failover;
 mod full_followers;
+mod history;
 mod inbound;
 mod known_peers;
 mod leader;
@@ -240,6 +242,11 @@ pub enum Effect {
         /// Whether this node leads no more. Most of the time the other one does.
         given_up: bool,
     },
+    /// Applied barriers were dropped from the log: this entry is the last applied one again.
+    Rewound { index: Index, term: Term },
+    /// The cluster has gone on with another history. Store the reason, and pass it to [`Consensus::give_up_history`] after
+    /// each start. [`Effect::Unavailable`] follows.
+    Diverged { reason: String },
     /// This node has stopped taking part; no other effect follows.
     Unavailable { text: String },
 }

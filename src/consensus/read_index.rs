@@ -186,6 +186,7 @@ impl ReadIndexRounds {
             commit: replica.commit_index(),
             entries: Vec::new(),
             tag: None,
+            summary: None,
         }
     }
 

@@ -69,6 +69,12 @@ pub enum SeededBug {
     UncheckedReads,
     /// A leader counts itself towards a majority before its own sync.
     UnsyncedLeaderCounts,
+    /// A node with an empty log grants votes.
+    EmptyLogVotes,
+    /// An only voter takes no notice of a leader with a later configuration.
+    OnlyVoterLeadsOn,
+    /// Entries with the same index and term count as equal.
+    UncomparedHistories,
 }
 
 impl SeededBug {

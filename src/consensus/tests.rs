@@ -6,6 +6,7 @@ mod arbitrary_peers;
 mod c_node;
 mod cluster;
 mod commits;
+mod divergence;
 mod failover;
 mod harness;
 mod leases;

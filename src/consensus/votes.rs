@@ -10,6 +10,9 @@
 //! sending it: the first needs the vote of the second, which does not know that it has one. Granting is safe:
 //! a vote counts only if the candidate's configuration says so, and is given once per term.
 //!
+//! A node with an empty log grants none. It catches up before it becomes a voter, so a candidate that counts on it
+//! knows it from before its directory was emptied, and may itself have been replaced long ago.
+//!
 //! A node whose disk has lost entries votes as if it had them. It votes for no candidate that lacks them, and
 //! asks for no votes until a leader has sent them again.
 
@@ -158,10 +161,9 @@ impl Elections {
         let Some(raw) = replica.raw() else { return };
         let raft = &raw.raft;
         let (term, me) = (Term(raft.term), replica.id());
-        let in_lease = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
-        let has_leader = raft.state == StateRole::Leader || in_lease;
+        let has_leader = replica.active_leader().is_some();
         let stale = request.term < term || request.term == Term(0);
-        let lacking = replica.lacks().is_some_and(|lost| (request.last_term, request.last_index) < lost);
+        let lacking = may_lack_entries(replica, &request);
         let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);
         let promised = self.promise.holds(now) && !disrupts;
         let refused =
@@ -235,4 +237,14 @@ impl Elections {
         }
         replica.step(message);
     }
+}
+
+/// Whether the candidate may lack committed entries, even if Raft's comparison of the logs is in its favour.
+fn may_lack_entries(replica: &RaftReplica, request: &RequestVote) -> bool {
+    let lacks_forgotten = match replica.lacks() {
+        Some(lost) => (request.last_term, request.last_index) < lost,
+        None => replica.last_index() == Index(0) && !replica.has_bug(SeededBug::EmptyLogVotes),
+    };
+    // The log of another history can be shorter, and still end in a higher term.
+    lacks_forgotten || request.last_index < replica.commit_index()
 }

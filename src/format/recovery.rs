@@ -176,10 +176,10 @@ impl SegmentFile {
         self.entries.iter().map(|entry| entry.payload.len()).sum()
     }
 
-    /// Drops the payloads of commands; their lengths stay.
+    /// Drops the payloads of commands; their lengths and fingerprints stay.
     pub fn forget_commands(&mut self) {
         for entry in self.entries.iter_mut().filter(|entry| entry.kind == EntryKind::Command) {
-            entry.payload = Payload::on_disk(entry.payload.len());
+            entry.payload = entry.payload.without_bytes();
         }
     }
 

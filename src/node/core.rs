@@ -20,7 +20,7 @@ use super::cluster::leader_monitor::LeaderMonitor;
 use super::cluster::membership::Membership;
 use super::cluster::peers::Peers;
 use super::config::CoreConfig;
-use super::effect::{Discarded, Effect, Outbox};
+use super::effect::{Discarded, Effect, IdentityEffect, Outbox};
 use super::memory_budget::Backpressure;
 use super::replica::DataReplica;
 use super::snapshots::create::Snapshotter;
@@ -238,6 +238,8 @@ impl Core {
                 self.outbox.note(now, Event::Follows, [term.0, leader.map_or(0, |id| id.0)]);
                 self.step_down(None, now);
             }
+            Raft::Rewound { index, term } => self.replica.handle_rewound((index, term)),
+            Raft::Diverged { reason } => self.outbox.push(Effect::Identity(IdentityEffect::Diverged(reason))),
             Raft::Unavailable { text } => {
                 log::error!("this node is unavailable: {text}");
                 self.outbox.note(now, Event::Unavailable, [self.consensus.term().0, 0]);

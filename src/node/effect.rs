@@ -65,6 +65,8 @@ pub enum IdentityEffect {
     Changed(ClusterIdentity),
     /// Ask these servers whether both nodes are members. Result, if so: `IdentityEvent::Confirmed`.
     Confirm { peer: NodeId, own: NodeId, servers: Vec<Server> },
+    /// Store that this node's history has diverged from its cluster's, with the reason.
+    Diverged(String),
 }
 
 /// Values that are perhaps no longer needed, and slow to drop.

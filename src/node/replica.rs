@@ -186,6 +186,11 @@ impl DataReplica {
         self.verification.handle_restored(applied.0);
     }
 
+    /// The barriers after this entry were dropped from the log. They had changed no database.
+    pub fn handle_rewound(&mut self, applied: (Index, Term)) {
+        self.applied = applied;
+    }
+
     /// This node has won an election, or leads on in a new term now that its log takes entries again.
     pub fn handle_elected(&mut self, consensus: &mut Consensus, databases: &mut Databases) {
         match self.state {

@@ -9,7 +9,7 @@
 //! | Void record | Effect |
 //! |---|---|
 //! | vote | may be missing; a stored one is kept |
-//! | loss marks, pending moves | deleted |
+//! | loss marks, pending moves, `diverged` | deleted |
 //! | identity | replaced by a provisional one, until the node learns that of the recovered cluster |
 //!
 //! An identity or moves that were made for the new history name its recovery, and stay.
@@ -37,9 +37,19 @@ const ARCHIVE_EXPECTED: &str = "archive-expected";
 /// The file with the findings of verifications. They describe the data, so a recovery does not void them.
 const LAST_VERIFY: &str = "last-verify";
 
+/// The file that says why the log's history has diverged from the cluster's.
+const DIVERGED: &str = "diverged";
+
 /// The files of this module that have fixed names.
-pub const FILES: [&str; 6] =
-    [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY, ARCHIVE_EXPECTED, LAST_VERIFY];
+pub const FILES: [&str; 7] = [
+    CLUSTER_ID,
+    CLUSTER_ID_AFTER_RECOVER,
+    MOVED_MEMBERS,
+    LAST_RECOVERY,
+    ARCHIVE_EXPECTED,
+    LAST_VERIFY,
+    DIVERGED,
+];
 
 /// Limit for what is read of a record: more than two of the longest identities, or the longest verdict.
 const RECORD_BYTES_MAX: usize = 16 << 10;
@@ -172,6 +182,7 @@ impl History {
         let moves_are_void = read(disk, MOVED_MEMBERS)?.is_some_and(|text| moves::are_void(&text, &name));
         let is_void = |file: &str| {
             matches!(FileName::parse(file), FileName::Lacking(..))
+                || file == DIVERGED
                 || (file == MOVED_MEMBERS && moves_are_void)
         };
         if delete(disk, is_void)? {
@@ -190,9 +201,7 @@ impl History {
 /// # Errors
 /// When the disk fails.
 pub fn forget<D: Disk>(disk: &mut D) -> io::Result<()> {
-    let records =
-        [CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, LAST_RECOVERY, ARCHIVE_EXPECTED, LAST_VERIFY];
-    delete(disk, |name| records.contains(&name)).map(drop)
+    delete(disk, |name| FILES.contains(&name)).map(drop)
 }
 
 /// Makes the history that will begin with `entry` a new one; call it before a recovery appends the entry. A node may have
@@ -236,6 +245,25 @@ pub fn expect_archive<D: Disk>(disk: &mut D, is_expected: bool) -> io::Result<()
 /// When the disk fails.
 pub fn is_archive_expected<D: Disk>(disk: &mut D) -> io::Result<bool> {
     Ok(disk.list()?.iter().any(|(name, _)| name == ARCHIVE_EXPECTED))
+}
+
+/// Stores why the log's history has diverged from the cluster's.
+///
+/// # Errors
+/// When the disk fails.
+pub fn write_divergence<D: Disk>(disk: &mut D, reason: &str) -> io::Result<()> {
+    write(disk, DIVERGED, &format!("{reason}\n"))
+}
+
+/// That reason, if one is stored. It is deleted if the log has been.
+///
+/// # Errors
+/// When the disk fails.
+pub fn settle_divergence<D: Disk>(disk: &mut D, has_log: bool) -> io::Result<Option<String>> {
+    match read(disk, DIVERGED)? {
+        Some(_) if !has_log => disk.unlink(DIVERGED).map(|()| None),
+        text => Ok(text.map(|text| text.replace(char::is_control, ""))),
+    }
 }
 
 /// What verifications have found; `None` if there has been none.

@@ -28,6 +28,7 @@ fn append(term: u64, prev: (u64, u64), commit: u64, entries: &[(u64, u8)]) -> Me
         commit: Index(commit),
         entries: entries.iter().enumerate().map(entry).collect(),
         tag: None,
+        summary: None,
     })
 }
 

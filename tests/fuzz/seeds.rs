@@ -234,6 +234,7 @@ fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
         commit: Index(1),
         entries: entries(),
         tag: None,
+        summary: None,
     };
     let heartbeat = AppendEntries { entries: Vec::new(), ..appended.clone() };
     let vote = |disrupt_leader, pre_vote| {

@@ -110,7 +110,15 @@ fn stale_messages() -> Vec<Vec<u8>> {
     let append = |prev: u64, count: u64| {
         let entries = (1..=count).map(|nth| entry(prev + nth)).collect();
         let (prev_index, prev_term, commit) = (Index(prev), term, Index(u64::MAX));
-        Message::AppendEntries(AppendEntries { term, prev_index, prev_term, commit, entries, tag: None })
+        Message::AppendEntries(AppendEntries {
+            term,
+            prev_index,
+            prev_term,
+            commit,
+            entries,
+            tag: None,
+            summary: None,
+        })
     };
     let vote = |disrupt_leader, pre_vote| {
         let candidate = NodeId(2);

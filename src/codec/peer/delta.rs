@@ -95,10 +95,10 @@ impl DeltaEncoder {
     /// # Errors
     /// [`EncodeError`]; the slots are unchanged.
     pub fn encode(&mut self, append: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
-        let mut out = encode_delta_head(append)?;
+        let (mut out, length_at) = encode_delta_head(append)?;
         let head_bytes = out.len();
         append.entries.iter().for_each(|entry| self.encode_entry(&entry.payload, &mut out));
-        out.set_u64(head_bytes - WORD_BYTES, (out.len() - head_bytes) as u64);
+        out.set_u64(length_at, (out.len() - head_bytes) as u64);
         Ok(out.into_bytes())
     }
 

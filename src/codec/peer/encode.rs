@@ -12,6 +12,7 @@ use super::lease_tag::LeaseTag;
 use super::message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
+use super::summary::LogSummary;
 use crate::base::{Index, NodeId, Writer, limits};
 use crate::codec::client::{PROTOCOL_VERSION, Request};
 
@@ -113,24 +114,25 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 /// # Errors
 /// [`EncodeError`].
 pub fn encode_head(message: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
-    append_head(message, Kind::AppendEntries, TRAILING_BYTES).map(Writer::into_bytes)
+    append_head(message, Kind::AppendEntries).map(|(out, _)| out.into_bytes())
 }
 
-/// The same for an append with deltas. Its last word is for the length of the body.
-pub(super) fn encode_delta_head(message: &AppendEntries) -> Result<Writer, EncodeError> {
-    let mut out = append_head(message, Kind::DeltaEntries, TRAILING_BYTES + 8)?;
-    out.u64(0);
-    Ok(out)
+/// The same for an append with deltas, and the offset of the word for the length of its body.
+pub(super) fn encode_delta_head(message: &AppendEntries) -> Result<(Writer, usize), EncodeError> {
+    append_head(message, Kind::DeltaEntries)
 }
 
-/// An append up to its lease tag. `trailing`: the bytes of the header behind the entries.
-fn append_head(message: &AppendEntries, kind: Kind, trailing: u64) -> Result<Writer, EncodeError> {
+/// The header of an append, and the offset after its lease tag.
+fn append_head(message: &AppendEntries, kind: Kind) -> Result<(Writer, usize), EncodeError> {
     let entries = &message.entries;
     if entries.len() > limits::PEER_ENTRIES_MAX {
         return Err(EncodeError::EntryCount { found: entries.len() });
     }
     let count = entries.len() as u64;
-    let mut out = begin(kind, APPEND_BYTES + ENTRY_BYTES * count + trailing);
+    let body_length: &[u8] = if kind == Kind::DeltaEntries { &[0; 8] } else { &[] };
+    let length = APPEND_BYTES + ENTRY_BYTES * count + TRAILING_BYTES + body_length.len() as u64;
+    let summary = message.summary.filter(|_| length + LogSummary::BYTES <= limits::PEER_HEADER_BYTES_MAX);
+    let mut out = begin(kind, length + summary.map_or(0, |_| LogSummary::BYTES));
     out.u64(message.term.0)
         .u64(message.prev_index.0)
         .u64(message.prev_term.0)
@@ -154,7 +156,12 @@ fn append_head(message: &AppendEntries, kind: Kind, trailing: u64) -> Result<Wri
         return Err(EncodeError::PayloadBytes { found: payload });
     }
     out.u64(message.tag.map_or(0, LeaseTag::word));
-    Ok(out)
+    let after_tag = out.len();
+    out.bytes(body_length);
+    if let Some(summary) = summary {
+        summary.encode(&mut out);
+    }
+    Ok((out, after_tag))
 }
 
 fn append_result(message: &AppendResult) -> Vec<u8> {

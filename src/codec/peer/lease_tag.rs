@@ -1,4 +1,4 @@
-//! Lease tags: the last word of an append's header, and its echo in the `features` of the answer. C nodes ignore
+//! Lease tags: the word that ends C's header of an append, and its echo in the `features` of the answer. C nodes ignore
 //! both words.
 //!
 //! | Bits | Tag | Echo |

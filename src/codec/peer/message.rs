@@ -1,6 +1,7 @@
 //! The six messages. The sender is known from the connection alone.
 
 use super::lease_tag::LeaseTag;
+use super::summary::LogSummary;
 use crate::base::{Entry, Index, NodeId, Term};
 use crate::codec::membership::SnapshotMeta;
 
@@ -48,8 +49,10 @@ pub struct AppendEntries {
     pub commit: Index,
     /// The entries from `prev_index + 1` on.
     pub entries: Vec<Entry>,
-    /// The header's last word, if it has the form of a tag. From a C leader it may have that by chance.
+    /// The word after the entries' headers, if it has the form of a tag. From a C leader it may have that by chance.
     pub tag: Option<LeaseTag>,
+    /// Only leaders of this library send one.
+    pub summary: Option<LogSummary>,
 }
 
 impl AppendEntries {

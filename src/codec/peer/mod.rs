@@ -14,6 +14,7 @@ mod lease_tag;
 mod message;
 mod offer;
 mod reader;
+mod summary;
 
 pub use delta::DeltaEncoder;
 pub use encode::{EncodeError, encode, encode_connect, encode_head};
@@ -24,6 +25,7 @@ pub use message::{
 };
 pub use offer::{OFFER_ACCEPTED, has_offer, with_offer};
 pub use reader::{Incoming, PeerReader};
+pub use summary::LogSummary;
 
 #[cfg(test)]
 mod tests;

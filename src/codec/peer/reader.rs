@@ -8,6 +8,7 @@ use super::lease_tag::LeaseTag;
 use super::message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
+use super::summary::LogSummary;
 use crate::base::{Backlog, DecodeError, Entry, EntryKind, Index, NodeId, Reader, Term, limits, memory};
 use crate::codec::command;
 use crate::codec::membership::{Configuration, SnapshotMeta};
@@ -223,12 +224,14 @@ fn decode_header(kind: Kind, header: &[u8]) -> Result<(Option<Message>, State), 
     let mut reader = Reader::new(header);
     let message = match kind {
         Kind::AppendEntries => {
-            let (message, announced) = append_entries(&mut reader)?;
+            let (mut message, announced) = append_entries(&mut reader)?;
+            message.summary = LogSummary::decode(reader.rest());
             return Ok((None, State::Entries(message, announced.into_iter())));
         }
         Kind::DeltaEntries => {
-            let (message, announced) = append_entries(&mut reader)?;
+            let (mut message, announced) = append_entries(&mut reader)?;
             let length = delta_bytes(&announced, &mut reader)?;
+            message.summary = LogSummary::decode(reader.rest());
             return Ok((None, State::Deltas(message, announced, length)));
         }
         Kind::InstallSnapshot => {
@@ -256,6 +259,7 @@ fn append_entries(reader: &mut Reader<'_>) -> Result<(AppendEntries, Vec<Announc
         commit: Index(reader.u64("commit index")?),
         entries: Vec::new(),
         tag: None,
+        summary: None,
     };
     let max = limits::PEER_ENTRIES_MAX as u64;
     let count = reader.count("number of entries", max, entry_bytes())?;

@@ -12,7 +12,15 @@ fn entry(index: u64, kind: EntryKind, bytes: &[u8]) -> Entry {
 
 fn append(prev: u64, entries: Vec<Entry>) -> AppendEntries {
     let (term, prev_term) = (Term(3), Term(2));
-    AppendEntries { term, prev_index: Index(prev), prev_term, commit: Index(4), entries, tag: None }
+    AppendEntries {
+        term,
+        prev_index: Index(prev),
+        prev_term,
+        commit: Index(4),
+        entries,
+        tag: None,
+        summary: None,
+    }
 }
 
 fn vote(disrupt_leader: bool, pre_vote: bool) -> Message {

@@ -1,9 +1,10 @@
 //! Work for the caller, and the events with which disk and databases answer.
 
 use super::Consensus;
-use crate::base::{Entry, Index, Unread};
+use crate::base::{Entry, Index, Term, Unread};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::Message;
+use crate::consensus::history::summarize;
 use crate::consensus::membership::{ChangeError, is_voter};
 use crate::consensus::outbound::translate;
 use crate::consensus::ready::{Completion, Next, Taken, take_ready};
@@ -20,6 +21,7 @@ impl Consensus {
                     && let Some(leadership) = self.leader.current()
                 {
                     leadership.add_tag(&self.replica, *to, append, self.clock.now());
+                    append.summary = summarize(&self.replica, leadership, append, self.clock.now());
                 }
                 return Some(effect);
             }
@@ -181,6 +183,21 @@ impl Consensus {
             self.persistence.abandon();
             self.restart_on_log_before(next, false);
         }
+    }
+
+    /// Sets whether applied barriers may be dropped from the log. They may not while a snapshot of them is being written.
+    pub fn allow_rewinding(&mut self, allows: bool) {
+        self.application.allow_rewinding(allows);
+    }
+
+    /// Steps down, and drops the barriers after this entry, unless the node is busy with them. Returns whether it did.
+    pub(super) fn rewind(&mut self, index: Index, term: Term) -> bool {
+        let rewinds = self.persistence.is_idle() && self.application.rewind(&self.replica, index);
+        if rewinds {
+            self.effects.push_back(Effect::Rewound { index, term });
+            self.restart_on_log_before(index.next(), false);
+        }
+        rewinds
     }
 
     /// Drops all entries from `first` on and restarts raft-rs on the rest. Returns the first index that is

@@ -5,6 +5,7 @@ use raft::eraftpb::MessageType;
 use super::Consensus;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message};
+use crate::consensus::divergence::Decision;
 use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
@@ -32,6 +33,7 @@ impl Consensus {
                 self.handle_append_result(from, result, now);
                 self.advance_transfer();
             }
+            Message::RequestVote(_) if self.term_of_other_history(from).is_some() => {}
             Message::RequestVote(request) => {
                 let installing = self.is_installing();
                 let probe =
@@ -57,7 +59,9 @@ impl Consensus {
     }
 
     fn handle_append(&mut self, from: NodeId, append: AppendEntries, now: Time) {
-        if !self.follower.admit_append(&mut self.replica, from, &append, self.application.applied(), now) {
+        if !self.continues_history(from, &append, now)
+            || !self.follower.admit_append(&mut self.replica, from, &append, self.application.applied(), now)
+        {
             return;
         }
         let features = self.elections.handle_append(&self.replica, from, &append, now);
@@ -66,6 +70,52 @@ impl Consensus {
             self.follower.take_append(replica, from, append, features, durable)
         });
         self.send(answer);
+    }
+
+    /// Returns whether an append may continue this node's history, and acts on one that does not.
+    fn continues_history(&mut self, from: NodeId, append: &AppendEntries, now: Time) -> bool {
+        match self.follower.divergence_mut().handle_append(&self.replica, from, append, now) {
+            Decision::Accept => return true,
+            Decision::Ignore => {}
+            Decision::Rewind(index, term) => {
+                if self.rewind(index, term) {
+                    log::warn!(
+                        "this directory is an old copy, in which this node is the only voter: it follows node {from}, which leads term {}",
+                        append.term
+                    );
+                }
+            }
+            Decision::GiveUp(reason) => {
+                self.effects.push_back(Effect::Diverged { reason: reason.clone() });
+                self.give_up_history(&reason);
+            }
+        }
+        false
+    }
+
+    /// Makes this node unavailable, for the reason of an [`Effect::Diverged`].
+    pub fn give_up_history(&mut self, reason: &str) {
+        self.follower.divergence_mut().handle_given_up(reason);
+        self.fail(&format!(
+            "its history has diverged from the cluster's: {reason}. A machine was rolled back or cloned. Export what you \
+             need from this directory, then replace the node"
+        ));
+    }
+
+    /// Why this node has given up its history, if it has.
+    #[must_use]
+    pub fn divergence(&self) -> Option<&str> {
+        self.follower.divergence().given_up()
+    }
+
+    /// Describes a leader of another history that this node hears and ignores.
+    #[must_use]
+    pub fn other_leader(&self, now: Time) -> Option<String> {
+        self.follower.divergence().other_leader(&self.replica, now)
+    }
+
+    fn term_of_other_history(&self, id: NodeId) -> Option<Term> {
+        self.follower.divergence().proof_against(&self.replica, id, self.clock.now()).map(|(term, _)| term)
     }
 
     fn handle_append_result(&mut self, from: NodeId, result: AppendResult, now: Time) {
@@ -92,6 +142,7 @@ impl Consensus {
     pub fn handle_append_arriving(&mut self, from: NodeId, from_address: &str, term: Term, now: Time) {
         self.note_time(now);
         if !(self.term().0.max(1)..TERMS_FROM).contains(&term.0)
+            || !self.may_follow_unseen(from, term)
             || !self.follower.accepts_leader(&mut self.replica, from, term)
         {
             return;
@@ -104,6 +155,14 @@ impl Consensus {
             self.follower.answer_read_probe(&mut self.replica, from, receipt, AppendResult::EXACT, durable);
         self.send(answer);
         self.role.check_other_leader(&self.replica);
+    }
+
+    /// Whether a leader may be followed before its append was compared with this log. A working leader gives way only after
+    /// the comparison.
+    fn may_follow_unseen(&self, from: NodeId, term: Term) -> bool {
+        self.term_of_other_history(from) != Some(term)
+            && (self.last_index() <= Index(1)
+                || self.replica.active_leader().is_none_or(|leader| leader == from))
     }
 
     /// Observes the replica, and queues these messages with their addresses.
@@ -232,7 +291,7 @@ impl Consensus {
         now: Time,
     ) -> Offer {
         self.note_time(now);
-        if !self.listens_to(from) {
+        if !self.listens_to(from) || self.term_of_other_history(from) == Some(head.term) {
             return Offer::Skip;
         }
         if head.term.0 >= TERMS_FROM || head.meta.index.0 >= READ_PROBES_FROM / 2 {

@@ -114,6 +114,7 @@ impl Leadership {
             commit,
             entries,
             tag: None,
+            summary: None,
         })))
     }
 
@@ -150,7 +151,15 @@ impl Leadership {
             return Some(self.rounds.newest_probe(replica));
         }
         let commit = replica.commit_index();
-        let append = AppendEntries { term, prev_index, prev_term, commit, entries: Vec::new(), tag: None };
+        let append = AppendEntries {
+            term,
+            prev_index,
+            prev_term,
+            commit,
+            entries: Vec::new(),
+            tag: None,
+            summary: None,
+        };
         peer.note_sent(prev_index, commit_for(&append, commit));
         Some(append)
     }

@@ -54,6 +54,13 @@ impl RaftReplica {
         self.raw().is_some_and(|raw| raw.raft.state == StateRole::Leader)
     }
 
+    /// This node if it leads, or the leader that it has heard within an election timeout.
+    pub(in crate::consensus) fn active_leader(&self) -> Option<NodeId> {
+        let raft = &self.raw()?.raft;
+        let is_heard = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
+        (self.leads() || is_heard).then_some(NodeId(raft.leader_id))
+    }
+
     pub(in crate::consensus) fn log(&self) -> Option<&LogView> {
         self.raw().map(RawNode::store)
     }

@@ -53,6 +53,7 @@ pub(super) fn append(term: u64, prev: (u64, u64), commit: u64, entries: &[Entry]
         commit: Index(commit),
         entries: entries.to_vec(),
         tag: None,
+        summary: None,
     })
 }
 
@@ -194,6 +195,7 @@ impl Node {
                     }
                     self.consensus.handle_applied(last);
                 }
+                Effect::Rewound { index, .. } => self.applied.retain(|entry| entry.index <= index),
                 Effect::Send { to, message, .. } => self.sent.push((to, message)),
                 other => self.news.push(other),
             }
@@ -329,8 +331,14 @@ impl Node {
         self.consensus.replica().raw().unwrap().raft.prs().get(id).unwrap().clone()
     }
 
-    /// The messages that were sent to `id`.
+    /// The messages that were sent to `id`, without log summaries: those have tests of their own.
     pub(super) fn sent_to(&mut self, id: u64) -> Vec<Message> {
-        self.take_sent().into_iter().filter(|(to, _)| *to == NodeId(id)).map(|(_, message)| message).collect()
+        let plain = |(_, message)| match message {
+            Message::AppendEntries(append) => {
+                Message::AppendEntries(AppendEntries { summary: None, ..append })
+            }
+            other => other,
+        };
+        self.take_sent().into_iter().filter(|(to, _)| *to == NodeId(id)).map(plain).collect()
     }
 }

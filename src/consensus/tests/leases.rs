@@ -156,12 +156,13 @@ pub(super) fn a_start_counts_as_the_longest_promise_whatever_the_settings_and_th
     let hasty = Config { heartbeat: 5 * MS, election_timeout: 50 * MS, ..with_leases(1) };
     for config in [with_leases(1), config(1), hasty] {
         for stored in [promised().stored, Stored::default()] {
+            let has_log = stored.last() > 0;
             let mut node = restart(config.clone(), stored);
             node.wait(PROMISE_MAX - MS);
             assert_eq!(node.take_sent(), [], "no election of its own");
             assert!(!node.grants_vote());
             node.wait(MS);
-            assert!(node.grants_vote());
+            assert_eq!(node.grants_vote(), has_log);
         }
     }
 }

@@ -9,6 +9,7 @@ pub(super) mod checker;
 pub(super) mod disk;
 mod followers;
 mod leases;
+mod machines;
 mod net;
 pub(super) mod ours;
 mod scenario;
@@ -108,6 +109,7 @@ struct Simulation {
     places: Vec<SimulatedNode>,
     net: Net,
     checker: Referee,
+    histories: machines::Histories,
     seeded_bugs: Option<SeededBug>,
     /// The highest index that a leader has acknowledged.
     acknowledged: u64,
@@ -133,6 +135,7 @@ impl Simulation {
             places: Vec::new(),
             net: Net::default(),
             checker: Referee::default(),
+            histories: machines::Histories::default(),
             seeded_bugs,
             acknowledged: 1,
             acknowledgements: Vec::new(),

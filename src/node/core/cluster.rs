@@ -29,6 +29,9 @@ impl Core {
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
         self.with_peers(now, |peers, node, _| peers.set_cluster_files(&files, founds, node));
         self.consensus.set_moves(files.moves);
+        if let Some(reason) = &files.divergence {
+            self.consensus.give_up_history(reason);
+        }
         if files.expects_archive {
             self.clients.expect_archive(now);
         }
@@ -144,6 +147,7 @@ impl Core {
             Incoming::Message(message) if self.has_no_space_for(&message) => {}
             Incoming::Message(message) => {
                 let acknowledges = matches!(message, Message::AppendResult(result) if result.rejected == 0);
+                self.consensus.allow_rewinding(!self.snapshots.is_running());
                 self.consensus.handle_peer(from, address, message, now);
                 self.with_peers(now, |peers, node, outbox| {
                     peers.learn_identity(conn, acknowledges, node, outbox)

@@ -49,6 +49,14 @@ impl EventLoop {
                 self.peers.reconnect();
                 self.store_identity();
             }
+            IdentityEffect::Diverged(reason) => self.change_record(
+                move |disk| records::write_divergence(disk, &reason),
+                |error| {
+                    log::info!(
+                        "the next start will have to find again that the history has diverged: {error}"
+                    )
+                },
+            ),
             IdentityEffect::Confirm { peer, own, servers } => {
                 for server in servers {
                     let mailbox = self.handle.mailbox.clone();

@@ -84,6 +84,7 @@ fn append(index: u64, kind: EntryKind, payload: &[u8]) -> peer::Message {
         commit: index,
         entries,
         tag: None,
+        summary: None,
     })
 }
 

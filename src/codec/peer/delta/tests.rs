@@ -23,7 +23,15 @@ fn append(payloads: Vec<Payload>) -> AppendEntries {
     let term = Term(2);
     let entry = |(index, payload)| Entry { index: Index(index), term, kind: EntryKind::Command, payload };
     let entries = (6..).zip(payloads).map(entry).collect();
-    AppendEntries { term, prev_index: Index(5), prev_term: term, commit: Index(4), entries, tag: None }
+    AppendEntries {
+        term,
+        prev_index: Index(5),
+        prev_term: term,
+        commit: Index(4),
+        entries,
+        tag: None,
+        summary: None,
+    }
 }
 
 /// Both ends of a connection.

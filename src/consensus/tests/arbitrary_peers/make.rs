@@ -155,6 +155,7 @@ impl Near {
             _ => prev,
         };
         AppendEntries {
+            summary: None,
             term: Term(term),
             prev_index: Index(prev),
             prev_term: Term(prev_term),

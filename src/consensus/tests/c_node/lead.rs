@@ -174,6 +174,7 @@ impl CNode {
             commit: Index(self.commit),
             entries,
             tag: None,
+            summary: None,
         };
         let known = self.leading().peers.get_mut(&to).unwrap();
         known.last_send = now;

@@ -84,6 +84,8 @@ pub(in crate::consensus::tests) struct Disk {
     pub(in crate::consensus::tests) jobs: VecDeque<Job>,
     /// The first entry that was lost when the disk was full.
     pub(in crate::consensus::tests) hole: Option<Index>,
+    /// Why the node has given up its history.
+    pub(in crate::consensus::tests) divergence: Option<String>,
 }
 
 impl Disk {

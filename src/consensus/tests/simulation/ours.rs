@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::disk::{Completion, Disk, Job, Machine, Packet};
+use super::disk::{Completion, Disk, Job, Machine, Packet, content};
+use super::machines::Transition;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Term, Time, Unread};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::{InstallSnapshot, Message};
@@ -33,6 +34,7 @@ pub(in crate::consensus::tests) struct Ours {
     pub(in crate::consensus::tests) now: Time,
     pub(in crate::consensus::tests) sent: Vec<(u64, Packet)>,
     pub(in crate::consensus::tests) applied: Vec<Entry>,
+    pub(super) transitions: Vec<Transition>,
     pub(in crate::consensus::tests) installed: bool,
     /// A peer needs this entry, and can get it only by a snapshot.
     covering: Index,
@@ -62,6 +64,9 @@ impl Ours {
         if let Some(raw) = consensus.replica_mut().raw_for_test() {
             raw.mut_store().bound(64, 32);
         }
+        if let Some(reason) = &disk.divergence {
+            consensus.give_up_history(reason);
+        }
         let machine = Machine { index: consensus.applied_index(), sum: disk.image };
         let mut ours = Self {
             consensus,
@@ -74,6 +79,7 @@ impl Ours {
             now,
             sent: Vec::new(),
             applied: Vec::new(),
+            transitions: Vec::new(),
             installed: false,
             covering: Index(0),
             wanted: Vec::new(),
@@ -104,6 +110,8 @@ impl Ours {
                 Effect::ReadEntries { first, last } => self.wanted.push((first, last)),
                 Effect::ReadsReady { up_to } => self.ready.push(up_to),
                 Effect::ProbeLeader { probe, id, .. } => self.probes.push((probe, id)),
+                Effect::Rewound { index, .. } => self.machine.index = index,
+                Effect::Diverged { reason } => self.disk.divergence = Some(reason),
                 Effect::BecameLeader { .. } | Effect::Connect { .. } => {}
                 Effect::BecameFollower { .. } | Effect::Unavailable { .. } => {
                     self.lost_leadership = true;
@@ -125,7 +133,15 @@ impl Ours {
     fn apply(&mut self, entries: Vec<Entry>) {
         let last = entries.last().unwrap().index;
         for entry in entries {
+            let before = self.machine.sum;
             self.machine.apply(&entry);
+            if entry.kind == EntryKind::Command {
+                self.transitions.push(Transition {
+                    command: content(&entry),
+                    before,
+                    after: self.machine.sum,
+                });
+            }
             self.writes.remove(&entry.index);
             self.applied.push(entry);
         }
@@ -139,6 +155,7 @@ impl Ours {
     }
 
     pub(in crate::consensus::tests) fn receive(&mut self, from: u64, message: Message) {
+        self.consensus.allow_rewinding(!self.disk.jobs.iter().any(|job| matches!(job, Job::Snapshot { .. })));
         self.consensus.handle_peer(NodeId(from), &format!("node-{from}"), message, self.now);
     }
 

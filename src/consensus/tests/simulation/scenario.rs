@@ -99,7 +99,7 @@ impl Scenario {
 }
 
 impl Simulation {
-    fn any(&mut self) -> u64 {
+    pub(super) fn any(&mut self) -> u64 {
         self.prng.below(self.count()) + 1
     }
 
@@ -165,7 +165,9 @@ impl Simulation {
         };
         let done = match &mut self.place(id).server {
             Server::Ours(it) => match next(it.consensus.configuration()) {
-                Ok(after) if after.voters().count() >= 2 => {
+                Ok(after)
+                    if after.voters().count() >= it.consensus.configuration().voters().count().min(2) =>
+                {
                     it.change(&change);
                     true
                 }

@@ -27,7 +27,7 @@ const FOUND_BY_CHANCE: [SeededBug; 14] = [
     SeededBug::AnswersAsPromises,
 ];
 
-fn number(name: &str, default: u64) -> u64 {
+pub(super) fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 

@@ -59,7 +59,9 @@ impl Simulation {
                     Server::Down(_) => {}
                 }
                 let disk = self.places[usize::try_from(id - 1).unwrap()].server.disk();
-                self.checker.stored(disk)?;
+                if !self.histories.may_fork() {
+                    self.checker.stored(disk)?;
+                }
             }
             Event::Tick { .. } => {
                 let place = self.place(id);
@@ -84,6 +86,9 @@ impl Simulation {
     }
 
     fn start(&mut self, id: u64) {
+        if self.histories.is_off(id) {
+            return;
+        }
         let (seed, seeded_bugs, now) = (self.prng.next_u64(), self.seeded_bugs, self.clock(id, self.now));
         let swapped = self.scenario.swaps.then(|| self.scenario.kind(&mut self.prng));
         let (config, moment) = (self.scenario.config(id, seed), self.now);
@@ -239,12 +244,17 @@ impl Simulation {
             Server::Down(_) => return Ok(()),
         };
         self.done.installs += u64::from(installed);
-        for entry in &applied {
-            self.checker.applied(entry).map_err(|text| format!("server {id}: {text}"))?;
-        }
-        self.check(id).map_err(|text| format!("server {id}: {text}"))?;
-        for (to, packet) in sent {
-            self.dispatch(id, to, packet).map_err(|text| format!("server {id} to {to}: {text}"))?;
+        self.check_transitions(id)?;
+        if self.histories.may_fork() {
+            sent.into_iter().for_each(|(to, packet)| self.post((id, to), packet));
+        } else {
+            for entry in &applied {
+                self.checker.applied(entry).map_err(|text| format!("server {id}: {text}"))?;
+            }
+            self.check(id).map_err(|text| format!("server {id}: {text}"))?;
+            for (to, packet) in sent {
+                self.dispatch(id, to, packet).map_err(|text| format!("server {id} to {to}: {text}"))?;
+            }
         }
         let life = self.place(id).life;
         for (first, last) in wanted {

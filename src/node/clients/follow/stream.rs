@@ -7,7 +7,7 @@ use super::copy::InitialCopy;
 use super::entry::{Loaded, OutgoingEntry, fingerprint};
 use super::log_reader::LogReader;
 use super::times::CommitTimes;
-use super::{check_current, check_history, compacted, other_history, own_history};
+use super::{check_current, check_history, check_position, compacted, other_history, own_history};
 use crate::base::{Entry, Index, PageNo, Time, Unread};
 use crate::codec::client::follow::{HEARTBEAT_MS, Record, Subscription};
 use crate::codec::client::{Failure, Position};
@@ -247,6 +247,10 @@ impl Stream {
         for _ in 0..BATCH_ENTRIES {
             if self.is_newest(node) || out.len() >= BATCH_BYTES {
                 break;
+            }
+            // A node that was rolled back drops its last barriers, and the client may have passed them.
+            if node.consensus.term_at(Index(self.position.index)).is_some() {
+                check_position(self.position, node)?;
             }
             let index = self.next_entry();
             let term = node.consensus.term_at(index).ok_or_else(|| compacted(index, node))?;

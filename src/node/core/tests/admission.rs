@@ -67,7 +67,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
     let restored = RestoredNode { consensus: log, snapshot: (Index(0), Term(0)), databases: Vec::new() };
     let mut core = Core::new(config, restored, NOW).unwrap();
     core.set_cluster_files(
-        ClusterFiles { identity, moves: Moves::default(), expects_archive: false },
+        ClusterFiles { identity, moves: Moves::default(), expects_archive: false, divergence: None },
         false,
         NOW,
     );
@@ -79,8 +79,15 @@ fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
     let mut bytes = PROTOCOL_VERSION.to_le_bytes().to_vec();
     bytes.extend(crate::codec::identity::encode_connect(identity, NodeId(id), &format!("host{id}")));
     let (prev_index, prev_term, commit) = (Index(1), Term(1), Index(1));
-    let append =
-        AppendEntries { term: Term(id), prev_index, prev_term, commit, entries: Vec::new(), tag: None };
+    let append = AppendEntries {
+        term: Term(id),
+        prev_index,
+        prev_term,
+        commit,
+        entries: Vec::new(),
+        tag: None,
+        summary: None,
+    };
     encode(&Message::AppendEntries(append), &mut bytes).unwrap();
     core.handle_connected(ConnectionId(id));
     core.handle_bytes(ConnectionId(id), &bytes, NOW);

@@ -74,6 +74,7 @@ impl World {
             commit: Index(commit),
             entries,
             tag: None,
+            summary: None,
         };
         self.core.consensus.handle_peer(NodeId(2), address, Message::AppendEntries(append), self.now);
         self.core.run_until_idle(self.now);
@@ -409,6 +410,7 @@ fn a_snapshot_whose_leader_died_on_the_way_ends_with_the_term_or_when_nothing_co
         commit: Index(0),
         entries: Vec::new(),
         tag: None,
+        summary: None,
     };
     world.core.consensus.handle_peer(NodeId(3), "127.0.0.1:9003", Message::AppendEntries(append), world.now);
     world.core.run_until_idle(world.now);

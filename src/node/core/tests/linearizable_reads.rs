@@ -39,6 +39,7 @@ impl World {
             commit: Index(0),
             entries: Vec::new(),
             tag: None,
+            summary: None,
         };
         let message = Message::AppendEntries(heartbeat);
         self.core.consensus.handle_peer(NodeId(2), "127.0.0.1:9002", message, self.now);

@@ -60,7 +60,7 @@ fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
     let prev_term = world.core.consensus.term_at(prev_index).unwrap();
     let mut takes = |term, prev_term, commit, entries: &[Entry]| {
         let (term, commit, entries) = (Term(term), Index(prev_index.0 + commit), entries.to_vec());
-        let append = AppendEntries { term, prev_index, prev_term, commit, entries, tag: None };
+        let append = AppendEntries { term, prev_index, prev_term, commit, entries, tag: None, summary: None };
         !world.core.has_no_space_for(&Message::AppendEntries(append))
     };
     let reaching = |term| [frames(prev_index.0 + 1, 2, 1), frames(prev_index.0 + 2, term, 1)];

@@ -149,6 +149,7 @@ fn what_was_sent_in_an_earlier_term_on_a_replaced_connection_gets_no_answer_that
             commit: Index(0),
             entries: Vec::new(),
             tag: None,
+            summary: None,
         };
         let mut bytes = Vec::new();
         encode(&Message::AppendEntries(append), &mut bytes).unwrap();

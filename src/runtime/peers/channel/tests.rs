@@ -396,7 +396,15 @@ fn page_append(number: u8, term: u64) -> Message {
     let (term, payload) = (Term(term), encode_frames(b"db", 4096, vec![(PageNo(2), page.into())]));
     let entries = vec![Entry { index: Index(2), term, kind: EntryKind::Command, payload }];
     let (prev_index, commit) = (Index(1), Index(1));
-    Message::AppendEntries(AppendEntries { term, prev_index, prev_term: term, commit, entries, tag: None })
+    Message::AppendEntries(AppendEntries {
+        term,
+        prev_index,
+        prev_term: term,
+        commit,
+        entries,
+        tag: None,
+        summary: None,
+    })
 }
 
 fn send_page(channel: &mut Channel, number: u8, term: u64) {

@@ -1,0 +1,110 @@
+//! Log summaries: what a leader of this library says of its log at the end of each append's header, so that a
+//! follower can tell another history from its own. C nodes and releases before 6 ignore these bytes.
+//!
+//! | Bytes | Content |
+//! |---|---|
+//! | 7 | `history` |
+//! | 1 | flags: 1 a majority answers, 2 the leader is the only voter |
+//! | 8 | the index of the leader's last entry |
+//! | 8 | the index of its newest applied configuration |
+//! | 4 times 4 | digests of the last 1, 4, 32 and 1,024 entries before the append; 0 where they are unknown |
+
+use std::num::NonZeroU32;
+
+use crate::base::{Index, Reader, Writer};
+
+const MAGIC: &[u8] = b"history";
+const HAS_MAJORITY: u8 = 1;
+const IS_ONLY_VOTER: u8 = 2;
+
+/// See the module's description.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogSummary {
+    /// A majority of the voters has answered the leader a moment ago.
+    pub has_majority: bool,
+    pub is_only_voter: bool,
+    pub last_index: Index,
+    pub configuration_index: Index,
+    /// One for each of [`Self::SPANS`].
+    pub digests: [Option<NonZeroU32>; 4],
+}
+
+impl LogSummary {
+    /// How many entries each digest covers. There are several because either log may be compacted.
+    pub const SPANS: [u64; 4] = [1, 4, 32, 1024];
+
+    pub(super) const BYTES: u64 = 40;
+
+    pub(super) fn encode(&self, out: &mut Writer) {
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        out.bytes(MAGIC).u8(flag(self.has_majority, HAS_MAJORITY) | flag(self.is_only_voter, IS_ONLY_VOTER));
+        out.u64(self.last_index.0).u64(self.configuration_index.0);
+        for digest in self.digests {
+            out.u32(digest.map_or(0, NonZeroU32::get));
+        }
+    }
+
+    /// The summary in the rest of a header. Any other bytes there are allowed, and mean nothing.
+    pub(super) fn decode(rest: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(rest.strip_prefix(MAGIC)?);
+        let flags = reader.u8("flags").ok()?;
+        let last_index = Index(reader.u64("last index").ok()?);
+        let configuration_index = Index(reader.u64("configuration index").ok()?);
+        let mut digests = [None; 4];
+        for digest in &mut digests {
+            *digest = NonZeroU32::new(reader.u32("digest").ok()?);
+        }
+        let (has_majority, is_only_voter) = (flags & HAS_MAJORITY != 0, flags & IS_ONLY_VOTER != 0);
+        Some(Self { has_majority, is_only_voter, last_index, configuration_index, digests })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Entry, EntryKind, Payload, Term};
+    use crate::codec::peer::{AppendEntries, DeltaEncoder, Incoming, Message, PeerReader, encode};
+
+    const SUMMARY: LogSummary = LogSummary {
+        has_majority: true,
+        is_only_voter: false,
+        last_index: Index(9),
+        configuration_index: Index(3),
+        digests: [NonZeroU32::new(7), NonZeroU32::new(8), None, None],
+    };
+
+    #[test]
+    fn a_summary_has_the_documented_bytes_and_a_part_of_them_is_none() {
+        let mut out = Writer::with_capacity(0);
+        SUMMARY.encode(&mut out);
+        let words = [u64::from_le_bytes(*b"history\x01"), 9, 3, 8 << 32 | 7, 0];
+        let bytes = out.into_bytes();
+        assert_eq!(bytes, words.map(u64::to_le_bytes).concat());
+        assert!((0..bytes.len()).all(|len| LogSummary::decode(&bytes[..len]).is_none()));
+        assert_eq!(LogSummary::decode(&[1; 40]), None);
+    }
+
+    #[test]
+    fn a_summary_arrives_with_and_without_page_deltas() {
+        let (term, index, payload) = (Term(2), Index(5), Payload::from_bytes(&[1; 4096]));
+        let entries = vec![Entry { index: index.next(), term, kind: EntryKind::Command, payload }];
+        let summary = Some(SUMMARY);
+        let append = AppendEntries {
+            term,
+            prev_index: index,
+            prev_term: term,
+            commit: index,
+            entries,
+            tag: None,
+            summary,
+        };
+        let mut bytes = DeltaEncoder::default().encode(&append).unwrap();
+        let message = Message::AppendEntries(append);
+        encode(&message, &mut bytes).unwrap();
+        let mut reader = PeerReader::with_deltas();
+        reader.push(&bytes);
+        for _ in 0..2 {
+            assert_eq!(reader.next_incoming(), Ok(Some(Incoming::Message(message.clone()))));
+        }
+    }
+}

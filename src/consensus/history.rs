@@ -1,0 +1,138 @@
+//! Comparison of this log with a leader's, by the [`LogSummary`] in its appends.
+//!
+//! Raft assumes that a disk only moves forward. After a machine was rolled back or cloned, one index and term can name two
+//! entries, and a higher term says nothing about whose data counts. This module finds such differences before an append
+//! changes anything, the term included. `divergence` decides what follows from them.
+
+use std::fmt;
+
+use super::leader::Leadership;
+use super::membership::is_only_voter;
+use super::replica::RaftReplica;
+use crate::base::{EntryKind, Index, NodeId, Term, Time};
+use crate::codec::peer::{AppendEntries, LogSummary};
+
+/// Why an append does not continue this node's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Difference {
+    /// Both logs have this entry in one term, but it or an earlier one has other content.
+    Content(Index),
+    /// The sender has another entry in place of this committed one.
+    Committed(Index),
+    /// The sender's log is older than this one.
+    OlderLog,
+    /// The sender leads with members that this log has replaced.
+    OtherMembers,
+    /// This node follows another leader in the sender's term, or leads as the only voter.
+    SecondLeader,
+}
+
+impl Difference {
+    /// Whether one append proves two histories. The other differences also show in a late message, or in one of a
+    /// deposed leader. They are proof only if the sender keeps its majority.
+    pub(super) fn is_proof(self) -> bool {
+        matches!(self, Self::Content(_) | Self::Committed(_))
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Content(index) => write!(f, "the logs differ at or before entry {index}"),
+            Self::Committed(index) => write!(f, "it lacks entry {index}, which is committed here"),
+            Self::OlderLog => write!(f, "its log is older than this node's"),
+            Self::OtherMembers => write!(f, "its voters are not those of this node's log"),
+            Self::SecondLeader => write!(f, "there are two leaders"),
+        }
+    }
+}
+
+/// The summary for an append that leaves now.
+pub(super) fn summarize(
+    replica: &RaftReplica,
+    leadership: &Leadership,
+    append: &AppendEntries,
+    now: Time,
+) -> Option<LogSummary> {
+    let fingerprints = replica.log().filter(|_| append.term == leadership.term())?.fingerprints();
+    Some(LogSummary {
+        has_majority: replica.is_majority(|id| leadership.is_up(replica, id, now)),
+        is_only_voter: is_only_voter(replica.configuration(), replica.id()),
+        last_index: replica.last_index(),
+        configuration_index: replica.configurations().committed().index,
+        digests: LogSummary::SPANS.map(|span| fingerprints.digest(append.prev_index, span)),
+    })
+}
+
+/// Compares an append with this node's log and leader.
+pub(super) fn compare(
+    replica: &RaftReplica,
+    from: NodeId,
+    append: &AppendEntries,
+    summary: &LogSummary,
+) -> Option<Difference> {
+    if let Some(index) = find_other_content(replica, append, summary) {
+        return Some(Difference::Content(index));
+    }
+    // A deposed leader may well have other entries, as long as it has not committed them.
+    let is_current = append.term >= replica.term();
+    if let Some((index, ..)) = find_conflict(replica, append).filter(|it| is_current || it.0 <= append.commit)
+    {
+        return Some(Difference::Committed(index));
+    }
+    let last = (replica.term_at(replica.last_index())?, replica.last_index());
+    if (append.term, summary.last_index) < last || summary.last_index < replica.commit_index() {
+        return Some(Difference::OlderLog);
+    }
+    if !is_current || is_only_voter(replica.configuration(), from) {
+        return None;
+    }
+    let has_other_leader = replica.active_leader().is_some_and(|leader| leader != from);
+    let has_old_members = summary.configuration_index < replica.configurations().committed().index;
+    // A higher term deposes a working leader only if the present voters can have elected the sender.
+    if (summary.is_only_voter && has_old_members)
+        || (has_other_leader && (summary.is_only_voter || has_old_members))
+    {
+        return Some(Difference::OtherMembers);
+    }
+    (has_other_leader && append.term == replica.term()).then_some(Difference::SecondLeader)
+}
+
+/// The first committed entry that has another term in the sender's log, with both terms. Then the two
+/// nodes were never of one cluster, or one of them has lost entries.
+pub(super) fn find_conflict(replica: &RaftReplica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
+    let names = append.entries.iter().map(|entry| (entry.index, entry.term));
+    let mut names = std::iter::once((append.prev_index, append.prev_term)).chain(names);
+    names.find_map(|(index, theirs)| {
+        let ours = replica.committed_term_at(index).filter(|ours| *ours != theirs && index > Index(0))?;
+        Some((index, theirs, ours))
+    })
+}
+
+fn find_other_content(replica: &RaftReplica, append: &AppendEntries, summary: &LogSummary) -> Option<Index> {
+    let log =
+        replica.log().filter(|log| log.term_at(append.prev_index).is_none_or(|it| it == append.prev_term))?;
+    let (own, has_prev) = (log.fingerprints(), log.term_at(append.prev_index).is_some());
+    let mut digests = LogSummary::SPANS.into_iter().zip(summary.digests);
+    if has_prev
+        && digests.any(|(span, theirs)| {
+            own.digest(append.prev_index, span).zip(theirs).is_some_and(|(a, b)| a != b)
+        })
+    {
+        return Some(append.prev_index);
+    }
+    // raft-rs would skip these entries, since it has their index and term.
+    let mut repeated = append.entries.iter().filter(|entry| log.term_at(entry.index) == Some(entry.term));
+    repeated.find(|entry| own.differs_from(entry)).map(|entry| entry.index)
+}
+
+/// The last entry before the barriers with which the log ends, and its term. A snapshot's entries are never left out.
+pub(super) fn last_before_barriers(replica: &RaftReplica) -> Option<(Index, Term)> {
+    let log = replica.log()?;
+    let covered = log.snapshot_meta().map_or(Index(0), |meta| meta.index);
+    let mut index = replica.last_index();
+    while index > covered && matches!(log.shape_at(index), Some((EntryKind::Barrier, _))) {
+        index = index.prev();
+    }
+    Some((index, replica.term_at(index)?))
+}

@@ -1,0 +1,210 @@
+//! One node and a leader of another history.
+
+use std::time::Duration;
+
+use super::harness::{
+    ELECTION, HEARTBEAT, Node, Stored, append, asks, bytes, change, config, entry, exact, leader, vote,
+    voters,
+};
+use crate::base::{EntryKind, Index, NodeId, Term};
+use crate::codec::membership::SnapshotMeta;
+use crate::codec::peer::{AppendEntries, InstallSnapshot, LogSummary, Message};
+use crate::consensus::log_view::LogView;
+use crate::consensus::{Effect, Offer};
+
+/// A log of these voters with commands of these terms and contents. Content 0 is a barrier.
+fn log(ids: &[u64], entries: &[(u64, u64)]) -> Stored {
+    let mut stored = Stored::fresh(&voters(ids));
+    for (index, &(term, content)) in (2..).zip(entries) {
+        let kind = if content == 0 { EntryKind::Barrier } else { EntryKind::Command };
+        stored.entries.push(entry(index, term, kind, bytes(content)));
+        stored.term = Term(term);
+    }
+    stored
+}
+
+/// The entries after `prev`, from a leader that has committed this log and has a majority.
+fn from_log(stored: &Stored, prev: usize) -> AppendEntries {
+    let mut restored = stored.restored();
+    let view = LogView::restore(&mut restored, 0).unwrap();
+    let (before, last_index) = (&stored.entries[prev - 1], Index(stored.last()));
+    let summary = LogSummary {
+        has_majority: true,
+        is_only_voter: restored.configuration.voters().count() == 1,
+        last_index,
+        configuration_index: restored.configuration_index,
+        digests: LogSummary::SPANS.map(|span| view.fingerprints().digest(before.index, span)),
+    };
+    AppendEntries {
+        term: stored.term,
+        prev_index: before.index,
+        prev_term: before.term,
+        commit: last_index,
+        entries: stored.entries[prev..].to_vec(),
+        tag: None,
+        summary: Some(summary),
+    }
+}
+
+fn started(stored: Stored) -> Node {
+    let mut node = Node::start(config(1), stored);
+    node.persist_all();
+    node
+}
+
+impl Node {
+    fn hear(&mut self, from: u64, append: &AppendEntries) {
+        self.receive(from, Message::AppendEntries(append.clone()));
+        self.persist_all();
+    }
+
+    /// These leaders repeat their appends at each heartbeat.
+    fn hear_for(&mut self, time: Duration, leaders: &[(u64, &AppendEntries)]) {
+        let end = self.now.after(time);
+        while self.now < end {
+            leaders.iter().for_each(|(from, append)| self.hear(*from, append));
+            self.wait(HEARTBEAT);
+        }
+    }
+
+    fn has_answered(&mut self, id: u64) -> bool {
+        self.sent_to(id)
+            .iter()
+            .any(|message| matches!(message, Message::AppendResult(_) | Message::VoteResult(_)))
+    }
+}
+
+#[test]
+fn a_leader_sums_up_its_log_in_each_append() {
+    let mut node = leader();
+    node.receive(2, exact(2, 0, 2));
+    node.take_sent();
+    node.propose(7);
+    node.persist_all();
+    let expected = AppendEntries { commit: Index(2), ..from_log(&node.stored, 2) };
+    assert_eq!(node.take_sent(), [(NodeId(2), Message::AppendEntries(expected))]);
+}
+
+#[test]
+fn a_member_with_another_history_takes_nothing_and_gives_up() {
+    let cluster = log(&[1, 2, 3], &[(2, 7), (2, 0), (2, 8)]);
+    for (own, prev) in [
+        (&[(2, 9)][..], 1),
+        (&[(2, 9)], 2),
+        (&[(2, 9), (2, 0)], 3),
+        (&[(5, 9)], 4),
+        (&[(2, 7), (2, 0), (2, 8), (2, 9)], 4),
+    ] {
+        let (stored, append) = (log(&[1, 2, 3], own), from_log(&cluster, prev));
+        let mut node = started(stored.clone());
+        node.hear_for(3 * ELECTION, &[(2, &append)]);
+        assert!(node.consensus.unavailable().is_none() && node.consensus.other_leader(node.now).is_some());
+        node.hear_for(2 * ELECTION, &[(2, &append)]);
+        assert!(
+            matches!(node.take_news()[..], [.., Effect::Diverged { .. }, Effect::Unavailable { .. }]),
+            "{own:?}"
+        );
+        assert_eq!((node.has_answered(2), node.applied_numbers(), node.stored), (false, vec![], stored));
+    }
+}
+
+#[test]
+fn a_leader_without_a_majority_of_several_voters_makes_no_node_give_up() {
+    let append = from_log(&log(&[1, 2, 3], &[(2, 7)]), 2);
+    let summary = append.summary.unwrap();
+    for summary in
+        [LogSummary { has_majority: false, ..summary }, LogSummary { is_only_voter: true, ..summary }]
+    {
+        let mut node = started(log(&[1, 2, 3], &[(2, 9)]));
+        node.hear_for(10 * ELECTION, &[(2, &AppendEntries { summary: Some(summary), ..append.clone() })]);
+        assert_eq!(node.consensus.unavailable(), None);
+    }
+}
+
+#[test]
+fn a_follower_stays_with_its_working_leader_whatever_term_a_stray_has() {
+    let own = log(&[1, 2, 3], &[(2, 7), (2, 8)]);
+    let (rolled_back, alone) = (log(&[1, 2, 3], &[(9, 0), (9, 5), (9, 6)]), log(&[3], &[(9, 5); 9]));
+    for stray in [from_log(&rolled_back, 1), from_log(&log(&[1, 2, 3], &[(9, 0)]), 2), from_log(&alone, 10)] {
+        let mut node = started(own.clone());
+        node.hear_for(10 * ELECTION, &[(2, &from_log(&own, 3)), (3, &stray)]);
+        assert_eq!(
+            (node.has_answered(3), node.consensus.leader(), &node.stored),
+            (false, Some(NodeId(2)), &own)
+        );
+    }
+}
+
+#[test]
+fn after_a_proof_a_stray_leader_gets_no_vote_and_its_snapshot_is_skipped() {
+    let mut node = started(log(&[1, 2, 3], &[(2, 7)]));
+    node.hear(3, &from_log(&log(&[1, 2, 3], &[(2, 9), (3, 0)]), 2));
+    let meta = SnapshotMeta {
+        index: Index(50),
+        term: Term(3),
+        configuration: voters(&[1, 2, 3]),
+        configuration_index: Index(1),
+    };
+    let head = InstallSnapshot { term: Term(3), meta, configuration_bytes: Vec::new(), data_bytes: 8 };
+    assert_eq!(node.consensus.handle_snapshot_offer(NodeId(3), "node-3", head, node.now), Offer::Skip);
+    node.receive(3, Message::RequestVote(asks(3, 4, (50, 3), false)));
+    node.persist_all();
+    assert_eq!((node.has_answered(3), node.consensus.term()), (false, Term(2)));
+}
+
+#[test]
+fn an_empty_log_gives_no_vote_and_a_log_without_committed_entries_gets_none() {
+    let mut committed = started(log(&[1, 2, 3], &[(2, 7), (2, 8)]));
+    committed.receive(2, append(2, (3, 2), 3, &[]));
+    for mut node in [started(Stored::default()), committed] {
+        node.wait(2 * ELECTION);
+        node.take_sent();
+        node.receive(3, Message::RequestVote(asks(3, 6, (2, 5), true)));
+        node.persist_all();
+        assert_eq!(node.sent_to(3), [vote(6, false, Some(true))]);
+    }
+}
+
+/// The first node's image, and the log of a leader of `term` after the cluster has grown.
+fn image_and_cluster(term: u64) -> (Stored, Stored) {
+    let mut cluster = log(&[1], &[(1, 7), (1, 0), (term, 0), (term, 8)]);
+    cluster.entries[2] = change(3, 1, &voters(&[1, 2, 3]));
+    (log(&[1], &[(1, 7)]), cluster)
+}
+
+#[test]
+fn a_rolled_back_first_node_drops_its_barrier_and_catches_up() {
+    for (image, cluster) in [2, 3].map(image_and_cluster) {
+        let mut node = started(image);
+        node.consensus.allow_rewinding(false);
+        node.hear(2, &from_log(&cluster, 2));
+        assert_eq!(node.stored.terms(), [1, 1, 2], "a snapshot may cover the barrier");
+        node.consensus.allow_rewinding(true);
+        node.hear(2, &from_log(&cluster, 5));
+        assert!(!node.consensus.is_leader());
+        node.hear(2, &from_log(&cluster, 2));
+        assert_eq!((node.applied_numbers(), node.stored.entries), (vec![7, 8], cluster.entries));
+    }
+}
+
+#[test]
+fn a_rolled_back_first_node_that_took_a_write_keeps_it_and_gives_up() {
+    for (image, cluster) in [2, 3].map(image_and_cluster) {
+        let mut node = started(image);
+        node.propose(9);
+        node.persist_all();
+        let before = node.stored.clone();
+        node.hear_for(2 * HEARTBEAT, &[(2, &from_log(&cluster, 2))]);
+        assert!(node.consensus.divergence().is_some());
+        assert_eq!(node.stored, before);
+    }
+}
+
+#[test]
+fn the_last_voter_of_a_cluster_ignores_former_voters_that_were_rolled_back() {
+    let mut own = log(&[1, 2, 3], &[(2, 7), (2, 0)]);
+    own.entries[2] = change(3, 2, &voters(&[1]));
+    let mut node = started(own);
+    node.hear_for(10 * ELECTION, &[(2, &from_log(&log(&[1, 2, 3], &[(9, 5); 9]), 10))]);
+    assert_eq!((node.consensus.is_leader(), node.consensus.term()), (true, Term(3)));
+}
