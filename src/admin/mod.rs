@@ -24,6 +24,7 @@ pub use server::ManagedServer;
 pub use crate::base::{Index, NodeId};
 pub use crate::runtime::access::{LocalNode, unlocked_writer};
 pub use crate::runtime::logging::{LogFormat, WhenFull, install as install_log, output as log_output};
+pub use crate::runtime::metrics::health::waiting_metrics;
 pub use crate::runtime::net::connector::{Connector, NO_CONNECTION};
 pub use crate::runtime::settings::SettingValues;
 pub use crate::sqlite::extensions::{Extensions, install as install_extensions};

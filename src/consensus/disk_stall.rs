@@ -11,10 +11,15 @@
 //! - Blocked SQLite: where all of SQLite is behind one lock, one function that SQLite cannot interrupt blocks
 //!   all statements. Then leadership goes to another voter, and this one starts no election before a
 //!   statement gets the lock. Storing entries and voting need no SQL.
+//!
+//! Health reports have these stalls on any node, and a leader's members that stall.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::replica::RaftReplica;
+use crate::base::health::ProblemKind;
+use crate::base::{Index, NodeId};
 
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
@@ -89,6 +94,11 @@ impl Stall {
         }
         self.ticks += usize::from(mark.is_some());
     }
+
+    /// Whether the work with this mark has made no progress for more than so many ticks.
+    fn exceeds(&self, mark: Option<u64>, ticks_max: usize) -> bool {
+        self.mark == mark && self.ticks > ticks_max
+    }
 }
 
 /// What a stalled leader has to do.
@@ -116,6 +126,8 @@ pub(super) struct StallDetector {
     election_ticks: usize,
     /// Ticks for which others wait for this disk before leadership is handed over.
     late_ticks_max: usize,
+    /// This leader's last index at each tick, for as long as a disk operation may run.
+    last_indexes: VecDeque<Index>,
 }
 
 impl StallDetector {
@@ -130,6 +142,7 @@ impl StallDetector {
             operation_ticks_max: usize::try_from(least).unwrap_or(usize::MAX).max(TIMEOUTS * election_ticks),
             election_ticks,
             late_ticks_max: LATE_TIMEOUTS * election_ticks,
+            last_indexes: VecDeque::new(),
         }
     }
 
@@ -152,6 +165,34 @@ impl StallDetector {
             .or(sql.map(|ticks| ("one statement blocks all others", ticks)))
     }
 
+    /// The stalls of this node, whatever its role.
+    pub(super) fn problems(&self, replica: &RaftReplica, oldest_ticket: Option<u64>) -> Vec<ProblemKind> {
+        let hangs = self.disk.exceeds(oldest_ticket, self.operation_ticks_max)
+            || self.operation.exceeds(self.operation_mark, self.operation_ticks_max);
+        let is_blocked = self.sql.exceeds(self.sql_mark, self.election_ticks)
+            && replica.votes()
+            && !replica.is_only_voter();
+        let found =
+            [hangs.then_some(ProblemKind::DiskStalled), is_blocked.then_some(ProblemKind::SqlBlocked)];
+        found.into_iter().flatten().collect()
+    }
+
+    /// Whether a member has taken longer for an entry than a disk operation may. A new leader cannot know for how long
+    /// a member has lagged, so it expects the entries with which it began at once.
+    pub(super) fn lags(&self, replica: &RaftReplica, id: NodeId) -> bool {
+        replica.stored_by(id) < self.last_indexes.front().copied().unwrap_or(replica.last_index())
+    }
+
+    fn note_last_index(&mut self, replica: &RaftReplica) {
+        if !replica.leads() {
+            return self.last_indexes.clear();
+        }
+        if self.last_indexes.len() > self.operation_ticks_max {
+            self.last_indexes.pop_front();
+        }
+        self.last_indexes.push_back(replica.last_index());
+    }
+
     /// Checks for stalls once per tick. `oldest_ticket` is the first work for the disk that is not done.
     pub(super) fn check_stalls(
         &mut self,
@@ -162,6 +203,7 @@ impl StallDetector {
         self.disk.tick(oldest_ticket);
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
+        self.note_last_index(replica);
         // The only voter goes on waiting: it has no successor.
         let has_successors =
             replica.raw()?.raft.prs().conf().voters().ids().iter().any(|id| id != replica.id().0);

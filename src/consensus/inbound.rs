@@ -154,6 +154,11 @@ impl Follower {
         self.logged_conflict
     }
 
+    /// See [`Staleness::level_at`].
+    pub(super) fn level_at(&self, applied: Index) -> Option<Time> {
+        self.staleness.level_at(applied)
+    }
+
     /// See [`Staleness::fresh_at`].
     pub(super) fn up_to_date_at(&self) -> Option<Time> {
         self.staleness.fresh_at()

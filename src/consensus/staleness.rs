@@ -69,6 +69,12 @@ impl Staleness {
         self.fresh_at
     }
 
+    /// When the leader was last heard, if its commit index is applied. That is too little for reads, but enough for health:
+    /// an idle leader of the C library may never commit an entry of its own term.
+    pub(super) fn level_at(&self, applied: Index) -> Option<Time> {
+        self.heard.filter(|heard| *heard >= self.counts_from && applied == self.commit.1)
+    }
+
     fn handle_heard(&mut self, sample: Sample, silence: Duration, rest: Duration) {
         if self.heard.is_none_or(|heard| sample.at.since(heard) > silence) {
             self.counts_from = sample.at.after(rest);
@@ -147,6 +153,7 @@ mod tests {
         fresh.hears(1000, 3, 5);
         fresh.handle_applied(Index(5), Some(Term(2)));
         assert_eq!(fresh.fresh_at, Some(at(500)));
+        assert_eq!([4, 5].map(|applied| fresh.level_at(Index(applied))), [None, Some(at(1000))]);
         fresh.handle_applied(Index(6), Some(Term(3)));
         assert_eq!(fresh.fresh_at, Some(at(1000)));
         // Alone it counts at once.

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::pending::Pending;
@@ -74,6 +74,22 @@ impl RealDisk {
     pub fn capacity_probe(&self) -> impl Fn() -> Option<platform::Capacity> + use<> {
         let directory = Arc::downgrade(&self.directory);
         move || platform::capacity(&*directory.upgrade()?)
+    }
+
+    /// A function that makes the disk complete a write: it updates the directory's timestamps and syncs them. That needs
+    /// no file and no disk space. It does not keep the directory open.
+    pub fn write_probe(&self) -> impl Fn() -> io::Result<()> + use<> {
+        let directory = Arc::downgrade(&self.directory);
+        move || {
+            let Some(shared) = directory.upgrade() else { return Ok(()) };
+            // A failed sync is reported once for each descriptor, and the log writer must not miss it.
+            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+            let own = File::from(retry_on_intr(|| rustix::fs::openat(&*shared, ".", flags, Mode::empty()))?);
+            let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+            let touched =
+                rustix::fs::futimens(&own, &Timestamps { last_access: now, last_modification: now });
+            platform::sync_directory(&own).and(touched.map_err(io::Error::from))
+        }
     }
 
     /// The same directory; writes and syncs through this value are counted there.

@@ -176,7 +176,8 @@ pub enum Effect {
         servers: Vec<Server>,
     },
     /// Measure how much disk space the data directory takes, and how much is left. Result: `handle_space`.
-    MeasureSpace { conn: ConnectionId },
+    /// `checks` has the flags of the health checks to start first.
+    MeasureSpace { conn: ConnectionId, checks: u64 },
     /// The pending moves have ended: delete their record.
     EndMoves,
     /// Store whether an archive is expected.

@@ -1,6 +1,7 @@
 //! Readiness: whether a node does its part for the cluster, so that an operator may stop the next one.
 
 use super::Targets;
+use crate::base::health::{Problem, ProblemKind};
 use crate::base::{NodeId, Role};
 
 /// The members of a cluster and their roles.
@@ -47,7 +48,7 @@ impl Readiness {
     ///
     /// # Errors
     /// The reason why the node is not ready.
-    pub fn check(&self, listed: Option<&Listed>) -> Result<(), &'static str> {
+    pub fn check(&self, listed: Option<&Listed>) -> Result<(), Problem> {
         let caught_up = self.replication == Replication::CaughtUp;
         let members = listed.filter(|_| !caught_up).map_or(&self.members, |it| &it.members);
         // Only the leader promotes. With higher targets of its own, this node would wait until it leads.
@@ -64,17 +65,19 @@ impl Readiness {
             targets.is_some_and(|targets| count < targets.of(role))
         };
         match role {
-            None if members.is_empty() => Err("it has not heard from a cluster"),
-            None => Err("it is not a member of a cluster"),
+            None if members.is_empty() => Err(ProblemKind::NoCluster.into()),
+            None => Err(ProblemKind::NotMember.into()),
             Some(Role::Voter | Role::StandBy) if self.replication == Replication::Behind => {
-                Err("it has not caught up with a leader")
+                Err(ProblemKind::Behind.into())
             }
-            Some(Role::Voter | Role::StandBy) if !caught_up => Err("it knows no leader"),
-            Some(Role::Spare) if !caught_up && listed.is_none() => Err("it knows no leader"),
+            Some(Role::Voter | Role::StandBy) if !caught_up => Err(ProblemKind::NoLeader.into()),
+            Some(Role::Spare) if !caught_up && listed.is_none() => Err(ProblemKind::NoLeader.into()),
             Some(Role::StandBy | Role::Spare) if self.may_vote && lacks(Role::Voter) => {
-                Err("it waits to become a voter")
+                Err(ProblemKind::AwaitsRole.with(Role::Voter.name()))
             }
-            Some(Role::Spare) if lacks(Role::StandBy) => Err("it waits to become a stand-by"),
+            Some(Role::Spare) if lacks(Role::StandBy) => {
+                Err(ProblemKind::AwaitsRole.with(Role::StandBy.name()))
+            }
             Some(Role::Voter | Role::StandBy | Role::Spare) => Ok(()),
         }
     }
@@ -121,8 +124,9 @@ mod tests {
             let node =
                 Readiness { id: NodeId(1), replication, members: members(own), targets, may_vote: true };
             assert_eq!(
-                node.check(listed.map(|it| Listed { members: members(it), targets }).as_ref()),
-                expected,
+                node.check(listed.map(|it| Listed { members: members(it), targets }).as_ref())
+                    .map_err(|it| it.reason()),
+                expected.map_err(str::to_owned),
                 "{replication:?} {own} {listed:?}"
             );
         }
@@ -140,7 +144,7 @@ mod tests {
         assert_eq!(node.check(None), Ok(()));
         let node = Readiness { replication: Behind, ..node };
         let listed = Listed { members: members("v"), targets: None };
-        assert_eq!(node.check(Some(&listed)), Err("it is not a member of a cluster"));
+        assert_eq!(node.check(Some(&listed)), Err(ProblemKind::NotMember.into()));
     }
 
     #[test]

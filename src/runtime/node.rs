@@ -448,7 +448,8 @@ fn serve_page_file(
 fn stats_source(id: NodeId, handle: &LoopHandle, meters: Arc<Meters>, directory: &RealDisk) -> StatsSource {
     let space = SpaceGauge::new(directory.capacity_probe());
     let mailbox = handle.mailbox.clone();
-    StatsSource { id, request: Arc::new(move |reply| mailbox.post(Message::Stats(reply))), meters, space }
+    let request = Arc::new(move |reply| mailbox.post(Message::Stats(reply)));
+    StatsSource { id, request, meters, space, write_probe: Arc::new(directory.write_probe()) }
 }
 
 /// Registers the node with the metrics endpoint at this address. If that fails, the node runs without

@@ -163,7 +163,8 @@ impl Client {
             Request::Describe { .. } => Err(DESCRIBE_FORMAT),
             Request::Weight { weight } => Next::other(SessionEvent::Weight { weight }),
             Request::Follow { body } => self.follow(body),
-            Request::Report => Next::other(SessionEvent::Report),
+            Request::Report => Next::other(SessionEvent::Report(0)),
+            Request::CheckedReport { checks } => Next::other(SessionEvent::Report(checks)),
             Request::DumpParts { filename } => {
                 Next::other(SessionEvent::DumpParts { name: self.dumped(filename)? })
             }
@@ -300,6 +301,7 @@ fn needs_offer(request: &Request<'_>) -> bool {
         Request::Load { .. }
             | Request::Verify { .. }
             | Request::Report
+            | Request::CheckedReport { .. }
             | Request::DumpParts { .. }
             | Request::Follow { .. }
             | Request::Activity { .. }

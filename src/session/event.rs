@@ -65,8 +65,8 @@ pub enum SessionEvent {
     DumpParts { name: Vec<u8> },
     /// Stream committed pages: [`Reply::RowsPart`] until a failure. The client may read all that it selects.
     Follow(Box<Subscription>),
-    /// Return the node's state: [`Reply::Message`].
-    Report,
+    /// Return the node's state, after starting the checks with these flags: [`Reply::Message`].
+    Report(u64),
 
     /// Stop the running statement, which still needs its own reply. The session itself replies to the
     /// interrupt.

@@ -2,14 +2,19 @@
 #
 # Targets with the same labels job, namespace and cluster count as one cluster; the last two are optional.
 # Each runbook_url is relative to the external label dqlite_manual, or else to the manual of the package dqlite-doc.
+#
+# dqlite_problem and dqlite_peer_problem are the verdicts that status and /readyz read too. Releases before 6 lack them.
 groups:
   - name: dqlite
     rules:
       # A ready node is in contact with a leader, even if that is a C node without metrics.
-      # The first term keeps the alert while all nodes are down.
+      # The first term keeps the alert while all nodes are down, also if new instances have replaced them.
       - alert: DqliteNoLeader
         expr: |
-          count by (job, namespace, cluster) (up and on (job, instance) last_over_time(dqlite_up[1d]))
+          count by (job, namespace, cluster) (
+            (up and on (job, instance) last_over_time(dqlite_up[1d]))
+            or (up == 0 and on (job, namespace, cluster) last_over_time(dqlite_up[1d]))
+          )
           unless on (job, namespace, cluster) (dqlite_leader == 1 or dqlite_ready == 1)
         for: 1m
         labels:
@@ -26,8 +31,27 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The dqlite node at {{ $labels.instance }} does not answer, or has had a fatal error.
+          summary: The dqlite node at {{ $labels.instance }} does not answer, waits for its cluster, or has had a fatal error.
           runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-member-lags'
+
+      # The other problems have their own alerts. Only the leader knows which members should be replicating.
+      - alert: DqliteNodeUnhealthy
+        expr: |
+          dqlite_problem{problem=~"held|disk_fails|disk_stalled|disk_full|sql_blocked|lost_entries"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.node }} at {{ $labels.instance }} reports the problem {{ $labels.problem }}.
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-node-reports-a-problem'
+
+      - alert: DqliteBadReplica
+        expr: dqlite_problem{problem=~"diverged|damaged"} == 1 or dqlite_peer_problem{problem="diverged"}
+        labels:
+          severity: critical
+        annotations:
+          summary: The data of node {{ or $labels.peer $labels.node }} of job {{ $labels.job }} is {{ $labels.problem }}.
+          runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-node-reports-a-problem'
 
       # A rolling restart of five voters stays below the limit.
       - alert: DqliteRepeatedElections
@@ -43,14 +67,15 @@ groups:
       - alert: DqliteMemberLags
         expr: |
           count by (job, namespace, cluster, peer) (
-            dqlite_peer_match_index < ignoring (peer) group_left () (dqlite_commit_index offset 1m)
+            dqlite_peer_problem{problem=~"silent|lags"}
+            or dqlite_peer_match_index < ignoring (peer) group_left () (dqlite_commit_index offset 1m)
             or dqlite_peer_reachable == 0
           )
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: Node {{ $labels.peer }} of job {{ $labels.job }} is over a minute behind its leader, or does not answer it.
+          summary: Node {{ $labels.peer }} of job {{ $labels.job }} stays behind its leader, or does not answer it.
           runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-member-lags'
 
       # The log can be compacted only while another snapshot fits.
@@ -58,6 +83,7 @@ groups:
         expr: |
           dqlite_disk_free_bytes < dqlite_disk_size_bytes / 10
           or dqlite_disk_free_bytes < dqlite_snapshot_bytes + 64 * 1024 * 1024
+          or (dqlite_disk_free_bytes and ignoring (problem) dqlite_problem{problem="low_disk_space"} == 1)
         for: 5m
         labels:
           severity: warning

@@ -183,6 +183,10 @@ pub enum Request<'a> {
     },
     /// Asks for this node's state.
     Report,
+    /// The same request with flags: the node first starts these [checks](crate::report::check).
+    CheckedReport {
+        checks: u64,
+    },
     /// Asks for the bytes of a database, or of all at one moment if the name is empty, in parts.
     DumpParts {
         filename: &'a [u8],
@@ -299,7 +303,10 @@ impl<'a> Request<'a> {
             TRANSFER => Self::Transfer { id: id(&mut r)? },
             DESCRIBE => Self::Describe { format: r.u64("format")? },
             WEIGHT => Self::Weight { weight: r.u64("weight")? },
-            REPORT => Self::Report,
+            REPORT => match r.u64("checks") {
+                Ok(0) | Err(_) => Self::Report,
+                Ok(checks) => Self::CheckedReport { checks },
+            },
             DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
@@ -341,6 +348,7 @@ impl<'a> Request<'a> {
     fn encode_body(&self, w: &mut Writer, schema: Schema) {
         match *self {
             Self::Leader | Self::Report => w.u64(0),
+            Self::CheckedReport { checks } => w.u64(checks),
             Self::Client { id } | Self::Cancel { id } => w.u64(id),
             Self::Activity { flags } => w.u64(flags),
             Self::Open { filename, flags, vfs } => append_text(append_text(w, filename).u64(flags), vfs),
@@ -394,7 +402,7 @@ impl<'a> Request<'a> {
             Self::Transfer { .. } => TRANSFER,
             Self::Describe { .. } => DESCRIBE,
             Self::Weight { .. } => WEIGHT,
-            Self::Report => REPORT,
+            Self::Report | Self::CheckedReport { .. } => REPORT,
             Self::DumpParts { .. } => DUMP_PARTS,
             Self::Pages { .. } => PAGES,
             Self::Load { .. } => LOAD,

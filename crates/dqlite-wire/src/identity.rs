@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use dqlite_cluster::{ClusterId, ClusterIdentity, ClusterView, Member, NodeId, REPORT_ITEM};
+use dqlite_cluster::{ClusterId, ClusterView, Member, NodeId};
+use dqlite_protocol::report::item;
 
 use crate::cluster::Cluster;
 use crate::codec::Server;
@@ -94,13 +95,10 @@ impl NodeView {
 
     /// Asks a server. `None` for a node of the C library, and for one that has no cluster yet.
     pub fn ask(connection: &mut Connection) -> Result<Option<Self>, Error> {
-        let report = connection.report_if_offered()?;
-        let item =
-            |name: &str| report.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str());
-        let Some(id) = item("id").and_then(|id| id.parse().ok()).map(NodeId) else { return Ok(None) };
-        let identity = item(REPORT_ITEM).and_then(|line| ClusterIdentity::decode(line.as_bytes()));
-        let ids = |list: &str| list.split(',').filter_map(|id| id.parse().ok().map(NodeId)).collect();
-        let in_contact = item("in_contact").map(ids);
+        let report = connection.node_report()?;
+        let Some(id) = report.get(item::ID).map(NodeId) else { return Ok(None) };
+        let identity = report.get(item::CLUSTER_RECORD);
+        let in_contact = report.get(item::IN_CONTACT).map(|ids| ids.into_iter().map(NodeId).collect());
         let members = connection.servers()?.into_iter().map(member).collect();
         Ok(Some(Self {
             place: connection.address().to_owned(),

@@ -22,6 +22,7 @@ mod parts;
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
 #[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
 mod platform;
+mod report;
 mod rows;
 mod small_file;
 pub mod tls;

@@ -1,6 +1,7 @@
 //! Events of the clock: ticks, timeouts and stalls.
 
 use super::Consensus;
+use crate::base::health::ProblemKind;
 use crate::base::{EntryKind, NodeId, Time};
 use crate::consensus::SeededBug;
 use crate::consensus::disk_stall::Remedy;
@@ -64,6 +65,26 @@ impl Consensus {
     /// The number of the disk operation that has run longest, if any runs.
     pub fn handle_disk_waits(&mut self, mark: Option<u64>) {
         self.stalls.handle_disk_waits(mark);
+    }
+
+    /// What keeps this node from storing entries, or from leading.
+    #[must_use]
+    pub fn stalls(&self) -> Vec<ProblemKind> {
+        let mut found = self.stalls.problems(&self.replica, self.persistence.oldest_ticket());
+        found.extend(self.role.is_disk_full().then_some(ProblemKind::DiskFull));
+        found
+    }
+
+    /// Whether a member of this leader is overdue with an entry.
+    #[must_use]
+    pub fn lags(&self, id: NodeId) -> bool {
+        self.stalls.lags(&self.replica, id)
+    }
+
+    /// When this follower last heard a leader, if its log is applied and ends at that leader's commit index.
+    #[must_use]
+    pub fn level_at(&self) -> Option<Time> {
+        self.follower.level_at(self.applied_index()).filter(|_| self.applied_index() == self.last_index())
     }
 
     fn needs_ticks(&self) -> bool {

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::cluster::Cluster;
 use super::harness::*;
-use crate::base::Prng;
+use crate::base::health::ProblemKind;
+use crate::base::{EntryKind, NodeId, Prng};
+use crate::consensus::log_view::barrier;
 
 /// Time passes; the disk of node `frozen` does nothing.
 fn wait_frozen(cluster: &mut Cluster, frozen: u64, duration: Duration) {
@@ -188,13 +190,13 @@ fn a_leader_that_runs_no_sql_hands_over_and_does_not_lead_again_before_it_does()
     cluster.node(new).propose(8);
     wait_still(&mut cluster, old, TICKS / 2);
     assert_eq!(cluster.node(old).applied_numbers(), [8]);
-    cluster.node(new).consensus.transfer(crate::base::NodeId(old)).unwrap();
+    cluster.node(new).consensus.transfer(NodeId(old)).unwrap();
     wait_still(&mut cluster, old, 2 * TICKS);
     assert_ne!(cluster.leader(), Some(old));
 
     cluster.node(old).consensus.handle_sql_waits(None);
     let leader = cluster.leader().unwrap();
-    cluster.node(leader).consensus.transfer(crate::base::NodeId(old)).unwrap();
+    cluster.node(leader).consensus.transfer(NodeId(old)).unwrap();
     cluster.wait(ELECTION);
     assert_eq!(cluster.leader(), Some(old));
 }
@@ -240,7 +242,24 @@ fn a_leader_with_a_disk_operation_that_hangs_hands_over_and_one_with_slow_operat
     assert_eq!(wait(12 * TICKS, &|tick| tick / (2 * TICKS)), old);
     let new = wait(4 * TICKS, &|_| 100);
     assert_ne!(new, old);
-    cluster.node(new).consensus.transfer(crate::base::NodeId(old)).unwrap();
+    cluster.node(new).consensus.transfer(NodeId(old)).unwrap();
     cluster.wait(2 * ELECTION);
     assert_ne!(cluster.leader(), Some(old), "it still hangs");
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_is_noticed_by_itself_and_by_the_leader_after_three_election_timeouts() {
+    let (mut cluster, leader) = led(3);
+    let hung = leader % 3 + 1;
+    let found = |cluster: &mut Cluster| {
+        let lags = |id: &u64| *id != leader && cluster.node(leader).consensus.lags(NodeId(*id));
+        ((1..=3).filter(lags).collect::<Vec<_>>(), cluster.node(hung).consensus.stalls())
+    };
+    cluster.node(leader).consensus.propose(EntryKind::Barrier, barrier()).unwrap();
+    wait_frozen(&mut cluster, hung, 3 * ELECTION - HEARTBEAT);
+    assert_eq!(found(&mut cluster), (vec![], vec![]));
+    wait_frozen(&mut cluster, hung, 2 * HEARTBEAT);
+    assert_eq!(found(&mut cluster), (vec![hung], vec![ProblemKind::DiskStalled]));
+    cluster.wait(2 * HEARTBEAT);
+    assert_eq!(found(&mut cluster), (vec![], vec![]));
 }

@@ -1,13 +1,15 @@
 //! The node's state, for clients that look after the cluster.
 
 use crate::base::Role;
+use crate::base::health::{Health, Problem};
 use crate::codec::client::archived::PROBLEM_ITEM;
-use crate::codec::client::extension;
 use crate::codec::client::front_end::Expiry;
+use crate::codec::client::report::{Report, item};
 use crate::codec::client::verify::Check;
-use crate::codec::identity::{ClusterIdentity, REPORT_ITEM};
+use crate::codec::identity::ClusterIdentity;
 use crate::consensus::Consensus;
 use crate::engine::Databases;
+use crate::node::config::CoreConfig;
 use crate::node::stats::NodeStats;
 use crate::roles::Targets;
 use crate::session::{Access, Reply, Session};
@@ -24,8 +26,8 @@ pub struct DirectorySpace {
 /// What a report is made of.
 pub(in crate::node) struct NodeReport<'a> {
     pub stats: NodeStats,
-    pub sqlite_version: u32,
-    pub sqlite_extensions: Option<&'a str>,
+    pub health: Health,
+    pub config: &'a CoreConfig,
     pub consensus: &'a Consensus,
     pub databases: &'a Databases,
     /// The size of the next snapshot before compression.
@@ -39,29 +41,30 @@ pub(in crate::node) struct NodeReport<'a> {
 impl NodeReport<'_> {
     /// The items that this client may see.
     pub fn reply_for(&self, session: &Session) -> Reply {
-        let mut items = self.items();
-        items.push(("databases", self.database_names(session)));
-        items.extend(self.verdict_items(session.access()));
+        let (mut report, mut health) = (self.items(), self.health.clone());
+        report.add(item::DATABASES, self.database_names(session));
+        self.add_verdict(&mut report, session.access());
+        health.own.extend(self.space.free.and_then(|free| Problem::of_disk_space(free, self.snapshot_bytes)));
         if session.access() != Access::Full {
             // Sizes tell of the databases of others.
-            items.retain(|(name, _)| !name.contains("bytes"));
-            items.retain(|(name, _)| *name != PROBLEM_ITEM);
+            report.retain(|name| !name.contains("bytes") && name != PROBLEM_ITEM);
+            health.hide_details();
         }
-        Reply::Message(extension::encode_report(&items))
+        report.add_health(health);
+        Reply::Message(report.encode())
     }
 
-    fn verdict_items(&self, access: Access) -> Vec<(&'static str, String)> {
-        let Some(verdict) = &self.stats.verdict else { return Vec::new() };
-        let mut items = vec![("verify_time", verdict.time().to_string())];
+    fn add_verdict(&self, report: &mut Report, access: Access) {
+        let Some(verdict) = &self.stats.verdict else { return };
+        report.add(item::VERIFY_TIME, verdict.time());
         for check in Check::ALL.into_iter().filter(|check| verdict.findings(*check).next().is_some()) {
             let text = match access {
                 Access::Full => verdict.findings(check).collect::<Vec<_>>().join("\n"),
                 // Findings name the databases of others.
                 Access::ReadWrite | Access::ReadOnly => "a certificate without limits shows why".to_owned(),
             };
-            items.push((check.report_item(), text));
+            report.add(item::findings(check), text);
         }
-        items
     }
 
     /// The names of the databases that this client may use, separated by commas.
@@ -72,59 +75,58 @@ impl NodeReport<'_> {
         names.map(escaped).collect::<Vec<_>>().join(",")
     }
 
-    fn items(&self) -> Vec<(&'static str, String)> {
-        let Self { stats, space, .. } = self;
-        let sqlite = self.sqlite_version;
-        let role = stats.role.map_or("none", Role::name);
-        let bytes = self.databases.size().bytes;
-        let catching_up: Vec<String> = self.consensus.catching_up().map(|id| id.to_string()).collect();
-        let mut items = vec![
-            ("version", env!("CARGO_PKG_VERSION").to_owned()),
-            ("release", crate::codec::RELEASE.to_string()),
-            ("sqlite", format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000)),
-            ("id", stats.id.to_string()),
-            ("role", role.to_owned()),
-            ("available", u8::from(stats.unavailable.is_none()).to_string()),
-            ("leader", stats.leader.map_or(0, |leader| leader.0).to_string()),
-            ("term", stats.term.to_string()),
-            ("last_index", stats.last.to_string()),
-            ("commit_index", stats.commit.to_string()),
-            ("applied_index", stats.applied.to_string()),
-            ("snapshot_index", stats.snapshot.to_string()),
-            ("database_bytes", bytes.to_string()),
-            ("snapshot_bytes_max", self.snapshot_bytes.to_string()),
-            ("catching_up", catching_up.join(",")),
-        ];
-        let in_contact: Vec<String> = self.consensus.in_contact().map(|id| id.to_string()).collect();
-        items.push(("in_contact", in_contact.join(",")));
-        items.extend(self.consensus.lacks().map(|(_, index)| ("lost_index", index.to_string())));
-        items.extend(self.sqlite_extensions.map(|list| ("sqlite_extensions", list.to_owned())));
+    fn items(&self) -> Report {
+        let Self { stats, space, config, consensus, .. } = self;
+        let sqlite = config.sqlite_version;
+        let mut report: Report = self.archive.iter().cloned().collect();
+        report.add(item::VERSION, env!("CARGO_PKG_VERSION").to_owned());
+        report.add(item::RELEASE, u64::from(crate::codec::RELEASE));
+        report
+            .add(item::SQLITE, format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000));
+        report.add(item::ID, stats.id.0);
+        report.add(item::INSTANCE, config.run() >> 32);
+        report.add(item::ROLE, stats.role.map_or("none", Role::name).to_owned());
+        report.add(item::AVAILABLE, stats.unavailable.is_none());
+        report.add(item::LEADER, stats.leader.map_or(0, |leader| leader.0));
+        report.add(item::TERM, stats.term.0);
+        report.add(item::LAST_INDEX, stats.last.0);
+        report.add(item::COMMIT_INDEX, stats.commit.0);
+        report.add(item::APPLIED_INDEX, stats.applied.0);
+        report.add(item::SNAPSHOT_INDEX, stats.snapshot.0);
+        report.add(item::DATABASE_BYTES, self.databases.size().bytes);
+        report.add(item::SNAPSHOT_BYTES_MAX, self.snapshot_bytes);
+        report.add(item::CATCHING_UP, consensus.catching_up().map(|id| id.0).collect::<Vec<_>>());
+        report.add(item::IN_CONTACT, consensus.in_contact().map(|id| id.0).collect::<Vec<_>>());
+        report.add(
+            item::ELECTION_TIMEOUT_MS,
+            u64::try_from(config.consensus.election_timeout.as_millis()).ok(),
+        );
+        report.add(item::LOST_INDEX, consensus.lacks().map(|(_, index)| index.0));
+        report.add(item::SQLITE_EXTENSIONS, config.sqlite_extensions.map(str::to_owned));
         // A new node takes its own targets from these.
         if let Some(Targets { voters, standbys }) = self.targets {
-            items.extend([("target_voters", voters.to_string()), ("target_standbys", standbys.to_string())]);
+            report.add(item::TARGET_VOTERS, voters);
+            report.add(item::TARGET_STANDBYS, standbys);
         }
         if let Some(own) = self.identity {
-            let origin = own.origin.name().to_owned();
-            items.extend([
-                ("cluster", own.id.to_string()),
-                ("cluster_origin", origin),
-                (REPORT_ITEM, own.encode()),
-            ]);
+            report.add(item::CLUSTER, own.id.to_string());
+            report.add(item::CLUSTER_ORIGIN, own.origin.name().to_owned());
+            report.add(item::CLUSTER_RECORD, own.clone());
         }
-        items.extend(space.used.map(|used| ("directory_bytes", used.to_string())));
-        items.extend(space.free.map(|free| ("free_bytes", free.to_string())));
+        report.add(item::DIRECTORY_BYTES, space.used);
+        report.add(item::FREE_BYTES, space.free);
         let Expiry { certificate, ca, renew_by } = stats.dates.expiry;
         let archive = stats.dates.archive;
-        let dates = [
-            ("certificate_expires", certificate),
-            ("ca_expires", ca),
-            ("renew_by", renew_by),
-            ("archive_commit", archive.commit),
-            ("archive_complete", archive.complete),
-            ("archive_due", archive.due),
-        ];
-        items.extend(dates.into_iter().filter(|(_, at)| *at > 0).map(|(name, at)| (name, at.to_string())));
-        items.extend_from_slice(&self.archive);
-        items
+        for (item, at) in [
+            (item::CERTIFICATE_EXPIRES, certificate),
+            (item::CA_EXPIRES, ca),
+            (item::RENEW_BY, renew_by),
+            (item::ARCHIVE_COMMIT, archive.commit),
+            (item::ARCHIVE_COMPLETE, archive.complete),
+            (item::ARCHIVE_DUE, archive.due),
+        ] {
+            report.add(item, (at > 0).then_some(at));
+        }
+        report
     }
 }

@@ -51,7 +51,7 @@ impl Clients {
             SessionEvent::Activity { flags } => self.reply(conn, self.activity_reply(flags, node), node),
             SessionEvent::Cancel { id } => self.cancel(conn, id, node),
             // Another thread looks at the disk, which may hang.
-            SessionEvent::Report => node.outbox.push(Effect::MeasureSpace { conn }),
+            SessionEvent::Report(checks) => node.outbox.push(Effect::MeasureSpace { conn, checks }),
             SessionEvent::Expiry(expiry) => {
                 self.told.handle_expiry(expiry);
                 self.reply(conn, Reply::Empty, node);

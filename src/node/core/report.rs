@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use super::Core;
+use crate::base::health::{Health, Problem, ProblemKind};
 use crate::base::{FlightRecorder, Index, NodeId, Role, Time};
 use crate::codec::client::verify::{TaskState, VerifyResponse};
 use crate::codec::identity::ClusterIdentity;
+use crate::codec::membership::Server;
 use crate::engine::ConnectionId;
 use crate::format::verdict::StoredVerdict;
 use crate::node::clients::report::{DirectorySpace, NodeReport};
 use crate::node::stats::{FollowerStats, NodeStats, StoredState};
 use crate::pages::View;
-use crate::roles::{Readiness, Replication};
+use crate::roles::{Listed, Readiness, Replication};
 use crate::session::Reply;
 
 impl Core {
@@ -75,11 +77,54 @@ impl Core {
         self.outbox.recorder()
     }
 
-    /// This node's place in the cluster, for health checks.
+    /// The verdict on this node and, if it leads, on its members. `listed` is as for [`Readiness::check`].
     #[must_use]
-    pub fn readiness(&self, now: Time) -> Readiness {
-        let is_fresh =
-            self.consensus.up_to_date_at().is_some_and(|at| now.since(at) <= self.config.read_age_max());
+    pub fn health(&self, listed: Option<&Listed>, now: Time) -> Health {
+        Health { own: self.own_problems(listed, now), members: self.member_problems(), is_checking: false }
+    }
+
+    fn own_problems(&self, listed: Option<&Listed>, now: Time) -> Vec<Problem> {
+        if let Some(error) = self.unavailable() {
+            return vec![ProblemKind::Failed.with(error)];
+        }
+        let mut found: Vec<Problem> = self.consensus.stalls().into_iter().map(Problem::from).collect();
+        found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
+        found.extend(self.readiness(now).check(listed).err());
+        found
+    }
+
+    fn member_problems(&self) -> Vec<(u64, Problem)> {
+        let mut found: Vec<_> =
+            self.consensus.catching_up().map(|id| (id.0, ProblemKind::CatchingUp.into())).collect();
+        for follower in self.followers() {
+            if !follower.is_in_contact {
+                found.push((follower.id.0, ProblemKind::Silent.into()));
+            } else if self.consensus.lags(follower.id) {
+                found.push((follower.id.0, ProblemKind::Lags.into()));
+            }
+        }
+        found
+    }
+
+    /// The voters with which this one would elect a successor to its leader.
+    #[must_use]
+    pub fn fellow_voters(&self) -> Vec<Server> {
+        let (id, leader) = (self.config.id(), self.consensus.leader());
+        let followers = || self.consensus.configuration().voters().filter(|it| Some(it.id) != leader);
+        let takes_part = leader.is_some() && followers().any(|it| it.id == id);
+        let moved = |it: &Server| Server { address: self.consensus.address_of(it).to_owned(), ..it.clone() };
+        followers().filter(|it| takes_part && it.id != id).map(moved).collect()
+    }
+
+    /// The size of the next snapshot before compression.
+    #[must_use]
+    pub fn next_snapshot_bytes(&self) -> u64 {
+        self.snapshots.snapshot_bytes(self.databases.size())
+    }
+
+    fn readiness(&self, now: Time) -> Readiness {
+        let times = [self.consensus.up_to_date_at(), self.consensus.level_at()];
+        let is_fresh = times.into_iter().flatten().any(|at| now.since(at) <= self.config.read_age_max());
         let caught_up = if self.is_leading() {
             self.replica.is_ready()
         } else {
@@ -206,15 +251,15 @@ impl Core {
     }
 
     /// The disk space is known: the client that requested a report gets it.
-    pub fn handle_space(&mut self, conn: ConnectionId, space: DirectorySpace, now: Time) {
+    pub fn handle_space(&mut self, conn: ConnectionId, space: DirectorySpace, health: Health, now: Time) {
         let Some(session) = self.clients.session(conn) else { return };
         let report = NodeReport {
             stats: self.stats(),
-            sqlite_extensions: self.config.sqlite_extensions,
-            sqlite_version: self.config.sqlite_version,
+            config: &self.config,
+            health,
             consensus: &self.consensus,
             databases: &self.databases,
-            snapshot_bytes: self.snapshots.snapshot_bytes(self.databases.size()),
+            snapshot_bytes: self.next_snapshot_bytes(),
             targets: self.membership.targets(),
             identity: self.cluster_identity(),
             space,

@@ -206,9 +206,9 @@ impl World {
                 Effect::FreeSpace(_) => self.measures = true,
                 Effect::Handover(step) => self.handover.push(step),
                 Effect::Drop(garbage) => self.garbage.push(garbage),
-                Effect::MeasureSpace { conn } => {
+                Effect::MeasureSpace { conn, .. } => {
                     let space = DirectorySpace { free: Some(5), used: Some(6) };
-                    self.core.handle_space(conn, space, self.now);
+                    self.core.handle_space(conn, space, self.core.health(None, self.now), self.now);
                 }
                 Effect::Close { conn } => {
                     self.closed.push(conn);

@@ -459,7 +459,7 @@ impl EventLoop {
             Effect::Digest { conn, pinned } => self.start_digest(conn, pinned),
             Effect::Describe { round, servers } => self.describe(round, servers),
             Effect::Handover(step) => self.report_handover(&step),
-            Effect::MeasureSpace { conn } => self.measure_space(conn, now),
+            Effect::MeasureSpace { conn, checks } => self.measure_space(conn, checks, now),
             Effect::Drop(garbage) => threads::drop_aside(garbage),
         }
     }

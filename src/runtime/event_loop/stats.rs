@@ -7,9 +7,11 @@ use std::time::Duration;
 use super::clients::SqlOwner;
 use super::{EventLoop, Message};
 use crate::base::Time;
+use crate::codec::client::report::check;
 use crate::disk::Disk;
 use crate::engine::ConnectionId;
 use crate::node::clients::report::DirectorySpace;
+use crate::runtime::cluster::describe::ANSWER_TIMEOUT;
 use crate::runtime::metrics::StatsReport;
 use crate::runtime::os::threads;
 
@@ -66,7 +68,8 @@ impl EventLoop {
         let open = self.sockets.sql.values().filter(|place| !matches!(place, SqlOwner::Opening));
         StatsReport {
             stats: self.core.stats(),
-            readiness: self.core.readiness(self.clock.now()),
+            health: self.meters.health(&self.core, self.clock.now()),
+            next_snapshot_bytes: self.core.next_snapshot_bytes(),
             lock_ages: self.core.lock_ages(self.clock.now()),
             sql_connections: open.count() as u64,
             snapshots_running: self.snapshots_running as u64,
@@ -75,8 +78,23 @@ impl EventLoop {
         }
     }
 
+    /// Starts the probes that a client has asked for.
+    fn start_checks(&self, checks: u64) {
+        if checks & check::DISK != 0 {
+            self.meters.probes.check_disk(self.directory.write_probe());
+        }
+        if checks & check::LINKS != 0 {
+            let (describe, voters) = (self.describe.clone(), self.core.fellow_voters());
+            self.meters.probes.check_links(move || {
+                let answers = describe.ask(&voters, ANSWER_TIMEOUT);
+                voters.into_iter().filter(|it| !answers.contains_key(&it.id)).map(|it| it.address).collect()
+            });
+        }
+    }
+
     /// Measures the data directory on another thread, since its disk may hang.
-    pub(super) fn measure_space(&mut self, conn: ConnectionId, now: Time) {
+    pub(super) fn measure_space(&mut self, conn: ConnectionId, checks: u64, now: Time) {
+        self.start_checks(checks);
         if !self.sockets.space_requests.add(conn, now) {
             return;
         }
@@ -96,14 +114,14 @@ impl EventLoop {
     /// The data directory is measured.
     pub(super) fn handle_space(&mut self, space: DirectorySpace, now: Time) {
         for conn in self.sockets.space_requests.take() {
-            self.core.handle_space(conn, space, now);
+            self.core.handle_space(conn, space, self.meters.health(&self.core, now), now);
         }
     }
 
     /// Answers clients that have waited too long for the size of the data directory.
     pub(super) fn answer_without_space(&mut self, now: Time) {
         for conn in self.sockets.space_requests.take_late(now) {
-            self.core.handle_space(conn, DirectorySpace::default(), now);
+            self.core.handle_space(conn, DirectorySpace::default(), self.meters.health(&self.core, now), now);
         }
     }
 

@@ -1,10 +1,16 @@
-//! Health checks: the answers to `/livez` and `/readyz`.
+//! Health checks: the answers to `/livez` and `/readyz`, and the same verdict as metrics.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use super::{StatsReport, StatsSource};
-use crate::base::lock;
+use super::text::Exposition;
+use super::{Meters, StatsReport, StatsSource, table};
+use crate::base::health::{Health, ProblemKind};
+use crate::base::{Time, lock};
+use crate::node::Core;
 use crate::roles::{Listed, MemberRoles, Targets};
+
+const NO_ANSWER: &str = "it does not answer";
 
 /// The members as the leader listed them at a managed server's last refresh. A spare gets no messages, and has no
 /// other sign of a leader.
@@ -29,13 +35,24 @@ impl NotReady {
     }
 }
 
+impl Meters {
+    /// The node's verdict: that of its core, with what the program and the probes know.
+    #[must_use]
+    pub fn health(&self, core: &Core, now: Time) -> Health {
+        let mut health = core.health(lock(&self.leader_list.0).as_ref(), now);
+        health.own.extend(lock(&self.not_ready.0).as_ref().map(|reason| ProblemKind::Held.with(reason)));
+        self.probes.add_to(&mut health);
+        health
+    }
+}
+
 impl StatsSource {
     /// Checks that the node works, with or without its cluster.
     ///
     /// # Errors
     /// The reason why it needs a restart.
     pub fn check_live(&self) -> Result<(), String> {
-        available(self.ask().as_ref()).map(drop)
+        self.ask().ok_or(NO_ANSWER)?.stats.unavailable.map_or(Ok(()), Err)
     }
 
     /// Checks that the node does its part for the cluster.
@@ -43,17 +60,36 @@ impl StatsSource {
     /// # Errors
     /// The reason why it does not.
     pub fn check_ready(&self) -> Result<(), String> {
-        self.ready_by(self.ask().as_ref())
+        let report = self.probe_and_ask().ok_or(NO_ANSWER)?;
+        report.health.unready(report.stats.leads).map_or(Ok(()), |problem| Err(problem.reason()))
     }
 
-    pub(super) fn ready_by(&self, report: Option<&StatsReport>) -> Result<(), String> {
-        lock(&self.meters.not_ready.0).clone().map_or(Ok(()), Err)?;
-        let listed = lock(&self.meters.leader_list.0);
-        available(report)?.readiness.check(listed.as_ref()).map_err(str::to_owned)
+    /// Requests a report, and starts a probe of the disk for later ones.
+    pub(super) fn probe_and_ask(&self) -> Option<StatsReport> {
+        let write = Arc::clone(&self.write_probe);
+        self.meters.probes.check_disk(move || write());
+        self.ask()
     }
 }
 
-fn available(report: Option<&StatsReport>) -> Result<&StatsReport, String> {
-    let report = report.ok_or("it does not answer")?;
-    report.stats.unavailable.clone().map_or(Ok(report), Err)
+/// The metrics of a server that waits for its cluster, and has no node or ID yet.
+#[must_use]
+pub fn waiting_metrics() -> String {
+    let mut page = Exposition::default();
+    for (name, value) in [("dqlite_up", 0), ("dqlite_ready", 0), ("dqlite_release", crate::codec::RELEASE)] {
+        page.add(name, &[("node", "0")], value.into());
+    }
+    add_problems(&mut page, "0", &Health { own: vec![ProblemKind::NoCluster.into()], ..Health::default() });
+    page.render(table::METRICS)
+}
+
+pub(super) fn add_problems(page: &mut Exposition, id: &str, health: &Health) {
+    for kind in ProblemKind::ALL {
+        page.add("dqlite_problem", &[("node", id), ("problem", kind.name())], health.has(*kind).into());
+    }
+    let members: BTreeSet<_> =
+        health.members.iter().map(|(peer, it)| (peer.to_string(), it.kind())).collect();
+    for (peer, kind) in members {
+        page.add("dqlite_peer_problem", &[("node", id), ("peer", &peer), ("problem", kind.name())], 1);
+    }
 }

@@ -6,29 +6,31 @@
 pub mod checksum;
 pub mod health;
 pub mod http;
+pub mod probe;
 pub mod server;
 pub mod space;
 pub mod table;
 pub mod text;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{fmt, io};
 
 use crossbeam_channel::{Sender, bounded};
 
 use super::os::clock;
 use crate::base::counters::{DiskCounters, PageCounters, Sizes};
+use crate::base::health::{Health, Problem};
 use crate::base::histogram::Latency;
 use crate::base::{NodeId, Role};
 use crate::codec::client::verify::Check;
 use crate::node::stats::{MessageCounts, NodeStats, Snapshots};
 use crate::pages::PageStore;
-use crate::roles::Readiness;
 use checksum::Checksums;
 use health::{LeaderList, NotReady};
+use probe::Probes;
 use space::SpaceGauge;
 use text::{Exposition, label_value};
 
@@ -61,6 +63,7 @@ pub struct Meters {
     pub checksums: Mutex<Checksums>,
     pub leader_list: LeaderList,
     pub not_ready: NotReady,
+    pub probes: Probes,
 }
 
 impl Default for Meters {
@@ -79,6 +82,7 @@ impl Default for Meters {
             checksums: Mutex::default(),
             leader_list: LeaderList::default(),
             not_ready: NotReady::default(),
+            probes: Probes::default(),
         }
     }
 }
@@ -89,7 +93,9 @@ pub struct StatsReport {
     pub lock_ages: crate::node::stats::LockAges,
     /// Statistics of the core.
     pub stats: NodeStats,
-    pub readiness: Readiness,
+    /// The verdict, except on disk space, which another thread measures.
+    pub health: Health,
+    pub next_snapshot_bytes: u64,
     pub sql_connections: u64,
     /// Snapshots that are being written or received.
     pub snapshots_running: u64,
@@ -108,6 +114,8 @@ pub struct StatsSource {
     /// Counters that do not need the event loop.
     pub meters: Arc<Meters>,
     pub space: Arc<SpaceGauge>,
+    /// Makes the disk complete a write.
+    pub write_probe: Arc<dyn Fn() -> io::Result<()> + Send + Sync>,
 }
 
 impl StatsSource {
@@ -121,14 +129,18 @@ impl StatsSource {
 
     /// Adds all metrics of the node to the page, with `id` as the value of the label `node`.
     pub fn collect(&self, id: &str, page: &mut Exposition) {
-        let report = self.ask();
+        let (mut report, capacity) = (self.probe_and_ask(), self.space.read(TIMEOUT));
         let meters = &self.meters;
         let node: &[(&str, &str)] = &[("node", id)];
         page.add("dqlite_up", node, u64::from(report.is_some()));
         page.add("dqlite_release", node, u64::from(crate::codec::RELEASE));
         page.add("dqlite_dropped_log_lines_total", node, super::logging::output::dropped_lines());
-        page.add("dqlite_ready", node, u64::from(self.ready_by(report.as_ref()).is_ok()));
-        if let Some(report) = &report {
+        let is_ready = report.as_ref().is_some_and(|it| it.health.unready(it.stats.leads).is_none());
+        page.add("dqlite_ready", node, u64::from(is_ready));
+        if let Some(report) = &mut report {
+            let low = capacity.and_then(|it| Problem::of_disk_space(it.free, report.next_snapshot_bytes));
+            report.health.own.extend(low);
+            health::add_problems(page, id, &report.health);
             add_state(page, id, &report.stats);
             add_verdict(page, id, &report.stats);
             add_work(page, id, report);
@@ -143,7 +155,7 @@ impl StatsSource {
             add_pages(page, id, store, &meters.page_reads);
             add_disk(page, id, &["pages"], &meters.pages);
         }
-        if let Some(capacity) = self.space.read(TIMEOUT) {
+        if let Some(capacity) = capacity {
             page.add("dqlite_disk_size_bytes", node, capacity.size);
             page.add("dqlite_disk_free_bytes", node, capacity.free);
         }
@@ -332,8 +344,14 @@ mod tests {
         let meters = Arc::<Meters>::default();
         meters.log.bytes.add(4096);
         let mut page = Exposition::default();
-        StatsSource { id: NodeId(7), request: Arc::new(drop), meters, space: SpaceGauge::new(|| None) }
-            .collect("7", &mut page);
+        StatsSource {
+            id: NodeId(7),
+            request: Arc::new(drop),
+            meters,
+            space: SpaceGauge::new(|| None),
+            write_probe: Arc::new(|| Ok(())),
+        }
+        .collect("7", &mut page);
         let text = page.render(table::METRICS);
         assert!(text.contains("dqlite_up{node=\"7\"} 0\n"), "{text}");
         assert!(text.contains("dqlite_written_bytes_total{node=\"7\",use=\"log\"} 4096\n"), "{text}");

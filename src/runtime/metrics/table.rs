@@ -22,6 +22,7 @@ pub const METRICS: &[Metric] = &[
         "Log lines that the process dropped because stderr was not read.",
     ),
     metric("dqlite_ready", Gauge, "1 if the node is ready, as /readyz reports it."),
+    metric("dqlite_problem", Gauge, "1 if the node finds this problem in itself."),
     metric("dqlite_role", Gauge, "1 for the role that the configuration gives the node."),
     metric("dqlite_leader", Gauge, "1 if the node is the leader."),
     metric("dqlite_leader_id", Gauge, "The ID of the leader, 0 while none is known."),
@@ -143,6 +144,7 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_peer_connections", Gauge, "Connections that other servers opened."),
     metric("dqlite_peer_match_index", Gauge, "Last entry that a follower has confirmed to this leader."),
     metric("dqlite_peer_reachable", Gauge, "1 if a follower answers this leader."),
+    metric("dqlite_peer_problem", Gauge, "1 for each problem that this leader finds in a member."),
     metric("dqlite_peer_messages_total", Counter, "Messages from and to each other server."),
     metric(
         "dqlite_peer_bytes_total",

@@ -77,7 +77,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         | SessionEvent::Archived(..)
         | SessionEvent::Follow(_)
         | SessionEvent::DumpParts { .. }
-        | SessionEvent::Report => Reply::Empty,
+        | SessionEvent::Report(_) => Reply::Empty,
     })
 }
 

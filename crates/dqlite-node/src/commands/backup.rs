@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
 use dqlite_btree::header;
+use dqlite_protocol::report::item;
 use dqlite_wire::{Connection, Error, Parts, code};
 
 use self::partial::Partial;
@@ -136,8 +137,7 @@ fn with_progress<T: Send + 'static>(
 
 fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> anyhow::Result<usize> {
     if progress.is_shown() {
-        let total = leader.report()?.into_iter().find(|(name, _)| name == "database_bytes");
-        progress.expect(total.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(0));
+        progress.expect(leader.node_report()?.get(item::DATABASE_BYTES).unwrap_or(0));
     }
     let (mut parts, mut count, mut large) = (leader.dump_parts("")?, 0, Vec::new());
     let mut next = parts.next_part_exactly().context(BROKE_OFF)?;

@@ -1,5 +1,7 @@
 //! Which node answers on a connection. Behind a forwarded port or a load balancer only its ID tells.
 
+use dqlite_protocol::report::item;
+
 use super::Connection;
 use crate::error::Error;
 
@@ -15,8 +17,7 @@ impl Connection {
     /// The server's ID. A node of the C library does not tell it.
     pub fn node_id(&mut self) -> Result<Option<u64>, Error> {
         if self.node.id.is_none() {
-            let report = self.report_if_offered()?;
-            self.node.id = report.iter().find(|(name, _)| name == "id").and_then(|(_, id)| id.parse().ok());
+            self.node.id = self.node_report()?.get(item::ID);
         }
         Ok(self.node.id)
     }

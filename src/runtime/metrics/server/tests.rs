@@ -15,6 +15,7 @@ fn stopped(id: u64) -> StatsSource {
         request: Arc::new(drop),
         meters: Arc::default(),
         space: SpaceGauge::new(|| None),
+        write_probe: Arc::new(|| Ok(())),
     }
 }
 

@@ -162,8 +162,7 @@ impl Interpreter {
     }
 
     fn print_databases(&mut self) -> anyhow::Result<()> {
-        let report = self.session.report()?;
-        let (_, names) = report.iter().find(|(name, _)| name == "databases").ok_or_else(|| {
+        let names = self.session.databases()?.ok_or_else(|| {
             anyhow!("the leader does not list its databases: it runs the C library or an earlier release")
         })?;
         let names = names.split_terminator(',').map(|name| name.replace("%2C", ",").replace("%25", "%"));

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use dqlite_protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
 use super::c_leader::{self, Precaution};
@@ -73,10 +74,10 @@ impl Session {
         self.interrupt_flag.as_ref().is_some_and(|flag| flag.swap(false, Ordering::Relaxed))
     }
 
-    /// The leader's report; empty from one that has none.
-    pub fn report(&self) -> anyhow::Result<Vec<(String, String)>> {
+    /// The leader's list of databases, if it reports one.
+    pub fn databases(&self) -> anyhow::Result<Option<String>> {
         let mut leader = connect::leader(&self.cluster, self.patience)?;
-        Ok(leader.report_if_offered()?)
+        Ok(leader.node_report()?.get(item::DATABASES))
     }
 
     /// Runs one statement whose rows nobody needs.

@@ -1,6 +1,8 @@
 //! Whether the members agree on who they are, on their cluster, on the leader and on the members.
 
 use dqlite_cluster::{ClusterIdentity, NodeId, Relation};
+use dqlite_protocol::health::ProblemKind;
+use dqlite_protocol::report::item;
 use dqlite_wire::{Role, Server};
 
 use super::member::Member;
@@ -13,7 +15,7 @@ pub fn mark_foreign(members: &mut [Member]) {
         let other = identity(member).zip(own.as_ref()).filter(|((theirs, them), (ours, me))| {
             ClusterIdentity::relation((Some(ours), *me), (Some(theirs), *them)) == Relation::Foreign
         });
-        member.foreign = match (other, member.number("id")) {
+        member.foreign = match (other, member.get(item::ID)) {
             (Some(((theirs, _), (own, _))), _) => {
                 Some(format!("belongs to another cluster: to {}, not to {}", theirs.id, own.id))
             }
@@ -40,13 +42,13 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
         }
         // A spare hears nothing of the cluster; a stand-by of the C library names no leader.
         let (role, named) =
-            (member.server.role, member.number("leader").or(view.leader).filter(|id| *id != 0));
-        let is_silent = role == Role::StandBy && member.number("leader").is_none();
+            (member.server.role, member.get(item::LEADER).or(view.leader).filter(|id| *id != 0));
+        let is_silent = role == Role::StandBy && member.get(item::LEADER).is_none();
         match named {
             Some(id) if id == member.server.id && id != leader.server.id => {
                 Some("says that it leads, too".to_owned())
             }
-            _ if role == Role::Spare || member.catches_up => None,
+            _ if role == Role::Spare || member.has(ProblemKind::CatchingUp) => None,
             Some(id) if id != leader.server.id => Some(format!("follows another leader, node {id}")),
             None if !is_silent => Some("knows no leader".to_owned()),
             _ if view.servers.len() != listed.len()
@@ -68,11 +70,13 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
 }
 
 /// What is wrong if no more than half of the voters serve. A leader takes seconds to notice that.
-/// Those with the ids in `heard` count in any case.
+/// Those with the ids in `heard` count although they cannot be asked.
 pub fn lost_majority(members: &[Member], heard: &[u64]) -> Option<String> {
     let voters = || members.iter().filter(|member| member.server.role == Role::Voter);
-    let (all, serving) =
-        (voters().count(), voters().filter(|it| it.serves() || heard.contains(&it.server.id)).count());
+    let (all, serving) = (
+        voters().count(),
+        voters().filter(|it| it.serves() || (it.answer.is_err() && heard.contains(&it.server.id))).count(),
+    );
     (2 * serving <= all)
         .then(|| format!("{serving} of {all} voters can be reached, and more than half are needed"))
 }
@@ -102,15 +106,9 @@ mod tests {
             let report = usual.iter().chain(items.iter().filter(|_| server.id == 3));
             let answer = Ok(report.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect());
             let view = Some(View { leader: None, servers: servers.clone() });
-            Member {
-                server: server.clone(),
-                answer,
-                view,
-                foreign: None,
-                lag: None,
-                catches_up: false,
-                connections: Vec::new(),
-            }
+            let mut member = Member::new(server.clone(), answer);
+            member.view = view;
+            member
         };
         let mut members: Vec<Member> = servers.iter().map(member).collect();
         mark_foreign(&mut members);

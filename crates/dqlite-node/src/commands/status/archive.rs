@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dqlite_archive::time::{show, spell};
-use dqlite_protocol::archived::{AGE_ITEM, ArchiveHealth, SECONDS_LEFT_ITEM};
+use dqlite_protocol::archived::ArchiveHealth;
+use dqlite_protocol::report::{Item, item};
 use serde_json::{Value, json};
 
 use super::member::Member;
@@ -24,21 +25,21 @@ pub struct ArchiveState {
 impl ArchiveState {
     /// `None` if no member expects an archive.
     pub fn of(members: &[Member], now: u64) -> Option<Self> {
-        let age = |member: &Member| member.number(AGE_ITEM).filter(|age| *age <= REPORT_AGE_MAX);
+        let age = |member: &Member| member.get(item::ARCHIVE_REPORT_AGE).filter(|age| *age <= REPORT_AGE_MAX);
         let informed = members.iter().filter(|it| age(it).is_some()).min_by_key(|it| age(it));
         let sources = informed.map_or(members, std::slice::from_ref);
-        let latest = |name| sources.iter().filter_map(|member| member.number(name)).max();
-        latest("archive_due")?;
-        let is_in_time = |member: &Member| match member.number(SECONDS_LEFT_ITEM) {
+        let latest = |name: Item<u64>| sources.iter().filter_map(|member| member.get(name)).max();
+        latest(item::ARCHIVE_DUE)?;
+        let is_in_time = |member: &Member| match member.get(item::ARCHIVE_SECONDS_LEFT) {
             Some(seconds) => seconds > 0,
-            None => member.number("archive_due").is_some_and(|due| now <= due),
+            None => member.get(item::ARCHIVE_DUE).is_some_and(|due| now <= due),
         };
         Some(Self {
-            commit: latest("archive_commit").unwrap_or(0),
-            complete: latest("archive_complete").unwrap_or(0),
+            commit: latest(item::ARCHIVE_COMMIT).unwrap_or(0),
+            complete: latest(item::ARCHIVE_COMPLETE).unwrap_or(0),
             now,
             is_stuck: !sources.iter().any(is_in_time),
-            health: informed.and_then(|member| ArchiveHealth::from_report(|name| member.value(name))),
+            health: informed.and_then(|member| member.answer.as_ref().ok()?.archive_health()),
         })
     }
 

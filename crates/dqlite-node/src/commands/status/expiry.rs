@@ -1,5 +1,6 @@
 //! When the members' certificates expire. Members without TLS and those of earlier releases report no dates.
 
+use dqlite_protocol::report::{Item, item};
 use dqlite_wire::tls::now;
 use time::OffsetDateTime;
 
@@ -19,7 +20,8 @@ pub fn with_column(lines: Vec<impl Into<Vec<String>>>, members: &[Member]) -> Ve
 
 /// The renewals that are urgent.
 pub fn problems(members: &[Member]) -> impl Iterator<Item = String> {
-    let is_due = |member: &&Member| time(member, "renew_by").is_some_and(|at| at.unix_timestamp() <= now());
+    let is_due =
+        |member: &&Member| time(member, item::RENEW_BY).is_some_and(|at| at.unix_timestamp() <= now());
     members.iter().filter(is_due).filter_map(|member| {
         let (at, what) = first_expiry(member)?;
         let (date, hour, minute) = (at.date(), at.hour(), at.minute());
@@ -32,10 +34,10 @@ pub fn problems(members: &[Member]) -> impl Iterator<Item = String> {
 
 /// When the member's certificate ceases to work, and what expires then.
 fn first_expiry(member: &Member) -> Option<(OffsetDateTime, &'static str)> {
-    let dates = [("certificate_expires", "certificate"), ("ca_expires", "CA")];
+    let dates = [(item::CERTIFICATE_EXPIRES, "certificate"), (item::CA_EXPIRES, "CA")];
     dates.into_iter().filter_map(|(name, what)| Some((time(member, name)?, what))).min()
 }
 
-fn time(member: &Member, name: &str) -> Option<OffsetDateTime> {
-    OffsetDateTime::from_unix_timestamp(member.number(name)?.try_into().ok()?).ok()
+fn time(member: &Member, name: Item<u64>) -> Option<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp(member.get(name)?.try_into().ok()?).ok()
 }

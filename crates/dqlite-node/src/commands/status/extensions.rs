@@ -1,5 +1,6 @@
 //! Voters whose SQLite extensions differ: after a failover the same SQL would fail, or mean something else.
 
+use dqlite_protocol::report::item;
 use dqlite_wire::Role;
 
 use super::member::Member;
@@ -17,11 +18,11 @@ pub fn problems(members: &[Member], leader: Option<&str>) -> Vec<String> {
             list(member)
         )
     };
-    voters().filter(|member| !are_equivalent(list(member), wanted)).map(problem).collect()
+    voters().filter(|member| !are_equivalent(&list(member), &wanted)).map(problem).collect()
 }
 
-fn list(member: &Member) -> &str {
-    member.answer.iter().find_map(|report| report.get("sqlite_extensions")).map_or("none", String::as_str)
+fn list(member: &Member) -> String {
+    member.get(item::SQLITE_EXTENSIONS).unwrap_or_else(|| "none".to_owned())
 }
 
 /// Compares two lists of `NAME/PLATFORM/CHECKSUM`. Between platforms only the names can be compared.

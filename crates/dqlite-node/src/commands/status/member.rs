@@ -1,32 +1,41 @@
 //! One member of the cluster, as it answers for itself.
 
 use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use dqlite_cluster::{ClusterIdentity, REPORT_ITEM};
+use dqlite_cluster::ClusterIdentity;
 use dqlite_protocol::activity::ActiveConnection;
+use dqlite_protocol::health::{Health, Problem, ProblemKind, size};
+use dqlite_protocol::report::{Item, ItemValue, Report, check, item};
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 
 use super::statements;
-use crate::connect::{CATCHING_UP, ids};
 
-/// Room that a node needs beside that for its next snapshot.
-const SPARE_BYTES: u64 = 64 << 20;
+/// Entries that a member may lack before that is a problem: more than are on their way under load.
+const LAG_MAX: u64 = 10_000;
+
+/// How long to wait for a node's checks, which is beyond its own limits, and the least time between two looks.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+const CHECK_POLL: Duration = Duration::from_millis(5);
 
 pub struct Member {
     pub server: Server,
     /// What the member reports; nothing from one of the C library. The error says why there is no answer.
-    pub answer: Result<BTreeMap<String, String>, String>,
+    pub answer: Result<Report, String>,
     /// What it knows of its cluster, if it answers.
     pub view: Option<View>,
     /// Why the node that answers is not this member.
     pub foreign: Option<String>,
-    /// Committed entries that it has not applied.
-    pub lag: Option<u64>,
-    /// The leader promotes it, or sends it a snapshot.
-    pub catches_up: bool,
     /// Its clients that have a request or a transaction.
     pub connections: Vec<ActiveConnection>,
+    /// Committed entries that it has not applied.
+    lag: Option<u64>,
+    /// The problems that the leader finds in it.
+    judged: Vec<Problem>,
+    /// Kept for further questions, since a dial through a node can take seconds.
+    connection: Option<Connection>,
 }
 
 /// What nodes of all libraries tell.
@@ -37,61 +46,77 @@ pub struct View {
 }
 
 impl Member {
-    /// Asks the member over its connection.
+    pub fn new(server: Server, answer: Result<Report, String>) -> Self {
+        let (view, foreign, connections, lag, judged, connection) = Default::default();
+        Self { server, answer, view, foreign, connections, lag, judged, connection }
+    }
+
+    /// Asks the member over its connection, and has it check its disk.
     pub fn of(server: Server, connection: Result<Connection, Error>) -> Self {
-        let mut connections = Vec::new();
         let ask = |mut connection: Connection| {
-            let report = connection.report_if_offered()?;
-            connections = statements::ask(&mut connection)?;
-            Ok((
-                report,
-                View { leader: connection.leader()?.map(|(id, _)| id), servers: connection.servers()? },
-            ))
+            let answer = checked_report(&mut connection, check::DISK);
+            if answer.is_err() {
+                return Ok(Self::new(server.clone(), answer));
+            }
+            Ok(Self {
+                connections: statements::ask(&mut connection)?,
+                view: Some(View {
+                    leader: connection.leader()?.map(|(id, _)| id),
+                    servers: connection.servers()?,
+                }),
+                connection: Some(connection),
+                ..Self::new(server.clone(), answer)
+            })
         };
-        let (answer, view) = match connection.and_then(ask) {
-            Ok((report, view)) => (Ok(report.into_iter().collect()), Some(view)),
-            Err(error) => (Err(error.to_string()), None),
-        };
-        Self { server, answer, view, foreign: None, lag: None, catches_up: false, connections }
+        connection.and_then(ask).unwrap_or_else(|error| Self::new(server, Err(error.to_string())))
+    }
+
+    /// Replaces the report by one after these checks.
+    pub fn ask_again(&mut self, checks: u64) {
+        if let Some(connection) = self.connection.as_mut().filter(|_| self.answer.is_ok()) {
+            self.answer = checked_report(connection, checks);
+        }
+    }
+
+    pub fn get<T: ItemValue>(&self, item: Item<T>) -> Option<T> {
+        self.answer.as_ref().ok()?.get(item)
     }
 
     /// The identity of its cluster, if it has one.
     pub fn cluster(&self) -> Option<ClusterIdentity> {
-        ClusterIdentity::decode(self.value(REPORT_ITEM)?.as_bytes())
+        self.get(item::CLUSTER_RECORD)
+    }
+
+    /// Whether it or the leader finds such a problem in it.
+    pub fn has(&self, kind: ProblemKind) -> bool {
+        self.health().has(kind) || self.judged.iter().any(|problem| problem.kind() == kind)
     }
 
     /// Whether its vote can count.
     pub fn serves(&self) -> bool {
-        self.answer.is_ok() && self.foreign.is_none() && self.value("available") != Some("0")
+        self.answer.is_ok()
+            && self.foreign.is_none()
+            && !self.has(ProblemKind::Failed)
+            && !self.has(ProblemKind::Diverged)
     }
 
-    pub fn value(&self, name: &str) -> Option<&str> {
-        self.answer.as_ref().ok()?.get(name).map(String::as_str)
+    /// Takes the leader's findings, and sets the lag. A spare gets no entries, and cannot lag.
+    pub fn compare(&mut self, leader: &Report) {
+        let findings = leader.health().members.into_iter();
+        self.judged = findings.filter(|(id, _)| *id == self.server.id).map(|(_, problem)| problem).collect();
+        if self.server.role == Role::Spare || self.foreign.is_some() {
+            return;
+        }
+        // Leaders of earlier releases report only this.
+        if leader.get(item::IN_CONTACT).is_some_and(|ids| !ids.contains(&self.server.id)) {
+            self.judged.push(ProblemKind::Silent.into());
+        }
+        let indexes = leader.get(item::COMMIT_INDEX).zip(self.get(item::APPLIED_INDEX));
+        self.lag = indexes.map(|(all, has)| all.saturating_sub(has));
     }
 
-    /// A number of the report.
-    pub fn number(&self, name: &str) -> Option<u64> {
-        self.value(name)?.parse().ok()
-    }
-
-    /// The ids of those that this leader promotes, or sends a snapshot.
-    pub fn catching_up(&self) -> Vec<u64> {
-        ids(self.value(CATCHING_UP).unwrap_or_default())
-    }
-
-    /// The ids of those that answer this leader.
-    pub fn in_contact(&self) -> Vec<u64> {
-        ids(self.value("in_contact").unwrap_or_default())
-    }
-
-    /// Sets the lag behind a leader that has committed so many entries. A spare gets none, and cannot lag.
-    pub fn compare(&mut self, committed: Option<u64>) {
-        let committed = committed.filter(|_| self.server.role != Role::Spare && self.foreign.is_none());
-        self.lag = committed.zip(self.number("applied_index")).map(|(all, has)| all.saturating_sub(has));
-    }
-
-    /// What needs care.
-    pub fn problems(&self, lag_max: u64) -> Vec<String> {
+    /// What needs care, apart from [`Self::passing_problem`].
+    pub fn problems(&self) -> Vec<String> {
         let address = &self.server.address;
         if let Some(foreign) = &self.foreign {
             return vec![format!("{address} {foreign}")];
@@ -103,25 +128,36 @@ impl Member {
                 error.trim_start_matches(&format!("{address}: "))
             ));
         }
-        if self.value("available") == Some("0") {
-            problems.push(format!("{address} has given up after an error: see its log, and start it again"));
-        }
-        if let Some(index) = self.number("lost_index") {
-            problems.push(format!(
-                "{address} has lost its log entries up to {index}, and votes only for a node that has them"
-            ));
-        }
-        if self.catches_up && self.answer.is_ok() {
-            problems.push(format!("{address} is getting the databases"));
-        } else if let Some(lag) = self.lag.filter(|lag| *lag > lag_max) {
+        problems
+            .extend(self.findings().iter().filter(|it| !may_pass(it)).map(|it| format!("{address} {it}")));
+        if let Some(lag) = self.lag.filter(|lag| *lag > LAG_MAX && !self.has(ProblemKind::CatchingUp)) {
             problems.push(format!("{address} is {lag} entries behind the leader"));
         }
-        if let (Some(free), Some(needed)) = (self.number("free_bytes"), self.number("snapshot_bytes_max"))
-            && free < needed.saturating_add(SPARE_BYTES)
-        {
-            problems.push(format!("{address} has {} free, too little for the next snapshot", bytes(free)));
-        }
         problems
+    }
+
+    /// Its first problem of the kinds that also follow a start or an election, unless another problem explains it.
+    pub fn passing_problem(&self) -> Option<String> {
+        let problem = self.findings().into_iter().find(may_pass).filter(|_| self.problems().is_empty())?;
+        Some(format!("{} {problem}", self.server.address))
+    }
+
+    fn health(&self) -> Health {
+        self.answer.as_ref().map(Report::health).unwrap_or_default()
+    }
+
+    /// Its own findings and the leader's, as far as they matter in the role that the leader has given it.
+    fn findings(&self) -> Vec<Problem> {
+        let health = self.health();
+        let mut all: Vec<_> =
+            self.judged.iter().filter(|it| !health.has(it.kind())).chain(&health.own).cloned().collect();
+        all.retain(|problem| match problem.kind() {
+            ProblemKind::AwaitsRole => false,
+            ProblemKind::CatchingUp => self.answer.is_ok(),
+            kind => self.server.role != Role::Spare || !kind.concerns_replication(),
+        });
+        all.sort();
+        all
     }
 
     /// The member's line of the table.
@@ -132,28 +168,27 @@ impl Member {
             Ok(_) if leader == Some(&self.server.address) => "leader",
             Ok(_) => "running",
         };
-        let text = |name| self.value(name).unwrap_or("-").to_owned();
-        let size = |name| self.number(name).map_or_else(|| "-".to_owned(), bytes);
+        let text = |item| self.get(item).unwrap_or_else(|| "-".to_owned());
+        let size = |item| self.get(item).map_or_else(|| "-".to_owned(), size);
         let lag = self.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
         let (address, role) = (self.server.address.clone(), self.server.role.name().to_owned());
-        let (version, sqlite) = (text("version"), text("sqlite"));
-        [address, role, state.to_owned(), lag, version, sqlite, size("directory_bytes"), size("free_bytes")]
+        let (version, sqlite) = (text(item::VERSION), text(item::SQLITE));
+        [
+            address,
+            role,
+            state.to_owned(),
+            lag,
+            version,
+            sqlite,
+            size(item::DIRECTORY_BYTES),
+            size(item::FREE_BYTES),
+        ]
     }
 
     /// The member for programs, with all that it reports.
     pub fn json(&self) -> Value {
-        let report: BTreeMap<&String, Value> = self
-            .answer
-            .iter()
-            .flatten()
-            .map(|(name, text)| {
-                // An identity or a database's name may happen to have no letters.
-                let number =
-                    text.parse::<u64>().ok().filter(|_| !matches!(name.as_str(), "cluster" | "databases"));
-                let plain = || number.map_or_else(|| Value::from(text.as_str()), Value::from);
-                (name, if name == CATCHING_UP || name == "in_contact" { ids(text).into() } else { plain() })
-            })
-            .collect();
+        let texts = self.answer.iter().flat_map(Report::texts);
+        let report: BTreeMap<_, _> = texts.map(|(name, text)| (name, json_value(name, text))).collect();
         json!({
             "id": self.server.id,
             "address": self.server.address,
@@ -165,12 +200,100 @@ impl Member {
     }
 }
 
-/// A size for people.
-fn bytes(count: u64) -> String {
-    match count {
-        0..1024 => format!("{count} bytes"),
-        1024..1_048_576 => format!("{} KiB", count >> 10),
-        1_048_576..1_073_741_824 => format!("{} MiB", count >> 20),
-        _ => format!("{:.1} GiB", (count >> 20) as f64 / 1024.0),
+/// Starts the checks, and returns the first report with their results.
+fn checked_report(connection: &mut Connection, mut checks: u64) -> Result<Report, String> {
+    let begun = Instant::now();
+    while begun.elapsed() < CHECK_TIMEOUT {
+        let report = connection.checked_report(std::mem::take(&mut checks)).map_err(|it| it.to_string())?;
+        let health = report.health();
+        if !health.is_checking || health.has(ProblemKind::DiskStalled) {
+            return Ok(report);
+        }
+        thread::park_timeout(CHECK_POLL.max(begun.elapsed() / 16));
+    }
+    Err(format!("its health checks have not ended in {} s", CHECK_TIMEOUT.as_secs()))
+}
+
+fn may_pass(problem: &Problem) -> bool {
+    problem.kind().concerns_replication() || matches!(problem.kind(), ProblemKind::Held | ProblemKind::CutOff)
+}
+
+fn json_value(name: &str, text: &str) -> Value {
+    if [item::CATCHING_UP.name(), item::IN_CONTACT.name()].contains(&name) {
+        return Vec::<u64>::from_text(text).into();
+    }
+    // An identity or a database's name may happen to have no letters.
+    let number =
+        u64::from_text(text).filter(|_| ![item::CLUSTER.name(), item::DATABASES.name()].contains(&name));
+    number.map_or_else(|| text.into(), Value::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(report: &[(&str, &str)], lag: u64) -> Member {
+        let server = Server { id: 1, address: "a:1".to_owned(), role: Role::Voter };
+        Member { lag: Some(lag), ..Member::new(server, Ok(report.iter().copied().collect())) }
+    }
+
+    #[test]
+    fn a_spare_does_not_lag_since_it_gets_no_entries() {
+        for (role, lag) in [(Role::Voter, Some(7)), (Role::StandBy, Some(7)), (Role::Spare, None)] {
+            let mut member =
+                Member { lag: None, ..member(&[("applied_index", "3"), ("problems", "behind")], 0) };
+            member.server.role = role;
+            member.compare(&Report::from_iter([("commit_index", "10")]));
+            assert_eq!((member.lag, member.passing_problem().is_some()), (lag, lag.is_some()), "{role:?}");
+        }
+    }
+
+    #[test]
+    fn the_leader_judges_a_member_that_reports_nothing() {
+        for (item, expected, serves) in [
+            (
+                ("member_problems", "1 lags\n2 silent"),
+                "a:1 has not stored the leader's entries in time",
+                true,
+            ),
+            (("in_contact", "2,3"), "a:1 does not answer the leader", true),
+            (("member_problems", "1 diverged entry 7 differs"), "nor votes: entry 7 differs", false),
+        ] {
+            let mut member = member(&[], 0);
+            member.compare(&Report::from_iter([("problems", ""), item]));
+            let found: Vec<_> = member.problems().into_iter().chain(member.passing_problem()).collect();
+            assert!(found.len() == 1 && found[0].ends_with(expected), "{found:?}");
+            assert_eq!(member.serves(), serves);
+        }
+    }
+
+    #[test]
+    fn what_needs_care_is_named() {
+        let fine = [
+            ("available", "1"),
+            ("database_bytes", "9000000000"),
+            ("snapshot_bytes_max", "1000"),
+            ("free_bytes", "1000000000"),
+        ];
+        assert_eq!(member(&fine, LAG_MAX).problems(), [""; 0]);
+        assert_eq!(member(&[], 0).problems(), [""; 0], "a server of the C library tells nothing");
+        for (name, value, lag, problem) in [
+            ("available", "0", 0, "has given up"),
+            ("lost_index", "60", 0, "has lost its log entries up to 60"),
+            ("free_bytes", "999", 0, "bytes free"),
+            ("snapshot_bytes_max", "9000000000", 0, "too little for the next snapshot"),
+            ("problems", "damaged app, page 3", 0, "has a damaged database: app, page 3"),
+            ("x", "y", LAG_MAX + 1, "behind"),
+        ] {
+            let mut report = fine.to_vec();
+            report.retain(|(known, _)| *known != name);
+            report.push((name, value));
+            let found = member(&report, lag).problems();
+            assert!(found.len() == 1 && found[0].contains(problem), "{found:?}");
+        }
+        let mut joining = member(&fine, 0);
+        joining.compare(&Report::from_iter([("catching_up", "1")]));
+        joining.lag = Some(LAG_MAX + 1);
+        assert_eq!(joining.problems(), ["a:1 is getting the databases"]);
     }
 }

@@ -82,10 +82,8 @@ mod tests {
             sql: "SELECT ?".to_owned(),
             lock_sql: String::new(),
         };
-        let members = [Member {
-            connections: (1..=12).map(running).collect(),
-            ..Member::of(server, Err(Error::NoLeader(Vec::new())))
-        }];
+        let mut members = [Member::new(server, Err(String::new()))];
+        members[0].connections = (1..=12).map(running).collect();
         let lines = slow(&members);
         assert_eq!(lines[0], "connection 6 has run a statement on app for 6.0s: SELECT ?");
         assert_eq!(lines[LINES_MAX..], ["and 2 more: see dqlite-node top"]);

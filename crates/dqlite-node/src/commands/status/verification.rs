@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dqlite_protocol::report::item;
 use dqlite_protocol::verify::Check;
 
 use super::member::Member;
@@ -12,10 +13,8 @@ pub fn problems(members: &[Member]) -> BTreeSet<String> {
     for member in members.iter().filter(|member| member.foreign.is_none()) {
         for check in Check::ALL {
             let subject = if check == Check::Archive { "the archive" } else { &member.server.address };
-            let findings = member.answer.iter().filter_map(|report| report.get(check.report_item()));
-            found.extend(
-                findings.flat_map(|it| it.lines()).map(|it| format!("{subject} failed verification: {it}")),
-            );
+            let findings = member.get(item::findings(check)).unwrap_or_default();
+            found.extend(findings.lines().map(|it| format!("{subject} failed verification: {it}")));
         }
     }
     found

@@ -144,9 +144,13 @@ async fn answer_probe(mut tcp: TcpStream) -> io::Result<()> {
     let head = String::from_utf8_lossy(&head);
     let mut words = head.split([' ', '?']);
     let (method, path) = (words.next(), words.next());
-    let status = if path == Some("/livez") { "200 OK" } else { "503 Service Unavailable" };
-    let text = "waiting for its peers\n";
-    let (length, body) = (text.len(), if method == Some("HEAD") { "" } else { text });
+    let waiting = || "waiting for its peers\n".to_owned();
+    let (status, text) = match path {
+        Some("/metrics") => ("200 OK", dqlite::admin::waiting_metrics()),
+        Some("/livez") => ("200 OK", waiting()),
+        _ => ("503 Service Unavailable", waiting()),
+    };
+    let (length, body) = (text.len(), if method == Some("HEAD") { "" } else { &text });
     let answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
     );

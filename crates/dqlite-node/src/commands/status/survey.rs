@@ -1,0 +1,103 @@
+//! One round of questions to all servers, and the problems that their answers show.
+
+use std::thread;
+
+use dqlite_protocol::report::check;
+use dqlite_wire::{Cluster, FoundLeader, Role, Server};
+
+use super::archive::ArchiveState;
+use super::member::Member;
+use super::unlisted::{self, Unlisted};
+use super::{agreement, expiry, extensions, statements, verification};
+use crate::connect;
+
+pub struct Survey {
+    /// The leader's address, if it was found. It is then the first member.
+    pub leader: Option<String>,
+    pub members: Vec<Member>,
+    unlisted: Vec<Unlisted>,
+    /// The error that names a given server of another cluster.
+    stranger: Option<String>,
+}
+
+impl Survey {
+    /// The leader is asked first: a member that is asked later and has as many entries does not lag.
+    pub fn ask(cluster: &Cluster, leader: Option<FoundLeader>, servers: &[Server]) -> Self {
+        let (leader, stranger) = leader.map_or((None, None), |it| (Some(it.connection), it.foreign));
+        let address = leader.as_ref().map(|leader| leader.member_address().to_owned());
+        let is_leader = |server: &Server| Some(&server.address) == address.as_ref();
+        let (first, others): (Vec<Server>, Vec<Server>) = servers.iter().cloned().partition(is_leader);
+        let is_unlisted = |given: &&String| {
+            leader.as_ref().is_some_and(|it| it.address() != *given)
+                && others.iter().all(|it| it.address != **given)
+        };
+        let given: Vec<_> = cluster.servers().iter().filter(is_unlisted).collect();
+        let mut members =
+            Vec::from_iter(first.into_iter().zip(leader).map(|(it, leader)| Member::of(it, Ok(leader))));
+        let report = members.first().and_then(|leader| leader.answer.clone().ok()).unwrap_or_default();
+        let unlisted = thread::scope(|scope| {
+            let asked: Vec<_> = given.iter().map(|it| scope.spawn(|| Unlisted::ask(cluster, it))).collect();
+            members.extend(in_parallel(&others, |it| {
+                Member::of(it.clone(), connect::member(cluster, servers, it))
+            }));
+            asked.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
+        });
+        agreement::mark_foreign(&mut members);
+        members.iter_mut().for_each(|member| member.compare(&report));
+        Self { leader: address, members, unlisted, stranger: stranger.map(|it| it.to_string()) }
+    }
+
+    /// Has the voters that do not lead connect to each other, as they must when the leader stops.
+    pub fn check_links(&mut self) {
+        let followers = self.members.iter_mut().skip(1).filter(|it| it.server.role == Role::Voter);
+        in_parallel(followers, |member| member.ask_again(check::LINKS));
+    }
+
+    pub fn archive(&self) -> Option<ArchiveState> {
+        ArchiveState::of(&self.members, dqlite_wire::tls::now().try_into().unwrap_or(0))
+    }
+
+    /// The problems that are not worth a second look.
+    pub fn problems(&self) -> Vec<String> {
+        let members = &self.members;
+        let mut sorted: Vec<_> = members.iter().collect();
+        sorted.sort_by_key(|it| (it.server.role, &it.server.address));
+        let mut problems: Vec<String> = sorted.into_iter().flat_map(Member::problems).collect();
+        problems.extend(verification::problems(members));
+        problems.extend(statements::problems(members));
+        problems.extend(expiry::problems(members));
+        problems.extend(extensions::problems(members, self.leader.as_deref()));
+        problems.extend(self.archive().as_ref().and_then(ArchiveState::problem));
+        if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
+            problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
+        }
+        // A given server that is no member may be what is left of an earlier cluster.
+        problems.extend(self.stranger.clone().filter(|_| members.iter().all(|it| it.foreign.is_none())));
+        problems
+    }
+
+    /// The problems that a sound cluster also shows for a moment after a start, an election or a change of members.
+    pub fn passing_problems(&self) -> Vec<String> {
+        if self.leader.is_none() {
+            return Vec::new();
+        }
+        let mut problems = agreement::disagreements(&self.members);
+        let found = self.members.iter().filter_map(Member::passing_problem);
+        for problem in found.chain(unlisted::problems(&self.unlisted, &self.members)) {
+            if !problems.contains(&problem) {
+                problems.push(problem);
+            }
+        }
+        problems
+    }
+}
+
+fn in_parallel<T: Send, R: Send>(items: impl IntoIterator<Item = T>, run: impl Fn(T) -> R + Sync) -> Vec<R> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| run(item))).collect();
+        threads
+            .into_iter()
+            .map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
+}
