@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
+use dqlite_protocol::report::item;
 use dqlite_settings::Unit;
 use dqlite_wire::{Cluster, Connection, Error, Server};
 
@@ -134,16 +135,7 @@ pub fn changed<T>(result: Result<T, Error>, what: &str) -> anyhow::Result<T> {
     })
 }
 
-/// The item of a leader's report with the nodes that it promotes, or sends a snapshot.
-pub const CATCHING_UP: &str = "catching_up";
-
-/// The ids in such an item.
-pub fn ids(text: &str) -> Vec<u64> {
-    text.split(',').filter_map(|id| id.parse().ok()).collect()
-}
-
 /// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.
 pub fn catching_up(leader: &mut Connection) -> Result<Vec<u64>, Error> {
-    let report = leader.report_if_offered()?;
-    Ok(report.iter().find(|(name, _)| name == CATCHING_UP).map(|(_, text)| ids(text)).unwrap_or_default())
+    Ok(leader.node_report()?.get(item::CATCHING_UP).unwrap_or_default())
 }

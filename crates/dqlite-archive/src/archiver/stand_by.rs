@@ -5,7 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::archived::{AGE_ITEM, ArchiveHealth};
+use dqlite_protocol::archived::ArchiveHealth;
+use dqlite_protocol::report::item;
 use dqlite_wire::Connection;
 
 use super::status::{Activity, Duty};
@@ -114,10 +115,9 @@ impl Observer<'_> {
 
     /// What another archiver has reported just now, and when.
     fn writer(&mut self) -> Option<(ArchiveHealth, Instant)> {
-        let report = self.ask(Connection::report_if_offered)?;
-        let item = |name: &str| report.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
+        let report = self.ask(Connection::node_report)?;
         let (health, age) =
-            (ArchiveHealth::from_report(item)?, Duration::from_secs(item(AGE_ITEM)?.parse().ok()?));
+            (report.archive_health()?, Duration::from_secs(report.get(item::ARCHIVE_REPORT_AGE)?));
         let is_news = age < TAKEOVER && health.writer != self.context.status.writer();
         is_news.then_some((health, Instant::now().checked_sub(age)?))
     }

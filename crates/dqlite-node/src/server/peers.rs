@@ -21,12 +21,12 @@ use anyhow::{bail, ensure};
 use dqlite::admin::SettingValues;
 use dqlite_cluster::Origin;
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_protocol::report::item;
 use dqlite_settings::METRICS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::Founding;
 use super::{Options, Plan, Start, listen, running};
-use crate::connect::ids;
 use crate::server::identity;
 use crate::settings::addresses::{self, canonical};
 use crate::settings::tls;
@@ -208,12 +208,11 @@ fn follow_leader(
     // A stray peer must not keep the node out. `PeerWatch` reports it.
     let mut connection = Cluster::new(Arc::clone(connector), nodes).find_leader(ANSWER_TIMEOUT)?.connection;
     let members = connection.servers()?;
-    let report = connection.report_if_offered()?;
-    let item = |name| report.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
+    let report = connection.node_report()?;
     let leader = Leader {
         address: connection.member_address().to_owned(),
-        term: item("term").and_then(|term| term.parse().ok()),
-        in_contact: item("in_contact").map(ids),
+        term: report.get(item::TERM),
+        in_contact: report.get(item::IN_CONTACT),
         members,
     };
     match survey.handle_leader(&leader, begun.elapsed()) {

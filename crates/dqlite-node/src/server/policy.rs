@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use dqlite::admin::SettingValues;
+use dqlite_protocol::report::{Item, item};
 use dqlite_settings::{
     FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, METRICS, ROLE_GRACE, ROLE_GRACE_MS,
     ROLES_MAX, SERVER_REFRESH_MS, STANDBYS, VOTERS,
@@ -57,9 +58,9 @@ impl Options {
     /// Takes the numbers that were not given from the cluster's leader. Else this node would undo them when it leads.
     pub fn adopt_from(&mut self, cluster: &Cluster) -> Result<(), Error> {
         let mut leader = cluster.find_leader(LEADER_TIMEOUT)?.connection;
-        let report = leader.report_if_offered()?;
-        let told = |item: &str| report.iter().find(|(name, _)| name == item)?.1.parse().ok();
-        match (told("target_voters"), told("target_standbys")) {
+        let report = leader.node_report()?;
+        let told = |item: Item<i32>| u32::try_from(report.get(item)?).ok();
+        match (told(item::TARGET_VOTERS), told(item::TARGET_STANDBYS)) {
             (Some(voters), Some(standbys)) => self.adopt(voters, standbys),
             _ => self.adopt_roles(&leader.servers()?.iter().map(|server| server.role).collect::<Vec<_>>()),
         }
