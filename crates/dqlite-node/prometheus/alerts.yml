@@ -46,11 +46,11 @@ groups:
           runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-node-reports-a-problem'
 
       - alert: DqliteBadReplica
-        expr: dqlite_problem{problem=~"diverged|damaged"} == 1 or dqlite_peer_problem{problem="diverged"}
+        expr: dqlite_problem{problem=~"diverged|other_leader|damaged"} == 1
         labels:
           severity: critical
         annotations:
-          summary: The data of node {{ or $labels.peer $labels.node }} of job {{ $labels.job }} is {{ $labels.problem }}.
+          summary: The data of node {{ $labels.node }} of job {{ $labels.job }} may be wrong ({{ $labels.problem }}).
           runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#a-node-reports-a-problem'
 
       # A rolling restart of five voters stays below the limit.

@@ -44,6 +44,8 @@ kinds! {
     Failed = "failed", "has given up after an error: see its log, and start it again";
     /// The detail names the database and the evidence.
     Damaged = "damaged", "has a damaged database";
+    /// The detail is the evidence. It does not say which side is the stray one.
+    OtherLeader = "other_leader", "ignores a leader with another history";
     DiskFails = "disk_fails", "cannot write to its disk";
     DiskStalled = "disk_stalled", "has a disk that hangs";
     DiskFull = "disk_full", "cannot store entries for lack of disk space or file descriptors";
@@ -77,7 +79,7 @@ impl ProblemKind {
             Held | Diverged | Failed | DiskFails | DiskStalled | LostEntries | NoCluster | NotMember
             | NoLeader | Behind | AwaitsRole => true,
             Damaged | DiskFull | SqlBlocked => !leads,
-            LowDiskSpace | CutOff | CatchingUp | Silent | Lags | Other => false,
+            OtherLeader | LowDiskSpace | CutOff | CatchingUp | Silent | Lags | Other => false,
         }
     }
 

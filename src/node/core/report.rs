@@ -84,11 +84,15 @@ impl Core {
     }
 
     fn own_problems(&self, listed: Option<&Listed>, now: Time) -> Vec<Problem> {
+        if let Some(reason) = self.consensus.divergence() {
+            return vec![ProblemKind::Diverged.with(reason)];
+        }
         if let Some(error) = self.unavailable() {
             return vec![ProblemKind::Failed.with(error)];
         }
         let mut found: Vec<Problem> = self.consensus.stalls().into_iter().map(Problem::from).collect();
         found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
+        found.extend(self.consensus.other_leader(now).map(|text| ProblemKind::OtherLeader.with(text)));
         found.extend(self.readiness(now).check(listed).err());
         found
     }
