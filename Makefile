@@ -90,6 +90,7 @@ Install, with PREFIX, LIBDIR, INCLUDEDIR, PKGCONFIGDIR and DESTDIR as usual.
 Try and test.
   make demo               three nodes, with the leader killed under load
   make check              the tests for every change
+  make scenarios          system tests on real nodes; ONLY=EXPRESSION for some
   make clippy             the lints of all crates
   make header             write the C headers anew from src/ffi
   make reference          write docs/reference anew from the code

@@ -2,6 +2,7 @@
 #
 #   make check              the tests for every change; ends with each part's result and time. CI adds `make shipped-check`
 #   make test               of it the Rust tests; ffi-test, install-test, program-test, release-test and go-test are the rest
+#   make scenarios          the system tests that pytest runs; ONLY=EXPRESSION for those that match, SEED=N, SEEDS=COUNT, WORKERS=COUNT
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
 #   make release            make HEAD a release: record its samples, and raise the number
@@ -124,11 +125,30 @@ package-test: shared static vfs
 	$(BUILD_NODE)
 	tests/system/packages/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node '$(DIST)/libdqlitevfs.so'
 
+# Scenarios mostly wait, so more of them run at once than a small machine has processors.
+# Only the command line sets these: the names are common in the environment.
+WORKERS := 5
+ONLY    :=
+SEED    := 1
+SEEDS   := 1
+SCENARIOS = tools/scenarios --libraries='$(DIST)' --program=$(PROGRAMS_TARGET)/debug/dqlite-node --seed=$(SEED) --seeds=$(SEEDS) \
+	--numprocesses=$(WORKERS) --maxschedchunk=1 --durations=5 -ra
+
+# Without optimisation, unless PROFILE is given.
+.PHONY: scenarios scenario-test
+scenarios:
+	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=dev) scenario-test
+
+scenario-test: shared vfs
+	$(BUILD_NODE)
+	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
+
 # The program dqlite-node and libdqlitevfs.so.
 program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
 program-test: shared vfs
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
 	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
+	$(SCENARIOS) -m check
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -149,6 +169,7 @@ program-test: shared vfs
 # A part of that on the programs in dist/, which CI builds with optimisation.
 .PHONY: built-programs-test
 built-programs-test: all programs
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m shipped
 	$(WITH_PROGRAMS) tests/system/manual/run '$(DIST)' '$(DIST)/dqlite-node'
 	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(DIST))/dqlite-node'
 	$(WITH_PROGRAMS) tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node '$(DIST)/dqlite-node'
@@ -267,7 +288,7 @@ arm64-test:
 
 # Each part has a rule soak-NAME.
 SOAK_PARTS := programs incus hosts go race cluster histories sessions packages package-source package-upgrade arm64 vfs large \
-	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts
+	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts machines
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
 UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))
@@ -279,6 +300,13 @@ soak-list:
 	@printf '%s\n' $(SOAK_PARTS)
 
 soak-earlier-tls: earlier-tls-test
+
+# As root: machines that lose power, links or disks, with more seeds.
+soak-machines: SEEDS := 20
+soak-machines: shared vfs
+	@tools/deps file-systems
+	$(BUILD_NODE)
+	$(SCENARIOS) tests/system/machines
 
 # Prometheus scrapes a cluster whose majority is stopped.
 soak-alerts:
