@@ -1,8 +1,9 @@
 """A connection that speaks the client protocol, and raises on a failure response."""
 
+import socket
 import struct
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Union
 
 from .tools import wire_client
@@ -29,6 +30,11 @@ class Client:
 
     def close(self) -> None:
         self._connection.close()
+
+    def interrupt(self) -> None:
+        """Wakes a thread that waits for a response, with `Unavailable`."""
+        with suppress(OSError):
+            self._connection.sock.shutdown(socket.SHUT_RD)
 
     def call(self, request: str, **fields: object) -> dict[str, Any]:
         """Sends a request of `tools/wire_client.py`. Returns the fields of the response."""
