@@ -153,7 +153,6 @@ program-test: shared vfs
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
-	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/deployment $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -317,7 +316,7 @@ soak-alerts:
 soak-file-systems: shared
 	@tools/deps file-systems
 	$(BUILD_NODE)
-	tests/system/limits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --file-systems
+	$(SCENARIOS) tests/system/limits
 
 # Cluster identity beside every library that has none.
 soak-identity: shared

@@ -100,6 +100,10 @@ class Cluster(ExitStack):
             self.wait_until_ready(node)
         return node
 
+    def serve(self, directory: Path | str, address: str, *options: str, wait: bool = True, **setup: Any) -> Node:
+        """`new` and `start`, for a scenario that gives `--new-cluster` or `--join` itself."""
+        return self.start(self.new(directory=directory, address=address, **setup), *options, wait=wait)
+
     def wait_until_ready(self, which: Which) -> None:
         node = self[which]
         until(f"the start of {node.directory}", lambda: self._setups[node].host.is_ready(node))
