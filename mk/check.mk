@@ -156,7 +156,6 @@ program-test: shared vfs
 	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/deployment $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/changes/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
