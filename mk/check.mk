@@ -152,7 +152,6 @@ program-test: shared vfs
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --other sid
 	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/archive/deployment $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -318,10 +317,9 @@ soak-file-systems: shared
 	$(SCENARIOS) tests/system/limits
 
 # Cluster identity beside every library that has none.
-soak-identity: shared
+soak-identity: shared vfs
 	$(BUILD_NODE)
-	older=$$(PROFILE='$(PROFILE)' tools/build-commit bd4d8c1) && tests/system/identity/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node \
-		--other bookworm --other trixie --other sid $${older:+--other "$$older"}
+	$(SCENARIOS) tests/system/identity
 
 # The runbook for Kubernetes; `make check` follows the one for Compose.
 soak-containers: shared vfs

@@ -102,6 +102,15 @@ def debian():
 
 
 @pytest.fixture(scope="session")
+def release_2():
+    """The folder with the library and the server of that release. Building them takes minutes, so it is for the soak."""
+    build = [ROOT / "tools/build-commit", "bd4d8c1", "programs"]
+    if not (built := subprocess.check_output(["flock", build[0], *build], env={**os.environ, "PROFILE": "dev"}, text=True).strip()):
+        raise Missing("git does not have release 2")
+    return Path(built)
+
+
+@pytest.fixture(scope="session")
 def c_host(dist, build_folder):
     """tools/host.c on the library under test."""
     return Library(str(dist), build_folder)

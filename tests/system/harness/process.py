@@ -71,6 +71,10 @@ class Process:
 
         until(f"{text!r} in {self._log}", is_there)
 
+    def wait_for_line(self, text: str) -> None:
+        """Waits until it has printed `text` in any of its runs."""
+        until(f"{text!r} in {self._log}", lambda: text in self.log())
+
     def send_signal(self, number: signal.Signals) -> None:
         self._process.send_signal(number)
 

@@ -42,6 +42,21 @@ class NodeProgram:
         except Failure as error:
             raise Unavailable(str(error)) from None
 
+    def refuse(self, reason: str, *words: str | Path) -> None:
+        """Runs a command that must exit with 1 and print `reason`."""
+        status, output = self.outcome(*words)
+        if status != 1 or reason not in output:
+            raise Failure(f"dqlite-node {' '.join(map(str, words))}: {reason!r} expected, found exit status {status}: {output}")
+
+    def outcome(self, *words: str | Path) -> tuple[int, str]:
+        """The exit status and all output of a command."""
+        done = self.run(*words)
+        return done.returncode, done.stdout + done.stderr
+
+    def sql(self, servers: str, text: str, database: str = "app") -> list[str]:
+        """The lines of the result as CSV, without the header."""
+        return self.require("sql", "--servers", servers, "--timeout", "1m", "--format", "csv", database, text).splitlines()[1:]
+
     def status(self, addresses: Sequence[str], *options: str) -> dict[str, Any]:
         """What `status --json` prints, and its exit status as `code`."""
         done = self.run("status", "--json", "--servers", ",".join(addresses), *options)
