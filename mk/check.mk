@@ -153,8 +153,6 @@ program-test: shared vfs
 	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/archive/deployment $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -330,8 +328,8 @@ soak-containers: shared vfs
 soak-archive: shared
 	$(BUILD_NODE)
 	DQLITE_TEST_ARCHIVE_SEEDS=300 $(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib every_commit_in_the_window
-	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --seeds 20 --faults 20
-	tests/system/archive/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --s3 --seeds 3 --faults 9
+	$(SCENARIOS) tests/system/archive -m check --seeds=20 --faults=20
+	$(SCENARIOS) tests/system/archive -m soak --seeds=3 --faults=9 --numprocesses=1
 
 # The packages as they are given out, in three releases of Debian.
 soak-packages: deb

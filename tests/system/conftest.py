@@ -7,7 +7,7 @@ import shlex
 import shutil
 import subprocess
 import tempfile
-from contextlib import ExitStack, closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -25,6 +25,7 @@ def pytest_addoption(parser):
     group.addoption("--program", default="target/crates/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
     group.addoption("--seed", type=int, default=1, help="the first seed of random scenarios")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
+    group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
 
 
 def pytest_generate_tests(metafunc):
@@ -61,7 +62,7 @@ def apply_skip_rule(item, report, reason):
 def repeating_command(item):
     options = {name: item.config.getoption(name) for name in ("libraries", "program")}
     if "seed" in item.fixturenames:
-        options["seed"] = item.callspec.params["seed"]
+        options.update(seed=item.callspec.params["seed"], faults=item.config.option.faults)
     return shlex.join(["tools/scenarios", *(f"--{name}={value}" for name, value in options.items()), item.nodeid])
 
 
@@ -84,21 +85,25 @@ def build_folder():
 
 
 @pytest.fixture(scope="session")
-def debian():
+def online():
+    """`with online():` leaves the scenario's network namespace, to install packages."""
+    with closing(NetworkNamespace()) as outside:
+        yield lambda: nullcontext() if os.path.samefile(outside.path, "/proc/thread-self/ns/net") else outside.entered()
+
+
+@pytest.fixture(scope="session")
+def debian(online):
     """Takes a name of tools/fetch-c-library, and returns the folder with those packages."""
 
     @functools.cache
     def fetch(name):
-        with ExitStack() as stack:
-            if not os.path.samefile(outside.path, "/proc/thread-self/ns/net"):
-                stack.enter_context(outside.entered())
+        with online():
             done = subprocess.run([ROOT / "tools/fetch-c-library", name], stdout=subprocess.PIPE, text=True, check=False)
         if done.returncode:
             raise Missing(f"the packages of {name} cannot be fetched")
         return Path(done.stdout.strip())
 
-    with closing(NetworkNamespace()) as outside:
-        yield fetch
+    return fetch
 
 
 @pytest.fixture(scope="session")
@@ -136,8 +141,8 @@ def disk_faults(build_folder):
 
 
 @pytest.fixture(autouse=True)
-def has_private_network(debian):
-    """Gives each scenario a network namespace, where that is allowed. Fixtures of a wider scope, such as `debian`, come first and can download."""
+def has_private_network(online):
+    """Gives each scenario a network namespace, where that is allowed. Fixtures of a wider scope are set up outside it."""
     try:
         namespace = NetworkNamespace.create()
     except Missing:

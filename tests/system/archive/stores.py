@@ -1,15 +1,18 @@
 """The places of an archive. Each can go down and come back."""
 
+import fcntl
 import json
 import os
-import shutil
 import subprocess
 import urllib.error
 import urllib.request
 
-from harness import ROOT, until
+import pytest
+from harness import ROOT, Missing, require, until
 
 KEY, SECRET = "test-key", "test-secret"
+
+in_each_store = pytest.mark.parametrize("store", ["directory", pytest.param("s3", marks=pytest.mark.soak)], indirect=True)
 
 
 class DirectoryStore:
@@ -37,13 +40,16 @@ class DirectoryStore:
 
 
 def install_seaweedfs():
-    """The program `weed`, or None without micromamba. Call this outside the network namespace first."""
+    """The program `weed`."""
     prefix = ROOT / "target/tools/seaweedfs"
-    if not (prefix / "bin/weed").exists():
-        if not shutil.which("micromamba"):
-            return None
-        create = ["micromamba", "create", "--quiet", "--yes", "--prefix", prefix]
-        subprocess.run([*create, "--override-channels", "--channel", "conda-forge", "seaweedfs"], stdout=subprocess.DEVNULL, check=True)
+    # One worker installs it, and the others wait.
+    with open(__file__) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (prefix / "bin/weed").exists():
+            require("micromamba")
+            create = ["micromamba", "create", "--quiet", "--yes", "--prefix", prefix]
+            if subprocess.call([*create, "--override-channels", "--channel", "conda-forge", "seaweedfs"], stdout=subprocess.DEVNULL):
+                raise Missing("micromamba cannot install seaweedfs")
     return prefix / "bin/weed"
 
 

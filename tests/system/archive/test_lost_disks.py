@@ -1,26 +1,12 @@
-#!/usr/bin/env python3
-"""Deployments that lose all their disks, with a directory and with a real S3 server, and options as people type them.
+"""Deployments that lose all their disks, with a directory and with a real S3 server, and options as people type them."""
 
-Exit: 0 all scenarios hold, 1 not.
-"""
-
-import argparse
 import re
 import shutil
-import socket
-import subprocess
-import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
-
-from harness import ROOT, Failure, NodeProgram, enter_private_network, free_address, skip, until, workspace
-from scene import check
-from stores import DirectoryStore, S3Store, install_seaweedfs
+import pytest
+from harness import ROOT, free_address, until
 
 KEY_FILE = ROOT / "crates/dqlite-archive/recorded/key"
 RESTORE = "--restore-if-empty"
@@ -30,10 +16,8 @@ BEGAN_EMPTY = "began empty"
 class Site:
     """Nodes that an orchestrator starts with the same options."""
 
-    def __init__(self, stack, folder, program, store):
-        self._stack, self.folder, self.store = stack, folder, store
-        # Nothing is inherited: the machine may have credentials and a proxy.
-        self.program = NodeProgram([program], {"TMPDIR": str(folder), "LIBDQLITE_SERVER_REFRESH_MS": "200", **store.variables}, folder)
+    def __init__(self, cluster, store):
+        self._cluster, self.folder, self.program, self.store = cluster, cluster.folder, cluster.program, store
         self.addresses, self.nodes = [free_address()], {}
 
     def start(self, *options, only=None):
@@ -41,8 +25,7 @@ class Site:
         peers = [] if "--new-cluster" in options else ["--peers", ",".join(self.addresses)]
         options = *peers, "--archive", self.store.location, "--archive-interval", "100ms", *options
         for address in only or self.addresses:
-            node = self.program.serve(self.disk(address), address, "--address", address, *options, wait=False)
-            self.nodes[address] = self._stack.enter_context(node)
+            self.nodes[address] = self._cluster.serve(self.disk(address), address, *options, wait=False)
         return self.nodes[min(self.addresses)]
 
     def disk(self, address):
@@ -69,19 +52,26 @@ class Site:
 
     def expect(self, *words):
         found = re.findall(r"row-(\w+)", self.sql("SELECT a FROM t ORDER BY rowid"))
-        check(found == list(words), f"{words} expected, found {found}")
+        assert found == list(words), f"{words} expected, found {found}"
         self.program.wait_until_healthy(self.addresses)
 
     def expect_no_cluster(self, reason):
         self.nodes[min(self.addresses)].wait_for(reason, 2)
-        check(all("serves at" not in node.output() for node in self.nodes.values()), f"a node serves despite: {reason}")
+        assert all("serves at" not in node.output() for node in self.nodes.values()), f"a node serves despite: {reason}"
 
     def expect_unconfirmed(self):
         until("the problem", lambda: BEGAN_EMPTY in self.output("status", "--servers", self.addresses[0]))
-        check(self.program.status(self.addresses)["code"] == 1, "the cluster is not degraded")
+        assert self.program.status(self.addresses)["code"] == 1, "the cluster is not degraded"
 
     def timelines(self):
         return re.findall(r"^timeline (\w+)", self.output("history", self.store.location), re.MULTILINE)
+
+
+@pytest.fixture
+def site(store, cluster):
+    # The server needs no library.
+    del cluster.program.environment["LD_LIBRARY_PATH"]
+    return Site(cluster, store)
 
 
 def lose_three_peers(site, start_again):
@@ -95,19 +85,19 @@ def lose_three_peers(site, start_again):
     site.lose_disks()
     start_again()
     site.expect("first")
-    check(site.sql(sample) == before, "the large row differs")
+    assert site.sql(sample) == before, "the large row differs"
     site.commit("second")
 
     founder = [min(site.addresses)]
     site.lose_disks(founder)
     node = site.start(RESTORE, only=founder)
     node.wait_for("serves at")
-    check("restoring the cluster" not in node.output(), "a node has restored beside its running cluster")
-    check(len(site.timelines()) == 2, "not one timeline for each cluster")
+    assert "restoring the cluster" not in node.output(), "a node has restored beside its running cluster"
+    assert len(site.timelines()) == 2, "not one timeline for each cluster"
     site.program.require("history", "--verify", site.store.location)
 
 
-def peers_come_back_alone_once_the_store_does(site):
+def test_peers_come_back_alone_once_the_store_does(site):
     def start_during_an_outage():
         site.store.kill()
         site.start(RESTORE)
@@ -117,7 +107,8 @@ def peers_come_back_alone_once_the_store_does(site):
     lose_three_peers(site, start_during_an_outage)
 
 
-def peers_come_back_from_s3(site):
+@pytest.mark.parametrize("store", ["s3"], indirect=True)
+def test_peers_come_back_from_s3(site):
     def start_first_with_a_wrong_key():
         site.program.environment["AWS_SECRET_ACCESS_KEY"] = "wrong"
         site.start(RESTORE)
@@ -132,10 +123,10 @@ def peers_come_back_from_s3(site):
     lose_three_peers(site, start_first_with_a_wrong_key)
     for number in range(1000):
         site.store.put_empty(f"{prefix}/-{number}")
-    check(len(site.timelines()) == 2, "the second page of a listing is missing")
+    assert len(site.timelines()) == 2, "the second page of a listing is missing"
 
 
-def an_empty_cluster_is_degraded_until_it_is_confirmed(site):
+def test_an_empty_cluster_is_degraded_until_it_is_confirmed(site):
     site.start()
     site.commit("old")
     site.lose_disks()
@@ -145,7 +136,7 @@ def an_empty_cluster_is_degraded_until_it_is_confirmed(site):
     node.kill()
     site.start()
     site.expect_unconfirmed()
-    check(BEGAN_EMPTY in site.output("export", "--from", site.store.location, "app", "out.db"), "export does not warn")
+    assert BEGAN_EMPTY in site.output("export", "--from", site.store.location, "app", "out.db"), "export does not warn"
     site.program.require("confirm", site.store.location)
     site.expect("new")
     disk = site.disk(site.addresses[0])
@@ -159,7 +150,7 @@ def an_empty_cluster_is_degraded_until_it_is_confirmed(site):
     site.expect("new")
 
 
-def an_unconfirmed_cluster_is_passed_over_only_without_tables(site):
+def test_an_unconfirmed_cluster_is_passed_over_only_without_tables(site):
     site.start()
     site.commit("old")
     site.lose_disks()
@@ -175,12 +166,12 @@ def an_unconfirmed_cluster_is_passed_over_only_without_tables(site):
     site.lose_disks()
     site.start(RESTORE)
     site.expect_no_cluster("has tables of its own")
-    check("several unconfirmed" in site.output("confirm", site.store.location), "one of two was confirmed")
+    assert "several unconfirmed" in site.output("confirm", site.store.location), "one of two was confirmed"
     site.program.require("confirm", "--timeline", site.timelines()[-1], site.store.location)
     site.expect("new")
 
 
-def a_rehearsal_is_not_taken_for_the_cluster(site):
+def test_a_rehearsal_is_not_taken_for_the_cluster(site):
     site.start()
     site.commit("real")
     [real], address = site.timelines(), free_address()
@@ -193,7 +184,7 @@ def a_rehearsal_is_not_taken_for_the_cluster(site):
     site.expect_no_cluster("at the same time")
 
 
-def an_archive_that_cannot_be_read_gives_no_cluster(site):
+def test_an_archive_that_cannot_be_read_gives_no_cluster(site):
     options = RESTORE, "--archive-recipient", re.search(r"age1\w+", KEY_FILE.read_text())[0]
     site.start(*options).wait_for("without --restore-identity")
     site.commit("secret", "--identity", KEY_FILE)
@@ -219,7 +210,7 @@ def an_archive_that_cannot_be_read_gives_no_cluster(site):
     site.expect("secret")
 
 
-def mistyped_options_make_no_folder_and_an_existing_one_stays_in_use(site):
+def test_mistyped_options_make_no_folder_and_an_existing_one_stays_in_use(site):
     node, before = ("--data", "new", "--address", site.addresses[0]), sorted(site.folder.iterdir())
     for expected, *options in [
         ("a remote place", "--new-cluster", "--archive", "nas:/backups"),
@@ -229,63 +220,8 @@ def mistyped_options_make_no_folder_and_an_existing_one_stays_in_use(site):
         ("found a secret key", "--new-cluster", "--restore-identity", KEY_FILE.read_text()),
     ]:
         refusal = site.output(*node, *options)
-        check(expected in refusal and sorted(site.folder.iterdir()) == before, refusal)
+        assert expected in refusal and sorted(site.folder.iterdir()) == before, refusal
     site.store.location = "nas:/backups"
     (site.folder / site.store.location).mkdir(parents=True)
     site.start().wait_for("is a local directory")
     site.commit("kept")
-
-
-WITH_DIRECTORY = [
-    peers_come_back_alone_once_the_store_does,
-    an_empty_cluster_is_degraded_until_it_is_confirmed,
-    an_unconfirmed_cluster_is_passed_over_only_without_tables,
-    a_rehearsal_is_not_taken_for_the_cluster,
-    an_archive_that_cannot_be_read_gives_no_cluster,
-    mistyped_options_make_no_folder_and_an_existing_one_stays_in_use,
-]
-
-
-def find_weed():
-    """Restarts the script in a network namespace. None if the scenario with S3 cannot run."""
-    try:
-        if (weed := install_seaweedfs()) is None:
-            return skip("archives in S3", "missing: micromamba")
-    except subprocess.CalledProcessError:
-        return skip("archives in S3", "micromamba cannot install seaweedfs")
-    enter_private_network()
-    if [name for _, name in socket.if_nameindex()] != ["lo"]:
-        return skip("archives in S3", "missing: a network namespace")
-    return weed
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("node_program", type=Path, metavar="NODE_PROGRAM", help="the path of dqlite-node")
-    parser.add_argument("--only", default="", metavar="TEXT", help="the scenarios with this in their names")
-    arguments = parser.parse_args()
-    weed = find_weed() if arguments.only in peers_come_back_from_s3.__name__ else None
-    chosen = ([peers_come_back_from_s3] if weed else []) + [it for it in WITH_DIRECTORY if arguments.only in it.__name__]
-
-    with workspace() as root, ThreadPoolExecutor(4) as pool:
-
-        def holds(scenario):
-            folder, began = root / scenario.__name__, time.monotonic()
-            folder.mkdir()
-            try:
-                with ExitStack() as stack:
-                    store = DirectoryStore(folder) if scenario in WITH_DIRECTORY else stack.enter_context(S3Store(weed, folder))
-                    scenario(Site(stack, folder, arguments.node_program.resolve(), store))
-            except (Failure, OSError, subprocess.SubprocessError) as error:
-                print(f"WRONG {folder.name}: {error}", flush=True)
-                return False
-            print(f"ok    {folder.name}, {time.monotonic() - began:.0f} s", flush=True)
-            return True
-
-        results = list(pool.map(holds, chosen))
-        if not results or not all(results):
-            sys.exit(f"deployment: {results.count(False)} of {len(results)} scenarios failed")
-
-
-if __name__ == "__main__":
-    main()

@@ -8,10 +8,10 @@ import shutil
 import time
 from pathlib import Path
 
-from chaos import Run
-from harness import Failure, until
+from archive.chaos import Run
+from archive.commands import shim
+from harness import until
 from harness.waiting import Unavailable
-from scene import check
 
 DAY = 86400
 
@@ -21,31 +21,33 @@ class HealthRun(Run):
 
     ARCHIVERS = 0
 
-    def __init__(self, scene, seed):
-        self.shim, self.objects = scene.shim("clock"), Path(scene.store.location).resolve()
-        super().__init__(scene, seed)
+    def __init__(self, cluster, archive, chance):
+        self.shim, self.objects = shim(cluster, "clock"), Path(archive.store.location).resolve()
+        super().__init__(cluster, archive, chance)
         # Each later base has parts.
-        self.execute("CREATE TABLE IF NOT EXISTS filler AS SELECT zeroblob(2200000)")
+        self.cluster.execute("CREATE TABLE IF NOT EXISTS filler AS SELECT zeroblob(2200000)")
         # No reported gap may reach beyond this state. It is None while a loss may still be reported.
         self.excused = 0
         self.since = until("the first audit", lambda: (self.status()["archive"] or {}).get("since_index") or False)
 
+    def environment(self, at):
+        return {"LD_PRELOAD": str(self.shim), "CLOCK_OFFSET": str(self.cluster.folder / f"clock-{at}")}
+
     def serve(self, at, *options):
-        hosted = "--archive", self.scene.store.location, "--archive-interval", "10ms"
-        environment = {"LD_PRELOAD": str(self.shim), "CLOCK_OFFSET": str(self.scene.folder / f"clock-{at}")}
-        return self.scene.serve(str(at), self.addresses[at], *options, *hosted, environment=environment)
+        hosted = "--archive", self.archive.store.location, "--archive-interval", "10ms"
+        self.cluster.start(self.nodes[at], *options, *hosted)
 
     def status(self):
         time.sleep(0.2)
-        return self.scene.status(",".join(self.addresses))
+        return self.cluster.status()
 
     def store_a_commit(self):
         self.commit()
-        self.scene.wait_for_rows(self.rows(len(self.states) - 1))
+        self.archive.wait_for_rows(self.rows(len(self.states) - 1))
 
     def move_clocks(self):
         for sign in self.random.sample([1, -1], 2):
-            links = [self.scene.folder / f"clock-{at}" for at in range(3)]
+            links = [self.cluster.folder / f"clock-{at}" for at in range(3)]
             for link in links:
                 link.symlink_to(str(sign * self.random.choice([7200, 30 * DAY, 365 * DAY])))
             # Enough for a base, for the announcement of what it replaces, and for the deletion.
@@ -58,11 +60,11 @@ class HealthRun(Run):
         for at in self.random.sample(range(3), 3):
             self.random.choice([self.nodes[at].stop, self.nodes[at].kill])()
             self.commit()
-            self.nodes[at] = self.serve(at)
+            self.serve(at)
             until("a healthy cluster", lambda: self.status()["state"] == "healthy")
 
     def lose_an_object(self):
-        names = [it for it in self.scene.store.objects() if "/log/" in it or "/parts/" in it]
+        names = [it for it in self.archive.store.objects() if "/log/" in it or "/parts/" in it]
         lost = Path(self.random.choice(self.random.choice([names, names[-4:]])))
         lost.unlink(missing_ok=True)
         # An older base may stand in for it, so that restores succeed before the audit has noticed.
@@ -70,7 +72,7 @@ class HealthRun(Run):
 
     def empty_the_store(self):
         for timeline in self.objects.glob("?" * 16):
-            shutil.rmtree(timeline.rename(self.scene.folder / "lost"))
+            shutil.rmtree(timeline.rename(self.cluster.folder / "lost"))
         self.excused = None
 
     def refuse_objects(self):
@@ -89,11 +91,11 @@ class HealthRun(Run):
 
     def export(self, *options):
         """The index and the number of a state. A refusal may be lag, but wrong rows never are."""
-        status, output = self.scene.attempt("export", "--from", self.scene.store.location, *options, "app", "out.db")
+        status, output = self.cluster.program.outcome("export", "--from", self.archive.store.location, *options, "app", "out.db")
         if status:
             raise Unavailable(f"healthy, but {output}")
-        position, rows = self.scene.exported(output)
-        check(rows == self.rows(rows[0][1]), f"position {position} has other rows than state {rows[0][1]}")
+        position, rows = self.archive.exported(output)
+        assert rows == self.rows(rows[0][1]), f"position {position} has other rows than state {rows[0][1]}"
         return int(position.split("-")[2]), rows[0][1]
 
     def check_rule(self):
@@ -106,28 +108,22 @@ class HealthRun(Run):
             raise Unavailable(f"healthy, but the newest state is {number}")
         while number > 0 and index > since:
             index, earlier = self.export("--before", str(index))
-            check(earlier in (number, number - 1), f"state {earlier} comes before {number}")
+            assert earlier in (number, number - 1), f"state {earlier} comes before {number}"
             number = earlier
         if self.excused is not None:
-            check(number <= self.excused, f"a gap before state {number}, though nothing was lost after {self.excused}")
+            assert number <= self.excused, f"a gap before state {number}, though nothing was lost after {self.excused}"
         elif since > self.since:
             self.excused = len(self.states) - 1
         self.since = max(self.since, since)
 
 
-def scenario(seed, faults):
-    def healthy_means_restorable(scene):
-        run = HealthRun(scene, seed)
-        kinds = [run.move_clocks, run.restart_in_turn, run.lose_an_object, run.empty_the_store, run.refuse_objects]
-        order = [kind for _ in range(faults) for kind in run.random.sample(kinds, len(kinds))]
-        for fault in order[: max(faults, len(kinds))]:
-            try:
-                run.store_a_commit()
-                fault()
-                run.commit()
-                until("the rule", run.check_rule)
-            except Failure as error:
-                raise Failure(f"{fault.__name__}: {error}") from None
-
-    healthy_means_restorable.__name__ += f"_with_seed_{seed}"
-    return healthy_means_restorable
+def test_healthy_means_restorable(cluster, archive, chance, pytestconfig):
+    run, faults = HealthRun(cluster, archive, chance), pytestconfig.option.faults
+    kinds = [run.move_clocks, run.restart_in_turn, run.lose_an_object, run.empty_the_store, run.refuse_objects]
+    order = [kind for _ in range(faults) for kind in chance.sample(kinds, len(kinds))]
+    for fault in order[: max(faults, len(kinds))]:
+        print(fault.__name__)
+        run.store_a_commit()
+        fault()
+        run.commit()
+        until("the rule", run.check_rule)

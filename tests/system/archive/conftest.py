@@ -1,0 +1,24 @@
+import pytest
+from archive.commands import Archive
+from archive.stores import DirectoryStore, S3Store, install_seaweedfs
+
+
+@pytest.fixture
+def store(request, folder, server, online):
+    """A directory, unless the scenario has the parameter `s3` for it."""
+    server.environment["LIBDQLITE_SERVER_REFRESH_MS"] = "200"
+    if getattr(request, "param", None) != "s3":
+        yield DirectoryStore(folder)
+        return
+    # SeaweedFS has fixed ports.
+    request.getfixturevalue("private_network")
+    with online():
+        weed = install_seaweedfs()
+    with S3Store(weed, folder) as bucket:
+        server.environment.update(bucket.variables)
+        yield bucket
+
+
+@pytest.fixture
+def archive(store, cluster):
+    return Archive(cluster, store)
