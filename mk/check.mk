@@ -150,7 +150,6 @@ program-test: shared vfs
 	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	$(SCENARIOS) -m check
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -179,8 +178,7 @@ release-test: shared vfs
 .PHONY: earlier-tls-test
 earlier-tls-test: shared vfs
 	$(BUILD_NODE)
-	older=$$(PROFILE=dev tools/build-commit bd4d8c1 programs) && { [ -z "$$older" ] || \
-		tests/system/tls/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node --old "$$older" --only an_earlier_release; }
+	$(SCENARIOS) tests/system/tls -m soak
 
 # Makes HEAD a release: records its samples and interfaces, and raises the number for the work that follows.
 .PHONY: release

@@ -1,13 +1,11 @@
 """What the tests of TLS share: certificates, nodes that use them, and clients."""
 
-import os
 import socket
 import ssl
 import subprocess
 import sys
-from contextlib import ExitStack
 
-from harness import Failure, Node, NodeProgram, free_address
+from harness import Failure, free_address
 from harness.tools import wire_client
 from harness.waiting import TIMEOUT
 
@@ -26,26 +24,22 @@ def expect(text, *parts):
             raise Failure(f"{part!r} expected, found {text!r}")
 
 
-class Scene(ExitStack):
-    """A folder, and the processes that end with it. `peers` has Debian's programs, `old` an earlier release; both may be None."""
+class Tls:
+    """Makes certificates in the cluster's folder, and tries them with each kind of client."""
 
-    def __init__(self, installation, folder, peers, old):
-        super().__init__()
-        self.installation, self.folder, self.peers, self.old = installation, folder, peers, old
-        self.program = installation.node_program
-        self.environment = {**os.environ, "LD_LIBRARY_PATH": str(installation.prefix / "lib"), "LIBDQLITE_SERVER_REFRESH_MS": "100"}
-        folder.mkdir()
+    def __init__(self, cluster, launcher):
+        self._cluster, self._launcher, self.folder = cluster, launcher, cluster.folder
 
     def run(self, *command, ok=True, **environment):
         """All that a command prints. It must succeed if `ok`, and fail if that is False."""
-        done = subprocess.run([str(word) for word in command], cwd=self.folder, env={**self.environment, **environment}, text=True,
+        done = subprocess.run([str(word) for word in command], cwd=self.folder, env={**self._cluster.program.environment, **environment}, text=True,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TIMEOUT)
         if ok is not None and ok != (done.returncode == 0):
             raise Failure(f"{' '.join(map(str, command))} exited with {done.returncode}: {done.stdout.strip()}")
         return done.stdout
 
     def tool(self, *arguments, ok=True):
-        return self.run(self.program, *arguments, ok=ok)
+        return self.run(*self._cluster.program.command, *arguments, ok=ok)
 
     def sql(self, node, files, text, database="app", ok=True):
         return self.tool("sql", "--servers", node.address, "--timeout", "40", "--format", "csv", *files, database, text, ok=ok)
@@ -60,15 +54,8 @@ class Scene(ExitStack):
     def join(self, target, *sources):
         (self.folder / target).write_bytes(b"".join((self.folder / source).read_bytes() for source in sources))
 
-    def start(self, name, command, address):
-        """A process that does not say when it is ready."""
-        return self.enter_context(Node(command, self.environment, self.folder / name, address, cwd=self.folder, wait=False))
-
-    def node(self, name, *options, join=None, program=None, **environment):
-        address = free_address()
-        how = ["--join", join.address] if join else ["--new-cluster"]
-        program = NodeProgram([program or self.program], {**self.environment, **environment}, self.folder)
-        return self.enter_context(program.serve(self.folder / name, address, "--address", address, *how, *options))
+    def node(self, name, *options, join=None, host=None):
+        return self._cluster.serve(name, free_address(), *(["--join", join.address] if join else ["--new-cluster"]), *options, host=host)
 
     def refused_start(self, *options):
         return self.tool("--data", "refused", "--address", free_address(), "--new-cluster", *options, ok=False)
@@ -82,7 +69,7 @@ class Scene(ExitStack):
         context.load_cert_chain(self.folder / f"{name}.crt", self.folder / f"{name}.key")
         connection = wire_client.Conn(node.address, version=None, timeout=TIMEOUT)
         connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.sock = self.enter_context(context.wrap_socket(connection.sock))
+        connection.sock = self._cluster.enter_context(context.wrap_socket(connection.sock))
         connection.send((1).to_bytes(8, "little"))
         return connection
 
@@ -98,7 +85,7 @@ class Scene(ExitStack):
         """Runs SQL in Python's SQLite, on the pages of the cluster."""
         url = f"dqlite://{node.address}/{database}?cert={self.folder / name}.crt&key={self.folder / name}.key"
         code = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])"
-        return self.run(self.installation.prefix / "bin/dqlite-run", sys.executable, "-c", code, url, text, ok=ok)
+        return self.run(self._launcher, sys.executable, "-c", code, url, text, ok=ok)
 
 
 def files(name, authority=None):

@@ -7,7 +7,7 @@ import os
 import re
 
 from harness import ROOT, Failure
-from scene import files
+from tls.certificates import files
 
 SCP = """#!/bin/sh
 for target; do :; done
@@ -15,36 +15,33 @@ while [ $# -gt 1 ]; do cp "$1" "${target%:}/" || exit; shift; done
 """
 
 
-def the_commands_of_the_manual_keep_a_cluster_serving(scene):
+def test_the_commands_of_the_manual_keep_a_cluster_serving(tls, program_path):
     for folder in ("bin", *(f"10.0.0.{number}" for number in (1, 2, 3, 9))):
-        (scene.folder / folder).mkdir()
-    (scene.folder / "bin/scp").write_text(SCP)
-    (scene.folder / "bin/scp").chmod(0o755)
-    path = f"{scene.folder}/bin:{scene.program.parent}:{os.environ['PATH']}"
-    scene.tool("certificate", "--dir", "certs", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+        (tls.folder / folder).mkdir()
+    (tls.folder / "bin/scp").write_text(SCP)
+    (tls.folder / "bin/scp").chmod(0o755)
+    path = f"{tls.folder}/bin:{program_path.parent}:{os.environ['PATH']}"
+    tls.tool("certificate", "--dir", "certs", "10.0.0.1", "10.0.0.2", "10.0.0.3")
     machines = [f"10.0.0.{number}/{number}" for number in (1, 2, 3)]
     nodes = []
     for number, machine in enumerate(machines, 1):
         for kind in ("crt", "key"):
-            scene.join(f"{machine}.{kind}", f"certs/{number}.{kind}")
-        nodes.append(scene.node(f"data{number}", *files(machine), join=nodes[0] if nodes else None))
+            tls.join(f"{machine}.{kind}", f"certs/{number}.{kind}")
+        nodes.append(tls.node(f"data{number}", *files(machine), join=nodes[0] if nodes else None))
     blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/tls.md").read_text(), re.M | re.S)
     commands = [command for block in blocks for command in block.replace("\\\n", "").splitlines()]
     for command in commands:
-        if command.startswith("dqlite-node certificate --dir new 10") and any(scene.admits(node, "certs/reports", "certs/ca") for node in nodes):
+        if command.startswith("dqlite-node certificate --dir new 10") and any(tls.admits(node, "certs/reports", "certs/ca") for node in nodes):
             raise Failure("the revoked certificate still works")
-        scene.run("sh", "-ec", command.replace("10.0.0.1:9001", nodes[0].address), PATH=path)
+        tls.run("sh", "-ec", command.replace("10.0.0.1:9001", nodes[0].address), PATH=path)
         if "scp" not in command:
             continue
         # With its present files, each machine and the application is trusted by each node, and trusts it.
         for holder in (*machines, "10.0.0.9/shop"):
-            if not all(scene.admits(node, holder, holder) for node in nodes):
+            if not all(tls.admits(node, holder, holder) for node in nodes):
                 raise Failure(f"{holder} is locked out after: {command}")
-    scene.sql(nodes[0], files("10.0.0.9/shop"), "CREATE TABLE after(a)", "shop")
-    if any(scene.admits(node, old, "certs/ca") for node in nodes for old in ("retired/1", "retired/shop")):
+    tls.sql(nodes[0], files("10.0.0.9/shop"), "CREATE TABLE after(a)", "shop")
+    if any(tls.admits(node, old, "certs/ca") for node in nodes for old in ("retired/1", "retired/shop")):
         raise Failure("a certificate of the old CA still works")
     if "every certificate of the CA" in nodes[0].output():
         raise Failure("the cluster's own CAs need no warning")
-
-
-TESTS = [the_commands_of_the_manual_keep_a_cluster_serving]

@@ -5,38 +5,38 @@ import re
 import textwrap
 
 from harness import Failure, until
-from scene import CA, Scene, expect, files
+from tls.certificates import CA, expect, files
 
 COUNT = "1 certificate(s) revoked"
 
 
-def revoke(scene: Scene) -> tuple[bytes, bytes, bytes]:
+def revoke(tls) -> tuple[bytes, bytes, bytes]:
     """Returns the node's file without a list, and the list that revokes `thief` in PEM and in DER."""
-    scene.tool("certificate", "a")
+    tls.tool("certificate", "a")
     for name in ("thief", "honest"):
-        scene.tool("certificate", "--client", name, "--database", "app")
-    own = (scene.folder / "1.crt").read_bytes()
-    scene.tool("certificate", "--revoke", "thief")
-    pem = scene.run("openssl", "crl", "-in", "ca.crt").encode()
+        tls.tool("certificate", "--client", name, "--database", "app")
+    own = (tls.folder / "1.crt").read_bytes()
+    tls.tool("certificate", "--revoke", "thief")
+    pem = tls.run("openssl", "crl", "-in", "ca.crt").encode()
     return own, pem, base64.b64decode(pem.split(b"-----")[2])
 
 
-def install(scene: Scene, content: bytes) -> None:
-    (scene.folder / "new").write_bytes(content)
-    (scene.folder / "new").replace(scene.folder / "1.crt")
+def install(tls, content: bytes) -> None:
+    (tls.folder / "new").write_bytes(content)
+    (tls.folder / "new").replace(tls.folder / "1.crt")
 
 
 def block(der: bytes) -> bytes:
     return b"-----BEGIN X509 CRL-----\n" + base64.encodebytes(der) + b"-----END X509 CRL-----\n"
 
 
-def a_list_takes_effect_however_it_is_appended(scene: Scene) -> None:
-    own, pem, _ = revoke(scene)
+def test_a_list_takes_effect_however_it_is_appended(tls) -> None:
+    own, pem, _ = revoke(tls)
     # What is no list stays harmless.
-    description = scene.run("openssl", "x509", "-in", "ca.crt", "-text").encode()
-    plain = b"# caf\xe9: append the X509 CRL below\n" + own + description + (scene.folder / "1.key").read_bytes() + b"\x1a\0"
-    install(scene, plain)
-    node = scene.node("node", *files("1"))
+    description = tls.run("openssl", "x509", "-in", "ca.crt", "-text").encode()
+    plain = b"# caf\xe9: append the X509 CRL below\n" + own + description + (tls.folder / "1.key").read_bytes() + b"\x1a\0"
+    install(tls, plain)
+    node = tls.node("node", *files("1"))
     forms = {
         "after no line end": own.rstrip() + pem.rstrip(),
         "twice": own + pem + pem,
@@ -46,21 +46,21 @@ def a_list_takes_effect_however_it_is_appended(scene: Scene) -> None:
         "with CR": own + pem.replace(b"\n", b"\r"),
         "on one line": own.rstrip() + b" " + pem.replace(b"\n", b" "),
         "with a short label": own + pem.replace(b"X509 CRL", b"CRL"),
-        "with a description": own + scene.run("openssl", "crl", "-in", "ca.crt", "-text").encode(),
+        "with a description": own + tls.run("openssl", "crl", "-in", "ca.crt", "-text").encode(),
         **{encoding: own + pem.decode().encode(encoding) for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be")},
     }
     for form, listed in forms.items():
-        install(scene, plain)
-        until("the end of the revocation", lambda: scene.admits(node, "thief", "ca"))
+        install(tls, plain)
+        until("the end of the revocation", lambda: tls.admits(node, "thief", "ca"))
         logged = node.output().count(COUNT)
-        install(scene, listed)
-        if (admitted := [name for name in ("thief", "honest") if scene.admits(node, name, "ca")]) != ["honest"]:
+        install(tls, listed)
+        if (admitted := [name for name in ("thief", "honest") if tls.admits(node, name, "ca")]) != ["honest"]:
             raise Failure(f"{form}: admitted {admitted}")
         node.wait_for(COUNT, logged + 1)
 
 
-def a_list_that_cannot_be_read_is_an_error(scene: Scene) -> None:
-    own, pem, der = revoke(scene)
+def test_a_list_that_cannot_be_read_is_an_error(tls) -> None:
+    own, pem, der = revoke(tls)
     lines = pem.splitlines(keepends=True)
     # The last UTCTime is that of the entry.
     entry = list(re.finditer(rb"\x17\x0d\d{12}Z", der))[-1].start()
@@ -81,26 +81,26 @@ def a_list_that_cannot_be_read_is_an_error(scene: Scene) -> None:
         (block(der[:-9]), "malformed"),
         (block(der[:entry] + b"\x04" + der[entry + 1 :]), "malformed"),
         (block(der + der), "more data"),
-        (scene.run("openssl", "crl2pkcs7", "-in", "ca.crt").encode(), "PKCS#7"),
+        (tls.run("openssl", "crl2pkcs7", "-in", "ca.crt").encode(), "PKCS#7"),
     ):
-        (scene.folder / "bad.crt").write_bytes(own + appended)
+        (tls.folder / "bad.crt").write_bytes(own + appended)
         for options in (["--cert", "bad.crt", "--key", "1.key"], files("1", "bad")):
-            expect(scene.refused_start(*options), "bad.crt: ", cause)
-    node = scene.node("node", *files("1"))
+            expect(tls.refused_start(*options), "bad.crt: ", cause)
+    node = tls.node("node", *files("1"))
     node.wait_for(COUNT)
-    install(scene, own + der)
-    if scene.admits(node, "thief", "ca") or not scene.admits(node, "honest", "ca"):
+    install(tls, own + der)
+    if tls.admits(node, "thief", "ca") or not tls.admits(node, "honest", "ca"):
         raise Failure("the last good files must stay in use")
     expect(node.output(), "the last certificate stays in use", "binary data")
 
 
-def other_appended_data_gets_a_warning(scene: Scene) -> None:
-    own, pem, _ = revoke(scene)
+def test_other_appended_data_gets_a_warning(tls) -> None:
+    own, pem, _ = revoke(tls)
     certificate = base64.b64decode(own.split(b"-----")[2])
-    bundle = scene.run("openssl", "crl2pkcs7", "-nocrl", "-certfile", "honest.crt").encode()
-    client = (scene.folder / "honest.crt").read_bytes()
-    install(scene, own + b"\x01")
-    node = scene.node("node", *files("1"))
+    bundle = tls.run("openssl", "crl2pkcs7", "-nocrl", "-certfile", "honest.crt").encode()
+    client = (tls.folder / "honest.crt").read_bytes()
+    install(tls, own + b"\x01")
+    node = tls.node("node", *files("1"))
     forms = (
         (bytes(range(256)), "binary data"),
         (certificate, "binary data"),
@@ -112,47 +112,39 @@ def other_appended_data_gets_a_warning(scene: Scene) -> None:
     for listed in (b"", b"\n" + pem):
         for appended, kind in forms:
             logged = node.output().count(warning := f"1.crt: {kind} is ignored")
-            install(scene, own + appended + listed)
-            if scene.admits(node, "thief", "ca") == bool(listed):
+            install(tls, own + appended + listed)
+            if tls.admits(node, "thief", "ca") == bool(listed):
                 raise Failure(f"{kind}: only a list after it must lock the client out")
             node.wait_for(warning, logged + 1)
     for appended, _ in forms:
-        (scene.folder / "honest.crt").write_bytes(client + appended)
-        expect(scene.sql(node, files("honest"), "SELECT 6 * 7"), "42")
+        (tls.folder / "honest.crt").write_bytes(client + appended)
+        expect(tls.sql(node, files("honest"), "SELECT 6 * 7"), "42")
 
 
-def a_revoked_intermediate_ca_locks_out_all_below_it(scene: Scene) -> None:
+def test_a_revoked_intermediate_ca_locks_out_all_below_it(tls) -> None:
     for name, issuer in (("root", None), ("good", "root"), ("stolen", "root"), ("below", "stolen")):
-        scene.openssl(name, issuer, CA)
+        tls.openssl(name, issuer, CA)
     # A revoked CA that is sent along, but is not part of the path, does no harm.
     for name, chain in {"own": ["root"], "honest": ["good", "stolen"], "thief": ["stolen"], "deep": ["below", "stolen"]}.items():
-        scene.openssl(name, chain[0])
-        scene.join(f"{name}.crt", *[f"{it}.crt" for it in (name, *chain)])
-    scene.openssl("bare", "below")
-    (scene.folder / "index").touch()
-    (scene.folder / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n")
+        tls.openssl(name, chain[0])
+        tls.join(f"{name}.crt", *[f"{it}.crt" for it in (name, *chain)])
+    tls.openssl("bare", "below")
+    (tls.folder / "index").touch()
+    (tls.folder / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n")
     for action in (["-revoke", "stolen.crt"], ["-gencrl", "-out", "list.crt"]):
-        scene.run("openssl", "ca", "-config", "ca.cnf", "-cert", "root.crt", "-keyfile", "root.key", *action)
+        tls.run("openssl", "ca", "-config", "ca.cnf", "-cert", "root.crt", "-keyfile", "root.key", *action)
 
     def trust(*names: str) -> None:
-        install(scene, b"".join((scene.folder / f"{name}.crt").read_bytes() for name in names))
+        install(tls, b"".join((tls.folder / f"{name}.crt").read_bytes() for name in names))
 
     for trusted, thieves in ((["root"], ["thief", "deep"]), (["below", "stolen", "root"], ["thief", "deep", "bare"])):
         trust(*trusted)
-        node = scene.node(f"node-{trusted[0]}", *files("own", "1"), "--log-level", "info")
-        connections = [scene.connect(node, name, "root") for name in ("honest", *thieves)]
+        node = tls.node(f"node-{trusted[0]}", *files("own", "1"), "--log-level", "info")
+        connections = [tls.connect(node, name, "root") for name in ("honest", *thieves)]
         for connection in connections:
             expect(connection.call("leader")["response"], "server")
         trust(*trusted, "list")
-        if (admitted := [name for name in ("honest", *thieves) if scene.admits(node, name, "root")]) != ["honest"]:
+        if (admitted := [name for name in ("honest", *thieves) if tls.admits(node, name, "root")]) != ["honest"]:
             raise Failure(f"trusting {trusted}: admitted {admitted}")
         node.wait_for("is closed: its certificate is revoked", len(thieves))
         expect(connections[0].call("leader")["response"], "server")
-
-
-TESTS = [
-    a_list_takes_effect_however_it_is_appended,
-    a_list_that_cannot_be_read_is_an_error,
-    other_appended_data_gets_a_warning,
-    a_revoked_intermediate_ca_locks_out_all_below_it,
-]
