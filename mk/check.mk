@@ -151,7 +151,6 @@ program-test: shared vfs
 	$(SCENARIOS) -m check
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/deployments/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node

@@ -6,8 +6,7 @@ from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-from deployment import Deployment, expect
-from harness import Library, free_address, until
+from harness import free_address, until
 
 
 class FullPipe(ExitStack):
@@ -37,10 +36,10 @@ def dropped_lines(metrics: str) -> int:
         return int(re.findall(r"^dqlite_dropped_log_lines_total\S* (\d+)", connection.getresponse().read().decode(), re.MULTILINE)[0])
 
 
-def a_host_drops_and_counts_unread_lines(site: Deployment) -> None:
-    library, address, metrics = Library(str(site.dist), site.folder), free_address(), free_address()
+def test_a_host_drops_and_counts_unread_lines(cluster, c_host) -> None:
+    address, metrics = free_address(), free_address()
     variables = {"LIBDQLITE_TRACE": "0", "LIBDQLITE_METRICS": metrics}
-    with FullPipe(site.folder) as pipe, library.start(site.folder / "data", address, environment=variables, wrapper=pipe.wrapper) as node:
+    with FullPipe(cluster.folder) as pipe, cluster.serve("data", address, host=c_host, environment=variables, wrapper=pipe.wrapper) as node:
 
         def overflows() -> bool:
             for _ in range(200):
@@ -48,25 +47,22 @@ def a_host_drops_and_counts_unread_lines(site: Deployment) -> None:
             return dropped_lines(metrics) > 0
 
         until("dropped lines", overflows)
-        site.sql(address, "CREATE TABLE t(a)")
+        cluster.program.sql(address, "CREATE TABLE t(a)")
         until("their number in the log", lambda: sum(map(int, re.findall(r"(\d+) log lines were dropped", pipe.read()))) == dropped_lines(metrics))
 
 
-def a_server_starts_and_stops_with_an_unread_log(site: Deployment) -> None:
+def test_a_server_starts_and_stops_with_an_unread_log(cluster) -> None:
     address = free_address()
     options, misspelt = ["--address", address, "--new-cluster"], {"DQLITE_NODE_MEMROY": "1"}
-    with FullPipe(site.folder) as pipe:
-        with site.program.serve(site.folder / "data", address, *options, environment=misspelt, wrapper=pipe.wrapper, wait=False) as node:
-            site.sql(address, "CREATE TABLE t(a)")
+    with FullPipe(cluster.folder) as pipe:
+        with cluster.program.serve(cluster.folder / "data", address, *options, environment=misspelt, wrapper=pipe.wrapper, wait=False) as node:
+            cluster.program.sql(address, "CREATE TABLE t(a)")
             node.stop()
-        expect(pipe.read().strip(), "", "the log")
+        assert pipe.read().strip() == "", "the log"
 
 
-def a_fatal_error_waits_for_the_reader(site: Deployment) -> None:
-    with FullPipe(site.folder) as pipe, site.program.serve(site.folder / "data", "", wrapper=pipe.wrapper, wait=False) as node:
+def test_a_fatal_error_waits_for_the_reader(cluster) -> None:
+    with FullPipe(cluster.folder) as pipe, cluster.program.serve(cluster.folder / "data", "", wrapper=pipe.wrapper, wait=False) as node:
         until("the queued error", lambda: any("dqlite-log" in name.read_text() for name in Path(f"/proc/{node.pid}/task").glob("*/comm")))
         until("the error", lambda: "has no node" in pipe.read())
         until("the exit", lambda: node.exit_status() == 1)
-
-
-SCENARIOS = [a_host_drops_and_counts_unread_lines, a_server_starts_and_stops_with_an_unread_log, a_fatal_error_waits_for_the_reader]
