@@ -150,7 +150,6 @@ program-test: shared vfs
 	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	$(SCENARIOS) -m check
 	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -319,7 +318,7 @@ soak-identity: shared vfs
 # The runbook for Kubernetes; `make check` follows the one for Compose.
 soak-containers: shared vfs
 	$(BUILD_NODE)
-	tests/system/containers/run '$(abspath $(DIST))' $(PROGRAMS_TARGET)/debug/dqlite-node kubernetes_runbook kubernetes_growth
+	$(SCENARIOS) tests/system/containers -m soak
 
 # Archives under many random faults, and in a real S3 server.
 soak-archive: shared

@@ -56,7 +56,6 @@ class Engine:
         # A static dqlite-node needs none.
         if not (dist / "libdqlite.so.0").exists():
             del self.programs["lib/libdqlite.so.0"]
-        folder.mkdir()
         ip(f"link add {self.bridge} up type bridge", *(f"address add {server}/24 dev {self.bridge}" for server in self.name_servers))
         for server in self.name_servers:
             listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

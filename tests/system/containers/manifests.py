@@ -5,7 +5,7 @@ import re
 import shlex
 
 import yaml
-from engine import Spec
+from containers.engine import Spec
 from harness import ROOT
 
 EXAMPLES = ROOT / "examples/containers"

@@ -1,51 +1,13 @@
-#!/usr/bin/env python3
-"""Runs the examples for containers in namespaces, and clusters whose name servers fail.
-
-usage: run DIST PROGRAM [SCENARIO...]       PROGRAM: the dqlite-node to use
-"""
+"""Runs the examples for containers in namespaces, and clusters whose name servers fail."""
 
 import http.client
-import importlib.util
 import json
-import os
 import shutil
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from harness import skip, until, workspace
-
-
-def enter_namespaces():
-    """Restarts the script as root of its own network, or skips it."""
-    if os.environ.pop("DQLITE_TEST_CONTAINERS", None):
-        return
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
-    enter = ["unshare", "--net", "--map-root-user"]
-    trial = "ip link add name one type bridge && ip link add name two type veth && unshare --mount --pid --fork unshare --map-user=1 --root=/ nsenter --version"
-    if not importlib.util.find_spec("yaml"):
-        missing = "PyYAML not found (apt-get install python3-yaml)"
-    elif not shutil.which("unshare") or subprocess.run([*enter, "sh", "-c", trial], capture_output=True, check=False).returncode:
-        missing = "namespaces with a bridge cannot be made"
-    elif not shutil.which("curl"):
-        missing = "curl not found"
-    else:
-        os.execvpe("unshare", [*enter, sys.executable, *sys.argv], {**os.environ, "DQLITE_TEST_CONTAINERS": "1"})
-    skip("containers", missing)
-    sys.exit()
-
-
-if len(sys.argv) < 3:
-    sys.exit(__doc__)
-enter_namespaces()
-
-import manifests
-import runbook
-from engine import Engine
+from containers import manifests
+from harness import until
 
 ROWS = ["dqlite-node", "sql", "--format", "csv", "app", "SELECT a FROM t"]
 
@@ -57,7 +19,7 @@ def voters(container):
     return status["state"] == "healthy" and len(ids) == 3 and ids
 
 
-def compose(engine):
+def test_compose(engine):
     """`up`, the manual's commands, `down`, and `up` again with other IP addresses."""
     names = [name for name, service in manifests.services().items() if "healthcheck" in service]
 
@@ -100,7 +62,7 @@ def wait_for_probes(pod, *kinds):
         until(f"the {kind} probe of {pod.log}", lambda kind=kind: probe(pod, kind) == 200)
 
 
-def stateful_set(engine):
+def test_stateful_set(engine):
     """A pod that is scheduled long before the others, the manual's commands, a rolling update, and a lost volume."""
     work = engine.volume("work")
     (arguments,) = manifests.documented("dqlite-node ")
@@ -134,7 +96,7 @@ def stateful_set(engine):
     assert pods[0].output(*ROWS) == "a\nhello\n"
 
 
-def name_servers(engine):
+def test_name_servers(engine):
     """With the first name server down each look-up takes 5 s; with both down, none succeeds."""
 
     def start(name, *arguments):
@@ -173,28 +135,9 @@ def name_servers(engine):
     until("a write without name servers", lambda: one.run(*write).returncode == 0)
 
 
-def own_name(engine):
+def test_own_name(engine):
     """Debian's /etc/hosts."""
     spec = manifests.image("db1", [], {}, {"/var/lib/dqlite": (engine.volume("db1"), False)})
     del spec.environment["DQLITE_NODE_BIND"]
     spec.command = ["sh", "-c", "echo 127.0.1.1 db1 > /etc/hosts && exec dqlite-node --address db1:9001 --new-cluster"]
     engine.start(spec).wait_for_line("db1 is the loopback address 127.0.1.1")
-
-
-def main():
-    dist, program, *chosen = sys.argv[1:]
-    usual = (compose, stateful_set, name_servers, own_name, runbook.compose_runbook)
-    known = {it.__name__: it for it in (*usual, runbook.kubernetes_runbook, runbook.kubernetes_growth)}
-    scenarios = [known[name] for name in chosen] or usual
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    with workspace() as folder, ThreadPoolExecutor(len(scenarios)) as pool:
-
-        def run(scenario):
-            with Engine(folder / scenario.__name__, Path(dist).resolve(), Path(program).resolve()) as engine:
-                scenario(engine)
-            print(f"containers: {scenario.__name__} ok", flush=True)
-
-        list(pool.map(run, scenarios))
-
-
-main()

@@ -12,9 +12,10 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
-import manifests
+import pytest
 import yaml
-from engine import PATH
+from containers import manifests
+from containers.engine import PATH
 from harness import ROOT, Failure, until
 from harness.waiting import TIMEOUT
 
@@ -118,7 +119,7 @@ class Operator:
         for source, name in ((certificate, "client.crt"), (key, "client.key")):
             shutil.copy(source, self.volume(0) / name)
         files = {"DQLITE_CERT": "/var/lib/dqlite/client.crt", "DQLITE_KEY": "/var/lib/dqlite/client.key"}
-        self.nodes[0].output("dqlite-node", "sql", "shop", "CREATE TABLE orders(item)", **files)
+        self.nodes[0].output("dqlite-node", "sql", "--timeout", "40", "shop", "CREATE TABLE orders(item)", **files)
         assert self.nodes[0].run("dqlite-node", "sql", "app", "SELECT a FROM t", **files).returncode == 1
 
 
@@ -218,7 +219,7 @@ class Kubernetes(Operator):
                 self.wait_until_ready(self.nodes[at])
 
 
-def compose_runbook(engine):
+def test_compose_runbook(engine):
     operator = Compose(engine)
     operator.shell("start_all")
     operator.rescue()
@@ -233,11 +234,13 @@ def start_kubernetes(engine):
     return operator
 
 
-def kubernetes_runbook(engine):
+@pytest.mark.soak
+def test_kubernetes_runbook(engine):
     start_kubernetes(engine).rescue()
 
 
-def kubernetes_growth(engine):
+@pytest.mark.soak
+def test_kubernetes_growth(engine):
     operator = start_kubernetes(engine)
     operator.wait_for_voters(3)
     operator.follow("Client certificates with Kubernetes")
