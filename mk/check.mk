@@ -156,7 +156,6 @@ program-test: shared vfs
 	examples/demo 1
 	$(VFS_CARGO) $(TEST)
 	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/programs/behaviour/run '$(DIST)' '$(DIST)/dqlite-run' $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # A part of that on the programs in dist/, which CI builds with optimisation.
 .PHONY: built-programs-test

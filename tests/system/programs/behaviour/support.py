@@ -1,15 +1,15 @@
-"""A node that all tests share, and programs that run on it."""
+"""A node, and programs that run on it under dqlite-run."""
 
-import os
 import subprocess
 import sys
 import tempfile
 import textwrap
 import unittest
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
-from harness import Client, NodeProgram, free_address
+import pytest
+from harness import Client, free_address
 from harness.waiting import TIMEOUT
 
 PRELUDE = """
@@ -30,31 +30,21 @@ def elsewhere(sql):
 """
 
 
-class Setup:
-    """The programs under test, and the shared node."""
-
-    @classmethod
-    @contextmanager
-    def start(cls, folder, libdir, run, node_program):
-        cls.folder, cls.run, cls.node_program = folder, run, node_program
-        cls.environment = {**os.environ, "LD_LIBRARY_PATH": libdir}
-        cls.program = NodeProgram([node_program], cls.environment)
-        cls.address = free_address()
-        with cls.serve(folder / "node", cls.address, "--new-cluster"):
-            yield
-
-    @classmethod
-    def serve(cls, directory, address, *options, **environment):
-        return cls.program.serve(directory, address, "--address", address, "--pages", "write", *options, environment=environment)
-
-
 class Case(unittest.TestCase):
-    """Each test has a folder, and the database `self.name`."""
+    """Each test has an empty folder, and the database `self.name` on a node."""
+
+    @pytest.fixture(autouse=True)
+    def _start_node(self, cluster, dist, program_path):
+        self.cluster, self.launcher, self.node_program = cluster, str(dist / "dqlite-run"), str(program_path)
+        self.address = self.serve("node", free_address(), "--new-cluster").address
 
     def setUp(self):
-        self.folder = Path(tempfile.mkdtemp(dir=Setup.folder))
+        self.folder = Path(tempfile.mkdtemp(dir=self.cluster.folder))
         self.name = self.folder.name
-        self.url = f"dqlite://{Setup.address}/{self.name}"
+        self.url = f"dqlite://{self.address}/{self.name}"
+
+    def serve(self, directory, address, *options, **environment):
+        return self.cluster.serve(directory, address, "--pages", "write", *options, environment=environment)
 
     def enter(self, manager):
         self.addCleanup(manager.__exit__, None, None, None)
@@ -67,13 +57,13 @@ class Case(unittest.TestCase):
 
     def start(self, *command, **environment):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        environment = {**Setup.environment, **environment}
+        environment = {**self.cluster.program.environment, **environment}
         process = self.enter(subprocess.Popen(command, cwd=self.folder, env=environment, text=True, errors="replace", **pipes))
         self.addCleanup(process.kill)
         return process
 
     def start_python(self, code, *arguments, **environment):
-        return self.start(Setup.run, sys.executable, "-c", PRELUDE + textwrap.dedent(code), *arguments, **environment)
+        return self.start(self.launcher, sys.executable, "-c", PRELUDE + textwrap.dedent(code), *arguments, **environment)
 
     def finish(self, process):
         """Standard output and standard error of a program that succeeds."""
@@ -91,6 +81,6 @@ class Case(unittest.TestCase):
         return expected[0]
 
     def client(self, database=None):
-        client = self.enter(closing(Client(Setup.address)))
+        client = self.enter(closing(Client(self.address)))
         client.call("open", filename=database or self.name)
         return client

@@ -5,7 +5,7 @@ import shutil
 import sys
 
 from harness import free_address
-from support import PRELUDE, Case, Setup
+from programs.behaviour.support import PRELUDE, Case
 
 CREATE = "print(attempt(lambda: connect().execute('CREATE TABLE t(a)')))"
 REFUSED = "unable to open database file"
@@ -57,9 +57,9 @@ class Stubs(Case):
 
     def test_comments_and_escapes_work_with_a_client_certificate(self):
         for whom in [["127.0.0.1"], ["--client", "shop", "--database", "my shop"]]:
-            self.finish(self.start(Setup.node_program, "certificate", "--dir", "certs", *whom))
+            self.finish(self.start(self.node_program, "certificate", "--dir", "certs", *whom))
         address, certs = free_address(), self.folder / "certs"
-        with Setup.serve(self.folder / "node", address, "--new-cluster", f"--cert={certs}/1.crt", f"--key={certs}/1.key"):
+        with self.serve(self.folder / "node", address, "--new-cluster", f"--cert={certs}/1.crt", f"--key={certs}/1.key"):
             stub = self.stub(f"dqlite://{address}/my%20shop # production\n")
             self.assertEqual(self.python(CREATE, stub, DQLITE_CERT="certs/shop.crt", DQLITE_KEY="certs/shop.key"), ("ok", ""))
 
@@ -93,7 +93,7 @@ class Places(Case):
         plain = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
         if plain and (not shutil.which("setpriv") or self.start(*plain, "true").wait()):
             self.skipTest("root cannot give up its right to read all files")
-        out, err = self.finish(self.start(*plain, Setup.run, sys.executable, "-c", PRELUDE + CREATE, "app.db"))
+        out, err = self.finish(self.start(*plain, self.launcher, sys.executable, "-c", PRELUDE + CREATE, "app.db"))
         self.assertEqual(out, REFUSED)
         self.assertIn("this was a stub", err)
 
@@ -119,7 +119,7 @@ class Places(Case):
         address = free_address()
         program = self.start_python(f"print(flush=True); {CREATE}", self.stub(f"dqlite://{address}/app?connect=forever"))
         program.stdout.readline()
-        with Setup.serve(self.folder / "node", address, "--new-cluster"):
+        with self.serve(self.folder / "node", address, "--new-cluster"):
             self.assertEqual(self.finish(program)[0], "ok")
 
     def test_a_database_that_was_put_in_place_of_a_stub_opens_with_a_warning(self):

@@ -1,6 +1,6 @@
 """PRAGMA dqlite_wait in SQLite programs."""
 
-from support import Case
+from programs.behaviour.support import Case
 
 
 class Waits(Case):

@@ -1,7 +1,7 @@
 """PRAGMAs and URI parameters."""
 
 from harness import free_address, until
-from support import Case, Setup
+from programs.behaviour.support import Case
 
 
 class Lockless(Case):
@@ -84,13 +84,13 @@ class Exclusive(Case):
             print(attempt(lambda: first.execute("SELECT * FROM t")), end=" ")
         """
         address, directory = free_address(), self.folder / "node"
-        node = self.enter(Setup.serve(directory, address, "--new-cluster"))
+        node = self.enter(self.serve(directory, address, "--new-cluster"))
         program = self.start_python(self.START + code, f"dqlite://{address}/app")
         said = [program.stdout.readline()]
         for sql in ["BEGIN; COMMIT", "INSERT INTO t VALUES(3)"]:
             said.append(program.stdout.readline())
             node.stop()
-            node = self.enter(Setup.serve(directory, address))
+            node = self.enter(self.serve(directory, address))
             until("the leader", lambda: node.open("app").execute(sql))  # noqa: B023
             print(file=program.stdin, flush=True)
         self.assertEqual([line.strip() for line in [*said, self.finish(program)[0]]], ["exclusive ok", "", "ok", "disk I/O error"])
@@ -170,7 +170,7 @@ class Layout(Case):
     def test_a_connection_that_keeps_its_lock_mixes_no_converted_pages_with_its_own(self):
         self.make_source("old", ".filectrl reserve_bytes 8")
         commands = [f"ATTACH '{self.stub()}' AS s", "PRAGMA s.cache_size=5", ".restore s old", "SELECT sum(length(v)) FROM w"]
-        out, err = self.start(Setup.run, "sqlite3", "local.db", "PRAGMA locking_mode=EXCLUSIVE", *commands, DQLITE_TRACE="1").communicate()
+        out, err = self.start(self.launcher, "sqlite3", "local.db", "PRAGMA locking_mode=EXCLUSIVE", *commands, DQLITE_TRACE="1").communicate()
         self.assertEqual(out, "exclusive\n")
         self.assertIn("reopen the database", err)
         self.assertEqual(self.client().query("SELECT count(*) FROM w"), [[60]])
@@ -179,7 +179,7 @@ class Layout(Case):
         commands = ["CREATE TABLE t AS SELECT zeroblob(50000) AS a;"]
         for wish in ["PRAGMA temp.page_size=16384;", "PRAGMA temp.page_size=512;", "PRAGMA page_size=4096;\n.filectrl reserve_bytes 8"]:
             commands += [wish, "VACUUM;", "INSERT INTO t SELECT * FROM t;", "SELECT * FROM pragma_integrity_check, pragma_page_size;"]
-        out, err = self.start(Setup.run, "sqlite3", self.stub()).communicate("\n".join([*commands, "SELECT count(*) FROM t;"]))
+        out, err = self.start(self.launcher, "sqlite3", self.stub()).communicate("\n".join([*commands, "SELECT count(*) FROM t;"]))
         self.assertEqual((out.count("ok|4096"), out.split()[-1], err.count("disk I/O error")), (3, "8", 2), out + err)
         self.assertRegex(err, "(?s)4096 expected, found 16384.*4096 expected, found 512.*is converted .* 8 reserved bytes")
 

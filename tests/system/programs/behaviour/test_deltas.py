@@ -1,6 +1,6 @@
 """Pages that others have changed are updated in a program's cache."""
 
-from support import Case
+from programs.behaviour.support import Case
 
 
 class Deltas(Case):

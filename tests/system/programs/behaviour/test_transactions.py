@@ -1,9 +1,8 @@
 """Transactions that last, cross a fork, or meet a planned change of the leader."""
 
-from contextlib import closing
 
-from harness import Client, Servers, free_address, until
-from support import Case, Setup
+from harness import free_address, until
+from programs.behaviour.support import Case
 
 
 class Forks(Case):
@@ -55,7 +54,7 @@ class LongStatements(Case):
             print(one(db, "SELECT sum(a) FROM t"))
         """
         address, update = free_address(), "UPDATE t SET a = convert(a)"
-        with Setup.serve(self.folder / "node", address, "--new-cluster", LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="2500"):
+        with self.serve(self.folder / "node", address, "--new-cluster", LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="2500"):
             scripts = enumerate([update, f"BEGIN; {update}; COMMIT"])
             programs = [self.start_python(code, f"dqlite://{address}/{at}", script) for at, script in scripts]
             self.assertEqual([self.finish(program) for program in programs], [("9", "")] * 2)
@@ -72,20 +71,19 @@ class Handovers(Case):
     """
 
     def test_programs_notice_no_handover_rolling_restart_or_removal_of_the_leader(self):
-        cluster = self.enter(Servers(Setup.program, self.folder, "--pages", "write"))
-        cluster.grow(3)
-        servers = ",".join(cluster.addresses)
+        cluster = self.cluster
+        cluster.grow(2, "--pages", "write")
+        cluster.wait_until_healthy()
+        servers = cluster.servers()
 
         def rows():
-            with closing(Client(cluster.leader())) as leader:
-                leader.call("open", filename="app")
-                return leader.query("SELECT count(DISTINCT a), count(*) FROM t")[0]
+            return cluster.query("SELECT count(DISTINCT a), count(*) FROM t")[0]
 
         def wait_for_writes():
             before = until("the rows", rows)[1]
             until("more rows", lambda: any(it.poll() is not None for it in programs) or (found := rows())[0] == 4 and found[1] > before)
 
-        stub = self.stub(cluster.url("app"))
+        stub = self.stub(f"dqlite://{servers}/app")
         self.python("connect().executescript('CREATE TABLE t(a); CREATE TABLE u AS SELECT zeroblob(200000) AS b')", stub)
         scripts = [
             "INSERT INTO t VALUES(0)",
@@ -95,14 +93,15 @@ class Handovers(Case):
             "SELECT b FROM u",
         ]
         programs = [self.start_python(self.WORKER, stub, script, DQLITE_CACHE_KIB="40", DQLITE_TRACE="1") for script in scripts]
-        for at in [1, 2, 0]:
+        for at in [2, 3, 1]:
             wait_for_writes()
-            Setup.program.run("transfer", "--servers", servers, cluster.addresses[at])
+            cluster.program.run("transfer", "--servers", servers, cluster[at].address)
         for _ in range(2):
             wait_for_writes()
             cluster.restart(cluster.leader())
+            cluster.wait_until_healthy()
         wait_for_writes()
-        Setup.program.require("remove", "--servers", servers, cluster.leader())
+        cluster.program.require("remove", "--servers", servers, cluster.leader().address)
         wait_for_writes()
         (self.folder / "stop").touch()
         done = [int(self.finish(program)[0]) for program in programs]

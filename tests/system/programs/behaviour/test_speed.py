@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from harness import free_address, until
 from harness.waiting import TIMEOUT
-from support import Case, Setup
+from programs.behaviour.support import Case
 
 
 class Relay:
@@ -91,7 +91,7 @@ class EarlyLocks(Case):
             self.assertEqual(self.python(code, f"dqlite://{address}/app"), ("100 100", ""))
             return relay.round_trips - before < 160
 
-        with Setup.serve(self.folder / "node", address, "--new-cluster", "--bind", bind):
+        with self.serve(self.folder / "node", address, "--new-cluster", "--bind", bind):
             until("100 writes in less than 160 round trips", takes_few)
 
     def test_a_lock_that_was_taken_early_is_given_back_and_others_writes_are_seen(self):
@@ -174,5 +174,5 @@ class EarlyLocks(Case):
             print(attempt(lambda: other.execute("COMMIT")))
         """
         address = free_address()
-        with Setup.serve(self.folder / "node", address, "--new-cluster", LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="1000"):
+        with self.serve(self.folder / "node", address, "--new-cluster", LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="1000"):
             self.assertEqual(self.python(code, f"dqlite://{address}/app"), ("database is locked\nok", ""))
