@@ -9,6 +9,9 @@ from pathlib import Path
 # Where the library under test is, inside the system.
 LIBRARIES = "/run/ours"
 
+# LXD and Incus ask for their image server when they start. Nothing listens at this proxy.
+OFFLINE = dict.fromkeys(("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"), "http://127.0.0.1:9")
+
 TEMPORARY = ("dev", "run", "tmp", "etc", "var")
 DEVICES = {"null": 3, "zero": 5, "full": 7, "random": 8, "urandom": 9}
 ETC = {

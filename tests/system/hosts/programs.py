@@ -12,7 +12,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from harness import Failure, Process, free_address, until
-from harness.chroot import LIBRARIES, confined
+from harness.chroot import LIBRARIES, OFFLINE, confined
 from harness.waiting import TIMEOUT, Unavailable
 
 
@@ -26,7 +26,7 @@ class Host(ABC):
     def __init__(self, root: Path, log: Path) -> None:
         self.name, self.address = log.stem, free_address()
         self._root, self._log, self._home = root, log, f"/var/lib/{log.stem}"
-        self._environment = dict.fromkeys(("HOME", "LXD_DIR", "INCUS_DIR"), self._home)
+        self._environment = OFFLINE | dict.fromkeys(("HOME", "LXD_DIR", "INCUS_DIR"), self._home)
         self._environment.update(PATH="/usr/bin:/usr/sbin:/bin:/sbin:/usr/libexec/incus", LD_LIBRARY_PATH=LIBRARIES, INCUS_SKIP_INSTANCE_TYPES="1")
         self._process: Process | None = None
         self._outside("").mkdir(parents=True)
