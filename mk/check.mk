@@ -327,6 +327,7 @@ soak-archive: shared
 	$(SCENARIOS) tests/system/archive -m soak --seeds=3 --faults=9 --numprocesses=1
 
 # The packages as they are given out, in three releases of Debian.
+soak-packages soak-package-upgrade: export DQLITE_TEST_LINTIAN := strict
 soak-packages: deb
 	tests/system/packages/upgrade '$(DIST)/deb'
 	tests/system/packages/cowsql '$(DIST)/deb'
