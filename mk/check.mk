@@ -149,7 +149,6 @@ program-test: shared vfs
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
 	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	$(SCENARIOS) -m check
-	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
@@ -161,7 +160,6 @@ program-test: shared vfs
 .PHONY: built-programs-test
 built-programs-test: all programs
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m shipped
-	$(WITH_PROGRAMS) tests/system/manual/run '$(DIST)' '$(DIST)/dqlite-node'
 	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(DIST))/dqlite-node'
 	$(WITH_PROGRAMS) tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node '$(DIST)/dqlite-node'
 
@@ -215,7 +213,7 @@ soak-vfs: shared vfs
 soak-manual: shared static vfs
 	@tools/deps languages
 	$(BUILD_NODE)
-	tests/system/manual/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --downloads
+	$(SCENARIOS) tests/system/manual -m soak --numprocesses=1
 
 # Synapse and JupyterHub under load through rolling restarts; APSW's tests, each database in a cluster.
 soak-applications: shared vfs

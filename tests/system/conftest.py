@@ -5,6 +5,7 @@ import os
 import random
 import shlex
 import shutil
+import signal
 import subprocess
 import tempfile
 from contextlib import closing, nullcontext
@@ -26,6 +27,11 @@ def pytest_addoption(parser):
     group.addoption("--seed", type=int, default=1, help="the first seed of random scenarios")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
     group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
+
+
+def pytest_configure():
+    # Tears the fixtures down, which ends the nodes.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def pytest_generate_tests(metafunc):

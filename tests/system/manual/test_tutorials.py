@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the manual's tutorials as they stand there, and compares what the commands print.
 
 Each tutorial gets a network namespace, and a shell for each machine. `On 10.0.0.N` before a block says where it runs. Commands are
@@ -6,22 +5,16 @@ the lines of `sh` blocks, and those after `$ ` in `console` blocks, whose other 
 The examples of most pages run in the shells of the first cluster, as they do for a reader.
 """
 
-import argparse
 import os
 import re
 import select
 import shutil
 import signal
 import subprocess
-import sys
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from harness import ROOT, Failure, Installation, skip, until, workspace
+import pytest
+from harness import ROOT, Failure, Installation, require, until
 from harness.waiting import TIMEOUT, Unavailable
 
 EXAMPLES = ROOT / "examples/clients"
@@ -171,13 +164,13 @@ def words(output):
 class Shell:
     """A machine: a folder, and a shell that stays between the commands."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, environment):
         # The real value for each one that the page has shown.
         self._copied = {}
         self._log = folder.with_name(folder.name + ".log")
         with self._log.open("w") as log:
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
-            self._process = subprocess.Popen(["bash", "-m"], cwd=folder, start_new_session=True, bufsize=0, **pipes)
+            self._process = subprocess.Popen(["bash", "-m"], cwd=folder, env=environment, start_new_session=True, bufsize=0, **pipes)
 
     def close(self):
         with suppress(subprocess.TimeoutExpired):
@@ -213,22 +206,16 @@ class Shell:
         self._copied.update(zip(COPIED.findall(expected or ""), COPIED.findall(output)))
 
 
-def follow(text, folder):
-    """Runs in the tutorial's namespace."""
-    # Leaves the `with` block, which ends the shells and their nodes.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+def follow(text, folder, environment):
     with ExitStack() as running:
         shells = {}
         for address in MACHINES:
             subprocess.run(["ip", "address", "add", f"{address}/32", "dev", "lo"], check=True)
             shutil.copytree(EXAMPLES, folder / address, ignore=shutil.ignore_patterns("target", "node_modules", "certs", "*data", "*.db*"))
-            shells[address] = Shell(folder / address)
+            shells[address] = Shell(folder / address, environment)
             running.callback(shells[address].close)
         done = [shells[machine].check(command, expected) for machine, command, expected in steps(text)]
-    if not done:
-        raise Failure("the tutorial has no commands")
-    print(f"manual: {folder.name} ok, {len(done)} commands", flush=True)
+    assert done, "the tutorial has no commands"
 
 
 def download():
@@ -260,13 +247,13 @@ def download():
     }
 
 
-def install(options, folder):
+def install(dist, program, folder, with_downloads):
     """Returns the environment of a user who has installed everything."""
-    prefix = Installation(options.dist, options.program, folder / "prefix").prefix
+    prefix = Installation(dist, program, folder / "prefix").prefix
     (prefix / "bin/scp").write_text(SCP)
     (prefix / "bin/scp").chmod(0o755)
     environment = {name: value for name, value in os.environ.items() if name not in ("CARGO_TARGET_DIR", "MAKEFLAGS")}
-    if options.downloads:
+    if with_downloads:
         python, variables = download()
         (prefix / "bin/python3.13").write_text(f'#!/bin/sh\nexec "{python}" "$@"\n')
         (prefix / "bin/python3.13").chmod(0o755)
@@ -280,32 +267,15 @@ def install(options, folder):
     }
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("dist", type=Path, help="the folder with the libraries")
-    parser.add_argument("program", type=Path, help="dqlite-node")
-    parser.add_argument("--downloads", action="store_true", help=f"also the examples for {', '.join(NEED_DOWNLOADS)}, MinIO and locks; needs micromamba, npm and mvn")
-    parser.add_argument("--follow", type=Path, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    texts = tutorials(options.downloads)
-    if not options.downloads and not options.follow:
-        skip("examples that download libraries", "make soak-manual runs them")
-    if options.follow:
-        return follow(texts[options.follow.name], options.follow)
-    if not shutil.which("sqlite3"):
-        skip("examples that continue the first cluster", "sqlite3 is not installed")
-    enter = ["unshare", "--net", "--map-root-user"]
-    if not shutil.which("unshare") or subprocess.run([*enter, "true"], capture_output=True, check=False).returncode:
-        return skip("manual", "no network namespace can be made")
-    with workspace() as folder, ThreadPoolExecutor(len(texts)) as pool:
-        environment = install(options, folder)
-
-        def fails(name):
-            return subprocess.run([*enter, sys.executable, *sys.argv, "--follow", folder / name], env=environment, check=False).returncode
-
-        if failed := [name for name, status in zip(texts, pool.map(fails, texts)) if status]:
-            sys.exit(f"manual: FAILED in {', '.join(failed)}")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize(
+    "with_downloads",
+    [pytest.param(False, id="offline", marks=[pytest.mark.check, pytest.mark.shipped]), pytest.param(True, id="downloads", marks=pytest.mark.soak)],
+)
+@pytest.mark.parametrize("name", tutorials(False))
+def test_tutorial(name, with_downloads, dist, program_path, folder, private_network, online):
+    with online():
+        environment = install(dist, program_path, folder, with_downloads)
+    follow(tutorials(with_downloads)[name], folder, environment)
+    if name == "first-cluster":
+        # Without it, only the first page was followed.
+        require("sqlite3")
