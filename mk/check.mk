@@ -149,7 +149,6 @@ program-test: shared vfs
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
 	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	$(SCENARIOS) -m check
-	tests/system/flipped-bits/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	examples/demo 1

@@ -90,12 +90,13 @@ class Cluster(ExitStack):
         self._setups[node] = Setup(host or self._host, [*self._options, *options], environment or {}, wrapper, proxy)
         return node
 
-    def start(self, which: Which, *options: str, host: Host | None = None, wait: bool = True) -> Node:
-        """Starts a node, with more options for this once. Another `host` stays, as after an upgrade."""
+    def start(self, which: Which, *options: str, host: Host | None = None, environment: Mapping[str, str] | None = None, wait: bool = True) -> Node:
+        """Starts a node, with more options and variables for this once. Another `host` stays, as after an upgrade."""
         node = self[which]
         setup = self._setups[node]
         setup.host = host or setup.host
-        setup.host.launch(node, self._address(node), [*setup.options, *options], setup.environment, [*self._wrapper(node), *setup.wrapper])
+        variables = {**setup.environment, **(environment or {})}
+        setup.host.launch(node, self._address(node), [*setup.options, *options], variables, [*self._wrapper(node), *setup.wrapper])
         if wait:
             self.wait_until_ready(node)
         return node
