@@ -83,6 +83,7 @@ class Operator:
             with suppress(OSError, http.client.HTTPException), closing(http.client.HTTPConnection(node.address, 9100, timeout=5)) as connection:
                 connection.request("GET", "/readyz")
                 return connection.getresponse().status == 200
+            return False
 
         until(f"the readiness of {node.log}", attempt)
 
