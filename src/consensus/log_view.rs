@@ -16,6 +16,7 @@
 
 mod bounds;
 mod cache;
+mod catch_up;
 mod fingerprints;
 mod storage;
 mod supply;
@@ -29,6 +30,7 @@ use super::Restored;
 use crate::base::{Entry, EntryKind, Index, Payload, Term, limits};
 use crate::codec::membership::SnapshotMeta;
 use cache::PayloadCache;
+use catch_up::CatchUp;
 use fingerprints::Fingerprints;
 use supply::Supply;
 pub(super) use supply::{SnapshotPause, Wanted};
@@ -103,6 +105,7 @@ pub(super) struct LogView {
     staged: BTreeMap<(u64, u64), (EntryKind, Payload)>,
     /// The log's state for sending to peers while this node leads.
     supply: Supply,
+    catch_up: CatchUp,
     #[cfg(test)]
     append_bytes: Option<u64>,
 }
@@ -305,7 +308,11 @@ impl LogView {
         let bytes_max = limits::PEER_PAYLOAD_BYTES_MAX;
         let mut bytes = self.bytes_between(low, least, bytes_max);
         let entries = usize::try_from(least - low).unwrap_or(usize::MAX);
-        if bytes > bytes_max || entries > limits::PEER_ENTRIES_MAX || !self.is_readable(low) {
+        if bytes > bytes_max
+            || entries > limits::PEER_ENTRIES_MAX
+            || !self.is_readable(low)
+            || !self.replays(low)
+        {
             return None;
         }
         // Releases 2 and 3 restored databases as a snapshot at entry 1, which matches the first entry of a new node with

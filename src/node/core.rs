@@ -61,7 +61,7 @@ impl Core {
     /// # Errors
     /// Consensus refuses the log; the text says why.
     pub fn new(config: CoreConfig, restored: RestoredNode, now: Time) -> Result<Self, String> {
-        let consensus = Consensus::new(config.consensus.clone(), restored.consensus, now)?;
+        let mut consensus = Consensus::new(config.consensus.clone(), restored.consensus, now)?;
         let mut databases = Databases::new(config.timeouts, config.page_size, config.sqlite_version)
             .with_seed(config.consensus.seed)
             .skipping_read_checks(consensus.has_bug(consensus::SeededBug::UncheckedReads));
@@ -69,6 +69,7 @@ impl Core {
             databases.insert(database);
         }
         databases.note_snapshot(restored.snapshot.0.0);
+        consensus.weigh_snapshot(databases.size().bytes);
         let mut core = Self {
             consensus,
             databases,

@@ -30,6 +30,9 @@ use crate::{Cluster, Error};
 /// The least time between two searches for a server.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
+/// The same while a member is awaited that may have the position.
+const MEMBER_PAUSE: Duration = Duration::from_millis(500);
+
 /// The longest wait for an event: the clock cannot represent an unlimited one.
 const TIMEOUT_MAX: Duration = Duration::from_secs(1 << 32);
 
@@ -206,6 +209,10 @@ impl Follower {
         let mut subscription = self.subscription().map_err(FollowError::Refused)?;
         let mut found = self.servers.subscribe(&subscription);
         let reason = match &found {
+            Err(FollowError::TooOld(_)) if self.servers.awaits_member() => {
+                self.next_search = Instant::now() + MEMBER_PAUSE;
+                return Ok(());
+            }
             Err(FollowError::TooOld(_)) if self.options.copy_after_gap => CopyReason::TooOld,
             Err(FollowError::OtherHistory(_)) if self.options.copy_after_gap => CopyReason::OtherHistory,
             _ => CopyReason::NoPosition,

@@ -253,6 +253,12 @@ impl Consensus {
         self.replica.compact(snapshot, keep_from);
     }
 
+    /// The databases of the newest snapshot have so many bytes. Peers get it in place of entries that are far larger.
+    pub fn weigh_snapshot(&mut self, bytes: u64) {
+        let awaited = self.first_awaited();
+        self.replica.log_mut().into_iter().for_each(|log| log.weigh_snapshot(bytes, awaited));
+    }
+
     /// The leader's snapshot is installed, or the installation failed and everything is as it was.
     pub fn handle_snapshot_installed(&mut self, result: Result<(), String>) {
         let Some(meta) = self.follower.installing().cloned() else { return };

@@ -17,7 +17,8 @@ use crate::consensus::log_view::SnapshotPause;
 use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
 
-/// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed.
+/// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed. After as many failures
+/// the log is sent instead, if it reaches back.
 const HOPEFUL_ATTEMPTS: u32 = 3;
 
 /// The snapshots for one peer.
@@ -135,6 +136,9 @@ impl Leadership {
         );
         replica.call("snapshot failed", |raw| {
             raw.mut_store().begin_pause(to, SnapshotPause { until: now.after(pause), unreadable });
+            if failures >= HOPEFUL_ATTEMPTS {
+                raw.mut_store().prefer_entries();
+            }
             raw.report_snapshot(to.0, SnapshotStatus::Failure);
         });
     }

@@ -19,6 +19,8 @@ pub(super) struct Supply {
     pub(super) fetched: BTreeMap<u64, Vec<Entry>>,
     /// The entry that a peer needs next, if it cannot be sent and the snapshot does not cover it.
     pub(super) uncovered: Cell<Option<u64>>,
+    /// Entries up to here are sent even if the snapshot is far smaller.
+    pub(super) replayed_to: u64,
     /// Entries up to here could not be read from disk.
     unreadable_to: u64,
     /// Entries up to here found no memory, descriptor or thread, and are read again from this time on.

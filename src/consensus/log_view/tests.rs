@@ -107,3 +107,20 @@ fn a_configuration_carries_its_mark() {
     let (context, data) = handle(EntryKind::Change, 40);
     assert_eq!((context.as_slice(), data.len()), (&[3][..], 9));
 }
+
+#[test]
+fn a_snapshot_replaces_only_far_larger_entries_and_only_while_snapshots_arrive() {
+    let mut log = LogView::new(0);
+    (0..120).for_each(|_| log.push(1, EntryKind::Command, Payload::on_disk(1 << 20)));
+    let meta = super::SnapshotMeta { index: Index(100), term: Term(1), ..Default::default() };
+    log.set_snapshot(meta, Default::default());
+    let first_sent = |log: &LogView| (1..).find(|index| log.is_sendable_from(Index(*index))).unwrap();
+    for (mib, awaited, expected) in [(50, None, 1), (20, None, 61), (0, Some(Index(7)), 7), (0, None, 85)] {
+        log.weigh_snapshot(mib << 20, awaited);
+        assert_eq!(first_sent(&log), expected, "{mib} MiB");
+    }
+    log.prefer_entries();
+    assert_eq!(first_sent(&log), 1);
+    log.begin_supply();
+    assert_eq!(first_sent(&log), 85);
+}

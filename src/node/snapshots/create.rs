@@ -24,6 +24,8 @@ pub(in crate::node) struct Snapshotter {
     space: DiskSpace,
     /// The snapshot that is being written, and the number of entries that stay before it.
     in_flight: Option<(SnapshotMeta, u64)>,
+    /// The size of its databases.
+    data_bytes: u64,
     /// The job of that snapshot, until its last entry is durable here.
     waiting: Option<SnapshotJob>,
     /// The databases hold entries whose write has failed, so a snapshot would be ahead of the log.
@@ -42,6 +44,7 @@ impl Snapshotter {
             retention: Retention::new(policy),
             space: DiskSpace::new(),
             in_flight: None,
+            data_bytes: 0,
             waiting: None,
             lacks_applied: false,
             stops: false,
@@ -145,6 +148,7 @@ impl Snapshotter {
             consensus.committed_configuration().clone();
         let meta = SnapshotMeta { index, term, configuration, configuration_index };
         self.in_flight = Some((meta.clone(), self.retained(index, consensus, data)));
+        self.data_bytes = data.bytes;
         self.space.handle_snapshot_started(form, data);
         self.schedule.handle_started(data);
         self.waiting = Some(SnapshotJob { meta, form, databases: versions.collect() });
@@ -213,6 +217,7 @@ impl Snapshotter {
         match result {
             Ok(()) => {
                 consensus.compact(meta, Index(index.0.saturating_sub(trailing).saturating_add(1)));
+                consensus.weigh_snapshot(self.data_bytes);
                 self.schedule.handle_ended(Some((index, term)), now);
                 self.counts.taken += 1;
                 consensus.handle_space_available();

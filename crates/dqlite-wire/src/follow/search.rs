@@ -1,6 +1,7 @@
 //! Finds a server to follow. The leader is asked first, since it learns of commits first.
 //!
-//! A position counts as lost only when no server can resume from it: logs differ in length.
+//! A position counts as lost only when no server can resume from it: logs differ in length, and a server that has
+//! received a snapshot has none before it.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use dqlite_protocol::{Position, code, failure};
 
 use super::FollowError;
 use super::stream::RecordStream;
-use crate::{Cluster, Connection, Error};
+use crate::{Cluster, Connection, Error, Role};
 
 /// Limit for servers that are asked: more than any cluster has, fewer than an answer could name.
 const SERVERS_MAX: usize = 64;
@@ -21,10 +22,17 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server that could not read a page is passed over. It would accept again, and fail at the same page.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(15);
 
+/// How long a voter or stand-by that is away may take to return with a position that the others have lost.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// The servers that were given, and the members that they named.
 pub(super) struct Servers {
     cluster: Cluster,
     members: Vec<String>,
+    /// The members that receive the log.
+    replicas: Vec<String>,
+    /// Since when the position is too old for all replicas that can tell, while others cannot.
+    doubted_since: Option<Instant>,
     /// The server whose stream broke last. It is asked last, because it may be frozen.
     suspect: Option<String>,
     /// Servers that accepted a position but could not go on from it, with their reasons.
@@ -45,7 +53,15 @@ struct Round {
 
 impl Servers {
     pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, members: Vec::new(), suspect: None, dead_ends: Vec::new(), damaged: Vec::new() }
+        Self {
+            cluster,
+            members: Vec::new(),
+            replicas: Vec::new(),
+            doubted_since: None,
+            suspect: None,
+            dead_ends: Vec::new(),
+            damaged: Vec::new(),
+        }
     }
 
     pub(super) fn note_failure(&mut self, address: &str, position: Option<Position>, error: &Error) {
@@ -65,8 +81,14 @@ impl Servers {
         self.damaged.last().map(|(server, _)| server.as_str())
     }
 
+    /// Whether a position that was just found too old may still be in the log of a member that is restarting.
+    pub(super) fn awaits_member(&self) -> bool {
+        self.doubted_since.is_some_and(|since| since.elapsed() < RETURN_TIMEOUT)
+    }
+
     /// Asks each server once, until one accepts.
     pub(super) fn subscribe(&mut self, subscription: &Subscription) -> Result<RecordStream, FollowError> {
+        let doubted_since = self.doubted_since.take();
         self.damaged.retain(|(_, since)| since.elapsed() < DAMAGE_PAUSE);
         let mut waiting: VecDeque<String> =
             self.cluster.servers().iter().chain(&self.members).cloned().collect();
@@ -97,7 +119,15 @@ impl Servers {
                 Err(error) => round.failures.push((address, error)),
             }
         }
-        Err(verdict(round.failures))
+        let is_one_away = round
+            .failures
+            .iter()
+            .any(|(address, error)| self.replicas.contains(address) && is_transient(error));
+        let error = verdict(round.failures);
+        if is_one_away && matches!(error, FollowError::TooOld(_)) {
+            self.doubted_since = doubted_since.or_else(|| Some(Instant::now()));
+        }
+        Err(error)
     }
 
     fn next_connection(&mut self, round: &mut Round) -> Option<Connection> {
@@ -133,6 +163,8 @@ impl Servers {
         let leader = connection.leader()?;
         let members = connection.servers()?;
         if leader.is_some() {
+            let replicas = members.iter().take(SERVERS_MAX).filter(|server| server.role != Role::Spare);
+            self.replicas = replicas.map(|server| server.address.clone()).collect();
             self.members = members.into_iter().take(SERVERS_MAX).map(|server| server.address).collect();
         }
         let Some((id, leader)) = leader else { return Ok((connection, None)) };
@@ -151,6 +183,13 @@ fn open(mut connection: Connection, subscription: &Subscription) -> Result<Recor
         });
     }
     RecordStream::open(connection, subscription)
+}
+
+fn is_transient(error: &Error) -> bool {
+    match error {
+        Error::Refused { code, .. } => [failure::NOT_LEADER.code, failure::LOCKED.code].contains(code),
+        other => !other.is_refusal_for_good(),
+    }
 }
 
 /// The error for a round in which no server accepted.
