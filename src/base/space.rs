@@ -11,6 +11,8 @@ pub enum Resource {
 /// What the log writer is asked to do before it measures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceRequest {
+    /// Deletes the log before the newest snapshot but for so many entries, and those that an older snapshot needs.
+    pub trailing: Option<u64>,
     /// Deletes obsolete files, the oldest first, until so much is free.
     pub wanted: u64,
     /// Gives back the space that is reserved for later entries, and reserves none until the next request.

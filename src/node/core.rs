@@ -102,6 +102,7 @@ impl Core {
             self.membership.poll_timeout(),
             self.leader_monitor.poll_timeout(),
             self.intake.poll_timeout(),
+            self.snapshots.poll_timeout(),
         ])
     }
 
@@ -121,6 +122,7 @@ impl Core {
             let frees_page_file = self.snapshots.space_mut().take_ends_readers();
             self.with_clients(now, |clients, node| clients.check_readers(frees_page_file, node));
         }
+        self.snapshots.handle_timeout(now);
         self.refuse_late_changes(now);
         self.membership.roles_mut().handle_timeout(now);
         self.run_until_idle(now);

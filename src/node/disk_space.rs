@@ -1,7 +1,7 @@
 //! The owner of disk space: knows what the log, the snapshots and the page file hold, and decides what to free next.
 //!
-//! It works in rounds. One begins at the start, after each snapshot or deletion, whenever the disk has refused a write, and when
-//! the log has grown by a part of what is left. A round takes these steps in order, and ends once enough is free:
+//! It works in rounds. One begins at the start, after each snapshot or deletion, whenever the disk has refused a write, when
+//! the log has grown by a part of what is left, and on request. A round takes these steps in order, and ends once enough is free:
 //!
 //! 1. Measure.
 //! 2. Delete obsolete files.
@@ -207,6 +207,11 @@ impl DiskSpace {
         }
     }
 
+    /// Begins a round: other programs may have taken disk space.
+    pub fn measure(&mut self) {
+        self.want_round(Cause::Growth);
+    }
+
     /// The disk has refused a write of the log or of the page file.
     pub fn handle_refused(&mut self) {
         self.want_round(Cause::Refusal);
@@ -269,8 +274,10 @@ impl DiskSpace {
         let wanted = self.holdings(situation.data).wanted().saturating_add(self.incoming);
         let is_enough = files.free >= wanted;
         round.is_blind |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
-        let delete =
-            SpaceRequest { wanted: if round.is_blind { u64::MAX } else { wanted }, unreserves: false };
+        let delete = SpaceRequest {
+            wanted: if round.is_blind { u64::MAX } else { wanted },
+            ..SpaceRequest::default()
+        };
         match round.stage {
             Stage::Unreserving(form) => self.end_round(situation.may_snapshot.then_some(form), situation),
             _ if is_enough && !round.is_blind => {
@@ -311,7 +318,7 @@ impl DiskSpace {
         self.ends_readers |= self.is_exhausted;
         match form.filter(|form| situation.may_snapshot && is_allowed(*form)) {
             Some(form) if round.is_blind || holdings.allowance(form) == 0 => {
-                let request = SpaceRequest { wanted: 0, unreserves: true };
+                let request = SpaceRequest { unreserves: true, ..SpaceRequest::default() };
                 self.take(round, Stage::Unreserving(form), SpaceStep::Files(request));
             }
             form => self.end_round(form, situation),

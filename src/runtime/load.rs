@@ -148,7 +148,7 @@ fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &P
     let mut writer = DirectoryWriter::new(disk, WriterState::from(&loaded), WriterConfig::default());
     let usage = writer.free_space(SpaceRequest::default());
     usage.is_ok_and(|usage| usage.obsolete > 0 && usage.free.saturating_add(usage.obsolete) >= needed)
-        && writer.free_space(SpaceRequest { wanted: u64::MAX, unreserves: false }).is_ok()
+        && writer.free_space(SpaceRequest { wanted: u64::MAX, ..SpaceRequest::default() }).is_ok()
 }
 
 /// The way back: writes a snapshot as the C library does, in place of those with page tables.

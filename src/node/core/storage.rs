@@ -44,6 +44,8 @@ impl Core {
     /// The log writer has freed what it was asked to, and measured.
     pub fn handle_file_usage(&mut self, files: FileUsage, now: Time) {
         self.snapshots.handle_file_usage(files, &self.replica, self.databases.size(), now);
+        let followed = self.clients.followed_entries();
+        self.snapshots.shorten_log(files, &mut self.consensus, followed, self.databases.size(), now);
         // Databases that are ahead of a full log allow no snapshot, which may be the only way to free space.
         self.consensus.allow_running_ahead(self.snapshots.space().is_ample(self.databases.size()));
         // At once: a snapshot may begin now, but perhaps not after the next entry.

@@ -6,7 +6,8 @@
 
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::retention::{Compaction, KeepLog, Retention};
-use crate::base::{Entry, Event, FileUsage, Index, Term, Time};
+use super::space_watch::SpaceWatch;
+use crate::base::{Entry, Event, FileUsage, Index, SpaceRequest, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::Consensus;
 use crate::consensus::membership::Placed;
@@ -22,6 +23,9 @@ pub(in crate::node) struct Snapshotter {
     schedule: SnapshotSchedule,
     retention: Retention,
     space: DiskSpace,
+    watch: SpaceWatch,
+    /// The number of entries before the snapshot to which the next request for disk space shortens the log.
+    shortened: Option<u64>,
     /// The snapshot that is being written, and the number of entries that stay before it.
     in_flight: Option<(SnapshotMeta, u64)>,
     /// The size of its databases.
@@ -43,6 +47,8 @@ impl Snapshotter {
             schedule,
             retention: Retention::new(policy),
             space: DiskSpace::new(),
+            watch: SpaceWatch::default(),
+            shortened: None,
             in_flight: None,
             data_bytes: 0,
             waiting: None,
@@ -115,11 +121,48 @@ impl Snapshotter {
         self.space.handle_files(files, Situation { data, may_snapshot, has_news, is_resting });
     }
 
+    pub fn poll_timeout(&self) -> Option<Time> {
+        self.watch.poll_timeout().filter(|_| !self.stops)
+    }
+
+    pub fn handle_timeout(&mut self, now: Time) {
+        if !self.stops && self.watch.handle_timeout(now) {
+            self.space.measure();
+        }
+    }
+
+    /// Gives back the log that exceeds its share of the disk, as the next snapshot would. Follows
+    /// [`Self::handle_file_usage`]. `followed`: as for [`Self::choose_trailing`].
+    pub fn shorten_log(
+        &mut self,
+        files: FileUsage,
+        consensus: &mut Consensus,
+        followed: impl Iterator<Item = Index>,
+        data: DataSize,
+        now: Time,
+    ) {
+        if !self.watch.handle_files(files, now)
+            || self.is_running()
+            || files.obsolete <= self.space.spare(data)
+        {
+            return;
+        }
+        let Some(meta) = consensus.snapshot().cloned() else { return };
+        let (end, before) = (meta.index.next().0, consensus.first_index());
+        let retained = Index(end.saturating_sub(self.retained(meta.index, consensus, data)));
+        consensus.compact(meta, followed.filter(|_| self.space.is_ample(data)).fold(retained, Index::min));
+        if consensus.first_index() > before {
+            self.shortened = Some(end.saturating_sub(consensus.first_index().0));
+            self.space.measure();
+        }
+    }
+
     /// Takes the next steps that free disk space. Returns the form of a snapshot that has to start for that.
     pub fn free_space(&mut self, databases: &Databases, outbox: &mut Outbox) -> Option<SnapshotForm> {
         loop {
             match self.space.poll_step()? {
-                SpaceStep::Files(request) => outbox.push(Effect::FreeSpace(request)),
+                SpaceStep::Files(request) => outbox
+                    .push(Effect::FreeSpace(SpaceRequest { trailing: self.shortened.take(), ..request })),
                 SpaceStep::Pages => databases.page_store().iter().for_each(|store| store.request_release()),
                 SpaceStep::Snapshot(form) => return Some(form),
             }

@@ -4,3 +4,4 @@ pub(in crate::node) mod create;
 pub(in crate::node) mod install;
 pub mod policy;
 pub mod retention;
+mod space_watch;

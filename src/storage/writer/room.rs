@@ -93,6 +93,10 @@ impl<D: Disk> DirectoryWriter<D> {
         // Deleted files become free a little later: they are counted here.
         let mut counted = self.io.free_bytes();
         let freed = self.begin().and_then(|()| {
+            if let Some(trailing) = request.trailing {
+                let snapshots = complete_snapshots(&self.io.list()?);
+                self.newest_of(&snapshots).map_or(Ok(()), |newest| self.drop_segments(newest, trailing))?;
+            }
             self.delete_until(request.wanted, &mut counted)?;
             if request.unreserves { self.unreserve() } else { Ok(()) }
         });

@@ -338,7 +338,7 @@ fn a_vote_and_a_truncation_make_room_for_themselves() {
 }
 
 fn request(wanted: u64, unreserves: bool) -> SpaceRequest {
-    SpaceRequest { wanted, unreserves }
+    SpaceRequest { wanted, unreserves, trailing: None }
 }
 
 #[test]
