@@ -36,6 +36,12 @@ impl PageAddress {
         u32::from_be_bytes([a, b, c, d])
     }
 
+    /// The same slot, for an image with this checksum.
+    #[must_use]
+    pub fn expecting(self, checksum: u32) -> Self {
+        Self::from_bits(u64::from(self.slot()) << 32 | u64::from(checksum)).unwrap_or(self)
+    }
+
     /// Checks that `image` is the one that was written here.
     ///
     /// # Errors

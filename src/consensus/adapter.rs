@@ -149,6 +149,7 @@ impl Consensus {
         self.replica.raw().is_some_and(|raw| raw.raft.raft_log.unstable_entries().is_empty())
             && self.persistence.is_idle()
             && !self.role.is_disk_full()
+            && !self.role.declines()
             && !self.is_installing()
             && self.stalls.blockage().is_none()
             && self.lacks().is_none()

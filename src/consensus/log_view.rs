@@ -106,8 +106,6 @@ pub(super) struct LogView {
     /// The log's state for sending to peers while this node leads.
     supply: Supply,
     catch_up: CatchUp,
-    #[cfg(test)]
-    append_bytes: Option<u64>,
 }
 
 impl LogView {

@@ -36,11 +36,21 @@ struct DiskFull {
 pub(super) struct VisibleRole {
     announced: ElectionState,
     disk_full: Option<DiskFull>,
+    /// This node leaves leadership to others.
+    declines: bool,
 }
 
 impl VisibleRole {
     pub(super) fn new(term: Term) -> Self {
-        Self { announced: ElectionState::Follower(term, None), disk_full: None }
+        Self { announced: ElectionState::Follower(term, None), disk_full: None, declines: false }
+    }
+
+    pub(super) fn declines(&self) -> bool {
+        self.declines
+    }
+
+    pub(super) fn set_declines(&mut self, declines: bool) {
+        self.declines = declines;
     }
 
     /// The role at this moment.

@@ -6,6 +6,7 @@
 pub mod lz4;
 pub mod metadata;
 pub mod names;
+pub mod outvoted;
 pub mod page_file;
 pub mod page_table;
 pub mod recovery;

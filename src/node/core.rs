@@ -123,6 +123,7 @@ impl Core {
             self.with_clients(now, |clients, node| clients.check_readers(frees_page_file, node));
         }
         self.snapshots.handle_timeout(now);
+        self.advance_quarantine(now);
         self.refuse_late_changes(now);
         self.membership.roles_mut().handle_timeout(now);
         self.run_until_idle(now);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::base::{Entry, Event, FlightRecorder, Index, NodeId, PageNo, Payload, SpaceRequest, Term, Time};
 use crate::codec::client::RowDetail;
-use crate::codec::client::verify::VerifyRequest;
+use crate::codec::client::verify::{Outvoted, VerifyRequest};
 use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message};
@@ -41,6 +41,17 @@ pub struct PinnedDatabases {
     /// No later entry has changed a database.
     pub changed: Index,
     pub versions: Vec<(Vec<u8>, Arc<Version>)>,
+}
+
+/// One attempt to repair the quarantined databases.
+#[derive(Debug)]
+pub struct RepairOrder {
+    /// The databases with pages that do not match their checksums.
+    pub damaged: Vec<Vec<u8>>,
+    pub outvoted: Option<Outvoted>,
+    /// The addresses of the other voters and stand-bys.
+    pub peers: Vec<String>,
+    pub is_retry: bool,
 }
 
 /// Progress of a handover.
@@ -169,6 +180,10 @@ pub enum Effect {
     Verify { conn: ConnectionId, request: VerifyRequest },
     /// The entry of `pin_at` is applied: compute the digests, if `take_pin` says that they are still wanted.
     Digest { conn: ConnectionId, pinned: PinnedDatabases },
+    /// Results: `handle_damage`, last with `RepairEnded`.
+    Repair(Box<RepairOrder>),
+    /// Store whether this replica differs from the majority.
+    StoreOutvoted(Option<Outvoted>),
     /// Request the metadata of these servers. Result: `handle_described`.
     Describe {
         /// Identifies the round in its result.

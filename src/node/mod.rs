@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | `DataReplica` | whether the node leads and takes writes; proposed and applied entries | consensus, databases |
 //! | `Verification`, in the replica | entries at which clients want digests; the last findings | |
+//! | `Quarantine`, in the replica | damaged databases, and their repair | consensus, databases |
 //! | `Clients` | sessions, requests, dumps, streams, waits, old readers, the drain | databases; requests read indexes |
 //! | `Peers` | connections of other servers, the cluster's identity | |
 //! | `Membership` | changes of members, role management, handover | consensus |
@@ -24,6 +25,7 @@ mod disk_space;
 pub mod effect;
 pub mod logged;
 mod memory_budget;
+mod quarantine;
 mod replica;
 mod shortage;
 pub mod snapshots;
@@ -34,3 +36,4 @@ mod verification;
 pub use config::CoreConfig;
 pub use core::Core;
 pub use effect::Effect;
+pub use quarantine::DamageEvent;

@@ -2,6 +2,7 @@
 //! and decides whether the databases take writes. The replica knows nothing of clients or peers.
 
 use super::effect::Outbox;
+use super::quarantine::Quarantine;
 use super::shortage::Shortage;
 use super::verification::Verification;
 use crate::base::histogram::Latencies;
@@ -42,6 +43,7 @@ pub(super) struct DataReplica {
     entries: u64,
     entry_bytes: u64,
     verification: Verification,
+    quarantine: Quarantine,
 }
 
 impl DataReplica {
@@ -58,6 +60,14 @@ impl DataReplica {
 
     pub fn verification_mut(&mut self) -> &mut Verification {
         &mut self.verification
+    }
+
+    pub fn quarantine(&self) -> &Quarantine {
+        &self.quarantine
+    }
+
+    pub fn quarantine_mut(&mut self) -> &mut Quarantine {
+        &mut self.quarantine
     }
 
     pub fn is_leading(&self) -> bool {
@@ -104,7 +114,7 @@ impl DataReplica {
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.proposer.poll_timeout()
+        Time::earliest([self.proposer.poll_timeout(), self.quarantine.poll_timeout()])
     }
 
     pub fn handle_timeout(&mut self, databases: &mut Databases, now: Time) {

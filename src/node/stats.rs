@@ -87,6 +87,18 @@ pub struct StoredState {
     pub snapshot: Index,
     pub snapshots_taken: u64,
     pub is_taking_snapshot: bool,
+    /// The databases with pages that are known not to match their checksums.
+    pub damaged: Vec<Vec<u8>>,
+    pub is_repairing: bool,
+    /// An outvoted database is right in memory, but perhaps not in the snapshots.
+    pub is_corrected: bool,
+}
+
+impl StoredState {
+    #[must_use]
+    pub fn database(&self, name: &[u8]) -> Option<Arc<Database>> {
+        self.databases.iter().filter_map(Weak::upgrade).find(|database| database.name() == name)
+    }
 }
 
 /// Statistics of a node.

@@ -58,6 +58,7 @@ pub(super) struct Chain {
     lock: Option<WriteLock>,
     only: Option<WriterId>,
     writable: Result<(), CommitDenied>,
+    is_damaged: bool,
     /// Limit of the bytes of pages that a transaction may change.
     transaction_max: u64,
     discarded: VecDeque<(u64, u64)>,
@@ -82,6 +83,7 @@ impl Chain {
             lock: None,
             only: None,
             writable: Ok(()),
+            is_damaged: false,
             transaction_max: TRANSACTION_BYTES_MAX,
             discarded: VecDeque::new(),
             pages_held: 0,
@@ -108,7 +110,7 @@ impl Chain {
     }
 
     pub(super) fn check_reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
-        self.writable.map_err(WriteLockError::Denied)?;
+        self.check_writable().map_err(WriteLockError::Denied)?;
         match &self.lock {
             Some(lock) if lock.who == who => Ok(()),
             Some(_) => Err(WriteLockError::Busy),
@@ -132,7 +134,7 @@ impl Chain {
 
     pub(super) fn check_commit(&self, who: WriterId, bytes: u64) -> Result<(), CommitDenied> {
         let lock = self.lock.as_ref().filter(|lock| lock.who == who).ok_or(CommitDenied::LeadershipLost)?;
-        lock.broken.map_or(self.writable, Err)?;
+        lock.broken.map_or(self.check_writable(), Err)?;
         let max = self.transaction_max;
         if bytes > max { Err(CommitDenied::TooLarge { found: bytes, max }) } else { Ok(()) }
     }
@@ -158,7 +160,11 @@ impl Chain {
     }
 
     pub(super) fn check_writable(&self) -> Result<(), CommitDenied> {
-        self.writable
+        self.writable.and(if self.is_damaged { Err(CommitDenied::Damaged) } else { Ok(()) })
+    }
+
+    pub(super) fn set_damaged(&mut self, is_damaged: bool) {
+        self.is_damaged = is_damaged;
     }
 
     pub(super) fn set_writable(&mut self, writable: Result<(), CommitDenied>) {
@@ -362,7 +368,7 @@ impl Chain {
     }
 
     fn break_lock(&mut self) {
-        let reason = self.writable.err().unwrap_or(CommitDenied::LeadershipLost);
+        let reason = self.check_writable().err().unwrap_or(CommitDenied::LeadershipLost);
         if let Some(lock) = &mut self.lock {
             lock.broken.get_or_insert(reason);
         }

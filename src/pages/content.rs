@@ -39,12 +39,23 @@ pub fn content_digest<E>(
     let free = Freelist::read_from(n_pages, |no| image(no).map_err(|error| failure.set(Some(error))).ok());
     failure.into_inner().map_or(Ok(()), Err)?;
     let lock_page = pending_page(u32::try_from(first.len()).unwrap_or(u32::MAX));
-    let term = |no: PageNo, sum: u32| Prng::new(u64::from(no.0) << 32 | u64::from(sum)).next_u64();
     let mut digest = term(PageNo(1), crc::page_checksum(&first));
     for no in (2..=n_pages).map(PageNo).filter(|no| *no != lock_page && !free.is_leaf(*no)) {
         digest = digest.wrapping_add(term(no, checksum(no)?));
     }
     Ok(Some(digest.max(1)))
+}
+
+/// What a page with this checksum adds to the digest.
+fn term(no: PageNo, checksum: u32) -> u64 {
+    Prng::new(u64::from(no.0) << 32 | u64::from(checksum)).next_u64()
+}
+
+/// The checksum that a page needs in place of `found`, so that the digest grows by `difference`. If that difference has
+/// another cause, there is one for only one page in 2^32.
+pub(super) fn corrected_checksum(no: PageNo, found: u32, difference: u64) -> Option<u32> {
+    let seed = Prng::seed_of(term(no, found).wrapping_add(difference));
+    u32::try_from(seed ^ u64::from(no.0) << 32).ok().filter(|right| *right != found)
 }
 
 impl Version {

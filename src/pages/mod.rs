@@ -27,6 +27,7 @@ mod page;
 pub mod page1;
 mod pins;
 mod recent;
+mod repair;
 mod store;
 mod tree;
 mod version;
@@ -42,6 +43,7 @@ pub use garbage::Garbage;
 pub use group::Group;
 pub use page::Page;
 pub use pins::{Pin, PinCost, Pinned};
+pub use repair::DamagedPage;
 #[cfg(test)]
 #[cfg(feature = "test-doubles")]
 pub use store::memory_file::{MemoryFile, evicting};
@@ -113,6 +115,8 @@ pub enum CommitDenied {
     Unwritten { found: u64, max: u64 },
     /// The database came from a snapshot with pages of 65,536 bytes, which no log entry can carry.
     PageSize,
+    /// This node's copy of the database is damaged, and not repaired yet.
+    Damaged,
 }
 
 impl fmt::Display for CommitDenied {
@@ -122,6 +126,7 @@ impl fmt::Display for CommitDenied {
             Self::LeadershipLost => write!(f, "leadership lost"),
             Self::Full => write!(f, "database or disk is full"),
             Self::FollowersFull => write!(f, "database or disk is full on other nodes"),
+            Self::Damaged => write!(f, "the database is damaged on this node: run dqlite-node verify"),
             Self::NoDescriptors => write!(f, "the node's process has no free file descriptors"),
             Self::Unwritten { found, max } => {
                 write!(f, "at most {max} new pages that are not written expected, found {found}")
@@ -161,6 +166,7 @@ impl CommitDenied {
             | Self::TooLarge { .. }
             | Self::Unwritten { .. } => 13,
             Self::PageSize => 8,
+            Self::Damaged => 266,
         }
     }
 }

@@ -271,7 +271,8 @@ impl PageStore {
         caching: Caching,
     ) -> Result<Page, PageError> {
         let slot = address.slot();
-        let cached = if caching == Caching::Keep { self.cache.get(slot) } else { self.cache.peek(slot) };
+        let cached =
+            if caching == Caching::Keep { self.cache.get(slot) } else { self.peek_verified(address) };
         if let Some(page) = cached {
             return Ok(page);
         }
@@ -281,6 +282,10 @@ impl PageStore {
             self.cache.put(slot, page.clone());
         }
         Ok(page)
+    }
+
+    fn peek_verified(&self, address: PageAddress) -> Option<Page> {
+        self.cache.peek(address.slot()).filter(|page| address.verify(page.as_slice()).is_ok())
     }
 
     fn load(&self, address: PageAddress) -> Result<Page, String> {

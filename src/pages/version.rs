@@ -99,8 +99,11 @@ impl Version {
     /// As [`Self::read`], for a caller that reads all pages once, in order: others keep theirs in the cache.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// As [`Self::read`], and when the page has changed in memory: a snapshot would give it a checksum that fits.
     pub fn scan(&self, no: PageNo) -> Result<Option<PageRef<'_>>, PageError> {
+        if self.tree.has_changed(no) {
+            return Err(PageError(format!("page {} has changed in memory", no.0)));
+        }
         self.prefetch(prefetched_at(no));
         self.read_with(no, Caching::Bypass)
     }

@@ -84,6 +84,13 @@ pub fn read_each<D: Disk>(
     Ok(())
 }
 
+/// The entries up to `last` that the directory has: a range for each closed segment, and one for the open ones.
+pub(super) fn stored_ranges<D: Disk>(disk: &mut D, last: Index) -> Result<Vec<(Index, Index)>, Unread> {
+    let segments = Segments::list(disk)?;
+    let closed = segments.closed.iter().map(|(first, end, _)| (*first, last.min(*end)));
+    Ok(closed.chain([(segments.open_from, last)]).filter(|(first, end)| first <= end).collect())
+}
+
 /// A closed segment of `size` bytes as the heads of its batches describe it. `None`: it has to be read whole, since
 /// it has a defect or a configuration. With `checks`, the data is verified too, a chunk at a time.
 pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64, checks: bool) -> Option<SegmentFile> {

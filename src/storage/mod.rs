@@ -5,6 +5,7 @@ pub mod identity;
 mod io;
 pub mod loader;
 pub mod page_file;
+pub mod page_search;
 pub mod records;
 mod segment_file;
 pub mod snapshots;

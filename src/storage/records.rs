@@ -21,9 +21,11 @@ use dqlite_cluster::{ClusterId, moves};
 
 use super::identity::{self, LoadedLog};
 use crate::base::{Entry, EntryKind, Index, Payload, Term, crc};
+use crate::codec::client::verify::Outvoted;
 use crate::codec::membership::Configuration;
 use crate::disk::{Disk, is_no_space};
 use crate::format::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, FileName, MOVED_MEMBERS, temporary_name};
+use crate::format::outvoted;
 use crate::format::recovery::{Log, LogPlan};
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use crate::format::verdict::StoredVerdict;
@@ -40,8 +42,11 @@ const LAST_VERIFY: &str = "last-verify";
 /// The file that says why the log's history has diverged from the cluster's.
 const DIVERGED: &str = "diverged";
 
+/// The file that says that the data differs from the majority's. A recovery does not void it either.
+const OUTVOTED: &str = "outvoted";
+
 /// The files of this module that have fixed names.
-pub const FILES: [&str; 7] = [
+pub const FILES: [&str; 8] = [
     CLUSTER_ID,
     CLUSTER_ID_AFTER_RECOVER,
     MOVED_MEMBERS,
@@ -49,6 +54,7 @@ pub const FILES: [&str; 7] = [
     ARCHIVE_EXPECTED,
     LAST_VERIFY,
     DIVERGED,
+    OUTVOTED,
 ];
 
 /// Limit for what is read of a record: more than two of the longest identities, or the longest verdict.
@@ -282,6 +288,23 @@ pub fn read_verdict<D: Disk>(disk: &mut D) -> Option<StoredVerdict> {
 /// When the disk fails.
 pub fn write_verdict<D: Disk>(disk: &mut D, verdict: &StoredVerdict) -> io::Result<()> {
     write(disk, LAST_VERIFY, &verdict.encode())
+}
+
+/// How the data differs from the majority's, if it does. A damaged file stands for all databases.
+pub fn read_outvoted<D: Disk>(disk: &mut D) -> Option<Outvoted> {
+    let text = read(disk, OUTVOTED).transpose()?;
+    Some(text.ok().and_then(|text| outvoted::decode(&text)).unwrap_or_default())
+}
+
+/// Replaces or deletes that record.
+///
+/// # Errors
+/// When the disk fails.
+pub fn write_outvoted<D: Disk>(disk: &mut D, record: Option<&Outvoted>) -> io::Result<()> {
+    match record {
+        Some(record) => write(disk, OUTVOTED, &outvoted::encode(record)),
+        None => delete(disk, |name| name == OUTVOTED).map(drop),
+    }
 }
 
 /// Returns whether there was such a file.

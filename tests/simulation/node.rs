@@ -240,7 +240,10 @@ impl Node {
                     let read = pages.into_iter().map(read).collect();
                     self.core.handle_pages_read(conn, (db, version.seq()), read, self.now);
                 }
-                Effect::Verify { .. } | Effect::Digest { .. } => unreachable!("no client verifies"),
+                Effect::Verify { .. }
+                | Effect::Digest { .. }
+                | Effect::Repair(_)
+                | Effect::StoreOutvoted(_) => unreachable!("no client verifies"),
                 Effect::ReadLog { .. } => unreachable!("no client follows"),
                 // There is no role management.
                 Effect::PeerConnected { .. }

@@ -4,7 +4,7 @@
 //! the connection closes.
 
 use crate::frame::{begin, finish};
-use crate::request::VERIFY;
+use crate::request::{DATABASE_NAME_BYTES_MAX, VERIFY};
 use crate::{DecodeError, Reader, Writer};
 
 /// The bit of the welcome's second word that offers the request.
@@ -18,6 +18,31 @@ pub const FINDINGS_MAX: usize = 8;
 
 /// Limit for the text of each.
 pub const FINDING_BYTES_MAX: usize = 600;
+
+/// Limit for the pages of one [`VerifyRequest::Fetch`].
+pub const FETCHED_PAGES_MAX: usize = 64;
+
+/// A replica differs from the majority.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outvoted {
+    /// The entry of the comparison.
+    pub index: u64,
+    /// Empty if several differ.
+    pub database: Vec<u8>,
+    /// The majority's digest of that database less the replica's, wrapping; 0 unless both have one.
+    pub difference: u64,
+}
+
+impl Outvoted {
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (index, difference, database) = (r.u64("index")?, r.u64("difference")?, r.text("database")?);
+        let (max, found) = (DATABASE_NAME_BYTES_MAX as u64, database.len() as u64);
+        if found > max {
+            return Err(DecodeError::Range { field: "database", max, found });
+        }
+        Ok(Self { index, database: database.to_vec(), difference })
+    }
+}
 
 /// A part of a verification. Only the same check clears a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,14 +88,20 @@ pub enum VerifyRequest {
     Scrub,
     /// Computes the digests of all databases as they are after this entry, which may be a future one.
     Digest { index: u64 },
-    /// Replaces the stored findings of a check.
-    Record { check: Check, findings: Vec<String> },
+    /// Replaces the stored findings of a check. Release 5 neither sends nor reads `outvoted`.
+    Record { check: Check, findings: Vec<String>, outvoted: Option<Outvoted> },
+    /// Asks for pages by number and checksum, for a repair.
+    Fetch { database: Vec<u8>, pages: Vec<(u32, u32)> },
 }
 
 impl VerifyRequest {
     /// The request that stores as much of these findings as a node keeps.
-    pub fn record(check: Check, findings: impl Iterator<Item = String>) -> Self {
-        Self::Record { check, findings: findings.take(FINDINGS_MAX).map(|it| one_line(&it)).collect() }
+    pub fn record(check: Check, findings: impl Iterator<Item = String>, outvoted: Option<Outvoted>) -> Self {
+        Self::Record {
+            check,
+            findings: findings.take(FINDINGS_MAX).map(|it| one_line(&it)).collect(),
+            outvoted,
+        }
     }
 
     #[must_use]
@@ -80,7 +111,14 @@ impl VerifyRequest {
             Self::Poll => w.u64(0),
             Self::Scrub => w.u64(1),
             Self::Digest { index } => w.u64(2).u64(*index),
-            Self::Record { check, findings } => write_texts(w.u64(3).u64(*check as u64), findings),
+            Self::Record { check, findings, outvoted } => {
+                let w = write_texts(w.u64(3).u64(*check as u64), findings);
+                outvoted.iter().fold(w, |w, it| w.u64(it.index).u64(it.difference).text(&it.database))
+            }
+            Self::Fetch { database, pages } => {
+                let w = w.u64(4).text(database).u64(pages.len() as u64);
+                pages.iter().fold(w, |w, (number, checksum)| w.u32(*number).u32(*checksum))
+            }
         };
         w.into_bytes()
     }
@@ -97,9 +135,17 @@ impl VerifyRequest {
                 let check = check.ok_or(DecodeError::Range { field: "check", max: 2, found })?;
                 let count = r.count("findings", FINDINGS_MAX as u64, 8)?;
                 let findings = (0..count).map(|_| read_stored_finding(&mut r)).collect::<Result<_, _>>()?;
-                Self::Record { check, findings }
+                let rest = Some(r.rest()).filter(|rest| !rest.is_empty());
+                let outvoted = rest.map(|rest| Outvoted::decode(&mut Reader::new(rest))).transpose()?;
+                Self::Record { check, findings, outvoted }
             }
-            found => return Err(DecodeError::Range { field: "task", max: 3, found }),
+            4 => {
+                let database = r.text("database")?.to_vec();
+                let count = r.count("pages", FETCHED_PAGES_MAX as u64, 8)?;
+                let pages = (0..count).map(|_| Ok((r.u32("page")?, r.u32("checksum")?)));
+                Self::Fetch { database, pages: pages.collect::<Result<_, DecodeError>>()? }
+            }
+            found => return Err(DecodeError::Range { field: "task", max: 4, found }),
         })
     }
 }
@@ -143,6 +189,8 @@ pub enum TaskState {
         unchecked: Vec<String>,
     },
     Digested(Digests),
+    /// The number and image of each requested page that has its checksum here.
+    Fetched(Vec<(u32, Vec<u8>)>),
 }
 
 /// The answer to every request.
@@ -176,6 +224,12 @@ impl VerifyResponse {
                 let w = w.u64(6).u64(*term).u64(*changed).u64(databases.len() as u64);
                 databases.iter().fold(w, |w, (name, digest)| w.text(name).u64(*digest))
             }
+            TaskState::Fetched(pages) => {
+                let w = w.u64(7).u64(pages.len() as u64);
+                pages
+                    .iter()
+                    .fold(w, |w, (number, image)| w.u32(*number).u32(0).u64(image.len() as u64).bytes(image))
+            }
         };
         finish(w, VERIFY, 0).unwrap_or_default()
     }
@@ -201,7 +255,8 @@ impl VerifyResponse {
                 changed: r.u64("changed index")?,
                 databases: read_list(r, |r| Ok((r.text("database")?.to_vec(), r.u64("digest")?)))?,
             }),
-            found => return Err(DecodeError::Range { field: "state", max: 6, found }),
+            7 => TaskState::Fetched(read_list(r, read_page)?),
+            found => return Err(DecodeError::Range { field: "state", max: 7, found }),
         };
         Ok(Self { applied, task })
     }
@@ -229,6 +284,11 @@ fn read_text(r: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(String::from_utf8_lossy(r.text("text")?).into_owned())
 }
 
+fn read_page(r: &mut Reader<'_>) -> Result<(u32, Vec<u8>), DecodeError> {
+    let (number, _, len) = (r.u32("page")?, r.u32("padding")?, r.count("page size", 1 << 16, 1)?);
+    Ok((number, r.take("image", len)?.to_vec()))
+}
+
 fn read_list<T>(
     r: &mut Reader<'_>,
     item: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
@@ -242,8 +302,10 @@ mod tests {
 
     #[test]
     fn messages_come_back_whole_and_no_part_of_one_decodes() {
-        let record = VerifyRequest::record(Check::Archive, ["a".to_owned()].into_iter());
-        for request in [VerifyRequest::Poll, VerifyRequest::Scrub, VerifyRequest::Digest { index: 7 }, record]
+        let record = VerifyRequest::record(Check::Archive, ["a".to_owned()].into_iter(), None);
+        let fetch = VerifyRequest::Fetch { database: b"a".to_vec(), pages: vec![(2, 3)] };
+        for request in
+            [VerifyRequest::Poll, VerifyRequest::Scrub, VerifyRequest::Digest { index: 7 }, record, fetch]
         {
             let body = request.encode();
             assert_eq!(VerifyRequest::decode(&body), Ok(request));
@@ -255,6 +317,7 @@ mod tests {
             TaskState::Waiting,
             TaskState::Running { done: 1, total: 2 },
             TaskState::Missed,
+            TaskState::Fetched(vec![(2, vec![7; 512])]),
             TaskState::Failed("a".to_owned()),
             TaskState::Scrubbed { findings: vec![finding], unchecked: vec!["d".to_owned()] },
             TaskState::Digested(Digests { term: 1, changed: 2, databases: vec![(b"a".to_vec(), 3)] }),
@@ -268,9 +331,9 @@ mod tests {
 
     #[test]
     fn stored_findings_are_few_short_lines() {
-        let record = |findings| VerifyRequest::Record { check: Check::Storage, findings };
+        let record = |findings| VerifyRequest::Record { check: Check::Storage, findings, outvoted: None };
         let long = format!("\n{}", "é".repeat(400));
-        let cut = VerifyRequest::record(Check::Storage, vec![long.clone(); 9].into_iter());
+        let cut = VerifyRequest::record(Check::Storage, vec![long.clone(); 9].into_iter(), None);
         assert_eq!(
             VerifyRequest::decode(&cut.encode()),
             Ok(record(vec![format!(" {}", "é".repeat(299)); 8]))

@@ -259,6 +259,25 @@ impl Consensus {
         self.replica.log_mut().into_iter().for_each(|log| log.weigh_snapshot(bytes, awaited));
     }
 
+    /// Drops the cached entries, which share their pages with the databases. Those on the disk have checksums.
+    pub fn evict_entries(&mut self) {
+        self.replica.log_mut().into_iter().for_each(|log| log.evict_all());
+    }
+
+    /// Sends peers no snapshot, and no entry up to `last`; with `None`, all again. Ends the transfers under way.
+    pub fn withhold(&mut self, last: Option<Index>) {
+        self.replica.log_mut().into_iter().for_each(|log| log.withhold(last));
+        let receivers = self.catching_up().filter(|id| last.is_some() && self.replica.awaits_snapshot(*id));
+        for id in receivers.collect::<Vec<_>>() {
+            self.handle_snapshot_sent(id, Err("this node's data is damaged".to_owned()));
+        }
+    }
+
+    /// Sets whether this node starts no election, even if its leader asks for one. It votes as usual.
+    pub fn set_declines_leadership(&mut self, declines: bool) {
+        self.role.set_declines(declines);
+    }
+
     /// The leader's snapshot is installed, or the installation failed and everything is as it was.
     pub fn handle_snapshot_installed(&mut self, result: Result<(), String>) {
         let Some(meta) = self.follower.installing().cloned() else { return };

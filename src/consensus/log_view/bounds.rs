@@ -8,14 +8,14 @@ impl LogView {
     #[cfg(test)]
     pub(in crate::consensus) fn bound(&mut self, cached_bytes_max: usize, append_bytes: u64) {
         self.cache.set_bytes_max(cached_bytes_max);
-        self.append_bytes = Some(append_bytes);
+        self.catch_up.append_bytes = Some(append_bytes);
         self.evict();
     }
 
     /// Bytes of payload after which an append ends.
     pub(super) fn append_bytes(&self) -> u64 {
         #[cfg(test)]
-        if let Some(bytes) = self.append_bytes {
+        if let Some(bytes) = self.catch_up.append_bytes {
             return bytes;
         }
         limits::APPEND_BYTES
@@ -52,6 +52,13 @@ impl LogView {
             piece = Some(Index(index));
         }
         piece
+    }
+
+    /// Drops all payloads that can be read from the disk instead.
+    pub(in crate::consensus) fn evict_all(&mut self) {
+        while self.first_cached() <= self.pinned_after.min(self.last()) {
+            self.cache.drop_first();
+        }
     }
 
     pub(super) fn evict(&mut self) {

@@ -17,6 +17,11 @@ const SNAPSHOT_GAIN_MIN: u64 = 2;
 pub(super) struct CatchUp {
     /// A peer that lacks this entry gets the snapshot.
     snapshot_to: u64,
+    /// The snapshot, and the entries up to this one, may be wrong in spite of their checksums.
+    withheld_to: Option<Index>,
+    /// Another limit for the bytes of an append.
+    #[cfg(test)]
+    pub(super) append_bytes: Option<u64>,
 }
 
 impl LogView {
@@ -35,8 +40,20 @@ impl LogView {
         self.supply.replayed_to = self.last();
     }
 
+    /// Sends no snapshot, and no entry up to `last`; with `None`, all again.
+    pub(in crate::consensus) fn withhold(&mut self, last: Option<Index>) {
+        self.catch_up.withheld_to = last;
+    }
+
+    pub(super) fn withholds_snapshot(&self) -> bool {
+        self.catch_up.withheld_to.is_some()
+    }
+
     /// Whether a peer that needs this entry next gets it.
     pub(super) fn replays(&self, index: u64) -> bool {
-        index > self.catch_up.snapshot_to || index <= self.supply.replayed_to
+        match self.catch_up.withheld_to {
+            Some(last) => index > last.0,
+            None => index > self.catch_up.snapshot_to || index <= self.supply.replayed_to,
+        }
     }
 }

@@ -113,6 +113,6 @@ impl LogView {
         if self.supply.outlived.contains(&peer) {
             return true;
         }
-        self.supply.pauses.contains_key(&peer)
+        self.supply.pauses.contains_key(&peer) || self.withholds_snapshot()
     }
 }

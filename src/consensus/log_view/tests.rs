@@ -123,4 +123,7 @@ fn a_snapshot_replaces_only_far_larger_entries_and_only_while_snapshots_arrive()
     assert_eq!(first_sent(&log), 1);
     log.begin_supply();
     assert_eq!(first_sent(&log), 85);
+    assert!(log.snapshot(0, 2).is_ok());
+    log.withhold(Some(Index(110)));
+    assert_eq!((first_sent(&log), log.snapshot(0, 2).is_ok()), (111, false));
 }

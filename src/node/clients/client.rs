@@ -395,6 +395,9 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     }
 
     pub fn open(&mut self, name: Vec<u8>) {
+        if let Err(failure) = self.node.check_intact(|it| it == name) {
+            return self.fail(failure);
+        }
         if !matches!(self.client.sql, SqlState::None) {
             // The connection from an earlier leadership is still being closed.
             return self.client.queue(Queued::Open(name));

@@ -10,7 +10,7 @@ use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::config::CoreConfig;
 use crate::node::effect::Outbox;
 use crate::node::replica::DataReplica;
-use crate::pages::WriterId;
+use crate::pages::{CommitDenied, WriterId};
 
 /// See the module's description.
 pub(in crate::node) struct Context<'a> {
@@ -37,6 +37,17 @@ impl Context<'_> {
     /// Whether this uncommitted version was discarded.
     pub fn was_discarded(&self, db: DatabaseId, seq: u64) -> bool {
         self.databases.get(db).is_some_and(|state| state.database.was_discarded(seq))
+    }
+
+    /// Checks that none of the selected databases is quarantined. Clients look for another node, unless this one stays
+    /// the leader.
+    pub fn check_intact(&self, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
+        if !self.replica.quarantine().hides(is_selected) {
+            return Ok(());
+        }
+        let stays = self.consensus.takes_proposals() || self.consensus.is_only_voter();
+        let code = if stays { failure::UNREADABLE.code } else { failure::NOT_LEADER.code };
+        Err(Failure::new(code, CommitDenied::Damaged.to_string()))
     }
 
     /// The failure for a request that the log has no space for. It may succeed later.

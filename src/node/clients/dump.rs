@@ -227,6 +227,14 @@ impl Dumps {
             .is_some_and(|dump| dump.images.iter().any(|it| it.db == db && it.version.seq() == seq))
     }
 
+    /// The dumps that have yet to send a quarantined database.
+    pub fn quarantined(&self, node: &Context<'_>) -> Vec<(ConnectionId, Failure)> {
+        let check = |dump: &Dump| {
+            node.check_intact(|name| dump.images.iter().any(|it| it.pin.database.name() == name))
+        };
+        self.0.iter().filter_map(|(conn, dump)| Some((*conn, check(dump).err()?))).collect()
+    }
+
     /// Whether the client can be told that its dump ends early: not within a message.
     pub fn can_fail(&self, conn: ConnectionId) -> bool {
         self.0.get(&conn).is_some_and(|dump| dump.images.iter().all(|image| image.replaced.is_some()))
@@ -245,6 +253,7 @@ impl Dumps {
         in_parts: bool,
         node: &mut Context<'_>,
     ) -> Result<DumpStep, Failure> {
+        node.check_intact(|it| it == name || name.is_empty())?;
         if !in_parts {
             let found = node.databases.find(name).and_then(|db| Some((db, node.databases.get(db)?)));
             let (db, state) = found.ok_or(failure::DATABASE_MISSING)?;

@@ -66,6 +66,9 @@ impl Streams {
         request: Subscription,
         node: &Context<'_>,
     ) -> Result<(), Failure> {
+        node.check_intact(|name| {
+            request.databases.is_empty() || request.databases.iter().any(|it| it == name)
+        })?;
         let of_all = self.by_client.values().filter(|stream| stream.has_all_databases()).count();
         let is_reserved = request.databases.is_empty() && of_all < RESERVED_STREAMS;
         if self.by_client.len() >= STREAMS_MAX && !is_reserved {
@@ -89,6 +92,11 @@ impl Streams {
         };
         self.by_client.insert(conn, stream);
         Ok(())
+    }
+
+    /// Streams of a quarantined database fail with their next batch, even if it is repaired by then.
+    pub fn end_quarantined(&mut self, node: &Context<'_>) {
+        self.by_client.values_mut().for_each(|stream| stream.end_if_quarantined(node));
     }
 
     pub fn remove(&mut self, conn: ConnectionId) {

@@ -28,6 +28,18 @@ impl Clients {
         self.with_each(&conns, node, |client| client.lose_database());
     }
 
+    /// Ends all use of quarantined databases. Pinned versions and SQLite's caches would keep the damage beyond a repair.
+    pub fn close_quarantined(&mut self, node: &mut Context<'_>) {
+        self.streams.end_quarantined(node);
+        for (conn, failure) in self.dumps.quarantined(node) {
+            self.fail_dump(conn, failure, node);
+        }
+        let is_hidden = |db| node.check_intact(|name| name == node.name_of(db)).is_err();
+        let mut conns = self.connections();
+        conns.retain(|conn| self.database_of(*conn).is_some_and(is_hidden));
+        self.with_each(&conns, node, |client| client.lose_database());
+    }
+
     /// The node will not serve clients soon: waiting requests fail.
     pub fn fail_queued(&mut self, failure: &Failure, node: &mut Context<'_>) {
         for conn in self.connections() {

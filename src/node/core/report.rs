@@ -93,6 +93,7 @@ impl Core {
         let mut found: Vec<Problem> = self.consensus.stalls().into_iter().map(Problem::from).collect();
         found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
         found.extend(self.consensus.other_leader(now).map(|text| ProblemKind::OtherLeader.with(text)));
+        found.extend(self.replica.quarantine().is_active().then(|| ProblemKind::Damaged.into()));
         found.extend(self.readiness(now).check(listed).err());
         found
     }
@@ -226,6 +227,9 @@ impl Core {
             snapshot: self.consensus.snapshot().map_or(Index(0), |meta| meta.index),
             snapshots_taken: self.snapshots.counts().taken,
             is_taking_snapshot: self.snapshots.is_running(),
+            damaged: self.replica.quarantine().damaged(),
+            is_repairing: self.replica.quarantine().is_repairing(),
+            is_corrected: self.replica.quarantine().is_corrected(),
         }
     }
 

@@ -6,9 +6,10 @@ use super::Core;
 use crate::base::{Entry, Event, FileUsage, Index, NodeId, Resource, Term, Time, Unread};
 use crate::codec::client::{Failure, failure};
 use crate::codec::peer::Message;
-use crate::node::clients::Closed;
+use crate::node::clients::{Clients, Closed};
 use crate::node::effect::SnapshotForm;
 use crate::node::memory_budget;
+use crate::node::quarantine::DamageEvent;
 use crate::node::snapshots::retention::KeepLog;
 use crate::pages::{Database, PageEvent, PageStore, Version};
 
@@ -131,6 +132,25 @@ impl Core {
             }
         }
         self.run_until_idle(now);
+    }
+
+    /// A verification or a repair has news.
+    pub fn handle_damage(&mut self, event: DamageEvent, now: Time) {
+        self.consensus.note_time(now);
+        self.replica.quarantine_mut().handle_event(event, &self.databases, &mut self.outbox, now);
+        self.replica.quarantine_mut().enforce(&self.databases, &mut self.consensus, now);
+        self.advance_quarantine(now);
+        self.with_clients(now, Clients::close_quarantined);
+        self.run_until_idle(now);
+    }
+
+    pub(super) fn advance_quarantine(&mut self, now: Time) {
+        self.replica.quarantine_mut().advance(
+            &mut self.consensus,
+            &self.config.consensus,
+            &mut self.outbox,
+            now,
+        );
     }
 
     /// A snapshot is damaged: begins another one, if that is possible now.

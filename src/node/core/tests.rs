@@ -202,7 +202,10 @@ impl World {
                 Effect::Describe { round, servers } => {
                     self.to_describe.push((round, servers.iter().map(|server| server.id).collect()));
                 }
-                Effect::Verify { .. } | Effect::Digest { .. } => unreachable!("no client verifies"),
+                Effect::Verify { .. }
+                | Effect::Digest { .. }
+                | Effect::Repair(_)
+                | Effect::StoreOutvoted(_) => unreachable!("no client verifies"),
                 Effect::FreeSpace(_) => self.measures = true,
                 Effect::Handover(step) => self.handover.push(step),
                 Effect::Drop(garbage) => self.garbage.push(garbage),

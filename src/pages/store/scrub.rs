@@ -32,9 +32,14 @@ impl PageScrub {
         let is_intact = match version.address(no).zip(version.lease.as_deref()) {
             None => version.tree.confirm_checksum(no),
             Some((address, lease)) => {
-                self.check_slot(&lease.store, (&lease.database_name, no), address)
-                    .map_err(PageDamage::File)?;
-                lease.store.cache.peek(address.slot()).is_none_or(|it| address.verify(it.as_slice()).is_ok())
+                // The cache first: statements read it without a check.
+                let cached = lease.store.cache.peek(address.slot());
+                if cached.is_some_and(|it| address.verify(it.as_slice()).is_err()) {
+                    return Err(PageDamage::Memory);
+                }
+                return self
+                    .check_slot(&lease.store, (&lease.database_name, no), address)
+                    .map_err(PageDamage::File);
             }
         };
         if is_intact { Ok(()) } else { Err(PageDamage::Memory) }

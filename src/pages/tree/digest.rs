@@ -65,7 +65,7 @@ impl LeafSums {
         }
     }
 
-    fn known(&self, at: usize) -> Option<u32> {
+    pub(super) fn known(&self, at: usize) -> Option<u32> {
         Some(self.checksums.get()?.get(at)?.load(Ordering::Relaxed)).filter(|checksum| *checksum != 0)
     }
 
@@ -93,6 +93,20 @@ impl Tree {
             return true;
         };
         known == crc::page_checksum(page.as_slice())
+    }
+
+    /// Whether a page in memory has a checksum, and no longer matches it.
+    pub(in crate::pages) fn has_changed(&self, no: PageNo) -> bool {
+        self.find(no).is_some_and(|(leaf, at)| leaf.sums.known(at).is_some()) && !self.confirm_checksum(no)
+    }
+
+    /// Replaces a page beneath its checksum, as a fault of the memory does.
+    #[cfg(test)]
+    pub(in crate::pages) fn damage(&mut self, no: PageNo, page: crate::pages::Page) {
+        let right = self.checksum(no).unwrap();
+        self.set(no, page);
+        let (leaf, at) = self.find(no).unwrap();
+        leaf.sums.checksums.get().unwrap()[at].store(right, Ordering::Relaxed);
     }
 
     /// The digest of all pages, which have `page_size` bytes each. It reads nothing from the page file.

@@ -78,7 +78,10 @@ fn evict(node: &mut Arc<Node>, level: u32, written: &[Written]) {
                     && found.held().is_some_and(|held| held.is_same(page))
                 {
                     // It stays lendable: the image is the same.
-                    *found = Slot::Evicted(Some(*address));
+                    // If it has changed in memory, it must not get a checksum that fits.
+                    *found = Slot::Evicted(Some(
+                        leaf.sums.known(at).map_or(*address, |sum| address.expecting(sum)),
+                    ));
                     leaf.holding &= !(1 << at);
                 }
             }

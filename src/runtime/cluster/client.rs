@@ -11,6 +11,8 @@ pub use dqlite_cluster::Member;
 use rustix::io::Errno;
 
 use crate::base::{NodeId, Role, Time};
+use crate::codec::client::request::VERIFY;
+use crate::codec::client::verify::{self, TaskState, VerifyRequest, VerifyResponse};
 use crate::codec::client::{
     Context, Format, Frame, FrameReader, PROTOCOL_VERSION, Request, Response, extension,
 };
@@ -185,6 +187,23 @@ impl Client {
             return Ok(None);
         }
         self.exchange(Request::Report, budget, |frame| Ok(read(&frame)))
+    }
+
+    /// Starts a task of a verification, or asks for its state.
+    ///
+    /// # Errors
+    /// As [`AskError`] says; also if the node does not know the task.
+    pub fn verify(&mut self, request: &VerifyRequest, budget: &Budget) -> Result<TaskState, AskError> {
+        let offers = |frame: Frame<'_>| Ok(extension::decode_offers(frame.body).unwrap_or(0));
+        if *request != VerifyRequest::Poll
+            && self.exchange(Request::Client { id: extension::ASK }, budget, offers)? & verify::OFFERED == 0
+        {
+            return Err(broken("a node that can verify expected"));
+        }
+        self.exchange(Request::Verify { body: &request.encode() }, budget, |frame| {
+            let response = VerifyResponse::decode(frame.body).ok().filter(|_| frame.header.kind == VERIFY);
+            response.map(|it| it.task).ok_or_else(|| broken("the state of a task expected"))
+        })
     }
 
     /// The node's failure domain and weight.

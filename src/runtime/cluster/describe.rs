@@ -19,6 +19,7 @@ use crate::runtime::net::connector::Connector;
 use crate::runtime::os::threads::{self, Call, Calls};
 
 mod confirm;
+mod fetch;
 mod leader;
 mod probe;
 

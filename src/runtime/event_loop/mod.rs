@@ -377,7 +377,7 @@ impl EventLoop {
             Message::RoleTargets(targets) => self.core.set_role_targets(targets),
             Message::FailureDomain(code) => self.core.set_failure_domain(code),
             Message::Space(space) => self.handle_space(space, now),
-            Message::Scrub(query) => self.answer_scrub(&query, now),
+            Message::Scrub(query) => self.answer_scrub(query, now),
             // The requester's timeout may have passed.
             Message::Stats(reply) => _ = reply.try_send(self.report()),
             Message::Stop => self.begin_stop(now),
@@ -457,6 +457,8 @@ impl EventLoop {
             }
             Effect::Verify { conn, request } => self.verify(conn, request, now),
             Effect::Digest { conn, pinned } => self.start_digest(conn, pinned),
+            Effect::Repair(order) => self.start_repair(*order),
+            Effect::StoreOutvoted(outvoted) => self.store_outvoted(outvoted),
             Effect::Describe { round, servers } => self.describe(round, servers),
             Effect::Handover(step) => self.report_handover(&step),
             Effect::MeasureSpace { conn, checks } => self.measure_space(conn, checks, now),

@@ -11,6 +11,7 @@ use super::{
     LogWriterHandle, LoopHandle, Message, Meters, PageFileHandle, Peers, Phase, RealDisk, Registry, Sender,
     SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
 };
+use crate::node::DamageEvent;
 use crate::storage::records;
 
 /// What the event loop takes over. Each becomes the field of [`EventLoop`] with its name.
@@ -47,6 +48,9 @@ impl EventLoop {
         let now = parts.clock.now();
         if let Some(verdict) = records::read_verdict(&mut parts.directory) {
             *parts.core.verdict_mut() = verdict;
+        }
+        if let Some(outvoted) = records::read_outvoted(&mut parts.directory) {
+            parts.core.handle_damage(DamageEvent::Compared(Some(outvoted)), now);
         }
         let loaded = parts.loaded_checksum.map(|checksum| (parts.core.stored_state().snapshot, checksum));
         Ok(Box::new(Self {

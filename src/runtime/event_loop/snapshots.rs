@@ -111,10 +111,14 @@ impl EventLoop {
         let (time, compress) = (self.next_snapshot_time(), self.compress);
         let (directory, handle) = (self.directory.metered(&self.meters.snapshots), self.handle.clone());
         let (held, page_file) = (Arc::clone(&self.lock), self.page_file());
+        let check_memory = self.memory_check();
         let started = self.transfers.spare.run("dqlite-snapshot", move || {
             let result = write::write(directory, page_file.as_deref(), job, compress, time, &cancelled);
             // The directory stays locked until its files are finished or removed.
             drop(held);
+            if result.is_err() && !cancelled.load(Ordering::Relaxed) {
+                check_memory();
+            }
             let is_table = result.as_ref().is_ok_and(|files| files.is_table);
             handle.deliver(Message::Snapshot(result));
             if is_table {

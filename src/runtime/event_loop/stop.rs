@@ -16,6 +16,7 @@ impl EventLoop {
     pub(super) fn begin_stop(&mut self, now: Time) {
         self.access = None;
         self.transfers.end();
+        self.verify_tasks.cancel_repair();
         self.core.end_snapshots();
         // The last messages use the connections that there are: other nodes may have stopped already.
         self.dials.stop(Duration::ZERO);

@@ -2,18 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
-use super::{EventLoop, Message};
+use super::{EventLoop, Message, Phase};
 use crate::base::{Index, Time, lock};
-use crate::codec::client::verify::{Check, TaskState, VerifyRequest};
+use crate::codec::client::verify::{Check, Outvoted, TaskState, VerifyRequest};
 use crate::disk::RealDisk;
 use crate::engine::ConnectionId;
-use crate::node::effect::PinnedDatabases;
+use crate::node::DamageEvent;
+use crate::node::effect::{PinnedDatabases, RepairOrder};
+use crate::pages::{PageDamage, View};
 use crate::runtime::os::{clock, threads};
-use crate::runtime::verify::{self, Pace, ScrubJob, ScrubQuery, TaskProgress};
+use crate::runtime::verify::{
+    self, LoopLink, Pace, RepairJob, ScrubJob, ScrubQuery, ScrubStep, TaskProgress,
+};
 use crate::storage::records;
 
 const THREAD: &str = "dqlite-verify";
@@ -28,11 +32,16 @@ pub(super) struct VerifyTasks {
     running: Arc<()>,
     /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
     loaded: Option<(Index, u32)>,
+    repair: Option<TaskProgress>,
 }
 
 impl VerifyTasks {
     pub(super) fn new(loaded: Option<(Index, u32)>) -> Self {
-        Self { tasks: BTreeMap::new(), running: Arc::default(), loaded }
+        Self { tasks: BTreeMap::new(), running: Arc::default(), loaded, repair: None }
+    }
+
+    pub(super) fn cancel_repair(&mut self) {
+        self.repair = None;
     }
 
     /// Registers a task. Returns the function that takes its result, unless too many run.
@@ -81,7 +90,21 @@ impl EventLoop {
             VerifyRequest::Poll => {}
             VerifyRequest::Scrub => self.start_scrub(conn),
             VerifyRequest::Digest { index } => self.core.pin_at(conn, Some(Index(index))),
-            VerifyRequest::Record { check, findings } => self.record(conn, check, findings),
+            VerifyRequest::Record { check, findings, outvoted } => {
+                // Findings without a majority prove nothing either way.
+                if check == Check::Replicas && (outvoted.is_some() || findings.is_empty()) {
+                    self.core.handle_damage(DamageEvent::Compared(outvoted), now);
+                }
+                self.record(conn, check, findings);
+            }
+            VerifyRequest::Fetch { database, pages } => {
+                let database = self.core.stored_state().database(&database);
+                self.start_task(conn, move |_| {
+                    TaskState::Fetched(
+                        database.map(|it| verify::intact_pages(&it, pages)).unwrap_or_default(),
+                    )
+                });
+            }
         }
         self.core.handle_verify_task(conn, self.verify_tasks.poll(conn), now);
     }
@@ -97,21 +120,59 @@ impl EventLoop {
         }
     }
 
-    pub(super) fn answer_scrub(&mut self, query: &ScrubQuery, now: Time) {
-        if query.wants_snapshot {
-            self.core.renew_snapshot(now);
+    pub(super) fn answer_scrub(&mut self, query: ScrubQuery, now: Time) {
+        match query.step {
+            ScrubStep::Nothing => {}
+            ScrubStep::Snapshot => self.core.renew_snapshot(now),
+            ScrubStep::Report(event) => self.core.handle_damage(event, now),
         }
         // The scrub may be cancelled.
         let _ = query.answer.try_send(self.core.stored_state());
     }
 
-    fn start_scrub(&mut self, conn: ConnectionId) {
+    pub(super) fn start_repair(&mut self, order: RepairOrder) {
+        if !matches!(self.phase, Phase::Serving) {
+            return;
+        }
+        // Clients wait for the first attempt, so it does not pause for writers.
+        let (pace, progress) =
+            Pace::new(if order.is_retry { Arc::clone(&self.meters.batches) } else { Arc::default() });
+        self.verify_tasks.repair = Some(progress);
+        let (directory, describe) = (self.directory.clone(), self.describe.clone());
+        let ask_peer = Box::new(move |address: &str, task| describe.fetch(address, task));
+        let job =
+            RepairJob { order, directory, page_file: self.page_file(), link: self.link(), ask_peer, pace };
+        // However it ends, the core is told, and tries again.
+        self.start_thread(move || drop(catch_unwind(AssertUnwindSafe(|| job.run()))));
+    }
+
+    pub(super) fn store_outvoted(&self, outvoted: Option<Outvoted>) {
+        self.change_record(move |disk| records::write_outvoted(disk, outvoted.as_ref()), warn_unstored);
+    }
+
+    /// The function that reports pages that have changed in memory. One of these makes every snapshot fail.
+    pub(super) fn memory_check(&self) -> impl FnOnce() + Send + use<> {
+        let (databases, link) = (self.core.stored_state().databases, self.link());
+        move || {
+            for database in databases.iter().filter_map(Weak::upgrade) {
+                if database.pin(View::Committed).has_changed_in_memory() {
+                    link.report(DamageEvent::Found(database.name().to_vec(), PageDamage::Memory));
+                }
+            }
+        }
+    }
+
+    fn link(&self) -> LoopLink {
         let mailbox = self.handle.mailbox.clone();
+        LoopLink(Box::new(move |query| mailbox.post(Message::Scrub(query))))
+    }
+
+    fn start_scrub(&mut self, conn: ConnectionId) {
         let job = ScrubJob {
             directory: self.directory.clone(),
             page_file: self.page_file(),
             loaded: self.verify_tasks.loaded,
-            ask: Box::new(move |query| mailbox.post(Message::Scrub(query))),
+            link: self.link(),
         };
         self.start_task(conn, move |pace| job.run(pace));
     }
@@ -123,9 +184,14 @@ impl EventLoop {
             let state = catch_unwind(AssertUnwindSafe(|| work(&pace)));
             finish(state.unwrap_or_else(|_| TaskState::Failed("its thread panicked".to_owned())));
         };
+        // Without a thread `finish` is dropped, which the client is told.
+        self.start_thread(run);
+    }
+
+    fn start_thread(&self, run: impl FnOnce() + Send + 'static) {
         let mut started = lock(&self.handle.threads);
         started.retain(|it| it.thread().name() != Some(THREAD) || !it.is_finished());
-        // A stop waits for it. Without a thread `finish` is dropped, which the client is told.
+        // A stop waits for it.
         started.extend(threads::start(THREAD, run));
     }
 
@@ -148,6 +214,10 @@ impl EventLoop {
             );
             stored
         };
-        self.change_record(store, |error| log::warn!("the result of a verification was not stored: {error}"));
+        self.change_record(store, warn_unstored);
     }
+}
+
+fn warn_unstored(error: &std::io::Error) {
+    log::warn!("the result of a verification was not stored: {error}");
 }

@@ -18,6 +18,7 @@ pub(super) fn denied(denied: CommitDenied) -> Failure {
         CommitDenied::Full => failure::FULL,
         CommitDenied::FollowersFull
         | CommitDenied::NoDescriptors
+        | CommitDenied::Damaged
         | CommitDenied::TooLarge { .. }
         | CommitDenied::Unwritten { .. }
         | CommitDenied::PageSize => Failure::new(u64::from(denied.code().unsigned_abs()), denied.to_string()),

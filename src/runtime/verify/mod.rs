@@ -1,14 +1,18 @@
-//! The tasks of a verification, each on a thread of its own: the scrub, and the digests of all databases.
+//! The tasks of a verification, each on a thread of its own: the scrub, the digests of all databases, and the repair.
 //!
 //! The scrub reads everything, and pins a version only for a few pages at a time. It leaves each page with a confirmed
 //! checksum. So the digests, which need all databases pinned at one entry, read only the pages that are new since.
 
+mod link;
 mod pace;
 mod paced_disk;
+mod repair;
 mod scrub;
 
+pub use link::{LoopLink, ScrubQuery, ScrubStep};
 pub use pace::{Pace, TaskProgress};
-pub use scrub::{ScrubJob, ScrubQuery};
+pub use repair::{RepairJob, intact_pages};
+pub use scrub::ScrubJob;
 
 use crate::codec::client::verify::{Digests, TaskState, UNREADABLE};
 use crate::node::effect::PinnedDatabases;

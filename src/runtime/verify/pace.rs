@@ -100,6 +100,14 @@ impl Pace {
         }
     }
 
+    pub(super) fn receive_within<T>(&self, answer: &Receiver<T>, timeout: Duration) -> Option<T> {
+        select! {
+            recv(answer) -> answer => answer.ok(),
+            recv(self.wanted) -> _ => None,
+            default(timeout) => None,
+        }
+    }
+
     /// Waits for an answer of the event loop.
     pub(super) fn receive<T>(&self, answer: &Receiver<T>) -> io::Result<T> {
         select! {

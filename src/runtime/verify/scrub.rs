@@ -3,18 +3,16 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-use crossbeam_channel::{Sender, bounded};
 
 use super::Pace;
+use super::link::{LoopLink, SNAPSHOTS_KEPT};
 use super::paced_disk::PacedDisk;
 use crate::base::{Index, PageNo};
 use crate::codec::client::verify::{Finding, TaskState};
 use crate::disk::{Disk, RealDisk};
 use crate::format::names::{self, FileName, SnapshotName};
-use crate::node::stats::StoredState;
-use crate::pages::{Database, PageDamage, PageScrub, View};
+use crate::node::DamageEvent;
+use crate::pages::{DamagedPage, Database, PageDamage, PageScrub, View};
 use crate::storage::entries::scrub_log;
 use crate::storage::page_file::PageFile;
 use crate::storage::snapshots::{SnapshotScrub, complete_snapshots};
@@ -22,22 +20,11 @@ use crate::storage::snapshots::{SnapshotScrub, complete_snapshots};
 /// Pages that are checked with one pin.
 const PAGES_PER_PIN: u32 = 64;
 
-/// A node keeps two snapshots, so two new ones replace both.
-const REPLACEMENTS_MAX: usize = 2;
-
-/// Time between two looks at a snapshot that is being written.
-const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
-
-const FOR_MEMORY: &str = "test this machine's memory, restart the node, and verify again";
+const FOR_REPAIRED: &str = "the node has repaired it: test this machine's memory and disk, and verify again";
+const FOR_MEMORY: &str =
+    "no intact copy was found: back up the other databases, test the memory, and replace the node";
 const FOR_DISK: &str = "take a backup, check this machine's disk, and replace the node";
 const FOR_REPLACED: &str = "a new snapshot has replaced it: check this machine's disk, and verify again";
-
-/// A scrub's question to the event loop.
-pub struct ScrubQuery {
-    /// Begin a snapshot first, unless one is being written.
-    pub wants_snapshot: bool,
-    pub answer: Sender<StoredState>,
-}
 
 /// What a scrub reads.
 pub struct ScrubJob {
@@ -45,7 +32,7 @@ pub struct ScrubJob {
     pub page_file: Option<Arc<PageFile>>,
     /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
     pub loaded: Option<(Index, u32)>,
-    pub ask: Box<dyn Fn(ScrubQuery) + Send>,
+    pub link: LoopLink,
 }
 
 impl ScrubJob {
@@ -70,7 +57,8 @@ struct Scrub<'a> {
 
 impl Scrub<'_> {
     fn run(&mut self) -> io::Result<Vec<Finding>> {
-        let (state, mut files) = (self.ask(false)?, self.disk.list()?);
+        let (state, mut files) =
+            (self.job.link.wait_until(self.pace, |it| !it.is_repairing)?, self.disk.list()?);
         files.retain(|(name, _)| FileName::parse(name) != FileName::Other);
         self.pace
             .set_total(files.iter().map(|(_, size)| *size).fold(state.database_bytes, u64::saturating_add));
@@ -83,7 +71,8 @@ impl Scrub<'_> {
         }
         let snapshots = self.check_snapshots()?;
         // A snapshot of damaged pages would take the place of files that may still be right.
-        let is_replaced = findings.is_empty() && !snapshots.is_empty() && self.replace_snapshots()?;
+        let is_intact = self.job.link.state(self.pace)?.damaged.is_empty();
+        let is_replaced = is_intact && !snapshots.is_empty() && self.replace_snapshots()?;
         let of_file = |text, action: &str| Finding { database: Vec::new(), text, action: action.to_owned() };
         let action = if is_replaced { FOR_REPLACED } else { FOR_DISK };
         findings.extend(snapshots.into_iter().map(|text| of_file(text, action)));
@@ -91,37 +80,28 @@ impl Scrub<'_> {
         Ok(findings)
     }
 
-    fn ask(&self, wants_snapshot: bool) -> io::Result<StoredState> {
-        let (answer, answered) = bounded(1);
-        (self.job.ask)(ScrubQuery { wants_snapshot, answer });
-        self.pace.receive(&answered)
-    }
-
-    /// Checks the pages that the database has now, each in the version that is committed when its turn comes.
+    /// Has a damaged database quarantined at once, and waits for the first attempt to repair it.
     fn check_database(&mut self, database: &Weak<Database>) -> io::Result<Option<Finding>> {
-        let pin = || database.upgrade().map(|database| database.pin(View::Committed));
-        let (mut first, mut count) = (None, 0_u64);
-        for start in (1..=pin().map_or(0, |version| version.n_pages())).step_by(PAGES_PER_PIN as usize) {
-            let Some(version) = pin() else { break };
-            let numbers = start..start.saturating_add(PAGES_PER_PIN).min(version.n_pages().saturating_add(1));
-            let bytes = numbers.len() as u64 * u64::from(version.page_size());
-            version.prefetch(numbers.clone());
-            for no in numbers {
-                if let Err(damage) = self.pages.check_page(&version, PageNo(no)) {
-                    first.get_or_insert((no, damage));
-                    count += 1;
-                }
+        let Some(name) = database.upgrade().map(|it| it.name().to_vec()) else { return Ok(None) };
+        let (link, mut worst, mut count) = (&self.job.link, None, 0_u64);
+        check_pages(database, &mut self.pages, self.pace, |page, damage| {
+            if worst.as_ref().is_none_or(|(_, known)| damage == PageDamage::Memory && *known != damage) {
+                link.report(DamageEvent::Found(name.clone(), damage.clone()));
+                worst = Some((page.no.0, damage));
             }
-            drop(version);
-            self.pace.advance(bytes)?;
-        }
-        Ok(first.zip(database.upgrade()).map(|((no, damage), database)| {
-            let (text, action) = match damage {
-                PageDamage::Memory => (format!("page {no} has changed in memory"), FOR_MEMORY),
-                PageDamage::File(error) => (error.0, FOR_DISK),
-            };
-            let text = if count > 1 { format!("{text} ({count} damaged pages in all)") } else { text };
-            Finding { database: database.name().to_vec(), text, action: action.to_owned() }
+            count += 1;
+        })?;
+        let Some((no, damage)) = worst else { return Ok(None) };
+        let (text, action) = match damage {
+            PageDamage::Memory => (format!("page {no} has changed in memory"), FOR_MEMORY),
+            PageDamage::File(error) => (error.0, FOR_DISK),
+        };
+        let text = if count > 1 { format!("{text} ({count} damaged pages in all)") } else { text };
+        let remains = link.wait_until(self.pace, |it| !it.is_repairing)?.damaged.contains(&name);
+        Ok(Some(Finding {
+            database: name,
+            text,
+            action: if remains { action } else { FOR_REPAIRED }.to_owned(),
         }))
     }
 
@@ -139,7 +119,7 @@ impl Scrub<'_> {
     }
 
     fn missing_snapshot(&mut self) -> io::Result<Option<String>> {
-        let index = self.ask(false)?.snapshot;
+        let index = self.job.link.state(self.pace)?.snapshot;
         let newest = complete_snapshots(&self.disk.list()?).iter().map(|name| name.index).max();
         Ok((newest.unwrap_or_default() < index).then(|| format!("the snapshot at entry {index} is missing")))
     }
@@ -169,17 +149,38 @@ impl Scrub<'_> {
 
     /// Returns whether only sound snapshots are left.
     fn replace_snapshots(&mut self) -> io::Result<bool> {
-        for _ in 0..REPLACEMENTS_MAX {
-            let mut state = self.ask(true)?;
-            let taken = state.snapshots_taken;
-            while state.is_taking_snapshot && state.snapshots_taken == taken {
-                self.pace.pause(SNAPSHOT_POLL)?;
-                state = self.ask(false)?;
-            }
+        for _ in 0..SNAPSHOTS_KEPT {
+            self.job.link.take_snapshot(self.pace)?;
             if self.check_snapshots()?.is_empty() {
                 return Ok(true);
             }
         }
         Ok(false)
     }
+}
+
+/// Checks the pages that the database has now, each in the version that is committed when its turn comes.
+pub(super) fn check_pages(
+    database: &Weak<Database>,
+    pages: &mut PageScrub,
+    pace: &Pace,
+    mut found: impl FnMut(DamagedPage, PageDamage),
+) -> io::Result<()> {
+    let pin = || database.upgrade().map(|database| database.pin(View::Committed));
+    for start in (1..=pin().map_or(0, |version| version.n_pages())).step_by(PAGES_PER_PIN as usize) {
+        let Some(version) = pin() else { break };
+        let numbers = start..start.saturating_add(PAGES_PER_PIN).min(version.n_pages().saturating_add(1));
+        let bytes = numbers.len() as u64 * u64::from(version.page_size());
+        version.prefetch(numbers.clone());
+        for no in numbers.map(PageNo) {
+            if let Err(damage) = pages.check_page(&version, no)
+                && let Some(page) = version.damaged_page(no)
+            {
+                found(page, damage);
+            }
+        }
+        drop(version);
+        pace.advance(bytes)?;
+    }
+    Ok(())
 }

@@ -10,7 +10,7 @@ use super::times::CommitTimes;
 use super::{check_current, check_history, check_position, compacted, other_history, own_history};
 use crate::base::{Entry, Index, PageNo, Time, Unread};
 use crate::codec::client::follow::{HEARTBEAT_MS, Record, Subscription};
-use crate::codec::client::{Failure, Position};
+use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::clients::context::Context;
 use crate::node::effect::LogRead;
@@ -47,6 +47,8 @@ enum Phase {
     /// A heartbeat tells the client when it first has all entries.
     CatchingUp,
     Live,
+    /// The client gets this failure next.
+    Ended(Failure),
 }
 
 /// See the module's description.
@@ -108,6 +110,13 @@ impl Stream {
 
     pub fn next_entry(&self) -> Index {
         Index(self.position.index).next()
+    }
+
+    pub fn end_if_quarantined(&mut self, node: &Context<'_>) {
+        if let Err(failure) = node.check_intact(|name| self.selection.contains(name)) {
+            // With this code the client asks other nodes, and this one again at once.
+            self.phase = Phase::Ended(Failure { code: failure::NOT_LEADER.code, ..failure });
+        }
     }
 
     pub fn handle_sent(&mut self) {
@@ -181,6 +190,7 @@ impl Stream {
             Phase::BeforeCopy => self.begin_copy(out, node)?,
             Phase::Copying(copy) => copy.write_taken(out)?,
             Phase::CatchingUp | Phase::Live => true,
+            Phase::Ended(failure) => return Err(failure.clone()),
         };
         if !may_go_on || !self.write_entries(out, times, node)? {
             return Ok(());
@@ -198,7 +208,7 @@ impl Stream {
                 self.phase = Phase::Live;
             }
             Phase::Live if !out.is_empty() => self.paused_until = node.now.after(self.pace),
-            Phase::Live | Phase::Resuming | Phase::BeforeCopy => {}
+            Phase::Live | Phase::Resuming | Phase::BeforeCopy | Phase::Ended(_) => {}
         }
         Ok(())
     }

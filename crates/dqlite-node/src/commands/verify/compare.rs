@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dqlite_protocol::verify::{Check, Digests, Finding, UNREADABLE};
+use dqlite_protocol::verify::{Check, Digests, Finding, Outvoted, UNREADABLE};
 
 use super::outcome::Outcome;
 use crate::terminal::visible;
 
-const FOR_MINORITY: &str =
-    "stop this node, keep its directory, and replace it: dqlite-node remove, then join a new one";
+const FOR_MINORITY: &str = "verify again; if it still differs, stop this node, keep its directory, and replace it: dqlite-node remove, then join a new one";
 const FOR_TIE: &str =
     "no majority agrees: stop writing, keep all directories, and compare them with dqlite-node export";
 
@@ -49,6 +48,10 @@ impl Comparison {
                 let text = difference(*own, &others.join(", "), index);
                 let action = if majority.is_some() { FOR_MINORITY } else { FOR_TIE }.to_owned();
                 findings.entry(node).or_default().push(Finding { database: name.clone(), text, action });
+                if let Some(majority) = majority {
+                    let difference = majority.zip(*own).map_or(0, |(right, own)| right.wrapping_sub(own));
+                    outcome.outvote(node, Outvoted { index, database: name.clone(), difference });
+                }
             }
             accepted.insert(name.clone(), majority.map_or_else(|| digests().collect(), |it| vec![it]));
         }
@@ -98,6 +101,7 @@ mod tests {
                 Some([line]) if line.ends_with(FOR_TIE) => 't',
                 Some(_) => 'x',
             };
+        assert!(replicas.iter().all(|it| outcome.outvoted(&it.0).is_some() == (verdict(it) == 'x')));
         replicas.iter().map(verdict).collect()
     }
 

@@ -186,7 +186,8 @@ impl Nodes {
 }
 
 fn store(node: &mut Node, (check, findings): (Check, Vec<String>), outcome: &mut Outcome) {
-    node.send(&VerifyRequest::record(check, findings.into_iter()));
+    let outvoted = outcome.outvoted(node.address()).filter(|_| check == Check::Replicas);
+    node.send(&VerifyRequest::record(check, findings.into_iter(), outvoted));
     while node.poll() {
         thread::park_timeout(POLL / 5);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::process::ExitCode;
 
-use dqlite_protocol::verify::{Check, Finding};
+use dqlite_protocol::verify::{Check, Finding, Outvoted};
 use serde_json::json;
 
 use crate::terminal::{print, print_lines, visible};
@@ -19,6 +19,8 @@ pub struct Outcome {
     is_incomplete: bool,
     /// The entry of the comparison, and the number of databases.
     compared: Option<(u64, usize)>,
+    /// The nodes that differ from a majority.
+    outvoted: BTreeMap<String, Outvoted>,
 }
 
 impl Outcome {
@@ -36,6 +38,16 @@ impl Outcome {
     pub fn fail(&mut self, node: Option<&str>, reason: impl Into<String>) {
         self.skip(node, reason);
         self.is_incomplete = true;
+    }
+
+    /// One of the node's databases differs from the majority.
+    pub fn outvote(&mut self, node: &str, one: Outvoted) {
+        let several = Outvoted { index: one.index, ..Outvoted::default() };
+        self.outvoted.entry(node.to_owned()).and_modify(|it| *it = several).or_insert(one);
+    }
+
+    pub fn outvoted(&self, node: &str) -> Option<Outvoted> {
+        self.outvoted.get(node).cloned()
     }
 
     pub fn set_compared(&mut self, index: u64, databases: usize) {

@@ -1,0 +1,35 @@
+//! The file `outvoted`: one line with the entry of the comparison, the difference of the digests, and the bytes of the
+//! database's name, all as decimal numbers.
+
+use crate::codec::client::verify::Outvoted;
+
+#[must_use]
+pub fn encode(outvoted: &Outvoted) -> String {
+    let name = outvoted.database.iter().map(|byte| u64::from(*byte));
+    let numbers = [outvoted.index, outvoted.difference].into_iter().chain(name);
+    numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(" ") + "\n"
+}
+
+#[must_use]
+pub fn decode(text: &str) -> Option<Outvoted> {
+    let mut words = text.strip_suffix('\n')?.split(' ');
+    let (index, difference) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    Some(Outvoted {
+        index,
+        difference,
+        database: words.map(|word| word.parse().ok()).collect::<Option<_>>()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Outvoted, decode, encode};
+
+    #[test]
+    fn any_name_comes_back_and_no_part_of_the_text_decodes() {
+        let (outvoted, text) =
+            (Outvoted { index: 5, difference: 6, database: b"\n\xff".to_vec() }, "5 6 10 255\n");
+        assert_eq!((encode(&outvoted).as_str(), decode(text)), (text, Some(outvoted)));
+        assert!((0..text.len()).all(|end| decode(&text[..end]).is_none()));
+    }
+}

@@ -1,0 +1,196 @@
+//! Quarantine: the databases with proven damage, what they may still do, and when a repair is tried.
+//!
+//! | Proof | Refused | After a restart |
+//! |---|---|---|
+//! | a slot of the page file does not match its checksum | writes; each read of the slot fails by itself | reads still fail |
+//! | a page in memory does not match its checksum | all use | the page is loaded again |
+//! | the database differs from a majority | all use, and peers get no snapshot or earlier entry | still quarantined |
+//!
+//! The node goes on voting, and storing and applying entries: these have whole pages, so damage does not spread through them.
+
+mod succession;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::effect::{Effect, Outbox, RepairOrder};
+use crate::base::{Index, Role, Time};
+use crate::codec::client::verify::Outvoted;
+use crate::consensus::{self, Consensus};
+use crate::engine::Databases;
+use crate::pages::{DamagedPage, Page, PageDamage};
+use succession::Succession;
+
+/// The pause after a repair that has left damage. It doubles, since each attempt may read all files.
+const RETRY: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+/// News of a verification or a repair.
+#[derive(Debug)]
+pub enum DamageEvent {
+    /// A page of this database does not match its checksum.
+    Found(Vec<u8>, PageDamage),
+    /// The replica differs from the majority, or with `None` agrees with it.
+    Compared(Option<Outvoted>),
+    /// The right images for pages of this database.
+    Images(Vec<u8>, Vec<(DamagedPage, Page)>),
+    /// All pages of this database match their checksums again.
+    Repaired(Vec<u8>),
+    /// The snapshots have the image that has corrected an outvoted database.
+    CorrectionStored,
+    RepairEnded,
+}
+
+/// See the module's description.
+#[derive(Debug, Default)]
+pub(super) struct Quarantine {
+    damaged: BTreeMap<Vec<u8>, PageDamage>,
+    outvoted: Option<Outvoted>,
+    /// The outvoted database is right in memory, but perhaps not in the snapshots.
+    is_corrected: bool,
+    is_repairing: bool,
+    /// When the next repair begins. During one it is set only by a new finding, which that repair may have missed.
+    repair_at: Option<Time>,
+    pause: Duration,
+    succession: Option<Succession>,
+}
+
+impl Quarantine {
+    pub fn is_active(&self) -> bool {
+        !self.damaged.is_empty() || self.outvoted.is_some()
+    }
+
+    pub fn is_repairing(&self) -> bool {
+        self.is_repairing
+    }
+
+    pub fn is_corrected(&self) -> bool {
+        self.is_corrected
+    }
+
+    /// The databases with pages that do not match their checksums.
+    pub fn damaged(&self) -> Vec<Vec<u8>> {
+        self.damaged.keys().cloned().collect()
+    }
+
+    /// Whether a read of one of the selected databases could return wrong data.
+    pub fn hides(&self, is_selected: impl Fn(&[u8]) -> bool) -> bool {
+        self.outvoted.as_ref().is_some_and(|it| it.database.is_empty() || is_selected(&it.database))
+            || self.damaged.iter().any(|(name, damage)| *damage == PageDamage::Memory && is_selected(name))
+    }
+
+    pub fn poll_timeout(&self) -> Option<Time> {
+        self.repair_at.filter(|_| !self.is_repairing)
+    }
+
+    /// Call [`Self::enforce`] and [`Self::advance`] afterwards.
+    pub fn handle_event(
+        &mut self,
+        event: DamageEvent,
+        databases: &Databases,
+        outbox: &mut Outbox,
+        now: Time,
+    ) {
+        match event {
+            DamageEvent::Found(name, damage) => {
+                log::error!("{} is quarantined: a page does not match its checksum", subject(&name));
+                if self.damaged.get(&name) != Some(&PageDamage::Memory) {
+                    self.damaged.insert(name, damage);
+                }
+                (self.repair_at, self.pause) = (Some(now), Duration::ZERO);
+            }
+            DamageEvent::Compared(Some(outvoted)) => {
+                log::error!("{} is quarantined: it differs from the majority", subject(&outvoted.database));
+                outbox.push(Effect::StoreOutvoted(Some(outvoted.clone())));
+                (self.outvoted, self.is_corrected) = (Some(outvoted), false);
+                (self.repair_at, self.pause) = (Some(now), Duration::ZERO);
+            }
+            DamageEvent::Compared(None) if !self.is_corrected => self.end_outvoted(outbox),
+            DamageEvent::CorrectionStored if self.is_corrected => self.end_outvoted(outbox),
+            DamageEvent::Images(name, images) if self.repair_at.is_none() => {
+                let corrects = images.iter().any(|(page, _)| page.recorded != page.right);
+                let state = databases.find(&name).and_then(|db| databases.get(db));
+                if let Some(state) = state.filter(|_| !corrects || self.outvoted.is_some()) {
+                    // The repair checks the result, and tries again.
+                    self.is_corrected |= state.database.repair(images).is_ok() && corrects;
+                }
+            }
+            DamageEvent::Repaired(name) if self.repair_at.is_none() => {
+                log::warn!("{} is intact again", subject(&name));
+                self.damaged.remove(&name);
+            }
+            DamageEvent::RepairEnded => {
+                self.is_repairing = false;
+                if self.repair_at.is_none() {
+                    self.pause = (2 * self.pause).clamp(RETRY, RETRY_MAX);
+                    self.repair_at = Some(now.after(self.pause));
+                }
+            }
+            DamageEvent::Compared(None)
+            | DamageEvent::CorrectionStored
+            | DamageEvent::Images(..)
+            | DamageEvent::Repaired(_) => {}
+        }
+    }
+
+    fn end_outvoted(&mut self, outbox: &mut Outbox) {
+        if let Some(outvoted) = self.outvoted.take() {
+            log::warn!("{} is intact again", subject(&outvoted.database));
+            self.is_corrected = false;
+            outbox.push(Effect::StoreOutvoted(None));
+        }
+    }
+
+    /// Brings databases and consensus in line with the last event.
+    pub fn enforce(&mut self, databases: &Databases, consensus: &mut Consensus, now: Time) {
+        if !self.is_active() {
+            self.repair_at = None;
+            consensus.set_declines_leadership(false);
+            if self.succession.take().is_none() {
+                return;
+            }
+        } else if self.succession.is_none() {
+            self.succession = Some(Succession::new(now));
+        }
+        for (_, state) in databases.iter() {
+            let name = state.database.name();
+            state.database.set_damaged(self.damaged.contains_key(name) || self.hides(|it| it == name));
+        }
+        consensus.evict_entries();
+        consensus.withhold(self.outvoted.as_ref().map(|it| Index(it.index)));
+    }
+
+    /// Hands leadership over, and begins a repair that is due.
+    pub fn advance(
+        &mut self,
+        consensus: &mut Consensus,
+        config: &consensus::Config,
+        outbox: &mut Outbox,
+        now: Time,
+    ) {
+        let Some(succession) = &mut self.succession else { return };
+        succession.advance(consensus, config.election_timeout, now);
+        if self.poll_timeout().is_some_and(|at| at <= now) {
+            (self.repair_at, self.is_repairing) = (None, true);
+            let peers = consensus
+                .configuration()
+                .servers
+                .iter()
+                .filter(|it| it.role != Role::Spare && it.id != config.id);
+            outbox.push(Effect::Repair(Box::new(RepairOrder {
+                damaged: self.damaged(),
+                outvoted: self.outvoted.clone(),
+                peers: peers.map(|it| consensus.address_of(it).to_owned()).collect(),
+                is_retry: !self.pause.is_zero(),
+            })));
+        }
+    }
+}
+
+fn subject(database: &[u8]) -> String {
+    if database.is_empty() {
+        "this node's data".to_owned()
+    } else {
+        format!("database '{}'", database.escape_ascii())
+    }
+}

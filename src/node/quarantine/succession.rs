@@ -1,0 +1,61 @@
+//! Leadership of a node with a damaged database: it leads only while no other voter does.
+//!
+//! It cannot know whether the others are damaged too. A damaged voter ignores a transfer, so the leader tries each in turn,
+//! and stays if none takes over.
+
+use std::time::Duration;
+
+use crate::base::{NodeId, Time};
+use crate::consensus::Consensus;
+
+/// Election timeouts without a leader after which a damaged node campaigns. The others begin within two.
+const LAST_RESORT_TIMEOUTS: u32 = 5;
+
+/// Limit for the growing pause between transfers. One that fails holds up all writes for an election timeout.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// See the module's description.
+#[derive(Debug)]
+pub(super) struct Succession {
+    /// When the cluster was last known to have a leader.
+    led_at: Time,
+    /// The transfers of this leadership, and the time of the next.
+    attempts: u32,
+    transfer_at: Time,
+}
+
+impl Succession {
+    pub fn new(now: Time) -> Self {
+        Self { led_at: now, attempts: 0, transfer_at: now }
+    }
+
+    /// Needs no timer, since a node with other voters has ticks.
+    pub fn advance(&mut self, consensus: &mut Consensus, election_timeout: Duration, now: Time) {
+        if consensus.is_leader() {
+            self.led_at = now;
+            self.hand_over(consensus, election_timeout, now);
+        } else {
+            *self = Self::new(self.led_at.max(consensus.up_to_date_at().unwrap_or_default()));
+        }
+        let waits = now.since(self.led_at) < election_timeout.saturating_mul(LAST_RESORT_TIMEOUTS);
+        consensus.set_declines_leadership(waits && !consensus.is_only_voter());
+    }
+
+    fn hand_over(&mut self, consensus: &mut Consensus, election_timeout: Duration, now: Time) {
+        if now < self.transfer_at {
+            return;
+        }
+        let is_other_voter = |id: &NodeId| {
+            Some(*id) != consensus.leader() && consensus.configuration().voters().any(|it| it.id == *id)
+        };
+        let voters: Vec<NodeId> = consensus.in_contact().filter(is_other_voter).collect();
+        let next = (self.attempts as usize).checked_rem(voters.len()).and_then(|at| voters.get(at));
+        if let Some(target) = next.and_then(|id| consensus.transfer(*id).ok()) {
+            let why = "a database is damaged";
+            log::warn!("{why}: this node hands leadership over to {target}");
+            self.attempts = self.attempts.saturating_add(1);
+            let pause = election_timeout.saturating_mul(2_u32.saturating_pow(self.attempts));
+            self.transfer_at = now.after(pause.min(PAUSE_MAX));
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Repair of single pages. A page is asked for by its number and its right checksum, so its source need not be trusted,
+//! nor be at the same log entry.
+
+use super::content::corrected_checksum;
+use super::{ApplyError, Database, Page, Version, View};
+use crate::base::{PageNo, crc};
+
+/// A page that needs another image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamagedPage {
+    pub no: PageNo,
+    /// The checksum that the database has recorded. With another one, the page has been written since.
+    pub recorded: u32,
+    /// The checksum of the right image. It differs if the page was damaged before it got one.
+    pub right: u32,
+}
+
+impl DamagedPage {
+    #[must_use]
+    pub fn is_repaired_by(&self, image: &[u8]) -> bool {
+        crc::page_checksum(image) == self.right
+    }
+}
+
+impl Version {
+    /// Describes a page that does not match its checksum.
+    #[must_use]
+    pub fn damaged_page(&self, no: PageNo) -> Option<DamagedPage> {
+        self.tree.checksum(no).map(|sum| DamagedPage { no, recorded: sum, right: sum })
+    }
+
+    /// The pages that could each be the only reason why the content digest is too low by `difference`.
+    pub fn pages_explaining(&self, difference: u64) -> impl Iterator<Item = DamagedPage> {
+        (2..=self.n_pages).filter_map(move |no| {
+            let page = self.damaged_page(PageNo(no))?;
+            Some(DamagedPage { right: corrected_checksum(page.no, page.recorded, difference)?, ..page })
+        })
+    }
+
+    /// Whether a page in memory no longer matches its checksum. Pages without one are not read.
+    #[must_use]
+    pub fn has_changed_in_memory(&self) -> bool {
+        (1..=self.n_pages).any(|no| self.tree.has_changed(PageNo(no)))
+    }
+
+    /// The page, if one of its copies has this checksum.
+    #[must_use]
+    pub fn page_with(&self, no: PageNo, checksum: u32) -> Option<Page> {
+        let page = self.scan(no).ok()??;
+        (crc::page_checksum(page.as_slice()) == checksum).then(|| Page::clone(&page))
+    }
+}
+
+impl Database {
+    /// A damaged database refuses the write lock, and the commit of its holder.
+    pub fn set_damaged(&self, is_damaged: bool) {
+        self.chain().set_damaged(is_damaged);
+    }
+
+    /// Makes a committed version with these images, except for pages that have been written meanwhile. Only the thread
+    /// that applies entries may call it.
+    ///
+    /// # Errors
+    /// Transactions are still being committed, or an image does not fit. Nothing has changed.
+    pub fn repair(&self, mut images: Vec<(DamagedPage, Page)>) -> Result<(), ApplyError> {
+        let before = self.pin(View::Committed);
+        images.retain(|(page, _)| before.tree.checksum(page.no) == Some(page.recorded));
+        if !images.is_empty() {
+            self.apply_pages(images.iter().map(|(page, image)| (page.no, image.clone())).collect())?;
+        }
+        // The same memory may fail again, so the images get their checksums at once.
+        let after = self.pin(View::Committed);
+        images.iter().for_each(|(page, _)| _ = after.tree.checksum(page.no));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{Database, Page, PageNo, Version, View};
+    use crate::pages::{CommitDenied, MemoryFile, WriterId, page1};
+
+    fn page(fill: u8) -> Page {
+        Page::from_slice(&[fill; 4096])
+    }
+
+    fn database() -> Arc<Database> {
+        let mut first = page1::base(4096, 1).as_slice().to_vec();
+        dqlite_btree::header::set_page_count(&mut first, 20);
+        let pages = [Page::from_slice(&first)].into_iter().chain((2..=20).map(page));
+        Database::from_snapshot(b"a", 4096, (1..).map(PageNo).zip(pages), 20).unwrap()
+    }
+
+    #[test]
+    fn the_difference_of_digests_names_one_wrong_page_but_not_two() {
+        let database = database();
+        let digest = || database.pin(View::Committed).content_digest(|| Ok(())).unwrap().unwrap();
+        let right = digest();
+        let wrong =
+            || Vec::from_iter(database.pin(View::Committed).pages_explaining(right.wrapping_sub(digest())));
+        assert_eq!(wrong(), []);
+        database.apply_pages(vec![(PageNo(7), page(0))]).unwrap();
+        let [found] = wrong()[..] else { panic!("{:?}", wrong()) };
+        assert!(found.no == PageNo(7) && found.is_repaired_by(page(7).as_slice()));
+        database.repair(vec![(found, page(7))]).unwrap();
+        assert_eq!(digest(), right);
+
+        database.apply_pages(vec![(PageNo(7), page(1)), (PageNo(8), page(1))]).unwrap();
+        assert_eq!(wrong(), []);
+        database.repair(vec![(found, page(7))]).unwrap();
+        assert_eq!(database.pin(View::Committed).held(PageNo(7)), Some(&page(1)), "written meanwhile");
+    }
+
+    #[test]
+    fn a_changed_page_gets_no_new_checksum_from_a_snapshot_or_the_page_file() {
+        let (database, store) = (database(), Arc::new(MemoryFile::default().store(32)));
+        store.attach(&database);
+        let mut version = Version::clone(&database.pin(View::Committed));
+        version.tree.damage(PageNo(7), page(0));
+        assert!(version.has_changed_in_memory() && version.scan(PageNo(7)).is_err());
+        let _slots = store.write_out([&mut version]).unwrap();
+        assert!(version.address(PageNo(7)).is_some() && version.scan(PageNo(7)).is_err());
+        assert!(version.damaged_page(PageNo(7)).unwrap().is_repaired_by(page(7).as_slice()));
+    }
+
+    #[test]
+    fn a_transaction_that_began_before_the_finding_is_not_committed() {
+        let (database, who) = (database(), WriterId(1));
+        database.reserve(who, &database.pin(View::Head)).unwrap();
+        database.set_damaged(true);
+        assert_eq!(database.check_commit(who, 1), Err(CommitDenied::Damaged));
+        let found = database.pin(View::Committed).damaged_page(PageNo(7)).unwrap();
+        database.repair(vec![(found, page(7))]).unwrap();
+        database.set_damaged(false);
+        assert_eq!(database.check_commit(who, 1), Err(CommitDenied::Damaged));
+    }
+}
