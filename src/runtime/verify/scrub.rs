@@ -22,7 +22,7 @@ const PAGES_PER_PIN: u32 = 64;
 
 const FOR_REPAIRED: &str = "the node has repaired it: test this machine's memory and disk, and verify again";
 const FOR_MEMORY: &str =
-    "no intact copy was found: back up the other databases, test the memory, and replace the node";
+    "no intact copy was found: back up the other databases, test the memory, and restart the node";
 const FOR_DISK: &str = "take a backup, check this machine's disk, and replace the node";
 const FOR_REPLACED: &str = "a new snapshot has replaced it: check this machine's disk, and verify again";
 

@@ -1,0 +1,199 @@
+"""A node with proven damage hands over, passes nothing on, and repairs itself."""
+
+import json
+import os
+import random
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from harness import Failure, Missing, until
+
+# Random letters stand literally in a compressed file.
+RIGHT = bytes(random.Random(1).choices(b"bcdefghijklmnopqrstuvwxy", k=60))
+WRONG = bytes([RIGHT[0] ^ 1]) + RIGHT[1:]
+# Adding the polynomial leaves the log's checksum as it is.
+SAME_CHECKSUM = bytes(a ^ b for a, b in zip(RIGHT, bytes.fromhex("0104c11db7").ljust(len(RIGHT), b"\0")))
+ROW, WRITE = "SELECT a FROM t WHERE rowid = 1", "INSERT INTO t VALUES('on the same page')"
+REFUSED, REPAIRED = "damaged on this node", "'app' is intact again"
+FOLLOWER_READS = 1
+SNAPSHOTS, PAGE_TABLES = "snapshot=16,16", {"LIBDQLITE_TEST_CACHE_PAGES": "16"}
+
+
+def replace(file, start, size, old, new):
+    content, at = os.pread(file.fileno(), size, start), -1
+    while (at := content.find(old, at + 1)) >= 0:
+        os.pwrite(file.fileno(), new, start + at)
+
+
+def damage_memory(node):
+    try:
+        with open(f"/proc/{node.pid}/mem", "r+b", 0) as memory:
+            for span, mode, *_ in map(str.split, Path(f"/proc/{node.pid}/maps").read_text().splitlines()):
+                low, high = (int(it, 16) for it in span.split("-"))
+                if mode == "rw-p" and high - low < 1 << 30:
+                    with suppress(OSError):
+                        replace(memory, low, high - low, RIGHT, WRONG)
+    except (PermissionError, FileNotFoundError):
+        raise Missing("no access to the memory of a child process") from None
+
+
+def change_files(node, old=RIGHT, new=WRONG):
+    for path in filter(Path.is_file, node.directory.iterdir()):
+        with suppress(FileNotFoundError), path.open("r+b", 0) as file:
+            replace(file, 0, path.stat().st_size, old, new)
+
+
+def snapshots(node):
+    return set(node.directory.glob("snapshot-*[0-9]"))
+
+
+def verify(cluster):
+    return json.loads(cluster.run("verify", "--json", "--timeout", "60").stdout)
+
+
+def is_repaired(cluster):
+    [finding] = [it for it in verify(cluster)["findings"] if it["database"] == "app"]
+    return "has repaired it" in finding["action"]
+
+
+def write_until(cluster, what, condition):
+    until(what, lambda: cluster.execute("INSERT INTO t VALUES(randomblob(9000))", database="other") or condition())
+
+
+def row_at(cluster, node):
+    return cluster.on_node(lambda it: it.open("app").query(ROW), node)
+
+
+@pytest.fixture
+def grow(cluster, c_host):
+    def start(count, *options, is_verified=True, **variables):
+        nodes = cluster.grow(count, "latency=50", *options, host=c_host, environment={"LIBDQLITE_TRACE": "3", **variables})
+        cluster.execute("CREATE TABLE IF NOT EXISTS t(a)", database="other")
+        cluster.execute(f"CREATE TABLE IF NOT EXISTS t AS SELECT x'{RIGHT.hex()}' AS a")
+        # This gives the pages their checksums.
+        assert not is_verified or verify(cluster)["result"] == "verified"
+        return nodes
+
+    return start
+
+
+@pytest.mark.parametrize("source", ["log", "peer"])
+def test_a_leader_hands_over_and_repairs_its_page(cluster, grow, source):
+    grow(3)
+    leader = cluster.leader()
+    damage_memory(leader)
+    if source == "peer":
+        change_files(leader)
+    assert is_repaired(cluster)
+    leader.wait_for("a database is damaged: this node hands leadership over")
+    cluster.on_node(lambda it: it.open("app").execute(WRITE), leader)
+    assert [row_at(cluster, node) for node in cluster] == [[[RIGHT]]] * 3
+
+
+def test_neither_an_open_transaction_nor_the_cached_log_keeps_the_page(cluster, grow, c_host):
+    [node] = grow(1)
+    damage_memory(node)
+    writer = node.open("app")
+    writer.execute(f"BEGIN; {WRITE}")
+    assert is_repaired(cluster)
+    with pytest.raises(Failure):
+        writer.execute("COMMIT")
+    [new] = cluster.grow(1, "latency=50", host=c_host)
+    assert row_at(cluster, new) == [[RIGHT]]
+
+
+def test_a_snapshot_finds_the_damage_and_an_earlier_one_repairs_it(cluster, grow):
+    [node] = grow(1, SNAPSHOTS)
+    cluster.restart(node)
+    segment = next(it for it in node.directory.glob("0*-0*") if RIGHT in it.read_bytes())
+    cluster.restart(node)
+    write_until(cluster, "a log without the page", lambda: not segment.exists())
+    assert verify(cluster)["result"] == "verified"
+    damage_memory(node)
+    write_until(cluster, "the repair", lambda: REPAIRED in node.output())
+    assert cluster.query(ROW) == [[RIGHT]]
+    cluster.restart(node)
+    assert cluster.query(ROW) == [[RIGHT]]
+
+
+def test_a_page_table_is_repaired_from_a_peer_for_good(cluster, grow):
+    node, _ = grow(2, SNAPSHOTS, **PAGE_TABLES)
+    write_until(cluster, "two snapshots", lambda: len(snapshots(node)) >= 2)
+    cluster.restart(node)
+    log = {it: it.read_bytes() for it in node.directory.glob("0*-0*")}
+    change_files(node)
+    assert is_repaired(cluster)
+    node.kill()
+    for path in filter(Path.exists, log):
+        path.write_bytes(log[path])
+    cluster.start(node)
+    assert (row_at(cluster, node), verify(cluster)["result"]) == ([[RIGHT]], "verified")
+
+
+def test_a_sole_voter_refuses_only_that_database_until_it_finds_a_copy(cluster, grow, folder):
+    [node] = grow(1)
+    feed = cluster.launch("changes", "--state", folder / "running", "app")
+    feed.wait_for('"position"')
+    damage_memory(node)
+    change_files(node)
+    assert not is_repaired(cluster)
+    for use in (lambda: cluster.execute(WRITE), lambda: cluster.query(ROW), lambda: node.call("dump", filename="app")):
+        with pytest.raises(Failure, match=f"{REFUSED}.*code 266"):
+            use()
+    feed.wait_for(REFUSED)
+    cluster.execute(WRITE, database="other")
+    node.call("dump", filename="other")
+
+    change_files(node, WRONG, RIGHT)
+    node.wait_for(REPAIRED)
+    cluster.execute(WRITE)
+    assert cluster.query(ROW) == [[RIGHT]]
+    feed.wait_for("on the same page")
+
+
+def test_voters_that_are_all_damaged_still_elect_a_leader(cluster, grow):
+    for node in grow(3):
+        damage_memory(node)
+        change_files(node)
+    assert [it["database"] for it in verify(cluster)["findings"]].count("app") == 3
+    cluster.execute(WRITE, database="other")
+    cluster.leader().kill()
+    cluster.execute(WRITE, database="other")
+    with pytest.raises(Failure, match=f"{REFUSED}.*code 266"):
+        cluster.execute(WRITE)
+
+
+def test_a_page_that_only_the_majority_shows_wrong_is_corrected_in_the_snapshots_too(cluster, grow):
+    grow(3, SNAPSHOTS, is_verified=False)
+    write_until(cluster, "the page on all disks", lambda: all(map(snapshots, cluster)))
+    leader = cluster.leader()
+    damage_memory(leader)
+    seen, count = snapshots(leader), len(snapshots(leader))
+    write_until(cluster, "snapshots of the wrong page", lambda: seen.update(snapshots(leader)) or len(seen) >= count + 2)
+    assert [(it["check"], it["node"]) for it in verify(cluster)["findings"]] == [("replicas", leader.address)]
+    leader.wait_for(REPAIRED)
+    leader.stop()
+    assert not seen & snapshots(leader)
+    cluster.start(leader)
+    assert (row_at(cluster, leader), verify(cluster)["result"]) == ([[RIGHT]], "verified")
+
+
+def test_a_node_whose_log_is_wrong_stays_quarantined_across_restarts(cluster, grow):
+    node, *others = grow(3)
+    node.stop()
+    change_files(node, new=SAME_CHECKSUM)
+    cluster.start(node)
+    assert row_at(cluster, node) == [[SAME_CHECKSUM]]
+    assert verify(cluster)["result"] == "failed"
+    cluster.leader(*others)
+    cluster.restart(node)
+    for use in (lambda: node.call("dump", filename="app"), lambda: node.call("open", filename="app", flags=FOLLOWER_READS)):
+        until("a refusal", lambda use=use: REFUSED in str(pytest.raises(Failure, use).value))
+
+    leader = cluster.leader(*others)
+    leader.kill()
+    cluster.on_leader(lambda it: it.open("app").execute(WRITE), others)
+    cluster.start(leader)
+    # The write has replaced the page.
+    assert (verify(cluster)["result"], row_at(cluster, node)) == ("verified", [[RIGHT]])
