@@ -19,6 +19,7 @@ use crate::runtime::snapshot::check;
 use crate::runtime::snapshot::replay::replay;
 use crate::storage::identity::{self, LoadedLog};
 use crate::storage::loader::{self, LoadOptions, Loaded};
+use crate::storage::records;
 use scratch::{Scratch, discarding_store};
 
 /// Damaged pages that are named one by one.
@@ -107,7 +108,13 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     if let Some(cluster) = cluster.map_err(|error| format!("io: {error}"))? {
         report(Subject::Cluster, format!("{}, {}", cluster.id, cluster.origin.name()));
     }
-    if has_table { check_pages(&mut disk, &databases, last_slot, report) } else { Ok(()) }
+    if has_table {
+        check_pages(&mut disk, &databases, last_slot, report)?;
+    }
+    match records::settle_divergence(&mut disk, loaded.last_index).map_err(|error| format!("io: {error}"))? {
+        Some(reason) => Err(format!("its history has diverged from the cluster's: {reason}")),
+        None => Ok(()),
+    }
 }
 
 /// Loads the directory as a start does. Returns it with its repairs.

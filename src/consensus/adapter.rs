@@ -53,9 +53,10 @@ impl Consensus {
     ///
     /// # Errors
     /// A text, when log, snapshot and configuration do not fit together.
-    pub fn new(config: Config, restored: Restored, now: Time) -> Result<Self, String> {
+    pub fn new(config: Config, mut restored: Restored, now: Time) -> Result<Self, String> {
         let clock = Clock::new(config.heartbeat, now);
         let leader = Leader::new(!config.seed);
+        let divergence = restored.divergence.take();
         let (replica, start) = RaftReplica::new(config, restored, clock.tick())?;
         let mut consensus = Self {
             stalls: StallDetector::new(replica.raft_config().election_tick, clock.tick()),
@@ -71,6 +72,10 @@ impl Consensus {
             addresses: Addresses::default(),
             effects: VecDeque::new(),
         };
+        if let Some(reason) = divergence {
+            consensus.give_up_history(&reason);
+            return Ok(consensus);
+        }
         consensus.begin(&start);
         match consensus.unavailable() {
             Some(text) => Err(text.to_owned()),
@@ -150,6 +155,7 @@ impl Consensus {
             && self.persistence.is_idle()
             && !self.role.is_disk_full()
             && !self.role.declines()
+            && !self.follower.divergence().is_outvoted(&self.replica, self.clock.now())
             && !self.is_installing()
             && self.stalls.blockage().is_none()
             && self.lacks().is_none()

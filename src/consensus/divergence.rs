@@ -4,8 +4,8 @@
 //! term, and after a proof no vote. It gives up its own history in two cases:
 //!
 //! - It has no leader, while the other one keeps a majority of several voters.
-//! - It is the only voter, and the other leader has committed a later configuration. If it has added nothing but barriers,
-//!   it drops those and catches up instead.
+//! - It has always been the only voter, and the other leader has committed a later configuration. If it has added nothing
+//!   but barriers, it drops those and catches up instead.
 //!
 //! Invariant: a member of a working majority of several voters never gives up, and a single node never makes another do so.
 
@@ -51,6 +51,11 @@ struct IgnoredLeader {
     majority: Option<(Time, Time)>,
     /// The last time at which this node had a leader of its own, or that of the first append.
     led: Time,
+    /// This node has had a leader of its own since the first append.
+    was_opposed: bool,
+    /// Several voters back it, and they may be this node's: it is one of them, or has a later configuration.
+    may_lead: bool,
+    is_proven: bool,
     is_reported: bool,
 }
 
@@ -58,6 +63,8 @@ struct IgnoredLeader {
 #[derive(Debug, Default)]
 pub(super) struct Divergence {
     ignored: BTreeMap<NodeId, IgnoredLeader>,
+    /// When this node's own leader last said that it had a majority.
+    own_majority: Option<Time>,
     /// Why this node has given up its history.
     given_up: Option<String>,
 }
@@ -89,20 +96,58 @@ impl Divergence {
                     None => Some(Difference::SecondLeader),
                 }
             }
-            None => history::compare(replica, from, append, &summary),
+            None => history::compare(replica, from, append, &summary).or_else(|| {
+                self.awaits_own_leader(replica, from, &summary, now).then_some(Difference::OtherMembers)
+            }),
         };
         let Some(difference) = found else {
             self.ignored.remove(&from);
+            self.own_majority = summary.has_majority.then_some(now).or(self.own_majority);
             return Decision::Accept;
         };
+        let has_own_majority = (replica.leads() && !is_alone)
+            || self.own_majority.is_some_and(|at| now.since(at) < period(replica));
         let leader = self.remember(replica, (from, append.term), difference, now);
-        let has_prevailed = leader.handle_append(replica, from, summary.has_majority, now);
-        let was_replaced = is_alone && has_later_members && (replica.leads() || difference.is_proof());
-        let may_lead = has_later_members || is_voter(replica.configuration(), from);
-        if !summary.is_only_voter && (was_replaced || (has_prevailed && may_lead)) {
+        leader.may_lead =
+            !summary.is_only_voter && (has_later_members || is_voter(replica.configuration(), from));
+        let has_lasted = leader.handle_append(replica, from, summary.has_majority, now);
+        // One history cannot have two leaders with lasting majorities.
+        leader.is_proven |= difference.is_proof() || (has_lasted && has_own_majority && leader.led == now);
+        let has_prevailed = has_lasted && now.since(leader.led) >= PERIODS * period(replica);
+        // Where the voters have become fewer, the former ones may be the strays.
+        let was_replaced = is_alone
+            && !replica.configurations().had_several_voters()
+            && (replica.leads() || leader.is_proven);
+        if leader.may_lead && (was_replaced || has_prevailed) {
             return Decision::GiveUp(leader.describe(from));
         }
         Decision::Ignore
+    }
+
+    /// Whether a leader without other voters has to wait, because this log has three or more. If they still work, their
+    /// leader reaches this node within an election timeout.
+    fn awaits_own_leader(
+        &self,
+        replica: &RaftReplica,
+        from: NodeId,
+        summary: &LogSummary,
+        now: Time,
+    ) -> bool {
+        let has_waited = |it: &IgnoredLeader| {
+            it.is_recent(replica, now) && now.since(it.led) >= replica.config().election_timeout
+        };
+        summary.is_only_voter
+            && replica.configuration().voters().count() >= 3
+            && replica.raw().is_some_and(|raw| raw.raft.leader_id != from.0)
+            && !self.ignored.get(&from).is_some_and(has_waited)
+    }
+
+    /// Whether this node has lately heard only of a majority with another history. It must not campaign: if that
+    /// majority's leader fails, a higher term could win its votes.
+    pub(super) fn is_outvoted(&self, replica: &RaftReplica, now: Time) -> bool {
+        let mut unopposed =
+            self.ignored.values().filter(|it| it.may_lead && !it.was_opposed && it.is_recent(replica, now));
+        unopposed.any(|it| it.is_reported && it.majority.is_some())
     }
 
     pub(super) fn handle_given_up(&mut self, reason: &str) {
@@ -116,8 +161,7 @@ impl Divergence {
         id: NodeId,
         now: Time,
     ) -> Option<(Term, Difference)> {
-        let leader =
-            self.ignored.get(&id).filter(|it| it.difference.is_proof() && it.is_recent(replica, now))?;
+        let leader = self.ignored.get(&id).filter(|it| it.is_proven && it.is_recent(replica, now))?;
         Some((leader.term, leader.difference))
     }
 
@@ -147,8 +191,17 @@ impl Divergence {
         {
             self.ignored.remove(&id);
         }
-        let new =
-            IgnoredLeader { term, difference, heard: now, majority: None, led: now, is_reported: false };
+        let new = IgnoredLeader {
+            term,
+            difference,
+            heard: now,
+            majority: None,
+            led: now,
+            was_opposed: false,
+            may_lead: false,
+            is_proven: false,
+            is_reported: false,
+        };
         let leader = self.ignored.entry(from).or_insert(new);
         (leader.difference, leader.heard) = (difference, now);
         leader
@@ -156,12 +209,12 @@ impl Divergence {
 }
 
 impl IgnoredLeader {
-    /// Logs the difference once it is certain. Returns whether this leader has kept its majority for long enough, while
-    /// this node had no leader.
+    /// Logs the difference once it is certain. Returns whether this leader has kept its majority for longer than a
+    /// deposed one can.
     fn handle_append(&mut self, replica: &RaftReplica, id: NodeId, has_majority: bool, now: Time) -> bool {
         let period = period(replica);
         if replica.active_leader().is_some_and(|leader| leader != id) {
-            self.led = now;
+            (self.led, self.was_opposed) = (now, true);
         }
         self.majority.take_if(|(_, last)| now.since(*last) > period);
         if has_majority {
@@ -172,7 +225,7 @@ impl IgnoredLeader {
             self.is_reported = true;
             log::error!("a leader with another history is ignored: {}", self.describe(id));
         }
-        lasted.min(now.since(self.led)) >= PERIODS * period
+        lasted >= PERIODS * period
     }
 
     fn is_recent(&self, replica: &RaftReplica, now: Time) -> bool {
@@ -189,12 +242,14 @@ fn period(replica: &RaftReplica) -> Duration {
 }
 
 /// The entry after which an only voter's log may be continued by the sender's. With a higher term than the sender's, the
-/// node could follow only by deposing it.
+/// node could follow only by deposing it. The last of several voters also stays if it has taken writes in its term.
 fn rewind_point(
     replica: &RaftReplica,
     append: &AppendEntries,
     summary: &LogSummary,
 ) -> Option<(Index, Term)> {
-    let fits = |&(index, term): &(Index, Term)| index <= summary.last_index && term < append.term;
+    let written_before =
+        if replica.configurations().had_several_voters() { replica.term() } else { append.term };
+    let fits = |&(index, term): &(Index, Term)| index <= summary.last_index && term < written_before;
     history::last_before_barriers(replica).filter(|kept| fits(kept) && replica.term() <= append.term)
 }

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use super::leader::Leadership;
-use super::membership::is_only_voter;
+use super::membership::{is_only_voter, is_voter};
 use super::replica::RaftReplica;
 use crate::base::{EntryKind, Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, LogSummary};
@@ -90,9 +90,9 @@ pub(super) fn compare(
     let has_other_leader = replica.active_leader().is_some_and(|leader| leader != from);
     let has_old_members = summary.configuration_index < replica.configurations().committed().index;
     // A higher term deposes a working leader only if the present voters can have elected the sender.
-    if (summary.is_only_voter && has_old_members)
-        || (has_other_leader && (summary.is_only_voter || has_old_members))
-    {
+    let is_elected_here =
+        !summary.is_only_voter && !has_old_members && is_voter(replica.configuration(), from);
+    if (summary.is_only_voter && has_old_members) || (has_other_leader && !is_elected_here) {
         return Some(Difference::OtherMembers);
     }
     (has_other_leader && append.term == replica.term()).then_some(Difference::SecondLeader)

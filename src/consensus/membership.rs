@@ -196,12 +196,19 @@ pub(super) struct Ownership {
     later: VecDeque<Placed>,
     /// Configurations handed out for application, oldest first.
     applying: VecDeque<Placed>,
+    had_several_voters: bool,
 }
 
 impl Ownership {
     pub(super) fn new(in_force: Placed, committed: Placed) -> Self {
         let later = (in_force.index > committed.index).then_some(in_force);
-        Self { committed, later: later.into_iter().collect(), applying: VecDeque::new() }
+        let had_several_voters = committed.configuration.voters().count() > 1;
+        Self { committed, later: later.into_iter().collect(), applying: VecDeque::new(), had_several_voters }
+    }
+
+    /// Whether a committed configuration had several voters, as far back as this process has read the log.
+    pub(super) fn had_several_voters(&self) -> bool {
+        self.had_several_voters
     }
 
     pub(super) fn in_force(&self) -> &Placed {
@@ -248,6 +255,7 @@ impl Ownership {
 
     /// The entry with this configuration is committed and was handed out for application.
     pub(super) fn handle_applying(&mut self, placed: Placed) {
+        self.had_several_voters |= placed.configuration.voters().count() > 1;
         self.applying.push_back(placed);
     }
 

@@ -148,6 +148,8 @@ pub struct Restored {
     pub bootstrapped_now: bool,
     /// Term and index of the last entry that the log held before its disk lost some.
     pub lacks: Option<(Term, Index)>,
+    /// The reason of an earlier [`Effect::Diverged`]. The node is then unavailable from its start, and writes nothing.
+    pub divergence: Option<String>,
 }
 
 /// The reason why a proposal was not accepted.
@@ -244,8 +246,8 @@ pub enum Effect {
     },
     /// Applied barriers were dropped from the log: this entry is the last applied one again.
     Rewound { index: Index, term: Term },
-    /// The cluster has gone on with another history. Store the reason, and pass it to [`Consensus::give_up_history`] after
-    /// each start. [`Effect::Unavailable`] follows.
+    /// The cluster has gone on with another history. Store the reason for [`Restored::divergence`].
+    /// [`Effect::Unavailable`] follows.
     Diverged { reason: String },
     /// This node has stopped taking part; no other effect follows.
     Unavailable { text: String },

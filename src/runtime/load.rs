@@ -17,7 +17,7 @@ use crate::pages::{MemoryBudget, StoredPage};
 use crate::storage::loader::{self, LoadOptions, Loaded, LoadedSnapshot};
 use crate::storage::page_file::{PageFile, PageFileOptions, delete_unused, table_snapshots};
 use crate::storage::writer::{DirectoryWriter, WriterConfig};
-use crate::storage::{SnapshotHeader, WriterState};
+use crate::storage::{SnapshotHeader, WriterState, records};
 
 /// How to load a directory.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +91,10 @@ fn load_with<D: SharedDisk>(
     }
     let (mut writer, mut snapshot_time) = (WriterState::from(&loaded), loaded.newest_snapshot_time);
     let loaded_checksum = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.unconfirmed_checksum);
-    let restored = restored(loaded, options.bootstrapped)?;
+    let divergence =
+        records::settle_divergence(disk, loaded.last_index).map_err(|error| format!("io: {error}"))?;
+    let mut restored = restored(loaded, options.bootstrapped)?;
+    restored.consensus.divergence = divergence;
     pages.attach(&restored.databases);
     drop(pages);
     if let (Some(file), None, Some(meta)) = (&page_file, table, &restored.consensus.snapshot) {
@@ -198,6 +201,7 @@ pub fn restored<P: Clone + Into<StoredPage>>(
         configuration_committed: loaded.configuration_committed,
         bootstrapped_now,
         lacks: loaded.lacks,
+        divergence: None,
     };
     Ok(RestoredNode { consensus, snapshot: place, databases })
 }

@@ -265,9 +265,9 @@ pub fn write_divergence<D: Disk>(disk: &mut D, reason: &str) -> io::Result<()> {
 ///
 /// # Errors
 /// When the disk fails.
-pub fn settle_divergence<D: Disk>(disk: &mut D, has_log: bool) -> io::Result<Option<String>> {
+pub fn settle_divergence<D: Disk>(disk: &mut D, last_index: Index) -> io::Result<Option<String>> {
     match read(disk, DIVERGED)? {
-        Some(_) if !has_log => disk.unlink(DIVERGED).map(|()| None),
+        Some(_) if last_index <= Index(1) => disk.unlink(DIVERGED).map(|()| None),
         text => Ok(text.map(|text| text.replace(char::is_control, ""))),
     }
 }

@@ -94,7 +94,7 @@ impl Consensus {
     }
 
     /// Makes this node unavailable, for the reason of an [`Effect::Diverged`].
-    pub fn give_up_history(&mut self, reason: &str) {
+    pub(super) fn give_up_history(&mut self, reason: &str) {
         self.follower.divergence_mut().handle_given_up(reason);
         self.fail(&format!(
             "its history has diverged from the cluster's: {reason}. A machine was rolled back or cloned. Export what you \

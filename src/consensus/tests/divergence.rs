@@ -10,7 +10,7 @@ use crate::base::{EntryKind, Index, NodeId, Term};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::{AppendEntries, InstallSnapshot, LogSummary, Message};
 use crate::consensus::log_view::LogView;
-use crate::consensus::{Effect, Offer};
+use crate::consensus::{Effect, Offer, Restored};
 
 /// A log of these voters with commands of these terms and contents. Content 0 is a barrier.
 fn log(ids: &[u64], entries: &[(u64, u64)]) -> Stored {
@@ -207,4 +207,57 @@ fn the_last_voter_of_a_cluster_ignores_former_voters_that_were_rolled_back() {
     let mut node = started(own);
     node.hear_for(10 * ELECTION, &[(2, &from_log(&log(&[1, 2, 3], &[(9, 5); 9]), 10))]);
     assert_eq!((node.consensus.is_leader(), node.consensus.term()), (true, Term(3)));
+}
+
+/// A heartbeat of strays whose log is longer than any other here, with a higher term and a later configuration.
+fn far_ahead(ids: &[u64]) -> AppendEntries {
+    let mut stray = log(ids, &[(9, 5); 9]);
+    stray.entries[8] = change(9, 9, &voters(ids));
+    from_log(&stray, 10)
+}
+
+#[test]
+fn strays_that_are_far_ahead_capture_no_follower_at_its_start_or_when_its_leader_fails() {
+    let own = log(&[1, 2, 3], &[(2, 7)]);
+    let (real, alone, pair) = (from_log(&own, 2), far_ahead(&[4]), far_ahead(&[1, 4, 5]));
+    for leaders in [[(4, &alone), (2, &real)], [(2, &real), (4, &pair)]] {
+        let mut node = started(own.clone());
+        node.hear_for(5 * ELECTION, &leaders);
+        node.hear_for(3 * ELECTION, &[leaders.into_iter().find(|it| it.0 == 4).unwrap()]);
+        assert!(node.sent.iter().any(|it| matches!(it.1, Message::RequestVote(_))));
+        assert_eq!((node.has_answered(4), node.consensus.term()), (false, Term(2)));
+    }
+}
+
+#[test]
+fn a_member_that_missed_how_its_cluster_shrank_follows_after_an_election_timeout() {
+    let mut node = started(log(&[1, 2, 3], &[(2, 7)]));
+    node.hear_for(ELECTION + HEARTBEAT, &[(2, &far_ahead(&[2]))]);
+    assert_eq!(node.consensus.leader(), Some(NodeId(2)));
+}
+
+#[test]
+fn the_last_voter_keeps_its_writes_and_leads_on_even_if_former_voters_are_far_ahead() {
+    let mut own = log(&[1, 2, 3], &[(2, 7), (2, 0)]);
+    own.entries[2] = change(3, 2, &voters(&[1]));
+    let mut node = started(own);
+    node.propose(8);
+    node.hear_for(10 * ELECTION, &[(2, &far_ahead(&[1, 2, 3]))]);
+    assert!(node.consensus.is_leader() && node.consensus.other_leader(node.now).is_some());
+}
+
+#[test]
+fn a_stray_does_not_campaign_when_the_leader_of_the_majority_fails() {
+    let mut node = started(log(&[1, 2, 3], &[(2, 9), (5, 9)]));
+    node.hear(2, &from_log(&log(&[1, 2, 3], &[(2, 7)]), 2));
+    node.wait(3 * ELECTION);
+    assert_eq!(node.take_sent(), []);
+}
+
+#[test]
+fn a_node_that_has_given_up_writes_nothing_at_its_next_start() {
+    let stored = log(&[1], &[(1, 7)]);
+    let restored = Restored { divergence: Some("a reason".to_owned()), ..stored.restored() };
+    let node = Node::start_with(config(1), stored, restored);
+    assert!(node.queue.is_empty() && node.consensus.unavailable().unwrap().contains("a reason"));
 }

@@ -38,8 +38,6 @@ pub struct ClusterFiles {
     pub identity: Option<ClusterIdentity>,
     pub moves: Moves,
     pub expects_archive: bool,
-    /// Why the log's history has diverged from the cluster's, if it has.
-    pub divergence: Option<String>,
 }
 
 /// What other threads find out for admission.

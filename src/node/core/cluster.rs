@@ -29,9 +29,6 @@ impl Core {
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
         self.with_peers(now, |peers, node, _| peers.set_cluster_files(&files, founds, node));
         self.consensus.set_moves(files.moves);
-        if let Some(reason) = &files.divergence {
-            self.consensus.give_up_history(reason);
-        }
         if files.expects_archive {
             self.clients.expect_archive(now);
         }

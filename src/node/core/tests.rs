@@ -113,6 +113,7 @@ fn fresh() -> RestoredNode {
             configuration_committed: true,
             bootstrapped_now: true,
             lacks: None,
+            divergence: None,
             ..consensus::Restored::default()
         },
         snapshot: (Index(0), Term(0)),

@@ -1,5 +1,4 @@
-//! What the directory knows of its cluster beside the log: the identity, new addresses, whether it is archived, and
-//! whether it has gone on with another history.
+//! What the directory knows of its cluster beside the log: the identity, new addresses, and whether it is archived.
 
 use std::io::{self, ErrorKind};
 
@@ -25,14 +24,7 @@ pub fn load<D: Disk>(disk: &mut D, log: &Restored) -> Result<ClusterFiles, Strin
         LoadedLog { entries: &log.entries, configuration: (&log.configuration, log.configuration_index) };
     let identity = identity::settle(disk, found).map_err(failed)?;
     let moves = moves(disk).map_err(|text| format!("io: {MOVED_MEMBERS}: {text}"))?;
-    let has_log = !log.entries.is_empty() || log.snapshot.is_some();
-    let divergence = records::settle_divergence(disk, has_log).map_err(failed)?;
-    Ok(ClusterFiles {
-        identity,
-        moves,
-        divergence,
-        expects_archive: records::is_archive_expected(disk).map_err(failed)?,
-    })
+    Ok(ClusterFiles { identity, moves, expects_archive: records::is_archive_expected(disk).map_err(failed)? })
 }
 
 fn moves<D: Disk>(disk: &mut D) -> Result<Moves, String> {

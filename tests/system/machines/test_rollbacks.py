@@ -88,6 +88,7 @@ def test_a_member_that_missed_a_rollback_of_the_others_stays_out_until_the_remed
     until("the end of the stray node", lambda: not stray.is_running())
     assert DIVERGED in stray.output()
     assert cluster.status()["code"] == 1
+    assert DIVERGED in cluster.program.run("check", stray.directory).stdout
     assert exported(cluster, stray) == list(range(5))
     if remedy == "replace":
         cluster.program.require("remove", "--servers", one.address, stray.address)

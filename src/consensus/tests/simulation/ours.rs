@@ -10,7 +10,7 @@ use crate::codec::peer::{InstallSnapshot, Message};
 use crate::consensus::membership::Placed;
 use crate::consensus::seeded_bugs::SeededBug;
 use crate::consensus::tests::harness::Work;
-use crate::consensus::{Change, Config, Consensus, Effect, Offer, ReadIndexId, Started};
+use crate::consensus::{Change, Config, Consensus, Effect, Offer, ReadIndexId, Restored, Started};
 
 /// A leader's snapshot that is being received.
 struct Intake {
@@ -59,13 +59,11 @@ impl Ours {
         now: Time,
     ) -> Self {
         SeededBug::seed(seeded_bug);
-        let mut consensus = Consensus::new(config, disk.stored.restored(), now).unwrap();
+        let restored = Restored { divergence: disk.divergence.clone(), ..disk.stored.restored() };
+        let mut consensus = Consensus::new(config, restored, now).unwrap();
         SeededBug::seed(None);
         if let Some(raw) = consensus.replica_mut().raw_for_test() {
             raw.mut_store().bound(64, 32);
-        }
-        if let Some(reason) = &disk.divergence {
-            consensus.give_up_history(reason);
         }
         let machine = Machine { index: consensus.applied_index(), sum: disk.image };
         let mut ours = Self {

@@ -58,10 +58,7 @@ impl Simulation {
                     Server::CNode(it) => it.disk_done(),
                     Server::Down(_) => {}
                 }
-                let disk = self.places[usize::try_from(id - 1).unwrap()].server.disk();
-                if !self.histories.may_fork() {
-                    self.checker.stored(disk)?;
-                }
+                self.check_disk(id)?;
             }
             Event::Tick { .. } => {
                 let place = self.place(id);
@@ -329,6 +326,11 @@ impl Simulation {
                 self.at(when, Event::Tick { id, life });
             }
         }
+    }
+
+    fn check_disk(&mut self, id: u64) -> Verdict {
+        let disk = self.places[usize::try_from(id - 1).unwrap()].server.disk();
+        if self.histories.may_fork() { Ok(()) } else { self.checker.stored(disk) }
     }
 
     fn check(&mut self, id: u64) -> Verdict {
