@@ -14,6 +14,7 @@ use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
 use super::hooks::{self, Shared};
+use super::invalidation::Invalidation;
 use super::recursion::Guard;
 use super::rules;
 use super::statements::{Statements, StmtId};
@@ -60,8 +61,7 @@ pub struct Conn {
     failed_rollback: Option<SqlError>,
     /// The statement of [`Self::check_schema`].
     pub(super) schema_probe: Option<StmtId>,
-    /// A statement that sets `defer_foreign_keys` was compiled at some time.
-    pub(super) may_defer: bool,
+    pub(super) invalidation: Invalidation,
 }
 
 // SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows it to change in
@@ -150,7 +150,7 @@ impl Conn {
             shared,
             failed_rollback: None,
             schema_probe: None,
-            may_defer: false,
+            invalidation: Invalidation::default(),
         };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());

@@ -6,6 +6,24 @@ use std::ffi::c_int;
 use libsqlite3_sys as ffi;
 
 use super::depth::Depth;
+use crate::base::sql_tokens::Token;
+
+/// PRAGMAs whose argument is no setting of the connection.
+const PRAGMAS_WITHOUT_SETTING: &[&str] = &[
+    "application_id",
+    "foreign_key_check",
+    "foreign_key_list",
+    "incremental_vacuum",
+    "index_info",
+    "index_list",
+    "index_xinfo",
+    "integrity_check",
+    "quick_check",
+    "table_info",
+    "table_list",
+    "table_xinfo",
+    "user_version",
+];
 
 /// The reported effects of one statement.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +37,10 @@ pub(super) struct Heard {
     pub(super) rolls_back: bool,
     /// It is of a kind that is cached, so it changes neither a definition nor a setting.
     pub(super) is_reusable: bool,
+    /// Running it may change a schema, its statistics, or the list of databases.
+    pub(super) changes_schema: bool,
+    /// It sets a PRAGMA. Most take effect when they are compiled.
+    pub(super) changes_setting: bool,
     /// It writes rows of the replicated database.
     pub(super) writes_rows: bool,
     /// It reads a table that shows the database's header.
@@ -53,6 +75,7 @@ thread_local! {
 /// on.
 pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
     super::repeatable::hear(action, first, second);
+    hear_change(action, first, second);
     let savepoint = match action {
         ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE if database == Some(b"main") => {
             return HEARD.with_borrow_mut(|heard| heard.writes_rows = true);
@@ -84,6 +107,26 @@ pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, d
         _ => return,
     };
     HEARD.with_borrow_mut(|heard| heard.boundary = Some(Boundary { savepoint }));
+}
+
+/// Records an action after which statements may compile differently. That includes any that a later SQLite adds.
+fn hear_change(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
+    match action {
+        ffi::SQLITE_SELECT
+        | ffi::SQLITE_READ
+        | ffi::SQLITE_FUNCTION
+        | ffi::SQLITE_RECURSIVE
+        | ffi::SQLITE_INSERT
+        | ffi::SQLITE_UPDATE
+        | ffi::SQLITE_DELETE
+        | ffi::SQLITE_TRANSACTION
+        | ffi::SQLITE_SAVEPOINT => {}
+        ffi::SQLITE_PRAGMA => {
+            let sets = second.and(first).is_some_and(|name| !Token::Word(name).is(PRAGMAS_WITHOUT_SETTING));
+            HEARD.with_borrow_mut(|heard| heard.changes_setting |= sets);
+        }
+        _ => HEARD.with_borrow_mut(|heard| heard.changes_schema = true),
+    }
 }
 
 /// Records that the authorizer has ignored the setting of this PRAGMA, which SQLite would answer with a row.

@@ -14,6 +14,7 @@ pub mod extensions;
 mod heard;
 mod hooks;
 mod interrupt;
+mod invalidation;
 pub mod lock;
 pub mod memory;
 mod own_statements;

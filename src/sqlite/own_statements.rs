@@ -1,8 +1,6 @@
 //! The library's own statements, which run from their text to their end in one call.
 
-use libsqlite3_sys as ffi;
-
-use super::codes::SqlError;
+use super::codes::{self, SqlError};
 use super::{Conn, Step, StmtId, ValueRef, threads};
 
 impl Conn {
@@ -13,23 +11,31 @@ impl Conn {
     pub fn check_schema(&mut self) -> Result<(), SqlError> {
         let _guard = threads::enter();
         if self.schema_probe.is_none() {
-            self.statements.outdate();
             self.schema_probe = self.prepare(b"SELECT 1 FROM sqlite_master WHERE 0", false)?.id;
         }
         let Some(id) = self.schema_probe else { return Ok(()) };
-        let outcome = self.step(id).and(self.reset(id));
-        if self.statements.get(id).is_some_and(|it| it.status(ffi::SQLITE_STMTSTATUS_REPREPARE, true) != 0) {
-            self.statements.outdate();
-        }
-        outcome
+        self.step(id).and(self.reset(id))
     }
 
-    /// Whether `defer_foreign_keys` is on. SQLite switches it off at the end of each transaction, even of an implicit one.
+    /// As [`Self::check_schema`], but a transaction does not keep the version. It compiles a query of a missing table, for
+    /// which SQLite compares its schema cookies without running anything.
     ///
     /// # Errors
-    /// [`SqlError`] from SQLite.
-    pub fn defers_foreign_keys(&mut self) -> Result<bool, SqlError> {
-        Ok(self.may_defer && self.run_all(b"PRAGMA defer_foreign_keys")? == [b"1"])
+    /// [`SqlError`] from SQLite, if it may not have compared them.
+    pub fn compare_cookies(&mut self) -> Result<(), SqlError> {
+        if !self.has_pending_deferral()? {
+            return self.compile_missing();
+        }
+        // Reading the schema is an implicit transaction. Some releases of SQLite leave that to the next compilation.
+        let compared = self.compile_missing().and_then(|()| self.compile_missing());
+        self.restore_deferral(true).and(compared)
+    }
+
+    fn compile_missing(&mut self) -> Result<(), SqlError> {
+        match self.prepare(b"SELECT 1 FROM sqlite_missing", false) {
+            Err(error) if matches!(error.code, codes::ERROR | codes::SCHEMA) => Ok(()),
+            prepared => prepared.map(|prepared| prepared.id.into_iter().for_each(|id| self.finalize(id))),
+        }
     }
 
     /// Runs one statement, and keeps it compiled for the next call. Its rows are ignored.

@@ -14,8 +14,8 @@ use super::heard::Heard;
 use crate::base::limits::{STATEMENT_CACHE_BYTES_MAX, STATEMENT_CACHE_COUNT_MAX};
 use crate::base::sql_tokens::Tokens;
 
-/// The first words of the statements that are cached. SQLite compiles these again when the schema has changed, and
-/// compiling them has no effect. Neither holds for all others, such as EXPLAIN and PRAGMA.
+/// The first words of the statements that are cached. Compiling these has no effect, unlike a PRAGMA, and their programs
+/// do not point into the schema, unlike an EXPLAIN.
 const REUSABLE: &[&str] = &[
     "SELECT",
     "VALUES",
@@ -50,6 +50,8 @@ pub(super) struct Statement {
     raw: NonNull<ffi::sqlite3_stmt>,
     pub(super) heard: Heard,
     pub(super) bindings: Bindings,
+    /// The [`Statements::generation`] in which it was compiled.
+    generation: u64,
     /// `None`: it does not go to the cache.
     entry: Option<Entry>,
 }
@@ -62,8 +64,6 @@ struct Entry {
     /// Whether text followed it. Then it ended with its `;`, and is the first statement of every text that
     /// begins like this.
     followed: bool,
-    /// The [`Statements::generation`] in which it was compiled.
-    generation: u64,
     bytes: usize,
     /// How often SQLite had compiled it again when `bytes` was measured.
     measured_at: Option<c_int>,
@@ -74,7 +74,7 @@ impl Statement {
     /// `raw` is a new statement that nothing else finalizes, of a connection that outlives the result.
     pub(super) unsafe fn new(raw: NonNull<ffi::sqlite3_stmt>, heard: Heard) -> Self {
         // SAFETY: the caller's contract; the bindings end with the statement.
-        Self { raw, heard, bindings: unsafe { Bindings::new(raw) }, entry: None }
+        Self { raw, heard, bindings: unsafe { Bindings::new(raw) }, generation: 0, entry: None }
     }
 
     pub(super) fn raw(&self) -> *mut ffi::sqlite3_stmt {
@@ -109,7 +109,7 @@ impl Drop for Statement {
 pub(super) struct Statements {
     slots: Vec<Option<Statement>>,
     free: Vec<usize>,
-    /// Least recently used first.
+    /// Least recently used first. All are of the current generation.
     cache: VecDeque<Statement>,
     cache_bytes: usize,
     /// Grows when the schema or a setting is found to have changed, or may have.
@@ -135,7 +135,9 @@ impl Statements {
         self.slots.get_mut(id.0)?.as_mut()
     }
 
-    pub(super) fn insert(&mut self, statement: Statement) -> StmtId {
+    /// Adds a statement that has just been compiled, or comes from the cache.
+    pub(super) fn insert(&mut self, mut statement: Statement) -> StmtId {
+        statement.generation = self.generation;
         if let Some(index) = self.free.pop()
             && let Some(slot) = self.slots.get_mut(index)
         {
@@ -151,13 +153,7 @@ impl Statements {
         // A NUL within the text would end it for SQLite, whatever the statement ended with.
         let followed = text.get(tail).is_some_and(|next| *next != 0);
         let own = text.get(..tail).filter(|own| own.len() <= STATEMENT_BYTES_MAX);
-        statement.entry = own.map(|own| Entry {
-            text: own.into(),
-            followed,
-            generation: self.generation,
-            bytes: 0,
-            measured_at: None,
-        });
+        statement.entry = own.map(|own| Entry { text: own.into(), followed, bytes: 0, measured_at: None });
         self.insert(statement)
     }
 
@@ -177,7 +173,9 @@ impl Statements {
 
     /// Ends the use of a statement: it is cached or finalized.
     pub(super) fn release(&mut self, id: StmtId) {
-        let Some(mut statement) = self.remove(id) else { return };
+        let Some(mut statement) = self.remove(id).filter(|it| it.generation == self.generation) else {
+            return;
+        };
         let Some(mut entry) = statement.entry.take() else { return };
         // SAFETY: the statement is live. The step has already returned the reset's error.
         unsafe { ffi::sqlite3_reset(statement.raw()) };
@@ -198,14 +196,16 @@ impl Statements {
         }
     }
 
-    /// The statements so far may not compile any more.
+    /// Empties the cache. The statements in use will not return to it.
     pub(super) fn outdate(&mut self) {
         self.generation += 1;
+        self.cache.clear();
+        self.cache_bytes = 0;
     }
 
     /// Whether the statement was compiled before the last [`Self::outdate`].
     pub(super) fn is_outdated(&self, id: StmtId) -> bool {
-        self.get(id).and_then(|it| it.entry.as_ref()).is_some_and(|entry| entry.generation != self.generation)
+        self.get(id).is_some_and(|it| it.generation != self.generation)
     }
 
     fn take_cached(&mut self, position: usize) -> Option<Statement> {

@@ -43,26 +43,18 @@ impl Conn {
     /// [`SqlError`] when the text does not compile, there is no stack for it, or the authorizer refuses it.
     pub fn prepare(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         let text = sql.strip_suffix(b"\0").unwrap_or(sql);
-        if cached && let Some((id, tail)) = self.statements.reuse(text) {
-            return Ok(Prepared { id: Some(id), tail });
-        }
         if text.is_empty() {
             return Ok(Prepared { id: None, tail: 0 });
+        }
+        if cached {
+            self.outdate_after_transaction()?;
+            if let Some((id, tail)) = self.statements.reuse(text) {
+                return Ok(Prepared { id: Some(id), tail });
+            }
         }
         let _guard = threads::enter();
         self.forget_stale_schema();
         self.compile(sql, cached)
-    }
-
-    /// Drops the cached statements for this text that may not compile any more. With `is_checked`,
-    /// [`Self::check_schema`] has just succeeded; without, nothing is known.
-    pub fn drop_outdated(&mut self, sql: &[u8], is_checked: bool) {
-        while let Some((id, _)) = self.statements.reuse(sql.strip_suffix(b"\0").unwrap_or(sql)) {
-            if is_checked && !self.statements.is_outdated(id) {
-                return self.finalize(id);
-            }
-            self.discard(id);
-        }
     }
 
     fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
@@ -84,6 +76,8 @@ impl Conn {
         let begins_with = |words| Tokens::new(sql).accept(words);
         let rolls_back = begins_with(&["ROLLBACK"]);
         let compiled = self.guarded(Kind::Compile(depth), compile);
+        let heard = heard::take();
+        self.note_compiled(&heard);
         if rolls_back && let Err(error) = &compiled {
             self.note_rollback_error(error);
         }
@@ -93,9 +87,7 @@ impl Conn {
         let tail = tail.min(text.len());
         let Some(raw) = NonNull::new(raw) else { return Ok(Prepared { id: None, tail }) };
         let is_reusable = statements::is_reusable(sql);
-        let heard =
-            Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, is_reusable, depth, ..heard::take() };
-        self.may_defer |= heard.sets_deferral;
+        let heard = Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, is_reusable, depth, ..heard };
         // SAFETY: the statement is new, and the connection drops its statements before it closes.
         let statement = unsafe { Statement::new(raw, heard) };
         let id = match statement.heard.ignored_setting {
@@ -265,12 +257,13 @@ impl Conn {
         if rolls_back && let Err(error) = &outcome {
             self.note_rollback_error(error);
         }
-        // SQLite may have compiled the statement again, with other views.
-        if kind != Kind::Continued
-            && heard::take().reads_header
-            && let Some(statement) = self.statements.get_mut(id)
-        {
-            statement.heard.reads_header = true;
+        if kind != Kind::Continued {
+            let nested = heard::take();
+            self.note_started(id, &nested);
+            // SQLite may have compiled the statement again, with other views.
+            if let Some(statement) = self.statements.get_mut(id) {
+                statement.heard.reads_header |= nested.reads_header;
+            }
         }
         outcome
     }
@@ -278,9 +271,6 @@ impl Conn {
     fn begin_run(&mut self, id: StmtId) {
         let Some(statement) = self.statements.get_mut(id) else { return };
         statement.bindings.complete();
-        if !statement.heard.is_reusable {
-            self.statements.outdate();
-        }
         if !self.is_explain(id) {
             self.forget_stale_schema();
         }

@@ -35,6 +35,8 @@ pub struct Control {
     deletes: AtomicBool,
     /// Fake the schema cookie on the next read, so SQLite reloads the schema.
     spoils_schema: AtomicBool,
+    /// The schema cookie of all versions that were pinned since [`Self::track_schema`]; `NONE` if they differ.
+    schema_cookie: AtomicU64,
     refusal: Mutex<Option<WriteLockError>>,
     /// The version that is pinned in place of the view's.
     only_version: Mutex<Option<Arc<Version>>>,
@@ -66,6 +68,7 @@ impl Control {
             only_read: AtomicBool::new(false),
             deletes: AtomicBool::new(false),
             spoils_schema: AtomicBool::new(false),
+            schema_cookie: AtomicU64::new(NONE),
             refusal: Mutex::new(None),
             only_version: Mutex::new(None),
             records_reads: AtomicBool::new(false),
@@ -188,6 +191,27 @@ impl Control {
         }
     }
 
+    /// Runs `check`, which brings SQLite's schema up to date, and remembers that schema for [`Self::has_same_schema`].
+    ///
+    /// # Errors
+    /// The error of `check`. No schema is remembered then.
+    pub fn track_schema<T, E>(&self, check: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let cookie = match self.pinned_version() {
+            Some(version) => version.schema_cookie(),
+            None => self.database.schema_cookie(self.view()),
+        };
+        self.schema_cookie.store(cookie.into(), Ordering::Release);
+        check().inspect_err(|_| self.schema_cookie.store(NONE, Ordering::Release))
+    }
+
+    /// Whether SQLite has seen only the remembered schema, and a statement would see it now.
+    #[must_use]
+    pub fn has_same_schema(&self) -> bool {
+        some(self.schema_cookie.load(Ordering::Acquire)).is_some_and(|cookie| {
+            self.pinned_seq().is_some() || cookie == u64::from(self.database.schema_cookie(self.view()))
+        })
+    }
+
     /// Shows SQLite a wrong schema cookie once, in `check`, which must pin a version and write nothing. Then
     /// SQLite reads the schema again. Returns whether it has seen the cookie.
     pub fn spoil_schema(&self, check: impl FnOnce()) -> bool {
@@ -242,6 +266,9 @@ impl Control {
 
     pub(super) fn note_pinned(&self, version: &Arc<Version>) {
         self.pinned.pin().set(version);
+        if self.schema_cookie.load(Ordering::Acquire) != u64::from(version.schema_cookie()) {
+            self.schema_cookie.store(NONE, Ordering::Release);
+        }
         self.read.store(version.seq(), Ordering::Release);
         self.only_read.store(true, Ordering::Release);
     }

@@ -22,6 +22,7 @@ use crate::vfs::{ClientFile, Control};
 
 pub use crate::engine::jobs::Progress;
 
+mod compile;
 pub mod cost;
 pub mod group;
 pub mod load;
@@ -138,7 +139,8 @@ impl SqlConn {
         let (untrusted, schema_epoch) = (database.takes_pages(), database.schema_epoch());
         let cache_share = database.cache_share();
         let cache_budget = cache_share.as_ref().map(CacheShare::cache_bytes);
-        let conn = Conn::open(&control, &ConnOptions { untrusted, cache_budget, ..options })?;
+        let conn = control
+            .track_schema(|| Conn::open(&control, &ConnOptions { untrusted, cache_budget, ..options }))?;
         let _nobodys_answer = (control.read_seq(), control.last_published(), control.refusal());
         Ok(Self {
             conn,
@@ -342,9 +344,6 @@ impl SqlConn {
 
     fn prepare_kept(&mut self, schema: Schema, stmt: u32, sql: &[u8]) -> Result<(Reply, bool), Failure> {
         self.set_prepare_view(View::Committed);
-        // Tables in the text may have been dropped. If that cannot be checked, the error shows when the statement runs.
-        let is_checked = self.check_schema().map_err(statement::failure_of)?;
-        self.conn.drop_outdated(sql, is_checked);
         let prepared = self.compile(sql, true).map_err(statement::failure_of)?;
         let Some(id) = prepared.id else { return Err(failure::EMPTY_STATEMENT) };
         self.record_compiled(id);

@@ -211,13 +211,14 @@ impl SqlConn {
 
     /// Begins the transaction again on `version`. The statements bypass [`Self::step`], which would record them.
     fn move_to(&mut self, version: Arc<Version>, reads: &Reads, defers: bool) -> Result<(), SqlError> {
-        let deferral = defers.then_some(&b"PRAGMA defer_foreign_keys=ON"[..]);
         let boundaries = reads.boundaries().iter().map(Vec::as_slice);
         // Compiling may pin a version as well.
         self.control.pin_only(Some(version));
-        let mut statements = [&b"ROLLBACK"[..]].into_iter().chain(boundaries).chain(deferral);
-        let moved =
-            statements.try_for_each(|sql| self.conn.run_cached(sql)).and_then(|()| self.conn.check_schema());
+        let mut statements = [&b"ROLLBACK"[..]].into_iter().chain(boundaries);
+        let moved = statements
+            .try_for_each(|sql| self.conn.run_cached(sql))
+            .and_then(|()| self.conn.restore_deferral(defers))
+            .and_then(|()| self.conn.check_schema());
         self.control.pin_only(None);
         moved.map_err(|error| self.abandon(error))
     }

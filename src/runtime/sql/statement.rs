@@ -1,10 +1,9 @@
 //! One statement: its parameters, the version it sees, the write lock, and how it ends.
 
 use super::SqlConn;
-use crate::base::memory;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
-use crate::sqlite::{Conn, Prepared, SqlError, Step, StmtId, ValueRef, codes, threads};
+use crate::sqlite::{SqlError, Step, StmtId, ValueRef, codes, threads};
 use crate::vfs::{self, ClientFile};
 
 /// How often a statement that has read nothing yet is restarted on the newest version, before it waits for
@@ -71,14 +70,6 @@ fn no_rows(step: Step) -> Result<(), Halt> {
     }
 }
 
-/// Compiles a statement on a missing table, for which SQLite checks its schema without running anything.
-fn compare_cookies(conn: &mut Conn) -> Result<(), SqlError> {
-    if let Some(id) = conn.prepare(b"SELECT 1 FROM sqlite_missing", false)?.id {
-        conn.finalize(id);
-    }
-    Ok(())
-}
-
 impl SqlConn {
     /// The failure for the client after an error of a step.
     pub(super) fn failure(&self, error: SqlError) -> Failure {
@@ -100,75 +91,6 @@ impl SqlConn {
 
     pub(super) fn has_blank_tail(&mut self, sql: &[u8], tail: usize) -> bool {
         self.conn.is_blank(sql.get(tail..).unwrap_or_default())
-    }
-
-    /// Sets the version that the compiler reads the schema from: `usual`, unless this request wrote already.
-    pub(super) fn set_prepare_view(&self, usual: View) {
-        self.control.set_view(if self.published.is_some() { View::Head } else { usual });
-    }
-
-    /// Compiles a statement. SQLite uses the schema as it last saw it, which other connections may have
-    /// changed. So an error counts only when it comes again after SQLite has checked the schema. Running a
-    /// statement for that would be a read, which later writes of others would make stale within a transaction.
-    pub(super) fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
-        self.leave_old_schema()?;
-        let prepared = match self.conn.prepare(sql, cached) {
-            Err(error) if matches!(error.code, codes::ERROR | codes::SCHEMA) => {
-                let _no_such_table = compare_cookies(&mut self.conn);
-                self.conn.prepare(sql, cached)
-            }
-            other => other,
-        }?;
-        if prepared.id.is_some_and(|id| self.conn.sets_secure_delete(id)) {
-            self.control.lift_erasure_limit();
-        }
-        Ok(prepared)
-    }
-
-    /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.
-    fn leave_old_schema(&mut self) -> Result<(), SqlError> {
-        let epoch = self.control.database().schema_epoch();
-        if epoch == self.schema_epoch || self.control.pinned_seq().is_some() {
-            return Ok(());
-        }
-        let mut compiled = Ok(());
-        if self.control.spoil_schema(|| compiled = compare_cookies(&mut self.conn)) {
-            self.schema_epoch = epoch;
-            return Ok(());
-        }
-        compiled
-    }
-
-    /// Makes SQLite read the schema again if it has changed. Returns whether it could: not in a transaction for which this
-    /// would be the first read, and not if its end would switch `defer_foreign_keys` off.
-    pub(super) fn check_schema(&mut self) -> Result<bool, SqlError> {
-        if self.control.pinned_seq().is_none()
-            && (self.conn.in_transaction() || self.conn.defers_foreign_keys()?)
-        {
-            return Ok(false);
-        }
-        let outcome = self.leave_old_schema().and_then(|()| self.conn.check_schema());
-        self.note_versions();
-        match outcome {
-            // A malformed schema still lets its repair compile; other statements get this error again.
-            Err(error) if error.primary() == codes::CORRUPT => Ok(false),
-            outcome => outcome.map(|()| true),
-        }
-    }
-
-    /// The client's prepared statement, which runs next. An EXPLAIN is compiled for each run: SQLite does not do that
-    /// when the schema changes, and the listing points into the schema.
-    pub(super) fn kept_statement(&mut self, stmt: u32) -> Result<StmtId, Failure> {
-        let id = self.kept.get(&stmt).copied().ok_or(failure::NO_STATEMENT)?;
-        if !self.conn.is_explain(id) {
-            return Ok(id);
-        }
-        let sql = memory::concat(&[self.conn.text(id)]).ok_or(failure::NO_MEMORY)?;
-        self.set_prepare_view(View::Committed);
-        let new = self.compile(&sql, false).map_err(failure_of)?.id.ok_or(failure::EMPTY_STATEMENT)?;
-        self.kept.insert(stmt, new);
-        self.conn.discard(id);
-        Ok(new)
     }
 
     /// Binds the parameters of a client's statement, which runs next.
@@ -232,14 +154,17 @@ impl SqlConn {
         outcome
     }
 
-    /// Runs the first step of a statement, on the right version. When it fails the statement is reset.
-    ///
     /// A reader sees what is committed. A writer sees the newest version, and so does a transaction for which the
     /// write lock is reserved.
-    pub(super) fn first_step(&mut self, id: StmtId) -> Result<Step, Halt> {
-        self.check_leads(id).map_err(Halt::Failed)?;
+    pub(super) fn set_run_view(&self, id: StmtId) {
         let newest = self.first_view == View::Head || self.writes(id) || self.published.is_some();
         self.control.set_view(if newest { View::Head } else { View::Committed });
+    }
+
+    /// Runs the first step of a statement, on the right version. When it fails the statement is reset.
+    pub(super) fn first_step(&mut self, id: StmtId) -> Result<Step, Halt> {
+        self.check_leads(id).map_err(Halt::Failed)?;
+        self.set_run_view(id);
         // An EXPLAIN needs the schema for which it has just been compiled.
         if !self.conn.is_explain(id) {
             self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
@@ -274,7 +199,7 @@ impl SqlConn {
                     if self.refresh().map_err(|error| Halt::Failed(failure_of(error)))? => {}
                 // It has not run: SQLite failed to compile it again, perhaps for an old schema as in `compile`.
                 (_, codes::ERROR | codes::SCHEMA) if !compiled_anew && !self.conn.has_executed(id) => {
-                    let _no_such_table = compare_cookies(&mut self.conn);
+                    let _repeated_by_the_step = self.conn.compare_cookies();
                     compiled_anew = true;
                 }
                 _ => return Err(Halt::Failed(explained(refusal, error))),

@@ -16,6 +16,7 @@ use crate::sqlite::Value;
 mod caches;
 mod deltas;
 mod integrity;
+mod invalidation;
 mod load;
 mod lost_transactions;
 mod pages;

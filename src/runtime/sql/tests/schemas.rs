@@ -12,7 +12,7 @@ fn a_table_that_a_full_disk_has_lost_is_not_taken_for_its_successor() {
     let insert = "INSERT INTO lost VALUES(2)";
     for (begin, prepared) in [("", false), ("", true), ("BEGIN", false), ("BEGIN", true)] {
         let (database, mut conn) = with_table();
-        exec(&mut conn, &format!("CREATE TABLE lost(x); {insert}; BEGIN"));
+        exec(&mut conn, &format!("CREATE TABLE lost(x); {insert}; BEGIN IMMEDIATE"));
         done(start(&mut conn, Sql::Prepare { schema: Schema::V0, stmt: 7, sql: insert.into() }));
         exec(&mut conn, &format!("COMMIT; {begin}"));
         database.discard_speculative();

@@ -1,0 +1,94 @@
+//! Invalidation of compiled statements, after changes that the connection makes itself.
+//!
+//! `sqlite3_step` does not recompile all that is stale. It checks only the schemas whose tables a statement opens, and
+//! misses the end of `defer_foreign_keys`. So any change of a schema or a setting outdates all statements, and so does the
+//! end of its transaction, which may undo it. The connection's owner reports the changes of other connections.
+
+use super::codes::SqlError;
+use super::heard::Heard;
+use super::{Conn, StmtId, threads};
+
+/// What is known of a connection's schemas and settings without asking SQLite.
+#[derive(Debug, Default)]
+pub(super) struct Invalidation {
+    /// A change was made that a rollback or a commit may undo.
+    may_revert: bool,
+    /// `defer_foreign_keys` was set since it was last found to be off.
+    may_defer: bool,
+}
+
+impl Conn {
+    /// Empties the cache, and marks the statements in use as outdated.
+    pub fn outdate_statements(&mut self) {
+        let _guard = threads::enter();
+        self.freeing(|conn| conn.statements.outdate());
+    }
+
+    /// Whether the statement's text might compile differently now.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn is_outdated(&mut self, id: StmtId) -> Result<bool, SqlError> {
+        self.outdate_after_transaction()?;
+        Ok(self.statements.is_outdated(id))
+    }
+
+    /// Call this before each reuse. It sees the end of every transaction, since it takes a statement to begin the next.
+    pub(super) fn outdate_after_transaction(&mut self) -> Result<(), SqlError> {
+        if self.invalidation.may_revert && !self.in_transaction() {
+            self.outdate_statements();
+            self.invalidation.may_revert = self.defers_foreign_keys()?;
+        }
+        Ok(())
+    }
+
+    /// SQLite has compiled a text with these effects, or failed to.
+    pub(super) fn note_compiled(&mut self, heard: &Heard) {
+        self.invalidation.may_defer |= heard.sets_deferral;
+        if heard.changes_setting {
+            self.note_change();
+        }
+    }
+
+    /// A statement has made its first step. `nested` is what SQLite compiled meanwhile: the statement again, or SQL of
+    /// functions and virtual tables.
+    pub(super) fn note_started(&mut self, id: StmtId, nested: &Heard) {
+        self.note_compiled(nested);
+        let changes =
+            |heard: &Heard| heard.changes_schema || (heard.goes_back && self.invalidation.may_revert);
+        if changes(nested) || self.heard(id).is_some_and(changes) {
+            self.note_change();
+        }
+    }
+
+    fn note_change(&mut self) {
+        self.outdate_statements();
+        self.invalidation.may_revert = true;
+    }
+
+    /// Whether `defer_foreign_keys` is on. SQLite switches it off at the end of each transaction, even of an implicit one.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn defers_foreign_keys(&mut self) -> Result<bool, SqlError> {
+        self.invalidation.may_defer =
+            self.invalidation.may_defer && self.run_all(b"PRAGMA defer_foreign_keys")? == [b"1"];
+        Ok(self.invalidation.may_defer)
+    }
+
+    /// Whether `defer_foreign_keys` is on for a transaction that has yet to begin.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn has_pending_deferral(&mut self) -> Result<bool, SqlError> {
+        Ok(self.invalidation.may_defer && !self.in_transaction() && self.defers_foreign_keys()?)
+    }
+
+    /// Switches `defer_foreign_keys` on if it `was_on` before a transaction ended of which the client knows nothing.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn restore_deferral(&mut self, was_on: bool) -> Result<(), SqlError> {
+        if was_on { self.run_all(b"PRAGMA defer_foreign_keys=ON").map(drop) } else { Ok(()) }
+    }
+}
