@@ -17,8 +17,7 @@ impl Conn {
     /// The rows that the statement has just changed; 0 unless it is an INSERT, UPDATE or DELETE.
     #[must_use]
     pub fn changed_rows(&self, id: StmtId) -> u64 {
-        let changes_rows = self.heard(id).is_some_and(|heard| heard.is_reusable && heard.writes_rows);
-        if changes_rows { self.changes().cast_unsigned().into() } else { 0 }
+        if self.writes_rows(id) { self.changes().cast_unsigned().into() } else { 0 }
     }
 
     /// Takes the number of pages that the connection has written.

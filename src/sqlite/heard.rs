@@ -43,6 +43,8 @@ pub(super) struct Heard {
     pub(super) changes_setting: bool,
     /// It writes rows of the replicated database.
     pub(super) writes_rows: bool,
+    /// It writes rows of a temporary or attached database.
+    pub(super) writes_local_rows: bool,
     /// It reads a table that shows the database's header.
     pub(super) reads_header: bool,
     /// The depth bound of its text.
@@ -79,6 +81,9 @@ pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, d
     let savepoint = match action {
         ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE if database == Some(b"main") => {
             return HEARD.with_borrow_mut(|heard| heard.writes_rows = true);
+        }
+        ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE => {
+            return HEARD.with_borrow_mut(|heard| heard.writes_local_rows = true);
         }
         ffi::SQLITE_READ if first.is_some_and(super::repeatable::shows_header) => {
             return HEARD.with_borrow_mut(|heard| heard.reads_header = true);

@@ -15,6 +15,8 @@ pub(super) struct Invalidation {
     may_revert: bool,
     /// `defer_foreign_keys` was set since it was last found to be off.
     may_defer: bool,
+    /// `None`: not asked since the last change of a setting.
+    is_query_only: Option<bool>,
 }
 
 impl Conn {
@@ -46,6 +48,7 @@ impl Conn {
     pub(super) fn note_compiled(&mut self, heard: &Heard) {
         self.invalidation.may_defer |= heard.sets_deferral;
         if heard.changes_setting {
+            self.invalidation.is_query_only = None;
             self.note_change();
         }
     }
@@ -64,6 +67,17 @@ impl Conn {
     fn note_change(&mut self) {
         self.outdate_statements();
         self.invalidation.may_revert = true;
+    }
+
+    /// Whether `query_only` is on: SQLite then refuses writes before it asks for a lock.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn is_query_only(&mut self) -> Result<bool, SqlError> {
+        if self.invalidation.is_query_only.is_none() {
+            self.invalidation.is_query_only = Some(self.run_all(b"PRAGMA query_only")? == [b"1"]);
+        }
+        Ok(self.invalidation.is_query_only == Some(true))
     }
 
     /// Whether `defer_foreign_keys` is on. SQLite switches it off at the end of each transaction, even of an implicit one.

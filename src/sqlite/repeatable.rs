@@ -73,10 +73,10 @@ impl Conn {
         self.raw(id).map_or(&[], |raw| unsafe { CStr::from_ptr(ffi::sqlite3_sql(raw)) }.to_bytes())
     }
 
-    /// Whether the statement writes rows of the replicated database, or of its schema.
+    /// Whether the statement is an INSERT, UPDATE or DELETE that writes the replicated database.
     #[must_use]
     pub fn writes_rows(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.writes_rows)
+        self.heard(id).is_some_and(|heard| heard.is_reusable && heard.writes_rows) && !self.readonly(id)
     }
 
     /// Whether the statement reads a table that shows the size of the database or its header.

@@ -54,7 +54,14 @@ impl Conn {
         }
         let _guard = threads::enter();
         self.forget_stale_schema();
-        self.compile(sql, cached)
+        let prepared = self.compile(sql, cached)?;
+        // A virtual table compiles writes of its own at its first use, which the authorizer cannot tell from the statement's.
+        let is_ambiguous = |heard: &Heard| heard.is_reusable && heard.writes_rows && heard.writes_local_rows;
+        if let Some(id) = prepared.id.filter(|id| self.heard(*id).is_some_and(is_ambiguous)) {
+            self.discard(id);
+            return self.compile(sql, cached);
+        }
+        Ok(prepared)
     }
 
     fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {

@@ -240,6 +240,23 @@ impl Control {
         self.holds_lock.load(Ordering::Acquire)
     }
 
+    /// Takes the write lock before SQLite asks for it, on the pinned version or else the newest.
+    /// [`Self::release_unused_lock`] must follow.
+    ///
+    /// # Errors
+    /// The reason why the lock was refused.
+    pub fn lock_ahead(&self) -> Result<(), WriteLockError> {
+        let version = self.pinned_version().unwrap_or_else(|| self.database.pin(View::Head));
+        self.database.reserve(self.who, &version)
+    }
+
+    /// Releases the lock of [`Self::lock_ahead`], unless SQLite has it now.
+    pub fn release_unused_lock(&self) {
+        if !self.holds_lock() {
+            self.database.release(self.who);
+        }
+    }
+
     /// Whether the connection has released the write lock since the last call.
     #[must_use]
     pub fn has_released_lock(&self) -> bool {

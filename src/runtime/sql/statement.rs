@@ -17,6 +17,12 @@ pub(super) enum Halt {
     Failed(Failure),
 }
 
+impl From<SqlError> for Halt {
+    fn from(error: SqlError) -> Self {
+        Self::Failed(failure_of(error))
+    }
+}
+
 /// How to handle more values than the statement has parameters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TooMany {
@@ -167,17 +173,19 @@ impl SqlConn {
         self.set_run_view(id);
         // An EXPLAIN needs the schema for which it has just been compiled.
         if !self.conn.is_explain(id) {
-            self.leave_old_schema().map_err(|error| Halt::Failed(failure_of(error)))?;
+            self.leave_old_schema()?;
         }
-        // A refused attempt would reset `changes()`, which the statement may use.
-        if self.conn.writes_rows(id) && self.writes(id) {
-            self.refresh().map_err(|error| Halt::Failed(failure_of(error)))?;
-        }
+        let defers = self.conn.has_pending_deferral()?;
         let mut compiled_anew = false;
         for _ in 0..=RESTARTS_MAX {
+            let is_locked_ahead = self.lock_ahead(id)?;
             let _of_an_earlier_run = (self.control.refusal(), self.conn.has_executed(id));
             let before = (self.published, self.conn.total_changes());
-            let error = match self.step(id) {
+            let outcome = self.step(id);
+            if is_locked_ahead {
+                self.control.release_unused_lock();
+            }
+            let error = match outcome {
                 Ok(step) => return Ok(step),
                 Err(error) => error,
             };
@@ -188,15 +196,17 @@ impl SqlConn {
             self.end_run(id);
             let had_no_effect = keeps_no_rows && before == (self.published, self.conn.total_changes());
             match (refusal.filter(|_| had_no_effect), error.code) {
-                (Some(WriteLockError::Busy), codes::BUSY) => return Err(Halt::NeedsLock),
+                (Some(WriteLockError::Busy), codes::BUSY) => {
+                    self.conn.restore_deferral(defers)?;
+                    return Err(Halt::NeedsLock);
+                }
                 // Nothing is pinned any more, so the statement may start again on the newest version.
                 (Some(WriteLockError::Stale), codes::BUSY | codes::BUSY_SNAPSHOT)
                     if self.control.pinned_seq().is_none() =>
                 {
                     self.control.set_view(View::Head);
                 }
-                (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT)
-                    if self.refresh().map_err(|error| Halt::Failed(failure_of(error)))? => {}
+                (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT) if self.refresh()? => {}
                 // It has not run: SQLite failed to compile it again, perhaps for an old schema as in `compile`.
                 (_, codes::ERROR | codes::SCHEMA) if !compiled_anew && !self.conn.has_executed(id) => {
                     let _repeated_by_the_step = self.conn.compare_cookies();
@@ -204,7 +214,27 @@ impl SqlConn {
                 }
                 _ => return Err(Halt::Failed(explained(refusal, error))),
             }
+            self.conn.restore_deferral(defers)?;
             threads::yield_now();
+        }
+        Err(Halt::NeedsLock)
+    }
+
+    /// Takes the write lock for a statement that changes rows, since a refused step would reset `changes()`. Returns whether
+    /// it did. A refusal that is final is left for the step to report.
+    ///
+    /// Other writes leave that count alone, and only their step shows whether they need the lock.
+    fn lock_ahead(&mut self, id: StmtId) -> Result<bool, Halt> {
+        if self.control.holds_lock() || !self.conn.writes_rows(id) || self.conn.is_query_only()? {
+            return Ok(false);
+        }
+        for _ in 0..=RESTARTS_MAX {
+            match self.control.lock_ahead() {
+                Ok(()) => return Ok(true),
+                Err(WriteLockError::Busy) => break,
+                Err(WriteLockError::Stale) if self.control.pinned_seq().is_none() || self.refresh()? => {}
+                Err(WriteLockError::Stale | WriteLockError::Denied(_)) => return Ok(false),
+            }
         }
         Err(Halt::NeedsLock)
     }

@@ -25,6 +25,7 @@ mod refresh;
 mod schemas;
 mod sizes;
 mod transactions;
+mod waiting;
 
 fn database() -> Arc<Database> {
     Database::new(b"test", 4096, 3_040_001)
