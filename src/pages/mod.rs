@@ -74,7 +74,7 @@ pub struct WriterId(pub u64);
 /// What happens to a transaction that is overtaken between its first read and its first write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadCheck {
-    /// It is refused, as by the C library.
+    /// It is refused if it has run a query, as by the C library.
     Off,
     /// It goes on if its reads hold on the newest version.
     #[default]

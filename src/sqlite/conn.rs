@@ -239,6 +239,14 @@ impl Conn {
         unsafe { ffi::sqlite3_get_autocommit(self.db.as_ptr()) == 0 }
     }
 
+    /// Whether the open transaction has begun to write any database, even a temporary one.
+    #[must_use]
+    pub fn has_written(&self) -> bool {
+        let _guard = threads::enter();
+        // SAFETY: the handle is open; null stands for all its databases.
+        unsafe { ffi::sqlite3_txn_state(self.db.as_ptr(), ptr::null()) == ffi::SQLITE_TXN_WRITE }
+    }
+
     /// The rowid of the last row inserted by this connection.
     #[must_use]
     pub fn last_insert_rowid(&self) -> i64 {

@@ -2,6 +2,7 @@
 //! version, if its reads hold there. It is then as if the transaction had begun on that version.
 //!
 //! A read holds if none of its pages has changed, or if it returns the same rows again. The schema must be the same.
+//! That also covers DDL without effect, such as CREATE TABLE IF NOT EXISTS, which reads nothing else.
 //!
 //! SQLite cannot change a transaction's version, so the transaction is rolled back and begun again with its savepoints.
 //! That would undo writes to temporary tables: a transaction with such writes is not refreshed. After a conflict the
@@ -15,6 +16,7 @@ use super::SqlConn;
 use super::reads::{Query, Read, Reads, Rows};
 use super::statement::TooMany;
 use crate::base::limits::{REFRESH_CPU_MAX, REFRESH_PROGRESS_CALLS_MAX};
+use crate::base::sql_tokens::Tokens;
 use crate::codec::client::OwnedParams;
 use crate::engine::jobs::Observation;
 use crate::pages::{ReadCheck, Version, View, WriteLockError};
@@ -66,7 +68,9 @@ impl SqlConn {
     /// A client's statement has its parameters, and is about to run.
     pub(super) fn record_start(&mut self, id: StmtId, params: &OwnedParams) {
         self.record_compiled(id);
-        let is_read = self.refresh.reads.is_some() && !self.writes(id) && !self.is_boundary(id);
+        let is_read =
+            self.refresh.reads.is_some() && !self.writes(id) && !self.is_boundary(id) && !self.is_ddl(id);
+        self.refresh.reads.take_if(|_| is_read && self.control.database().read_check() == ReadCheck::Off);
         match &mut self.refresh.reads {
             Some(reads) if is_read => {
                 reads.begin_statement(&self.conn, id, params);
@@ -85,8 +89,7 @@ impl SqlConn {
     /// A statement has made a step. `began`: it has begun the transaction.
     pub(super) fn record_step(&mut self, id: StmtId, began: bool, step: &Result<Step, SqlError>) {
         if began {
-            let is_on = self.control.database().read_check() != ReadCheck::Off;
-            (self.refresh.reads, self.refresh.observes) = (is_on.then(Reads::default), false);
+            (self.refresh.reads, self.refresh.observes) = (Some(Reads::default()), false);
         }
         let Some(mut reads) = self.refresh.reads.take() else { return };
         let goes_on = if reads.is_running(id) {
@@ -95,8 +98,11 @@ impl SqlConn {
         } else if self.is_boundary(id) {
             step.is_err() || reads.push_boundary(self.conn.text(id))
         } else {
-            // A write that did not get the lock has done nothing. Any other has the lock, or wrote a temporary table.
-            matches!(step, Err(error) if error.primary() == codes::BUSY)
+            match step {
+                Ok(_) => !self.conn.has_written() && self.is_ddl(id),
+                // A write that did not get the lock has done nothing.
+                Err(error) => error.primary() == codes::BUSY,
+            }
         };
         self.refresh.reads =
             (goes_on && self.conn.in_transaction() && !self.control.holds_lock()).then_some(reads);
@@ -112,6 +118,10 @@ impl SqlConn {
         if !reads.end_statement(&self.conn, pages.filter(|_| self.control.pinned_seq().is_some())) {
             self.refresh.reads = None;
         }
+    }
+
+    fn is_ddl(&self, id: StmtId) -> bool {
+        Tokens::new(self.conn.text(id)).accept(&["CREATE", "DROP"])
     }
 
     fn is_boundary(&self, id: StmtId) -> bool {

@@ -25,10 +25,7 @@ fn an_overtaken_insert_keeps_a_full_text_index_sound() {
     assert_eq!(query(&mut conn, "SELECT count(*) FROM f('apple')"), [integer(14)]);
     exec(&mut conn, "BEGIN; CREATE TABLE IF NOT EXISTS t(a)");
     commit(&database, &mut other, &"INSERT INTO f VALUES('banana');".repeat(2));
-    let insert = "INSERT INTO f VALUES('cherry')";
-    if run(&mut conn, insert).reply == Some(Reply::Failure(failure::STALE_SNAPSHOT)) {
-        exec(&mut conn, &format!("ROLLBACK; BEGIN; {insert}"));
-    }
+    exec(&mut conn, "INSERT INTO f VALUES('cherry')");
     commit(&database, &mut conn, "COMMIT");
     exec(&mut other, "INSERT INTO f(f) VALUES('integrity-check')");
     assert_eq!(query(&mut other, "SELECT count(*) FROM f('apple OR banana OR cherry')"), [integer(17)]);

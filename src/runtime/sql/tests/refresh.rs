@@ -97,6 +97,27 @@ fn only_a_real_conflict_is_refused() {
 }
 
 #[test]
+fn ddl_without_effect_holds_while_the_schema_is_the_same() {
+    for check in [ReadCheck::On, ReadCheck::Off] {
+        for (ddl, change, expected) in [
+            ("CREATE TABLE IF NOT EXISTS t(a)", SAME_PAGE, true),
+            ("CREATE INDEX IF NOT EXISTS i ON t(b)", ELSEWHERE, true),
+            ("DROP TABLE IF EXISTS v", ELSEWHERE, true),
+            ("DROP TRIGGER IF EXISTS g", ELSEWHERE, true),
+            ("CREATE TABLE IF NOT EXISTS t(a)", "DROP TABLE t", false),
+            ("DROP TABLE IF EXISTS v", "CREATE TABLE v(a)", false),
+            ("CREATE TEMP TABLE IF NOT EXISTS x AS SELECT * FROM t", ELSEWHERE, false),
+        ] {
+            let database = database();
+            database.set_read_check(check);
+            let mut race = Race::on(database);
+            race.overtake("CREATE INDEX i ON t(b)");
+            assert_eq!(race.survives(ddl, change), expected, "{check:?}: {ddl}; {change}");
+        }
+    }
+}
+
+#[test]
 fn pages_that_sqlite_has_cached_count_as_read() {
     let mut race = Race::new();
     query(&mut race.first, "PRAGMA mmap_size = 0");
@@ -283,7 +304,7 @@ fn too_many_reads_are_forgotten() {
 }
 
 #[test]
-fn without_a_busy_timeout_each_overtaken_transaction_is_refused() {
+fn without_a_busy_timeout_each_overtaken_reader_is_refused() {
     let database = database();
     database.set_read_check(ReadCheck::Off);
     assert!(!Race::on(database).survives("SELECT b FROM t", ELSEWHERE));
