@@ -57,8 +57,13 @@ impl Shared {
         // Only the thread that has the connection writes this.
         let ticks = self.ticks.load(Ordering::Relaxed) + 1;
         self.ticks.store(ticks, Ordering::Relaxed);
-        (ticks.is_multiple_of(TICKS_PER_CALL) && !self.handle_progress())
-            || self.interrupted.load(Ordering::Relaxed)
+        let exceeds_limit = ticks.is_multiple_of(TICKS_PER_CALL) && !self.handle_progress();
+        let is_interrupted = self.interrupted.load(Ordering::Relaxed);
+        let stops = (exceeds_limit || is_interrupted) && interrupt::may_stop();
+        if stops && is_interrupted {
+            interrupt::note_stopped();
+        }
+        stops
     }
 
     /// Returns whether the statement is within its limits.
@@ -91,7 +96,7 @@ unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
     // SAFETY: `install`'s caller promised that the data outlives the connection, which runs a statement.
     let shared = unsafe { &*data.cast::<Shared>() };
     // A panic must not get into SQLite's frames; it ends the statement instead.
-    c_int::from(catch_unwind(|| shared.must_stop() && interrupt::may_stop()).unwrap_or(true))
+    c_int::from(catch_unwind(|| shared.must_stop()).unwrap_or(true))
 }
 
 /// Replaces `random()` and `randomblob()`: SQLite's generator has no mutex in single-thread mode, and the

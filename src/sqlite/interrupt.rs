@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use libsqlite3_sys as ffi;
 
+use super::codes::{self, SqlError};
+
 /// The statement that this thread steps, and the flag of its connection.
 #[derive(Clone, Copy)]
 struct Stepping {
@@ -20,6 +22,8 @@ struct Stepping {
 
 thread_local! {
     static STEPPING: Cell<Option<Stepping>> = const { Cell::new(None) };
+    /// An interrupt has stopped SQLite on this thread.
+    static STOPPED: Cell<bool> = const { Cell::new(false) };
 }
 
 impl Stepping {
@@ -57,6 +61,23 @@ pub(super) unsafe fn while_stepping<T>(
     step()
 }
 
+/// Makes a call into SQLite, and also returns whether an interrupt has stopped any statement within it. Its code does not
+/// tell: an extension reports the failure of its own statements as it likes, or not at all.
+pub(super) fn watch<T>(call: impl FnOnce() -> T) -> (T, bool) {
+    STOPPED.set(false);
+    (call(), STOPPED.get())
+}
+
+/// A callback stops SQLite because of an interrupt.
+pub(super) fn note_stopped() {
+    STOPPED.set(true);
+}
+
+/// The error of a call that an interrupt has stopped.
+pub(super) fn error() -> SqlError {
+    SqlError::new(codes::INTERRUPT, "interrupted")
+}
+
 /// Whether the progress handler may stop SQLite now. It is also called after a statement has ended: that would be
 /// reported as interrupted, and keep its effects.
 pub(super) fn may_stop() -> bool {
@@ -76,6 +97,7 @@ pub(super) fn handle_many_reads() {
     unsafe {
         let db = ffi::sqlite3_db_handle(stepping.statement);
         if statements_of(db).all(|it| it == stepping.statement || ffi::sqlite3_stmt_busy(it) == 0) {
+            note_stopped();
             ffi::sqlite3_interrupt(db);
         }
     }

@@ -224,7 +224,7 @@ pub(super) fn handle_progress() -> bool {
 /// Whether the authorizer must refuse all actions.
 pub(super) fn refuses() -> bool {
     if interrupt::stops_compiling() {
-        refuse(SqlError::new(codes::INTERRUPT, "interrupted"));
+        refuse(interrupt::error());
     }
     !check_stack() || CALL.with_borrow(|call| call.as_ref().is_some_and(|call| call.stop.is_some()))
 }

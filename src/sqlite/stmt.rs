@@ -77,8 +77,12 @@ impl Conn {
             let (db, _of_an_earlier_one) = (conn.db.as_ptr(), heard::take());
             // SAFETY: the handle is open, the text has this length, and both results have a place.
             let code =
-                unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
-            if code == ffi::SQLITE_OK { Ok(()) } else { Err(conn.last_error()) }
+                || unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
+            match interrupt::watch(code) {
+                (ffi::SQLITE_OK, _) => Ok(()),
+                (_, true) => Err(interrupt::error()),
+                (_, false) => Err(conn.last_error()),
+            }
         };
         let begins_with = |words| Tokens::new(sql).accept(words);
         let rolls_back = begins_with(&["ROLLBACK"]);
@@ -255,10 +259,15 @@ impl Conn {
         let code = |conn: &Self| unsafe {
             interrupt::while_stepping(raw, &conn.shared.interrupted, rolls_back, || ffi::sqlite3_step(raw))
         };
-        let step = |conn: &Self| match code(conn) {
-            ffi::SQLITE_ROW => Ok(Step::Row),
-            ffi::SQLITE_DONE => Ok(Step::Done),
-            _ => Err(conn.last_error()),
+        let step = |conn: &Self| match interrupt::watch(|| code(conn)) {
+            // A query's row may rest on a partial result. Other statements that succeed have had their effects.
+            (ffi::SQLITE_ROW | ffi::SQLITE_DONE, true) if conn.readonly(id) && conn.column_count(id) > 0 => {
+                Err(interrupt::error())
+            }
+            (ffi::SQLITE_ROW, _) => Ok(Step::Row),
+            (ffi::SQLITE_DONE, _) => Ok(Step::Done),
+            (_, true) => Err(interrupt::error()),
+            (_, false) => Err(conn.last_error()),
         };
         let outcome = self.guarded(kind, step);
         if rolls_back && let Err(error) = &outcome {

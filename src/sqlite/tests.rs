@@ -1,5 +1,6 @@
 //! Connections on a private database in memory: tests that need no replication.
 
+mod interrupts;
 mod recursion;
 
 use libsqlite3_sys as ffi;
