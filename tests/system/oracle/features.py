@@ -18,6 +18,8 @@ class Feature(NamedTuple):
     writes: Sequence[str] = ()
     # Habits of `generate.py` that all its seeds have.
     habits: Sequence[str] = ()
+    # The first statements of each connection.
+    on_connect: Sequence[str] = ()
 
 
 def series(count: object) -> str:
@@ -35,6 +37,7 @@ BASE = [
 ]
 # These take a snapshot but read little, so their transactions often survive being overtaken.
 FIRST_READS = ["PRAGMA user_version", "PRAGMA schema_version", "SELECT count(*) FROM sqlite_master", "SELECT n FROM {t} WHERE id = {key:?}"]
+DEFER = "PRAGMA defer_foreign_keys = 1"
 # Nearly always changes the schema.
 NEW_TABLE = "CREATE TABLE new{key}_{key}(n)"
 # Their results are too long to read, so clients only peek at them.
@@ -129,6 +132,41 @@ FEATURES = {
         ["CREATE TABLE child(id INTEGER PRIMARY KEY, a REFERENCES a ON DELETE {cascade}, b REFERENCES b DEFERRABLE INITIALLY DEFERRED)"],
         ["SELECT * FROM child", "PRAGMA foreign_key_check", "PRAGMA defer_foreign_keys = {flag}", "PRAGMA foreign_keys = {flag}"],
         ["INSERT INTO child(a, b) VALUES({key:?}, {key:?})", "UPDATE child SET b = {key:?}", "DELETE FROM {t} WHERE id = {key:?}"],
+    ),
+    # These have few texts, so that each recurs after the state for which it was compiled has ended.
+    "deferral": Feature(
+        0.3,
+        ["CREATE TABLE tree(id INTEGER PRIMARY KEY, up REFERENCES tree ON DELETE RESTRICT)", "CREATE TABLE leaf(b REFERENCES b)"],
+        ["SELECT * FROM leaf", "PRAGMA defer_foreign_keys"],
+        ["INSERT INTO leaf VALUES({key:?})", "INSERT INTO leaf VALUES(99)", "INSERT INTO tree VALUES(1, NULL), (2, 1)", "DELETE FROM tree"],
+        habits=["defer", "bind"],
+    ),
+    "views without tables": Feature(
+        0.2,
+        [f"CREATE VIEW numbers AS SELECT i FROM {series(3)}"],
+        ["SELECT max(i) FROM numbers", "SELECT 2 IN numbers"],
+        [
+            f"CREATE VIEW numbers AS SELECT i FROM {series('{key}')}",
+            "CREATE VIEW numbers(i) AS VALUES({key}), (0)",
+            "DROP VIEW numbers",
+            "DROP VIEW IF EXISTS numbers",
+        ],
+    ),
+    "attached tables": Feature(
+        0.15,
+        reads=["SELECT * FROM hidden", "SELECT count(*) FROM hidden", "INSERT INTO side.hidden VALUES({key:?})"],
+        writes=["CREATE TABLE hidden AS SELECT {key} AS n", "DROP TABLE main.hidden"],
+        on_connect=["ATTACH '' AS side", "CREATE TABLE side.hidden(n)"],
+    ),
+    "counts": Feature(
+        0.3,
+        reads=["SELECT * FROM log ORDER BY rowid DESC LIMIT 5"],
+        writes=["INSERT INTO log VALUES(changes())", "INSERT INTO log SELECT 0 WHERE changes() = 0", "UPDATE a SET n = changes() WHERE id < {key:?}"],
+        habits=["batch", "contend"],
+    ),
+    "unneeded ddl": Feature(
+        0.15,
+        writes=["CREATE TABLE IF NOT EXISTS log(what)", "DROP TABLE IF EXISTS {m}", "INSERT INTO log VALUES({key:?})"],
     ),
     "temporary tables": Feature(
         0.2,

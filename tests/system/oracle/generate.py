@@ -6,7 +6,7 @@ import random
 import re
 from collections.abc import Sequence
 
-from features import BASE, ENDLESS, FEATURES, FIRST_READS, NEW_TABLE, SINCE, TRIGGER_BODIES, VALUES, VIEW_BODIES, WORDS
+from features import BASE, DEFER, ENDLESS, FEATURES, FIRST_READS, NEW_TABLE, SINCE, TRIGGER_BODIES, VALUES, VIEW_BODIES, WORDS
 from harness import Value
 from script import Step
 
@@ -15,7 +15,7 @@ FIELD = re.compile(r"\{(\w+)(:\?)?\}")
 HABITS = {
     "prepare": 0.5, "bind": 0.8, "omit parameters": 0.1, "repeat": 0.35, "explain": 0.12, "batch": 0.4, "savepoint": 0.25,
     "roll back": 0.4, "immediate": 0.4, "read first": 0.8, "retry": 0.3, "reconnect": 0.05, "other request": 0.1,
-    "read before": 0.7, "race": 0.7,
+    "read before": 0.7, "race": 0.7, "defer": 0.05, "contend": 0.3,
 }
 
 
@@ -52,7 +52,8 @@ class Generator:
         steps = [plain_step(self._fill(sql, [])) for sql in BASE + [sql for name in self._features for sql in FEATURES[name].setup]]
         if "large schema" in self._features and rng.random() < 0.2:
             steps.append(Step(0, "exec", "text", tuple(f"CREATE TABLE z{i}(n UNIQUE)" for i in range(60))))
-        pending: list[list[Step]] = [[] for _ in range(rng.choice([2, 2, 3, 4]))]
+        on_connect = [plain_step(sql) for name in self._features for sql in FEATURES[name].on_connect]
+        pending = [list(on_connect) for _ in range(rng.choice([2, 2, 3, 4]))]
         connection, switching = 0, rng.choice([0.05, 0.2, 0.7])
         for _ in range(60 if "megabytes" in self._features else 160):
             if not pending[connection] or rng.random() < switching:
@@ -65,6 +66,10 @@ class Generator:
                 steps.append(plain_step(self._fill(NEW_TABLE, []))._replace(connection=len(pending)))
             elif has_begun_reading and self._does("race"):
                 steps.append(self._statement(self._writes)._replace(connection=len(pending)))
+            elif len(steps[-1].statements) > 1 and steps[-1].sql.startswith(("BEGIN;", "SAVEPOINT whole", DEFER)) and self._does("contend"):
+                # It has the lock when this text arrives.
+                begin, commit = (plain_step(sql)._replace(connection=len(pending)) for sql in ("BEGIN IMMEDIATE", "COMMIT"))
+                steps[-1:] = [begin, steps[-1], self._statement(self._writes)._replace(connection=len(pending)), commit]
         if rng.random() < 0.08:
             at = rng.randrange(len(steps) // 2, len(steps))
             steps[at:at] = self._flood()
@@ -98,11 +103,14 @@ class Generator:
         self._bodies.append(body)
         begin, end = ("SAVEPOINT whole", "RELEASE whole") if self._does("savepoint") else ("BEGIN IMMEDIATE" if self._does("immediate") else "BEGIN", "COMMIT")
         ending = [Step(0, "close") if self._does("reconnect") else self._boundary("ROLLBACK" if self._does("roll back") else end)]
-        if "foreign keys" in self._features:
+        if "foreign keys" in self._features or "deferral" in self._features:
             # A deferred violation leaves the transaction open.
             ending.append(self._boundary("ROLLBACK"))
         before = [self._statement(self._reads)] if self._does("read before") else []
-        return [*before, self._boundary(begin), *body, *ending]
+        opening = [self._boundary(begin)]
+        if self._does("defer"):
+            opening.insert(rng.randrange(2), plain_step(DEFER))
+        return [*before, *opening, *body, *ending]
 
     def _body(self) -> list[Step]:
         rng, depth = self._random, 0
@@ -123,7 +131,7 @@ class Generator:
         joined = steps[:1]
         for step in steps[1:]:
             last = joined[-1]
-            if all(it.action == "exec" and not it.sql.startswith("PRAGMA") for it in (last, step)) and self._does("batch"):
+            if all(it.action == "exec" and (it.sql.startswith(DEFER) or not it.sql.startswith("PRAGMA")) for it in (last, step)) and self._does("batch"):
                 joined[-1] = Step(0, "exec", "text", last.statements + step.statements, last.parameters + step.parameters)
             else:
                 joined.append(step)

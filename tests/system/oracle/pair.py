@@ -21,7 +21,10 @@ READ_SCHEMA = "SELECT count(*) FROM sqlite_master"
 # These classify the statements of `features.py`, not SQL in general.
 CHANGES_ROWS = re.compile("INSERT|UPDATE|DELETE|REPLACE")
 WRITES = re.compile(CHANGES_ROWS.pattern + r"|CREATE|DROP|ALTER|VACUUM|REINDEX|ANALYZE|BEGIN \w|PRAGMA (user_version|application_id) =")
-WRITES_ONLY_TEMP = re.compile(r"(INSERT INTO|UPDATE|DELETE FROM|CREATE TABLE|DROP TABLE) temp\.")
+WRITES_ONLY_TEMP = re.compile(r"(INSERT INTO|UPDATE|DELETE FROM|CREATE TABLE|DROP TABLE) (temp|side)\.")
+MAY_BE_TEMP = re.compile(r"\bm\d")
+# These take neither a snapshot nor the lock.
+OPENING = re.compile("BEGIN$|SAVEPOINT|PRAGMA defer_foreign_keys =")
 BOUNDARY = re.compile("BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE")
 LASTING_SETTING = re.compile(r"PRAGMA (?!user_version|application_id|defer_foreign_keys)\w+ =")
 IGNORES_SCHEMA_CHANGES = re.compile(r"EXPLAIN|PRAGMA (\w+\(|\w+_check)")
@@ -79,33 +82,46 @@ class Pair:
         if IGNORES_SCHEMA_CHANGES.match(step.sql):
             # SQLite answers these from the schema that the connection last read.
             self.ask(READ_SCHEMA)
+        if step.sql.startswith("PRAGMA defer_foreign_keys =") and len(step.statements) == 1 and not self.in_transaction():
+            # After a rollback of DDL, the next compilation reads the schema, and that would end the setting.
+            self.ask(READ_SCHEMA)
         if step.sql.startswith("EXPLAIN DROP"):
             # The listing shows whether the temporary database is open, which compiling for an older schema may have done.
             self.ask("SELECT count(*) FROM temp.sqlite_master")
-        result = self._check(step, self._remote.run(step))
+        self._settle(step, self._check(step, self._remote.run(step)))
+
+    def _settle(self, step: Step, result: Result) -> None:
         is_settled = not result.code and (self._plain.has_snapshot() or all(map(BOUNDARY.match, step.statements)))
         if self.in_transaction() and not self.has_lock() and not self._is_overtaken and not is_settled:
             # Compiling may take the snapshot, depending on what is cached. This takes it on both sides.
             self.ask(READ_SCHEMA)
 
     def try_to_queue(self, step: Step) -> bool:
-        """Sends the step if it is certain to wait for the write lock. `finish` must follow when that is free."""
+        """Sends the step if it is certain to wait for the write lock. `finish` must follow when that is free.
+
+        Only its last statement may be other than `OPENING`.
+        """
         # Otherwise the snapshot would depend on when the request arrives.
         is_settled = not self.in_transaction() or self._plain.has_snapshot()
-        queues = CHANGES_ROWS.match(step.sql) or (step.sql == "BEGIN IMMEDIATE" and not self.in_transaction())
-        if not (queues and is_settled and self._remote.can_send(step) and self._needs_lock(step.sql)):
+        *opening, write = step.statements
+        if opening and (self.in_transaction() or sum(map(bool, map(BOUNDARY.match, step.statements))) > 1):
+            return False
+        queues = CHANGES_ROWS.match(write) or (write == "BEGIN IMMEDIATE" and not self.in_transaction())
+        if not (queues and is_settled and self._remote.can_send(step) and self._needs_lock(write) and self._has_one_outcome(step)):
             return False
         self._remote.send(step)
-        self._counts["queued"] += 1
+        self._counts["queued within a text" if opening else "queued"] += 1
         return True
 
     def finish(self, step: Step) -> None:
-        self._check(step, self._remote.receive(step))
+        self._settle(step, self._check(step, self._remote.receive(step)))
 
     def _has_one_outcome(self, step: Step) -> bool:
         if step.action == "prepare":
             # A PRAGMA may take effect now or when it runs. In a transaction, a missing table may be noticed now or then.
             return not self.in_transaction() and not step.sql.startswith("PRAGMA")
+        if "changes()" in step.sql and not self._knows_rows_affected:
+            return False
         if LASTING_SETTING.match(step.sql):
             # A rollback keeps the setting, so the twin could not repeat earlier reads.
             # While FTS or R-tree has a blob open, SQLite applies case_sensitive_like to the indexes of the whole process.
@@ -114,6 +130,8 @@ class Pair:
         return not (self._is_overtaken and may_lock(step.sql)) or self._needs_lock(step.sql)
 
     def _needs_lock(self, sql: str) -> bool:
+        if CHANGES_ROWS.match(sql) and not MAY_BE_TEMP.search(sql):
+            return may_lock(sql) and not self._plain.prepare(sql).code
         # The twin finds this out with an EXPLAIN, at which SQLite resets its count.
         before, needs = self._plain.changes(), self._plain.needs_lock(sql)
         self._knows_rows_affected &= self._plain.changes() == before
@@ -167,6 +185,9 @@ class Pair:
             if self._plain.has_snapshot():
                 # SQLite 3.40 keeps the snapshot of a failed write to FTS5 for one more statement. On a node that would be a stale read.
                 self._plain.query(READ_SCHEMA)
+            if self._has_tried_to_write:
+                # After a failed ALTER TABLE, SQLite keeps a schema that was rolled back. This drops it while the cookies differ.
+                self._plain.prepare(READ_SCHEMA)
             self._commits += self._has_tried_to_write and step.sql != "ROLLBACK"
             self._reads, self._has_tried_to_write, self._is_overtaken = [], False, False
         elif not self.has_lock():

@@ -19,7 +19,7 @@ REFUSE_COMMIT = ctypes.CFUNCTYPE(c_int, c_void_p)(lambda _: 1)
 ROWS_IN_EXEC = Result(1, "rows yielded when none expected for EXEC request")
 # Functions by their result type. Callers wrap each argument that is not an int or bytes.
 FUNCTIONS = {
-    c_int: "open close extended_result_codes prepare_v2 step reset finalize extended_errcode changes get_autocommit txn_state stmt_readonly "
+    c_int: "open close exec extended_result_codes prepare_v2 step reset finalize extended_errcode changes get_autocommit txn_state stmt_readonly "
     "bind_int64 bind_double bind_text bind_blob column_count column_type column_bytes",
     c_int64: "last_insert_rowid column_int64",
     c_double: "column_double",
@@ -68,7 +68,8 @@ class Plain:
 
     def needs_lock(self, sql: str) -> bool:
         """Whether the statement compiles, and would take the write lock."""
-        return any(row[1:3] == ("Transaction", 0) and row[3] for row in self.query(f"EXPLAIN {sql}").rows)
+        with self._keeping_deferral():
+            return any(row[1:3] == ("Transaction", 0) and row[3] for row in self.query(f"EXPLAIN {sql}").rows)
 
     def prepare(self, sql: str) -> Result:
         with self._statement(sql, ()) as statement:
@@ -111,8 +112,10 @@ class Plain:
     def _statement(self, sql: str, parameters: Sequence[Value]) -> Iterator[c_void_p]:
         """Null if it does not compile."""
         statement = c_void_p()
-        # A missing table makes SQLite check its schema, without keeping a snapshot.
-        self._sqlite.prepare_v2(self._db, b"SELECT 1 FROM sqlite_missing", -1, byref(statement), None)
+        with self._keeping_deferral():
+            # A missing table makes SQLite check its schema, without keeping a snapshot. The second time it reads a changed one.
+            for _ in range(2):
+                self._sqlite.prepare_v2(self._db, b"SELECT 1 FROM sqlite_missing", -1, byref(statement), None)
         self.compiled = not self._sqlite.prepare_v2(self._db, sql.encode(), -1, byref(statement), None)
         try:
             for index, value in enumerate(parameters if statement else (), 1):
@@ -120,6 +123,17 @@ class Plain:
             yield statement
         finally:
             self._sqlite.finalize(statement)
+
+    @contextmanager
+    def _keeping_deferral(self) -> Iterator[None]:
+        """For the oracle's own statements, whose implicit transactions would end defer_foreign_keys."""
+        sqlite, statement = self._sqlite, c_void_p()
+        sqlite.prepare_v2(self._db, b"PRAGMA defer_foreign_keys", -1, byref(statement), None)
+        defers = sqlite.step(statement) == ROW and sqlite.column_int64(statement, 0)
+        sqlite.finalize(statement)
+        yield
+        if defers and not self.in_transaction():
+            sqlite.exec(self._db, b"PRAGMA defer_foreign_keys = 1", None, None, None)
 
     def _bind(self, statement: c_void_p, index: int, value: Value) -> None:
         if isinstance(value, int):

@@ -34,6 +34,12 @@ class Step(NamedTuple):
             rest = rest[count:]
         return steps
 
+    def split_after(self, count: int) -> tuple[Step, list[Step]]:
+        """The first statements as one step, and a step for each other."""
+        steps = self.split()
+        parameters = tuple(value for step in steps[:count] for value in step.parameters)
+        return self._replace(statements=self.statements[:count], parameters=parameters), steps[count:]
+
 
 class Result(NamedTuple):
     code: int = 0

@@ -1,7 +1,7 @@
 """One run of a script on a new database: orders the steps around the write lock, then checks what is left.
 
 The twins tell who has the lock, so the order never depends on time. A connection that needs the lock pauses until it is free.
-The request of one such connection waits in the node's queue.
+The request of one such connection waits in the node's queue: before it starts, or in the middle of its text.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from itertools import takewhile
 
 from compare import Mismatch
-from flushes import FLUSH, Flushes
 from harness import until
-from pair import WRITES, Pair
+from pair import OPENING, WRITES, Pair
 from plain import Plain
 from remote import Remote
 from script import Step
@@ -27,7 +27,6 @@ class Trial:
         self._remote, self._plain, self._writers_queue = remote, plain, writers_queue
         self._pairs: dict[int, Pair] = {}
         self._queued: Step | None = None
-        self._flushes = Flushes()
         self.counts: Counter[str] = Counter()
 
     def close(self) -> None:
@@ -64,13 +63,15 @@ class Trial:
             if step.connection in paused:
                 continue
             pair, is_locked_out = self._pair(step.connection), holder not in (None, step.connection)
-            if len(step.statements) > 1 and (is_locked_out or self._may_conflict(pair) or self._flushes.is_needed(step)):
-                # One reply would not tell which statement met another connection, and a flush must come between statements.
+            may_queue = is_locked_out and self._writers_queue and not self._queued and self._pairs[holder].has_lock()
+            head, tail = step.split_after(len(list(takewhile(OPENING.match, step.statements))) + 1)
+            if may_queue and step.statements and pair.try_to_queue(head):
+                self._queued, rest[at : at + 1] = head, tail
+            elif len(step.statements) > 1 and (is_locked_out or self._may_conflict(pair)):
+                # One reply would not tell which statement met another connection.
                 rest[at : at + 1] = step.split()
             elif not (is_locked_out and WRITES.match(step.sql)):
                 self._take(rest.pop(at))
-            elif self._writers_queue and not self._queued and self._pairs[holder].has_lock() and pair.try_to_queue(step):
-                self._queued = rest.pop(at)
             else:
                 paused.add(step.connection)
                 continue
@@ -97,9 +98,6 @@ class Trial:
     def _apply(self, method: Callable[[Pair, Step], None], step: Step) -> None:
         pair = self._pairs[step.connection]
         commits = pair.commits()
-        if pair.has_lock() and self._flushes.is_needed(step):
-            pair.run(Step(step.connection, "exec", "text", FLUSH))
-        self._flushes.record(step)
         method(pair, step)
         for other in self._pairs.values():
             if other is not pair and pair.commits() != commits:
