@@ -35,6 +35,12 @@ impl Conn {
         Ok(self.statements.is_outdated(id))
     }
 
+    /// Whether running the statement may change a schema.
+    #[must_use]
+    pub fn changes_schema(&self, id: StmtId) -> bool {
+        self.heard(id).is_some_and(|heard| heard.changes_schema)
+    }
+
     /// Call this before each reuse. It sees the end of every transaction, since it takes a statement to begin the next.
     pub(super) fn outdate_after_transaction(&mut self) -> Result<(), SqlError> {
         if self.invalidation.may_revert && !self.in_transaction() {

@@ -64,7 +64,7 @@ impl SqlConn {
 
     /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.
     pub(super) fn leave_old_schema(&mut self) -> Result<(), SqlError> {
-        let epoch = self.control.database().schema_epoch();
+        let epoch = Some(self.control.database().schema_epoch());
         if epoch == self.schema_epoch || self.control.pinned_seq().is_some() {
             return Ok(());
         }

@@ -49,8 +49,8 @@ pub struct SqlConn {
     control: Arc<Control>,
     /// The client's prepared statements, by its own ids.
     kept: BTreeMap<u32, StmtId>,
-    /// The [`Database::schema_epoch`] of the schema that SQLite has.
-    schema_epoch: u64,
+    /// The [`Database::schema_epoch`] of the schema that SQLite has. `None`: it must not outlast the open transaction.
+    schema_epoch: Option<u64>,
     job: Option<Job>,
     /// The statement that began the client's transaction, up to the one that ends it.
     opener: Option<Boundary>,
@@ -146,7 +146,7 @@ impl SqlConn {
             conn,
             control,
             kept: BTreeMap::new(),
-            schema_epoch,
+            schema_epoch: Some(schema_epoch),
             job: None,
             opener: None,
             began: Began::No,

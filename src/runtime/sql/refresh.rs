@@ -144,7 +144,7 @@ impl SqlConn {
         let (Some(mut reads), new) = (self.refresh.reads.take(), database.pin(View::Head)) else {
             return Ok(false);
         };
-        if database.schema_epoch() != self.schema_epoch || !old.has_schema_of(&new) {
+        if Some(database.schema_epoch()) != self.schema_epoch || !old.has_schema_of(&new) {
             return Ok(false);
         }
         let doubtful = match database.read_check() {

@@ -152,6 +152,11 @@ impl SqlConn {
         if outcome.is_ok() && self.conn.goes_back(id) {
             self.control.forget_deletion();
         }
+        // SQLite may have dropped its schema, and with it the note that the transaction has changed it. It would keep the
+        // next one after a rollback, and take it for another connection's with the same cookie.
+        if outcome.is_err() && self.control.holds_lock() && self.conn.changes_schema(id) {
+            self.schema_epoch = None;
+        }
         let turned = in_transaction.is_some_and(|before| before != self.conn.in_transaction());
         if turned {
             self.note_boundary(id);

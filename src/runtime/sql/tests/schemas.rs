@@ -50,3 +50,13 @@ fn a_reader_on_a_follower_sees_the_tables_of_a_database_that_was_deleted_and_mad
         assert_eq!(query(&mut reader, "SELECT y FROM other"), [integer(1)]);
     }
 }
+
+#[test]
+fn a_table_that_was_rolled_back_after_a_failed_alteration_is_not_taken_for_its_successor() {
+    let (database, mut conn) = with_table();
+    exec(&mut conn, "BEGIN; CREATE TABLE lost(x)");
+    refused(&mut conn, "ALTER TABLE t RENAME a TO b");
+    exec(&mut conn, "DELETE FROM lost; ROLLBACK");
+    commit(&database, &mut open(&database, 2), "CREATE TABLE other(y)");
+    assert_eq!(refused(&mut conn, "BEGIN IMMEDIATE; INSERT INTO lost VALUES(1)").1, "no such table: lost");
+}
