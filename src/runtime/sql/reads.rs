@@ -103,6 +103,7 @@ pub(super) struct Reads {
     boundaries: Vec<Vec<u8>>,
     finished: Vec<Read>,
     running: Option<Running>,
+    has_read_schema: bool,
     bytes: usize,
 }
 
@@ -155,6 +156,16 @@ impl Reads {
     /// Another kind of statement is about to run. It may have the id of a read that failed before its first step.
     pub(super) fn forget_unstarted(&mut self) {
         self.running = None;
+    }
+
+    /// A statement has read nothing but the schema.
+    pub(super) fn note_schema_read(&mut self) {
+        self.has_read_schema = true;
+    }
+
+    /// Whether no statement has read anything.
+    pub(super) fn is_empty(&self) -> bool {
+        self.finished.is_empty() && !self.has_read_schema
     }
 
     pub(super) fn is_running(&self, id: StmtId) -> bool {

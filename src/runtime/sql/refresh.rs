@@ -99,7 +99,10 @@ impl SqlConn {
             step.is_err() || reads.push_boundary(self.conn.text(id))
         } else {
             match step {
-                Ok(_) => !self.conn.has_written() && self.is_ddl(id),
+                Ok(_) => {
+                    reads.note_schema_read();
+                    !self.conn.has_written() && self.is_ddl(id)
+                }
                 // A write that did not get the lock has done nothing.
                 Err(error) => error.primary() == codes::BUSY,
             }
@@ -144,7 +147,9 @@ impl SqlConn {
         let (Some(mut reads), new) = (self.refresh.reads.take(), database.pin(View::Head)) else {
             return Ok(false);
         };
-        if Some(database.schema_epoch()) != self.schema_epoch || !old.has_schema_of(&new) {
+        // Compiling alone pins a version if it connects a virtual table, but shows the client nothing.
+        let schema_holds = reads.is_empty() || old.has_schema_of(&new);
+        if Some(database.schema_epoch()) != self.schema_epoch || !schema_holds {
             return Ok(false);
         }
         let doubtful = match database.read_check() {

@@ -54,3 +54,11 @@ fn statements_that_only_look_like_writes_do_not_wait() {
     exec(&mut conn, "CREATE TABLE IF NOT EXISTS t(a); CREATE TEMP TABLE x(a); INSERT INTO x SELECT a FROM r");
     assert_eq!(refused(&mut conn, "PRAGMA query_only = 1; DELETE FROM t").0, 8);
 }
+
+#[test]
+fn the_first_use_of_a_virtual_table_may_wait_behind_a_change_of_the_schema() {
+    let (database, mut conn) = with_table();
+    exec(&mut open(&database, 3), "CREATE VIRTUAL TABLE r USING rtree(a, b, c)");
+    exec_behind(&database, &mut conn, "DROP TABLE t", "BEGIN; INSERT INTO r VALUES(1, 1, 2); COMMIT");
+    assert_eq!(query(&mut conn, "SELECT count(*) FROM r"), [integer(1)]);
+}
