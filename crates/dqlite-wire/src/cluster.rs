@@ -75,13 +75,17 @@ impl Cluster {
         &self.servers
     }
 
-    /// Connects to a server, whatever its role.
+    /// Connects to a server, whatever its role. Each request has a time limit of its own, so the connection can be kept.
     pub fn connect(&self, address: &str) -> Result<Connection, Error> {
         let begun = Instant::now();
         loop {
-            match Connection::connect(&self.connector, address, Instant::now() + SHORT) {
+            match Connection::connect(
+                &self.connector,
+                address,
+                Instant::now() + SHORT + self.connector.queue_time(),
+            ) {
                 Err(error) if awaits_name(&error, begun) => {}
-                connected => return connected,
+                connected => return connected.map(Connection::without_deadline),
             }
         }
     }

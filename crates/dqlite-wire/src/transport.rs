@@ -92,6 +92,11 @@ pub trait Connector: Send + Sync {
     /// Connects to `address`, a `HOST:PORT`, within `timeout`, TLS handshake included.
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>>;
 
+    /// How long a dial may have to wait for others before it begins.
+    fn queue_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// What the user does to get TLS, for connections without it.
     fn to_secure(&self) -> Option<&str> {
         None

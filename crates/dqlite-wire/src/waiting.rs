@@ -37,7 +37,7 @@ pub struct WaitingStream {
 
 impl WaitingStream {
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> io::Result<Self> {
-        let left = left(deadline)?.min(SHORT);
+        let left = left(deadline)?.min(SHORT + connector.queue_time());
         let stream = BufReader::new(connector.connect(address, left)?);
         let (connector, address) = (Arc::clone(connector), address.to_owned());
         Ok(Self { stream, connector, address, patience: Patience::Until(deadline), timeout: None })
@@ -95,7 +95,7 @@ impl WaitingStream {
 
     /// Asks the server something short on a connection of its own.
     pub fn check_alive(&self) -> io::Result<()> {
-        let deadline = Instant::now() + SHORT;
+        let deadline = Instant::now() + SHORT + self.connector.queue_time();
         let ask = || -> io::Result<()> {
             let mut other = Self::connect(&self.connector, &self.address, deadline)?;
             let request = Request::Leader.encode().unwrap_or_default();

@@ -53,10 +53,11 @@ impl Core {
 
     /// The addresses in the configuration: this node's, and those of the others.
     #[must_use]
-    pub fn member_addresses(&self) -> (Option<String>, Vec<String>) {
+    pub fn member_addresses(&self) -> (Option<String>, Vec<(String, Role)>) {
         let (members, id) = (self.consensus.configuration(), self.config.id());
         let address = |server| self.consensus.address_of(server).to_owned();
-        (members.get(id).map(address), members.servers.iter().filter(|it| it.id != id).map(address).collect())
+        let others = members.servers.iter().filter(|it| it.id != id);
+        (members.get(id).map(address), others.map(|it| (address(it), it.role)).collect())
     }
 
     /// Whether another node has identified itself on this connection. Such connections have limits of their own.

@@ -45,10 +45,10 @@ impl LocalNode {
         &self.address
     }
 
-    /// The addresses of the members, if the host keeps a list in the directory.
+    /// The addresses of the members, voters first, if the host keeps a list in the directory.
     #[must_use]
     pub fn stored_members(&self) -> Vec<String> {
-        stored_members::addresses(&self.directory)
+        stored_members::read(&self.directory).into_iter().map(|(address, _)| address).collect()
     }
 
     /// A blocking stream socket of any family, connected to the member at `address`.

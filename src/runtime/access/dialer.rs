@@ -1,24 +1,28 @@
 //! Dials for callers with the token: one thread each, since the connect function may block for any time.
 //!
 //! That function uses the host's credentials, so it gets only addresses of members. These dials are counted apart from
-//! the node's own, which they can never delay.
+//! the node's own, and wait for their turn as `net::dial_order` says.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
+
 use super::message::AccessAnswer;
 use super::stored_members;
-use crate::base::lock;
+use crate::base::{Role, lock};
 use crate::platform;
 use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::net::Stream;
 use crate::runtime::net::admission::Overflow;
 use crate::runtime::net::connector::Connector;
+use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::threads::{self, Call, Calls, DIAL_TIMEOUT};
 
-/// Limits for running dials. `status` asks all members at once, and a silent member must not use up all.
+/// Limits for queued and running dials. `status` asks all members at once, and a silent member must not use up all.
 const DIALS_MAX: usize = 128;
 const DIALS_PER_ADDRESS_MAX: usize = 16;
 
@@ -28,7 +32,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The addresses in this node's configuration.
 pub struct KnownMembers {
     pub own: Option<String>,
-    pub others: Vec<String>,
+    pub others: Vec<(String, Role)>,
     /// Only a leader can be sure. A spare gets no entries, so its configuration is old, or empty.
     pub is_current: bool,
 }
@@ -45,7 +49,7 @@ pub struct AccessDialer {
 impl AccessDialer {
     pub fn new(connector: Connector, directory: PathBuf) -> Self {
         let (calls, running) = Default::default();
-        Self { describe: DescribeClient::new(connector), directory, calls, running }
+        Self { describe: DescribeClient::new(connector).for_commands(), directory, calls, running }
     }
 
     /// Answers the caller, on another thread.
@@ -55,16 +59,17 @@ impl AccessDialer {
         let Some((call, address)) = begun else { return AccessAnswer::Busy.send(caller.fd()) };
         let (dialer, caller) = (self.clone(), Arc::new(caller));
         let waiting = Arc::clone(&caller);
-        let started = threads::start("dqlite-access", move || match dialer.dial(call, &address, members) {
-            Ok(socket) => {
-                let passed =
-                    platform::send_descriptor(caller.fd(), AccessAnswer::Passed as u8, socket.as_fd());
-                if let Err(error) = passed {
-                    log::debug!("a connection to '{address}' was not passed to a command: {error}");
+        let started =
+            threads::start("dqlite-access", move || match dialer.dial(call, &caller, &address, members) {
+                Ok(socket) => {
+                    let passed =
+                        platform::send_descriptor(caller.fd(), AccessAnswer::Passed as u8, socket.as_fd());
+                    if let Err(error) = passed {
+                        log::debug!("a connection to '{address}' was not passed to a command: {error}");
+                    }
                 }
-            }
-            Err(refusal) => refusal.send(caller.fd()),
-        });
+                Err(refusal) => refusal.send(caller.fd()),
+            });
         if started.is_err() {
             AccessAnswer::Busy.send(waiting.fd());
         }
@@ -86,30 +91,47 @@ impl AccessDialer {
         Some((call, address))
     }
 
-    fn dial(&self, call: Call, address: &str, members: KnownMembers) -> Result<OwnedFd, AccessAnswer> {
-        let is_member = members.others.iter().any(|member| member == address)
-            || (!members.is_current && self.is_listed_elsewhere(address, members.others));
-        if call.is_stopped() {
-            Err(AccessAnswer::Busy)
-        } else if is_member {
-            self.describe.connector().connect(address).map_err(|_| AccessAnswer::Unreachable)
-        } else {
-            Err(AccessAnswer::NotAMember)
-        }
+    fn dial(
+        &self,
+        call: Call,
+        caller: &Stream,
+        address: &str,
+        members: KnownMembers,
+    ) -> Result<OwnedFd, AccessAnswer> {
+        let role = match role_in(&members.others, address) {
+            None if !members.is_current => self.role_elsewhere(address, members.others),
+            role => role,
+        };
+        let connected = role.ok_or(AccessAnswer::NotAMember).and_then(|role| {
+            let is_wanted = || !call.is_stopped() && is_waiting(caller);
+            let connected =
+                self.describe.connector().connect_for(DialPurpose::Command(role), address, is_wanted);
+            connected.map_err(|_| AccessAnswer::Unreachable)
+        });
+        connected.map_err(|refusal| if call.is_stopped() { AccessAnswer::Busy } else { refusal })
     }
 
-    /// Whether the list in the data directory, or else the leader, has a member with this address.
-    fn is_listed_elsewhere(&self, address: &str, mut known: Vec<String>) -> bool {
-        known.extend(stored_members::addresses(&self.directory));
+    /// The role of the member with this address, by the list in the data directory, or else by the leader.
+    fn role_elsewhere(&self, address: &str, mut known: Vec<(String, Role)>) -> Option<Role> {
+        known.extend(stored_members::read(&self.directory));
+        if let Some(role) = role_in(&known, address) {
+            return Some(role);
+        }
+        let mut known: Vec<_> = known.into_iter().map(|(address, _)| address.into_bytes()).collect();
         known.sort();
         known.dedup();
-        if known.iter().any(|member| member == address) {
-            return true;
-        }
-        let known: Vec<_> = known.into_iter().map(String::into_bytes).collect();
         let budget = self.describe.budget(LIST_TIMEOUT);
-        let leader = self.describe.find_leader(Known::Some(&known), &budget).ok();
-        let listed = leader.and_then(|mut leader| leader.cluster(&budget).ok()).unwrap_or_default();
-        listed.iter().any(|member| member.address == address.as_bytes())
+        let listed = self.describe.find_leader(Known::Some(&known), &budget).ok()?.cluster(&budget).ok()?;
+        listed.iter().find(|member| member.address == address.as_bytes()).map(|member| member.role)
     }
+}
+
+fn role_in(members: &[(String, Role)], address: &str) -> Option<Role> {
+    members.iter().find(|(member, _)| member == address).map(|(_, role)| *role)
+}
+
+/// Whether the caller's connection is still open.
+fn is_waiting(caller: &Stream) -> bool {
+    let peeked = recv(caller.fd(), &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    matches!(peeked, Ok((1.., _)) | Err(Errno::AGAIN | Errno::INTR))
 }

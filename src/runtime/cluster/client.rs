@@ -19,6 +19,7 @@ use crate::codec::client::{
 use crate::codec::identity::{self, ClusterIdentity};
 use crate::roles::{NodeMetadata, Targets};
 use crate::runtime::net::connector::Connector;
+use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::clock::Clock;
 
 /// Limit for a response; lists of servers are far smaller.
@@ -117,7 +118,19 @@ impl Client {
     /// # Errors
     /// The reason as text. The budget does not limit the connect function, only what follows it.
     pub fn connect(connector: &Connector, address: &str, budget: &Budget) -> Result<Self, String> {
-        let fd = connector.connect(address).map_err(|error| format!("'{address}': {error}"))?;
+        Self::connect_for(DialPurpose::Request, connector, address, budget)
+    }
+
+    /// The same for a dial that may wait for its turn, within the budget.
+    pub(super) fn connect_for(
+        purpose: DialPurpose,
+        connector: &Connector,
+        address: &str,
+        budget: &Budget,
+    ) -> Result<Self, String> {
+        let fd = connector
+            .connect_for(purpose, address, || budget.left().is_some())
+            .map_err(|error| format!("'{address}': {error}"))?;
         let frames = FrameReader::new(ANSWER_BYTES_MAX);
         let mut client = Self { stream: TcpStream::from(fd), address: address.to_owned(), frames };
         let begun = client

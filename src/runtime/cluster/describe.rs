@@ -12,10 +12,11 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::client::{AskError, Budget, Client};
 use crate::base::limits::{INQUIRIES_PER_SERVER_MAX, INQUIRY_THREADS_MAX};
-use crate::base::{NodeId, lock};
+use crate::base::{NodeId, Role, lock};
 use crate::codec::membership::Server;
 use crate::roles::NodeMetadata;
 use crate::runtime::net::connector::Connector;
+use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::threads::{self, Call, Calls};
 
 mod confirm;
@@ -35,6 +36,7 @@ const CANCEL_DELAY: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub struct DescribeClient {
     connector: Connector,
+    purpose: DialPurpose,
     cancelled: Arc<AtomicBool>,
     calls: Calls,
     under_way: Arc<Mutex<UnderWay>>,
@@ -89,6 +91,7 @@ impl DescribeClient {
         let (cancelled, under_way) = (Arc::default(), Arc::default());
         Self {
             connector,
+            purpose: DialPurpose::Request,
             cancelled,
             calls: Calls::default(),
             under_way,
@@ -100,6 +103,12 @@ impl DescribeClient {
     #[must_use]
     pub fn with_leader_filter(self, is_wanted: Arc<LeaderFilter>) -> Self {
         Self { is_wanted, ..self }
+    }
+
+    /// The same client, whose dials rank with those of commands.
+    #[must_use]
+    pub fn for_commands(self) -> Self {
+        Self { purpose: DialPurpose::Command(Role::Voter), ..self }
     }
 
     /// Whether the filter accepts this leader.
@@ -184,7 +193,8 @@ impl DescribeClient {
                 .left()
                 .ok_or_else(|| AskError::Broken(format!("'{address}': not asked, it is too late")))?;
             question(
-                Client::connect(&self.connector, address, budget).map_err(AskError::Broken)?,
+                Client::connect_for(self.purpose, &self.connector, address, budget)
+                    .map_err(AskError::Broken)?,
                 budget,
                 request,
             )

@@ -10,6 +10,8 @@ use dqlite_resolver::FIRST_TIMEOUT;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::address::parse_place;
+use super::dial_order::DialPurpose;
+use super::dial_queue::DialQueue;
 use crate::platform;
 
 /// Return code of a failed connect function.
@@ -29,6 +31,8 @@ pub struct Connector(Arc<Shared<ConnectFunction>>);
 struct Shared<F: ?Sized> {
     /// Only then are addresses known to be places in the network.
     is_default: bool,
+    /// `None` if calls are known not to wait for each other.
+    queue: Option<DialQueue>,
     connect: F,
 }
 
@@ -56,9 +60,15 @@ impl fmt::Display for ConnectError {
 impl std::error::Error for ConnectError {}
 
 impl Connector {
-    /// A connector that calls `connect`, whose error is the return code of the program's function.
+    /// A connector that calls `connect`, whose error is the return code of the program's function. That may serve one
+    /// call at a time.
     pub fn new(connect: impl Fn(&str) -> Result<OwnedFd, i32> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Shared { is_default: false, connect }))
+        Self(Arc::new(Shared { is_default: false, queue: Some(DialQueue::new()), connect }))
+    }
+
+    /// As [`Self::new`], for a function whose calls never wait for each other.
+    pub fn concurrent(connect: impl Fn(&str) -> Result<OwnedFd, i32> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Shared { is_default: false, queue: None, connect }))
     }
 
     /// Waits for the first look-up of the names among these addresses, so that it does not use up the time of a
@@ -76,7 +86,25 @@ impl Connector {
     /// # Errors
     /// The function failed, or its descriptor is not a stream socket; then that is closed.
     pub fn connect(&self, address: &str) -> Result<OwnedFd, ConnectError> {
-        let fd = (self.0.connect)(address).map_err(ConnectError::Refused)?;
+        self.connect_for(DialPurpose::Request, address, || true)
+    }
+
+    /// As [`Self::connect`], once it is the turn of a dial with this purpose.
+    ///
+    /// # Errors
+    /// Also if the dial is no longer wanted by then, or is a command's and the address is known to be silent.
+    pub fn connect_for(
+        &self,
+        purpose: DialPurpose,
+        address: &str,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<OwnedFd, ConnectError> {
+        let connect = || (self.0.connect)(address);
+        let result = match &self.0.queue {
+            Some(queue) => queue.run((address, purpose), is_wanted, connect),
+            None => is_wanted().then(connect),
+        };
+        let fd = result.unwrap_or(Err(NO_CONNECTION)).map_err(ConnectError::Refused)?;
         if !is_stream_socket(&fd) {
             return Err(ConnectError::NotAStreamSocket);
         }
@@ -100,7 +128,7 @@ impl Default for Connector {
             let mut connections = found.iter().map(|address| TcpStream::connect_timeout(address, patience));
             connections.find_map(Result::ok).map(OwnedFd::from).ok_or(NO_CONNECTION)
         };
-        Self(Arc::new(Shared { is_default: true, connect }))
+        Self(Arc::new(Shared { is_default: true, queue: None, connect }))
     }
 }
 

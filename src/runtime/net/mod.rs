@@ -3,6 +3,8 @@
 pub mod address;
 pub mod admission;
 pub mod connector;
+pub mod dial_order;
+mod dial_queue;
 pub mod lingering;
 pub mod listener;
 

@@ -13,8 +13,9 @@ use crate::codec::identity::{self, ClusterIdentity};
 use crate::codec::peer::{encode_connect, with_offer};
 use crate::platform;
 use crate::runtime::net::connector::Connector;
+use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::spare::SpareThreads;
-use crate::runtime::os::threads::Calls;
+use crate::runtime::os::threads::{Call, Calls};
 
 /// Timeout for writing the opening bytes: they fit the buffer of any socket.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,7 +94,7 @@ impl Dials {
             if call.is_stopped() {
                 return;
             }
-            let result = catch_unwind(AssertUnwindSafe(|| dials.connect(&address)))
+            let result = catch_unwind(AssertUnwindSafe(|| dials.connect(&address, &call)))
                 .unwrap_or_else(|_| Err("the connect function panicked".to_owned()));
             // The program's function has returned; a stop need not wait for the rest.
             drop(call);
@@ -102,8 +103,9 @@ impl Dials {
         Ok(())
     }
 
-    fn connect(&self, address: &str) -> Result<OwnedFd, String> {
-        let socket = self.connector.connect(address).map_err(|error| error.to_string())?;
+    fn connect(&self, address: &str, call: &Call) -> Result<OwnedFd, String> {
+        let socket = self.connector.connect_for(DialPurpose::Peer, address, || !call.is_stopped());
+        let socket = socket.map_err(|error| error.to_string())?;
         self.open(socket).map_err(|error| format!("the opening bytes could not be written: {error}"))
     }
 

@@ -13,6 +13,9 @@ use dqlite_wire::{Cluster, Connector, Socket, Stream, prepare_client};
 /// How long the node may take to admit the command.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A Go host dials one address at a time, and takes 5 s for a silent one. With this a dial outlasts two of those.
+const QUEUE_TIME: Duration = Duration::from_secs(7);
+
 struct ThroughNode(LocalNode);
 
 impl Connector for ThroughNode {
@@ -23,6 +26,10 @@ impl Connector for ThroughNode {
             prepare_client(&socket)?;
         }
         Ok(Box::new(Socket::from(socket)))
+    }
+
+    fn queue_time(&self) -> Duration {
+        QUEUE_TIME
     }
 }
 

@@ -199,7 +199,7 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     // A dial may outlast its server, and must not keep the network of a start that failed.
     let network = Arc::downgrade(network);
     let connect = move |address: &str| network.upgrade()?.connect(address).ok();
-    server.set_connector(Some(Connector::new(move |address| connect(address).ok_or(NO_CONNECTION))));
+    server.set_connector(Some(Connector::concurrent(move |address| connect(address).ok_or(NO_CONNECTION))));
     match (server.start_logged(), first) {
         (Ok(()), first) => {
             first.into_iter().for_each(FirstStart::keep);
