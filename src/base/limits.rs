@@ -337,7 +337,7 @@ pub const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(32);
 pub const SNAPSHOT_INSTALL_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Threads that send DESCRIBE to other nodes at the same time, for one purpose; more nodes take turns.
-pub const INQUIRY_THREADS_MAX: usize = 16;
+pub const INQUIRY_THREADS_MAX: usize = 64;
 
 /// Threads that wait for the DESCRIBE answer of one silent node; with so many, it gets no further request.
 pub const INQUIRIES_PER_SERVER_MAX: usize = 2;

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::candidates::Candidates;
 use super::{NodeView, Resignation, RoleChange, Targets, plan, resignation};
 use crate::base::{NodeId, Role, Time};
 
@@ -49,6 +50,7 @@ pub struct Manager {
     absent: BTreeMap<NodeId, Time>,
     /// The earliest time for the next attempt to hand over.
     next_transfer: Time,
+    candidates: Candidates,
     round: u64,
     state: State,
     effects: VecDeque<Effect>,
@@ -74,7 +76,18 @@ impl Manager {
         let state = if enabled { State::Following } else { State::Off };
         let (grace, absent) = (Duration::ZERO, BTreeMap::new());
         let next_transfer = Time::default();
-        Self { enabled, me, targets, grace, absent, next_transfer, round: 0, state, effects: VecDeque::new() }
+        Self {
+            enabled,
+            me,
+            targets,
+            grace,
+            absent,
+            next_transfer,
+            candidates: Candidates::default(),
+            round: 0,
+            state,
+            effects: VecDeque::new(),
+        }
     }
 
     /// The wanted numbers of voters and stand-bys; `None` unless this node manages roles.
@@ -91,6 +104,16 @@ impl Manager {
     /// Sets the numbers of voters and stand-bys, from the next check on.
     pub fn set_targets(&mut self, targets: Targets) {
         self.targets = targets;
+    }
+
+    /// Sets the servers that do not answer the leader's appends.
+    pub fn set_unheard(&mut self, unheard: BTreeSet<NodeId>) {
+        self.candidates.set_unheard(unheard);
+    }
+
+    /// This server has not caught up in time to become a voter.
+    pub fn handle_promotion_failed(&mut self, id: NodeId) {
+        self.candidates.handle_failure(id, self.round);
     }
 
     /// Stops for good: this node is about to leave, and hands over its role itself.
@@ -112,6 +135,7 @@ impl Manager {
     pub fn handle_leading(&mut self, leading: bool, now: Time) {
         self.effects.clear();
         self.absent.clear();
+        self.candidates = Candidates::default();
         self.state = match &self.state {
             State::Off => return,
             State::Following | State::Waiting(_) | State::Asking(_) | State::Changing(_) if !leading => {
@@ -153,7 +177,7 @@ impl Manager {
         }
         let changes = servers.map(|servers| {
             let awaited = self.note_absences(servers, now);
-            plan(servers, &awaited, self.targets, self.me)
+            plan(&self.candidates.screen(servers, round), &awaited, self.targets, self.me)
         });
         let changes = changes.unwrap_or_default();
         let step = servers.filter(|_| changes.is_empty()).and_then(|servers| resignation(servers, self.me));

@@ -6,6 +6,7 @@
 //! at most one change in progress. [`successor`] chooses the server that gets the vote in a handover.
 //! [`Readiness`] says whether a node does its part. Nothing here opens connections or changes a configuration.
 
+mod candidates;
 mod manager;
 mod plan;
 mod readiness;

@@ -161,6 +161,9 @@ impl Membership {
 
     /// The server has caught up and its promotion has this entry, or the promotion has failed.
     pub fn handle_promotion_ended(&mut self, id: NodeId, outcome: Result<(Index, Term), ChangeError>) {
+        if outcome == Err(ChangeError::NoConnection) {
+            self.manager.handle_promotion_failed(id);
+        }
         match outcome {
             Ok((index, term)) => {
                 let promoted = self.pending.iter_mut().filter(|(_, it)| *it == Pending::Promotion(id));

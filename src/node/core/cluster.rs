@@ -85,7 +85,7 @@ impl Core {
 
     /// Metadata of the servers that answered in this round; the others are left out.
     pub fn handle_described(&mut self, round: u64, answers: &BTreeMap<NodeId, NodeMetadata>, now: Time) {
-        self.membership.handle_described(round, answers, self.consensus.configuration(), now);
+        self.membership.handle_described(round, answers, &self.consensus, now);
         self.run_until_idle(now);
     }
 

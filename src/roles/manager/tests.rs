@@ -145,3 +145,42 @@ fn a_leader_that_must_not_vote_pauses_between_attempts_to_hand_over() {
     });
     assert_eq!(attempts.collect::<Vec<_>>(), [1, 31]);
 }
+
+/// The server that is to replace the absent voter 3 in this round, out of the stand-by 4 and the spare 5.
+fn replacement(manager: &mut Manager, round: u64) -> NodeId {
+    let mut servers = cluster(5);
+    servers.iter_mut().take(3).for_each(|server| server.role = Role::Voter);
+    (servers[2].online, servers[3].role) = (None, Role::StandBy);
+    manager.handle_timeout(at(round));
+    manager.handle_answers(round, Some(&servers), at(round));
+    let Some(Effect::Assign(RoleChange { id, role: Role::Voter })) = drain(manager).pop() else {
+        panic!("a promotion expected")
+    };
+    while manager.poll_timeout().is_none() {
+        manager.handle_ended(at(round));
+    }
+    id
+}
+
+#[test]
+fn a_stand_by_that_the_leader_does_not_hear_gets_no_vote() {
+    let mut manager = manager();
+    manager.handle_leading(true, at(0));
+    manager.set_unheard([3, 4, 5].map(NodeId).into());
+    assert_eq!(replacement(&mut manager, 1), NodeId(5));
+    manager.handle_promotion_failed(NodeId(5));
+    assert_eq!(replacement(&mut manager, 2), NodeId(5));
+    manager.set_unheard([3, 5].map(NodeId).into());
+    assert_eq!(replacement(&mut manager, 3), NodeId(4));
+}
+
+#[test]
+fn servers_whose_promotions_fail_take_turns_and_failures_are_forgotten() {
+    let mut manager = manager();
+    manager.handle_leading(true, at(0));
+    for (round, expected) in (1..).zip([4, 5, 4].map(NodeId)) {
+        assert_eq!(replacement(&mut manager, round), expected);
+        manager.handle_promotion_failed(expected);
+    }
+    assert_eq!((4..700).find(|round| replacement(&mut manager, *round) == NodeId(4)), Some(603));
+}

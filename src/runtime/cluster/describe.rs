@@ -41,6 +41,8 @@ pub struct DescribeClient {
     calls: Calls,
     under_way: Arc<Mutex<UnderWay>>,
     is_wanted: Arc<LeaderFilter>,
+    /// The servers that have not answered their last request for metadata, the longest ago first.
+    unanswered: Arc<Mutex<Vec<NodeId>>>,
 }
 
 /// Tells whether a leader is that of the wanted cluster.
@@ -96,6 +98,7 @@ impl DescribeClient {
             calls: Calls::default(),
             under_way,
             is_wanted: Arc::new(|_, _| Ok(true)),
+            unanswered: Arc::default(),
         }
     }
 
@@ -136,7 +139,10 @@ impl DescribeClient {
     #[must_use]
     pub fn ask(&self, servers: &[Server], timeout: Duration) -> BTreeMap<NodeId, NodeMetadata> {
         let budget = self.budget(timeout);
-        let begun = servers.iter().filter_map(|server| Some((server.clone(), self.begin(&server.address)?)));
+        let begun = self
+            .in_order(servers)
+            .into_iter()
+            .filter_map(|server| Some((server.clone(), self.begin(&server.address)?)));
         let queue: VecDeque<_> = begun.collect();
         let mut expected = queue.len();
         let queue = Queue::new(Mutex::new(queue));
@@ -150,6 +156,21 @@ impl DescribeClient {
         let answers = collect(&reports, &mut expected, &budget);
         lock(&queue).clear();
         answers
+    }
+
+    /// Silent servers keep their threads for the whole time. So spares come last, and those that did not answer take turns.
+    fn in_order<'a>(&self, servers: &'a [Server]) -> Vec<&'a Server> {
+        let (mut unanswered, mut servers) = (lock(&self.unanswered), Vec::from_iter(servers));
+        unanswered.retain(|id| servers.iter().any(|server| server.id == *id));
+        servers
+            .sort_by_cached_key(|it| (it.role == Role::Spare, unanswered.iter().position(|id| *id == it.id)));
+        servers
+    }
+
+    fn set_unanswered(&self, id: NodeId, is_unanswered: bool) {
+        let mut unanswered = lock(&self.unanswered);
+        unanswered.retain(|other| *other != id);
+        unanswered.extend(is_unanswered.then_some(id));
     }
 
     /// Begins a request to the address; `None` when too many are unanswered.
@@ -211,11 +232,14 @@ impl DescribeClient {
     ) -> io::Result<()> {
         let (queue, report, budget) = (Arc::clone(queue), report.clone(), budget.clone());
         self.spawn(move |describe, _call| {
-            let next = || lock(&queue).pop_front();
+            let next = || budget.left().and_then(|_| lock(&queue).pop_front());
             while let Some((Server { id, .. }, request)) = next() {
+                describe.set_unanswered(id, true);
                 let outcome = describe.run(request, &budget, |mut client, budget, _| client.describe(budget));
-                if let Some(Err(error)) = &outcome {
-                    log::debug!("node {id} did not send its metadata: {error}");
+                match &outcome {
+                    Some(Ok(_)) => describe.set_unanswered(id, false),
+                    Some(Err(error)) => log::debug!("node {id} did not send its metadata: {error}"),
+                    None => {}
                 }
                 // The receiver may have timed out.
                 let _ = report.send((id, outcome.and_then(Result::ok)));

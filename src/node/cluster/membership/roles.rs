@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use super::{ChangeRequester, Membership};
 use crate::base::{NodeId, Role, Time};
-use crate::codec::membership::Configuration;
 use crate::consensus::membership::is_voter;
 use crate::consensus::{Change, Consensus};
 use crate::node::effect::{Effect, Outbox};
@@ -34,9 +33,12 @@ impl Membership {
         &mut self,
         round: u64,
         answers: &BTreeMap<NodeId, NodeMetadata>,
-        members: &Configuration,
+        consensus: &Consensus,
         now: Time,
     ) {
+        let (members, heard) = (consensus.configuration(), Vec::from_iter(consensus.in_contact()));
+        self.manager
+            .set_unheard(members.servers.iter().map(|it| it.id).filter(|id| !heard.contains(id)).collect());
         let servers = self.asked.servers.iter().map(|server| roles::NodeView {
             id: server.id,
             role: server.role,

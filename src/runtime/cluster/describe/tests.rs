@@ -144,3 +144,20 @@ fn the_connect_function_is_not_called_for_whoever_has_given_up() {
     describe.stop(TIMEOUT);
     assert!(entered.try_recv().is_err());
 }
+
+#[test]
+fn more_silent_spares_than_threads_do_not_hide_one_that_answers() {
+    let inner = mixed();
+    let describe = DescribeClient::new(Connector::concurrent(move |address| {
+        inner.connect(if address == "node1" { address } else { "node3" }).map_err(|_| 16)
+    }));
+    let mut spares = servers(&Vec::from_iter((1..=INQUIRY_THREADS_MAX as u64 + 1).rev()));
+    spares.iter_mut().for_each(|server| server.role = Role::Spare);
+    assert!(
+        (0..6)
+            .any(|round| describe.ask(&spares, Duration::from_millis(200 << round)).contains_key(&NodeId(1)))
+    );
+    describe.stop(TIMEOUT);
+    let order: Vec<_> = describe.in_order(&spares).iter().map(|server| server.id).collect();
+    assert_ne!(order.last(), Some(&NodeId(1)));
+}
