@@ -154,9 +154,11 @@ impl Content {
     }
 }
 
-/// The addresses of the cluster's members, as the library has them in the directory; none where they cannot be read.
+/// The addresses of the cluster's members as the library has them, voters first; none where they cannot be read.
 pub fn known_addresses(directory: &Path) -> Vec<String> {
-    stored_members(directory).into_iter().map(|member| member.address).collect()
+    let mut members = stored_members(directory);
+    members.sort_by_key(|member| member.role);
+    members.into_iter().map(|member| member.address).collect()
 }
 
 fn stored_members(directory: &Path) -> Vec<Member> {

@@ -10,11 +10,13 @@
 //!
 //! Names are looked up in the background. While the first look-up of one runs, the search goes on beyond its limit.
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dqlite_resolver::{FIRST_TIMEOUT, is_pending};
 
+use crate::Role;
 use crate::codec::Server;
 use crate::connection::Connection;
 use crate::error::Error;
@@ -166,6 +168,8 @@ struct Candidate {
     connection: Option<Connection>,
     /// It has listed the members, and none has this address.
     is_alias: bool,
+    /// It is known only from a list of members, as a spare.
+    is_spare: bool,
     /// How long its next answer may take.
     time: Duration,
     /// While others answer, it is not asked before this.
@@ -178,21 +182,27 @@ impl Search {
     fn new(cluster: &Cluster, limit: Duration, first_try: Duration) -> Self {
         let (connector, deadline) = (Arc::clone(&cluster.connector), Instant::now() + limit.min(LIMIT_MAX));
         let mut search = Self { connector, candidates: Vec::new(), deadline, first_try };
-        cluster.servers.iter().for_each(|server| search.add(server));
+        cluster.servers.iter().for_each(|server| search.add(server, false));
         search
     }
 
-    fn add(&mut self, address: &str) {
-        if self.candidates.len() < SERVERS_MAX && self.find(address).is_none() {
+    fn add(&mut self, address: &str, is_spare: bool) {
+        if let Some(known) = self.candidates.iter_mut().find(|candidate| candidate.address == address) {
+            known.is_spare &= is_spare;
+        } else if self.candidates.len() < SERVERS_MAX {
+            let unasked =
+                || Error::Io { address: address.to_owned(), error: io::Error::other("a spare, not asked") };
+            let said = if is_spare { Err(unasked()) } else { Ok(None) };
             let (address, added) = (address.to_owned(), Instant::now());
             let candidate = Candidate {
                 address,
                 added,
                 connection: None,
                 is_alias: false,
+                is_spare,
                 time: self.first_try,
                 again: None,
-                said: Ok(None),
+                said,
             };
             self.candidates.push(candidate);
         }
@@ -215,11 +225,13 @@ impl Search {
             || self.candidates.iter().all(|candidate| candidate.said.is_err())
     }
 
-    /// Asks each server once, those that become known on the way included.
+    /// Asks each server once, those that become known on the way included. Spares may be many, and matter only if the
+    /// list is old: none is asked while a leader is named, or after a silent one.
     fn round(&mut self) -> Option<Connection> {
-        let mut at = 0;
-        while at < self.candidates.len() {
-            let mut next = Some(at);
+        let (mut at, mut silent_spare) = (0, None);
+        while let Some(&Candidate { is_spare, time, .. }) = self.candidates.get(at) {
+            let asks_spares = silent_spare.is_none() && self.named_leaders().next().is_none();
+            let (begun, mut next) = (Instant::now(), (!is_spare || asks_spares).then_some(at));
             for _ in 0..HOPS_MAX {
                 let Some(asked) = next.filter(|next| self.is_due(*next)) else { break };
                 if let Some(leader) = self.ask(asked) {
@@ -230,12 +242,20 @@ impl Search {
                     _ => None,
                 };
             }
+            silent_spare = silent_spare.or((is_spare && begun.elapsed() >= time).then_some(at));
             at += 1;
+        }
+        if let Some(rest) = silent_spare.and_then(|at| self.candidates.get_mut(at..)) {
+            rest.rotate_left(1);
         }
         if self.candidates.iter().all(|candidate| candidate.is_alias || candidate.connection.is_none()) {
             self.candidates.iter_mut().for_each(|candidate| candidate.connection = None);
         }
         None
+    }
+
+    fn named_leaders(&self) -> impl Iterator<Item = &String> {
+        self.candidates.iter().filter_map(|candidate| candidate.said.as_ref().ok()?.as_ref())
     }
 
     fn has_answer(&self) -> bool {
@@ -257,10 +277,13 @@ impl Search {
 
     /// Asks one server. Returns the connection if it leads; else notes what it said.
     fn ask(&mut self, at: usize) -> Option<Connection> {
+        // A dial to the leader keeps its place in a queue: one to a silent server would take it.
+        let is_named = self.named_leaders().any(|leader| self.find(leader) == Some(at));
+        let queue_time = if is_named { self.connector.queue_time() } else { Duration::ZERO };
         let candidate = self.candidates.get_mut(at)?;
         let begun = Instant::now();
-        let Answer { mut connection, leader, servers } =
-            match candidate.ask(&self.connector, self.deadline.min(begun + candidate.time)) {
+        let Answer { mut connection, leader, mut servers } =
+            match candidate.ask(&self.connector, self.deadline.min(begun + candidate.time + queue_time)) {
                 Ok(answer) => answer,
                 Err(error) => {
                     if begun.elapsed() >= candidate.time {
@@ -291,8 +314,9 @@ impl Search {
         let leader = leader.map(|(_, address)| address);
         candidate.again = None;
         candidate.said = Ok(leader.clone());
-        let known = servers.into_iter().map(|server| server.address);
-        leader.into_iter().chain(known).for_each(|address| self.add(&address));
+        servers.sort_by_key(|server| server.role);
+        leader.iter().for_each(|address| self.add(address, false));
+        servers.iter().for_each(|server| self.add(&server.address, server.role == Role::Spare));
         None
     }
 }

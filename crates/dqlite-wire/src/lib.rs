@@ -18,6 +18,7 @@ mod identity;
 pub mod load;
 mod name;
 mod pages;
+mod parallel;
 mod parts;
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
 #[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
@@ -38,6 +39,7 @@ pub use files::{CopyError, Files};
 pub use identity::NodeView;
 pub use name::check_name;
 pub use pages::{Access, CommitId, Identity, PageSet};
+pub use parallel::together;
 pub use parts::Parts;
 pub use platform::limit_silence;
 pub use rows::Rows;

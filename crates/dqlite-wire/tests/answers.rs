@@ -365,3 +365,24 @@ fn an_attempt_that_the_limit_cuts_short_does_not_hide_the_cause() {
     let Err(Error::NoLeader(reports)) = cluster.leader(Duration::from_secs(2)) else { panic!() };
     assert_eq!(reports, ["a:1: connection refused", "b:1: connection refused"]);
 }
+
+#[test]
+fn silent_spares_do_not_delay_the_next_question_to_a_voter() {
+    struct Counted(Script, Mutex<usize>);
+    impl Connector for Counted {
+        fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+            let is_spare = address.starts_with("spare");
+            *self.1.lock().unwrap() += usize::from(is_spare);
+            self.0.connect(if is_spare { "spare" } else { address }, timeout)
+        }
+    }
+    let member = |id, address: &str, role| [&number(id), &text(address)[..], &number(role)].concat();
+    let spares: Vec<u8> = (2..22).flat_map(|id| member(id, &format!("spare{id}"), 2)).collect();
+    let members = message(3, &[&number(21), &spares, &member(1, "a", 0)]);
+    let answers =
+        HashMap::from([("a", [server(0, ""), members, server(1, "a")].concat()), ("spare", Vec::new())]);
+    let connector = Arc::new(Counted(Script { answers, closes: false }, Mutex::new(0)));
+    let cluster = Cluster::new(connector.clone(), &["a".to_owned()]);
+    assert_eq!(cluster.leader(Duration::from_secs(60)).unwrap().address(), "a");
+    assert_eq!(*connector.1.lock().unwrap(), 1);
+}

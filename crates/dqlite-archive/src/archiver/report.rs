@@ -6,50 +6,94 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::archived::{ArchiveHealth, Archived};
-use dqlite_wire::{Cluster, Error};
+use dqlite_wire::{Cluster, Connection, Error, Role, Server};
 
 use super::{Context, POLL};
 
 /// The time between two reports, unless there is news.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// The time between two dials to a member that the leader does not hear. Each may hold up the dials of the local node.
+const ABSENT_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Limit for the members that are told: more than any cluster has, fewer than an answer could name.
 const MEMBERS_MAX: usize = 64;
 
 /// What a member knows.
 struct Answer {
-    members: Vec<String>,
+    members: Vec<Server>,
     applied_index: Option<u64>,
+    leader: Option<String>,
+    /// The addresses of the voters and stand-bys that it does not hear, if it leads others.
+    absent: Option<BTreeSet<String>>,
+}
+
+/// The connection to one member, which is kept between reports.
+enum Link {
+    Open(Box<Connection>),
+    Busy(JoinHandle<Result<(Connection, Answer), Error>>),
+    /// The last report failed at this time.
+    Failed(Instant),
+}
+
+impl Link {
+    /// The link after its report, if that has ended.
+    fn collect(self, answers: &mut Vec<Answer>) -> Self {
+        match self {
+            Self::Busy(call) if call.is_finished() => {
+                let Ok(Ok((connection, answer))) = call.join() else { return Self::Failed(Instant::now()) };
+                answers.push(answer);
+                Self::Open(Box::new(connection))
+            }
+            Self::Open(_) | Self::Busy(_) | Self::Failed(_) => self,
+        }
+    }
 }
 
 /// Reports until the archiver is stopped. Each member is told on a thread of its own, since any may be slow.
 pub fn run(context: &Context) {
-    let (status, mut members) = (&context.status, BTreeSet::new());
-    let mut calls = BTreeMap::<String, JoinHandle<Result<Answer, Error>>>::new();
+    let (status, given) = (&context.status, context.cluster.servers());
+    let (mut members, mut absent, mut links) =
+        (BTreeSet::new(), BTreeSet::new(), BTreeMap::<String, Link>::new());
     let (mut told, mut told_at, mut applied_index) = (None, Instant::now(), None);
+    // The lists of members since the last report. That of a spare alone is old or empty.
+    let mut listed = BTreeSet::new();
     while !status.is_stopped() {
-        let (finished, running) =
-            calls.into_iter().partition::<BTreeMap<_, _>, _>(|(_, call)| call.is_finished());
-        let answers: Vec<Answer> = finished.into_values().filter_map(|call| call.join().ok()?.ok()).collect();
-        calls = running;
-        applied_index = answers.iter().map(|answer| answer.applied_index).fold(applied_index, Option::max);
-        if !answers.is_empty() {
-            members = answers.into_iter().flat_map(|answer| answer.members).collect();
+        let mut answers = Vec::new();
+        links = links.into_iter().map(|(address, link)| (address, link.collect(&mut answers))).collect();
+        for answer in answers {
+            applied_index = applied_index.max(answer.applied_index);
+            absent = answer.absent.unwrap_or(absent);
+            absent.retain(|address| Some(address) != answer.leader.as_ref());
+            listed.extend(answer.members.into_iter().map(|server| (server.role, server.address)));
+        }
+        if !listed.is_empty() {
+            members = listed.iter().take(MEMBERS_MAX).map(|(_, address)| address.clone()).collect();
         }
         if let Some((times, health)) = status.health() {
             let news =
                 Some((health.seconds_left == 0, health.upload == 0, health.since_index, members.is_empty()));
             if news != told || told_at.elapsed() >= INTERVAL {
                 applied_index.take().into_iter().for_each(|index| status.note_committed(index, told_at));
-                (told, told_at) = (news, Instant::now());
-                for address in context.cluster.servers().iter().chain(members.iter().take(MEMBERS_MAX)) {
-                    if !calls.contains_key(address) {
-                        let (cluster, to, health) =
-                            (context.cluster.clone(), address.clone(), health.clone());
-                        let call =
-                            thread::Builder::new().spawn(move || tell(&cluster, &to, times, Some(&health)));
-                        calls.extend(call.ok().map(|call| (address.clone(), call)));
-                    }
+                (told, told_at, listed) = (news, Instant::now(), BTreeSet::new());
+                links.retain(|address, _| members.contains(address) || given.contains(address));
+                // Without a working connection, nobody would tell that a member is back.
+                if links.values().all(|link| matches!(link, Link::Failed(_))) {
+                    absent.clear();
+                }
+                for address in given.iter().chain(&members) {
+                    let start = |kept| start(&context.cluster, address, kept, (times, health.clone()));
+                    let link = match links.remove(address) {
+                        Some(Link::Failed(at))
+                            if absent.contains(address) && at.elapsed() < ABSENT_INTERVAL =>
+                        {
+                            Link::Failed(at)
+                        }
+                        Some(busy @ Link::Busy(_)) => busy,
+                        Some(Link::Open(connection)) => start(Some(*connection)),
+                        Some(Link::Failed(_)) | None => start(None),
+                    };
+                    links.insert(address.clone(), link);
                 }
             }
         }
@@ -57,14 +101,37 @@ pub fn run(context: &Context) {
     }
 }
 
+/// Begins a report, on a new connection unless the `kept` one works.
+fn start(
+    cluster: &Cluster,
+    address: &str,
+    kept: Option<Connection>,
+    (times, health): (Archived, ArchiveHealth),
+) -> Link {
+    let (cluster, address) = (cluster.clone(), address.to_owned());
+    let call = thread::Builder::new().spawn(move || {
+        let begun = Instant::now();
+        match kept.map(|connection| tell(connection, times, Some(&health))) {
+            // A member that has restarted fails at once, and a silent one is not worth a dial.
+            Some(told) if told.is_ok() || begun.elapsed() >= INTERVAL => told,
+            _ => tell(cluster.connect(&address)?, times, Some(&health)),
+        }
+    });
+    call.map_or_else(|_| Link::Failed(Instant::now()), Link::Busy)
+}
+
 /// Tells all members that no archive is expected any more. Returns the errors of those that could not be told.
 #[must_use]
 pub fn forget_archive(cluster: &Cluster) -> Vec<Error> {
     let (mut waiting, mut told, mut errors) = (cluster.servers().to_vec(), BTreeSet::new(), Vec::new());
-    while let Some(address) = waiting.pop() {
-        if told.len() < MEMBERS_MAX && told.insert(address.clone()) {
-            match tell(cluster, &address, Archived::default(), None) {
-                Ok(answer) => waiting.extend(answer.members),
+    while !waiting.is_empty() {
+        let mut round = std::mem::take(&mut waiting);
+        round.retain(|address| told.len() < MEMBERS_MAX && told.insert(address.clone()));
+        for outcome in dqlite_wire::together(round, |address| {
+            tell(cluster.connect(&address)?, Archived::default(), None)
+        }) {
+            match outcome {
+                Ok((_, answer)) => waiting.extend(answer.members.into_iter().map(|server| server.address)),
                 Err(error) => errors.push(error),
             }
         }
@@ -73,18 +140,22 @@ pub fn forget_archive(cluster: &Cluster) -> Vec<Error> {
 }
 
 fn tell(
-    cluster: &Cluster,
-    address: &str,
+    mut connection: Connection,
     times: Archived,
     health: Option<&ArchiveHealth>,
-) -> Result<Answer, Error> {
-    let mut connection = cluster.connect(address)?;
-    let members = connection.servers()?.into_iter().map(|server| server.address).collect();
+) -> Result<(Connection, Answer), Error> {
+    let (members, leader) = (connection.servers()?, connection.leader()?.map(|(_, address)| address));
     match connection.tell_archived(times, health) {
         // Releases before 4 know no archives.
         Ok(()) | Err(Error::Refused { code: dqlite_protocol::code::PARSE, .. }) => {}
         Err(error) => return Err(error),
     }
-    let applied = connection.report_if_offered()?.into_iter().find(|(name, _)| name == "applied_index");
-    Ok(Answer { members, applied_index: applied.and_then(|(_, index)| index.parse().ok()) })
+    let report = BTreeMap::from_iter(connection.report_if_offered()?);
+    let applied_index = report.get("applied_index").and_then(|index| index.parse().ok());
+    let heard = report.get("in_contact").into_iter().flat_map(|ids| ids.split(','));
+    let heard: Vec<u64> = heard.filter_map(|id| id.parse().ok()).collect();
+    let absent = members.iter().filter(|it| it.role != Role::Spare && !heard.contains(&it.id));
+    // A follower lists only itself.
+    let absent = (heard.len() > 1).then(|| absent.map(|it| it.address.clone()).collect());
+    Ok((connection, Answer { members, applied_index, leader, absent }))
 }

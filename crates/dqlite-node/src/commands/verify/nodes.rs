@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use dqlite_cluster::{ClusterIdentity, NodeId, REPORT_ITEM, Relation};
 use dqlite_protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
-use dqlite_wire::{Cluster, Connection, Role, Server};
+use dqlite_wire::{Cluster, Connection, Error, Role, Server, together};
 
 use super::outcome::Outcome;
 use crate::connect;
@@ -18,6 +18,9 @@ pub const POLL: Duration = Duration::from_millis(25);
 
 /// The same once a scrub turns out to be long.
 const SCRUB_POLL: Duration = Duration::from_millis(250);
+
+/// A member's report, and the connection to it.
+type Greeting = Result<(BTreeMap<String, String>, Connection), Error>;
 
 /// A member that knows the request.
 pub struct Node {
@@ -72,9 +75,13 @@ impl Nodes {
         let mut members = leader.servers()?;
         members.sort_by_key(|server| server.address != leader.member_address());
         let mut all = Self { members: members.clone(), nodes: Vec::new(), identity: None };
-        for server in members {
+        let greetings = together(&members, |server| {
+            let mut connection = connect::member(cluster, &members, server)?;
+            Ok((BTreeMap::from_iter(connection.report_if_offered()?), connection))
+        });
+        for (server, greeting) in members.into_iter().zip(greetings) {
             let address = Some(server.address.as_str());
-            match all.admit(cluster, &server) {
+            match all.admit(&server, greeting) {
                 Ok(None) => {}
                 Ok(Some(library)) => outcome.skip(address, format!("it runs {library}, which cannot verify")),
                 Err(error) if server.role == Role::Spare => outcome.skip(address, reason(&server, &error)),
@@ -85,9 +92,8 @@ impl Nodes {
     }
 
     /// Adds a member, or returns the library that keeps it out.
-    fn admit(&mut self, cluster: &Cluster, server: &Server) -> anyhow::Result<Option<&'static str>> {
-        let mut connection = connect::member(cluster, &self.members, server)?;
-        let report = BTreeMap::from_iter(connection.report_if_offered()?);
+    fn admit(&mut self, server: &Server, greeting: Greeting) -> anyhow::Result<Option<&'static str>> {
+        let (report, mut connection) = greeting?;
         let Some(id) = report.get("id") else { return Ok(Some("the C library")) };
         ensure!(*id == server.id.to_string(), "node {} expected, found node {id}", server.id);
         if let Some(theirs) = report.get(REPORT_ITEM).and_then(|it| ClusterIdentity::decode(it.as_bytes())) {
@@ -126,9 +132,9 @@ impl Nodes {
     /// Has all nodes read their storage back. The progress is that of the slowest.
     pub fn scrub(&mut self, outcome: &mut Outcome, progress: &Progress) {
         progress.stage("reading back", None);
-        self.connected().for_each(|node| node.send(&VerifyRequest::Scrub));
+        together(self.connected(), |node| node.send(&VerifyRequest::Scrub));
         let (mut length, mut shown, mut pause) = (None, 0, POLL);
-        while self.connected().map(Node::poll).filter(|goes_on| *goes_on).count() > 0 {
+        while together(self.connected(), Node::poll).contains(&true) {
             let running = self.nodes.iter().filter_map(|node| match node.last.task {
                 TaskState::Running { done, total: total @ 1.. } => Some((total.saturating_sub(done), total)),
                 _ => None,
@@ -155,22 +161,21 @@ impl Nodes {
 
     /// Leaves the findings of a check with the nodes for which it has run.
     pub fn record(&mut self, check: Check, outcome: &mut Outcome) {
-        for node in self.connected() {
-            if let Some(findings) = outcome.lines_for(check, node.address()) {
-                store(node, (check, findings), outcome);
-            }
-        }
+        let records =
+            self.connected().filter_map(|node| Some((outcome.lines_for(check, node.address())?, node)));
+        store(check, records.collect(), outcome);
     }
 
     /// Removes the findings of a check from all nodes.
     pub fn clear(&mut self, check: Check, outcome: &mut Outcome) {
-        self.connected().for_each(|node| store(node, (check, Vec::new()), outcome));
+        store(check, self.connected().map(|node| (Vec::new(), node)).collect(), outcome);
     }
 
     /// Names the findings that keep `status` degraded, since their checks have not run.
     pub fn note_earlier_findings(&mut self, outcome: &mut Outcome) {
-        for node in self.connected() {
-            let report = node.connection.as_mut().and_then(|it| it.report().ok()).unwrap_or_default();
+        let ask =
+            |node: &mut Node| node.connection.as_mut().and_then(|it| it.report().ok()).unwrap_or_default();
+        for (report, node) in together(self.connected(), |node| (ask(node), node)) {
             for check in Check::ALL {
                 let is_kept = report.iter().any(|(name, _)| name == check.report_item());
                 if is_kept && outcome.lines_for(check, node.address()).is_none() {
@@ -185,13 +190,16 @@ impl Nodes {
     }
 }
 
-fn store(node: &mut Node, (check, findings): (Check, Vec<String>), outcome: &mut Outcome) {
-    let outvoted = outcome.outvoted(node.address()).filter(|_| check == Check::Replicas);
-    node.send(&VerifyRequest::record(check, findings.into_iter(), outvoted));
-    while node.poll() {
-        thread::park_timeout(POLL / 5);
-    }
-    if node.last.task != TaskState::Idle {
+fn store(check: Check, records: Vec<(Vec<String>, &mut Node)>, outcome: &mut Outcome) {
+    let nodes = together(records, |(findings, node)| {
+        let outvoted = outcome.outvoted(node.address()).filter(|_| check == Check::Replicas);
+        node.send(&VerifyRequest::record(check, findings.into_iter(), outvoted));
+        while node.poll() {
+            thread::park_timeout(POLL / 5);
+        }
+        node
+    });
+    for node in nodes.iter().filter(|node| node.last.task != TaskState::Idle) {
         let reason = format!("the result for the {} was not stored: {}", check.name(), failure(node));
         outcome.fail(Some(node.address()), reason);
     }

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::verify::{Digests, TaskState, VerifyRequest};
+use dqlite_wire::together;
 
 use super::nodes::{Node, Nodes, POLL, failure};
 use super::outcome::Outcome;
@@ -31,10 +32,10 @@ pub fn digests(
 ) -> Option<(u64, Vec<(String, Digests)>)> {
     let (mut replicas, mut margin) = (nodes.replicas(), 0);
     for _ in 0..ATTEMPTS_MAX {
-        replicas.iter_mut().for_each(|node| node.send(&VerifyRequest::Poll));
+        together(&mut replicas, |node| node.send(&VerifyRequest::Poll));
         let before = newest(&replicas);
         let index = before.saturating_add(margin);
-        replicas.iter_mut().for_each(|node| node.send(&VerifyRequest::Digest { index }));
+        together(&mut replicas, |node| node.send(&VerifyRequest::Digest { index }));
         match wait(&mut replicas, index, patience) {
             Attempt::Ended => return collect(&replicas, index, outcome),
             Attempt::Missed => margin = newest(&replicas).saturating_sub(before).saturating_mul(2),
@@ -67,11 +68,12 @@ fn wait(replicas: &mut [&mut Node], index: u64, patience: Duration) -> Attempt {
             return Attempt::Ended;
         }
         thread::park_timeout(POLL);
-        for node in replicas.iter_mut() {
+        let advances = together(replicas.iter_mut(), |node| {
             let before = node.last().applied;
-            if node.poll() && node.last().applied > before {
-                advanced = Instant::now();
-            }
+            node.poll() && node.last().applied > before
+        });
+        if advances.contains(&true) {
+            advanced = Instant::now();
         }
     }
     Attempt::Missed

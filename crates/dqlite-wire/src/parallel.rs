@@ -1,0 +1,26 @@
+//! Requests to several servers at once, so that the waits for silent ones do not add up.
+
+use std::panic::resume_unwind;
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+
+/// Limit for the threads of one call. Further items take turns.
+const THREADS_MAX: usize = 64;
+
+/// The results of `ask` for all items, in their order. Where no thread can be started, the caller's does the work.
+pub fn together<T: Send, R: Send>(items: impl IntoIterator<Item = T>, ask: impl Fn(T) -> R + Sync) -> Vec<R> {
+    let items = Vec::from_iter(items);
+    let (threads, queue) = (items.len().min(THREADS_MAX), Mutex::new(items.into_iter().enumerate()));
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || std::iter::from_fn(next).map(|(at, item)| (at, ask(item))).collect::<Vec<_>>();
+    let mut results = thread::scope(|scope| {
+        let others: Vec<_> =
+            (1..threads).map_while(|_| thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
+        let mut results = work();
+        results
+            .extend(others.into_iter().flat_map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic))));
+        results
+    });
+    results.sort_by_key(|(at, _)| *at);
+    results.into_iter().map(|(_, result)| result).collect()
+}
