@@ -5,6 +5,7 @@
 
 mod archiver;
 mod cluster;
+mod copies;
 mod extensions;
 mod founding;
 mod identity;
@@ -34,6 +35,7 @@ use crate::settings::addresses::{self, check_address};
 use crate::settings::{KEPT, Settings, Sources, variables};
 use crate::terminal::log;
 use archiver::ArchivePlan;
+use copies::Relocation;
 use network::{Inside, Network};
 
 /// The exit status of a node that was removed: the service manager must not start it again.
@@ -71,6 +73,7 @@ struct Plan {
     /// The address to listen on.
     bind: String,
     start: Start,
+    relocation: Option<Relocation>,
     settings: Settings,
     identity: Option<Arc<Identity>>,
     archive: Option<ArchivePlan>,
@@ -93,6 +96,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     founding::check(&plan)?;
     signals::install()?;
     extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))?;
+    // Before the node listens: its old address may lead to the same socket.
+    copies::check_move(&plan)?;
     let listener = listen(&plan)?;
     for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
         log::warn(note);
@@ -151,9 +156,13 @@ impl Plan {
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
         }
+        let known = content.identity().map(|(_, address)| address.to_owned());
         let content = directory::renumbering::moved(&directory, content, settings.address.as_deref())?;
         let start = start(options.new_cluster, &settings, &directory, &content)?;
         let address = address(&settings, &directory, &content)?;
+        let is_told_to_join = !sources.given().join.is_empty() || !sources.given().peers.is_empty();
+        let relocation =
+            known.filter(|known| *known != address).map(|from| Relocation { from, is_told_to_join });
         if !settings.peers.is_empty() && content == Content::Nothing {
             peers::check(options, &settings.peers, &address)?;
             peers::refuse_node_above(&directory, &address)?;
@@ -173,7 +182,18 @@ impl Plan {
         }
         let archive = ArchivePlan::new(&mut settings, &directory, &start, &mut notes)?;
         let settings = Settings { address: Some(address.clone()), ..settings };
-        Ok(Self { directory, address, bind, start, settings, identity, archive, ends_archive, notes })
+        Ok(Self {
+            directory,
+            address,
+            bind,
+            start,
+            relocation,
+            settings,
+            identity,
+            archive,
+            ends_archive,
+            notes,
+        })
     }
 }
 
@@ -210,7 +230,8 @@ fn address(settings: &Settings, directory: &Path, content: &Content) -> anyhow::
     match (known, &settings.address) {
         (Some(known), Some(given)) if known != given => bail!(
             "{} has the node {known}, not {given}: to move it, remove it from the cluster (dqlite-node remove {known}) \
-             and join again with an empty directory and --address {given}; to move a stopped cluster, use dqlite-node renumber",
+             and join again with an empty directory and --address {given}; to move a stopped cluster, use dqlite-node renumber. \
+             If the directory is a copy, as on a cloned machine, remove no member: move it away and join",
             directory.display()
         ),
         (Some(known), _) => Ok(known.clone()),

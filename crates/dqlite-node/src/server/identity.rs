@@ -9,6 +9,7 @@ use dqlite_cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER};
 use dqlite_cluster::{ClusterIdentity, ClusterView, NodeId};
 use dqlite_wire::{Cluster, NodeView};
 
+use super::copies;
 use crate::directory::{Content, Member};
 use crate::files::text_file;
 use crate::settings::{KEPT, Settings};
@@ -48,6 +49,7 @@ pub fn check_join(directory: &Path, join: &Cluster) -> anyhow::Result<()> {
     // If the node has joined with this list, another cluster may have taken an address of it since.
     let is_kept = Settings::read(&directory.join(KEPT), true).is_ok_and(|kept| kept.join == join.servers());
     let views = ask_all(join, join.servers(), if is_kept { ANSWER_TIMEOUT } else { JOIN_TIMEOUT });
+    views.iter().filter(|other| copies::is_duplicate(&own, other)).for_each(copies::warn_of_duplicate);
     let Some(other) = views.iter().find(|other| own.is_foreign_to(other)) else { return Ok(()) };
     let text = format!(
         "--join: {other} belongs to another cluster than the node in {own}: to keep this node's data, leave out \

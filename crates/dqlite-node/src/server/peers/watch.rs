@@ -1,4 +1,5 @@
-//! Notices that the `--peers` of a running node are several clusters, as after a restore on each of them.
+//! Notices that the `--peers` of a running node are several clusters, as after a restore on each of them, or on
+//! cloned machines.
 //!
 //! Only peers that are no members are asked, so a complete cluster asks nobody. A cluster that has most of the peers as
 //! members stays ready: one stray machine must not take it out of service. No two such clusters can have a leader.
@@ -11,7 +12,7 @@ use dqlite_wire::{Cluster, NodeView};
 
 use crate::directory::Content;
 use crate::server::identity::ask_all;
-use crate::server::{Plan, Start};
+use crate::server::{Plan, Start, copies};
 use crate::settings::addresses::canonical;
 use crate::settings::tls;
 use crate::terminal::log;
@@ -46,10 +47,16 @@ impl PeerWatch {
             .filter(|peer| self.foreign.contains(*peer) && is_silent(peer))
             .cloned()
             .collect();
-        views.retain(|view| own.as_ref().is_some_and(|own| own.is_foreign_to(view)));
+        views.retain(|view| {
+            own.as_ref().is_some_and(|own| own.is_foreign_to(view) || copies::is_duplicate(own, view))
+        });
         for (view, own) in
             views.iter().filter(|view| !self.foreign.contains(&view.place)).zip(own.iter().cycle())
         {
+            if copies::is_duplicate(own, view) {
+                copies::warn_of_duplicate(view);
+                continue;
+            }
             log::warn(format_args!(
                 "--peers: {view} belongs to another cluster than {own}. Keep the cluster with the right data; stop the \
                  nodes of the other, move their directories away, and start them again to join"
