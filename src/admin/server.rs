@@ -18,6 +18,7 @@ use crate::runtime::cluster::client::Client;
 use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::logging;
 use crate::runtime::net::connector::Connector;
+use crate::runtime::node::NodeOptions;
 use crate::runtime::os::threads::DIAL_TIMEOUT;
 use crate::runtime::os::with_signals_blocked;
 use crate::runtime::settings::{SettingValues, Settings};
@@ -183,10 +184,8 @@ impl ManagedServer {
         let was_empty = !METADATA.iter().any(|name| self.directory.join(name).exists());
         let mut node = self.start_node(&info)?;
         let describe = self.own_cluster(&node, &info, store.clone().unwrap_or_default(), was_empty)?;
-        let found = replace(&self.directory, SERVER_INFO, &info.encode())
-            .map_err(|error| format!("{SERVER_INFO}: {error}").into())
-            .and_then(|()| self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()))
-            .and_then(|(client, members)| {
+        let found = self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()).and_then(
+            |(client, members)| {
                 let mut cluster = Cluster::new(self.directory.clone(), describe.clone(), client, members);
                 cluster.share_list(node.leader_list());
                 match cluster.save() {
@@ -200,7 +199,8 @@ impl ManagedServer {
                 };
                 Refresh::start(cluster, info.id, period, self.role_targets.map(claimed))
                     .map_err(|error| format!("refresh thread: {error}").into())
-            });
+            },
+        );
         match found {
             Ok(refresh) => {
                 self.started = Some(Started { node, refresh });
@@ -289,6 +289,7 @@ impl ManagedServer {
         if let Some(failure) = failure {
             return Err(failure.to_string());
         }
+        node.adjust(|config| config.before_serving = store_info);
         if let Some(targets) = self.role_targets {
             node.adjust(|config| {
                 (config.role_management, config.founds_cluster) = (true, true);
@@ -390,6 +391,12 @@ impl ManagedServer {
         refresh.stop();
         node.stop().map_err(|_| "stop: the node had failed before, see the log".to_owned())
     }
+}
+
+/// Stores the server's identity. Without it the directory counts as empty, so no write may be acknowledged earlier.
+fn store_info(node: &NodeOptions) -> Result<(), String> {
+    let info = ServerInfo { address: node.address.clone(), id: node.id };
+    replace(&node.directory, SERVER_INFO, &info.encode()).map_err(|error| format!("{SERVER_INFO}: {error}"))
 }
 
 /// Identity of a node that another program ran.

@@ -79,6 +79,8 @@ pub struct NodeOptions {
     pub target_standbys: i32,
     /// Whether an only member takes a cluster identity at its start, not with its second entry.
     pub founds_cluster: bool,
+    /// Runs once the directory is locked and loaded, before any client is served. Its error fails the start.
+    pub before_serving: fn(&Self) -> Result<(), String>,
     /// Connects to other nodes.
     pub connector: Connector,
     /// Values of the environment variables.
@@ -104,6 +106,7 @@ impl Default for NodeOptions {
             target_voters: 3,
             target_standbys: 0,
             founds_cluster: false,
+            before_serving: |_| Ok(()),
             connector: Connector::default(),
             settings: Settings::default(),
         }
@@ -197,6 +200,7 @@ impl RunningNode {
         let clock = Clock::start();
         let mut core = Core::new(core_config(&options), restored, clock.now())
             .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
+        (options.before_serving)(&options).map_err(StartError::new)?;
         // The loader read whole segments; their memory is free now.
         memory::reclaim();
         let memory = NodeMemory::begin();
