@@ -188,6 +188,7 @@ impl ManagedServer {
             |(client, members)| {
                 let mut cluster = Cluster::new(self.directory.clone(), describe.clone(), client, members);
                 cluster.share_list(node.leader_list());
+                cluster.set_fallback(&self.auto_join, &info);
                 match cluster.save() {
                     // The old list leads to the cluster, too, and the next refresh tries again.
                     Err(text) if has_list => log::info!("the list of servers was not written: {text}"),

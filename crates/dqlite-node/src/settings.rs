@@ -38,8 +38,8 @@ pub struct Settings {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<PathBuf>,
-    /// Nodes of the cluster to join; one voter or stand-by that answers is enough. Used only when the data directory is
-    /// empty
+    /// Nodes of the cluster to join; one voter or stand-by that answers is enough. A node that has joined asks them only
+    /// when it finds no leader among the members that it knows
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
     pub join: Vec<String>,

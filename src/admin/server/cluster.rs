@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::{BUDGET, Member, ServerError, ServerErrorKind};
-use crate::admin::server_files::{NODE_STORE, encode_store, replace};
+use crate::admin::server_files::{NODE_STORE, ServerInfo, encode_store, replace};
 use crate::base::{NodeId, Role};
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 use crate::runtime::cluster::describe::{DescribeClient, Known};
@@ -20,6 +20,9 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// Timeout for the leader of the last refresh; after it all servers get the request.
 const KEPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time limit for the search through the servers to join. The known members are not asked meanwhile.
+const FALLBACK_BUDGET: Duration = Duration::from_secs(2);
 
 /// Time limit for a new role. The server gets all data meanwhile.
 const PROMOTION_BUDGET: Duration = Duration::from_secs(60);
@@ -91,6 +94,8 @@ pub struct Cluster {
     /// Whether the file has this list.
     saved: bool,
     shared: LeaderList,
+    /// The servers to join, and this one.
+    fallback: Option<(Vec<Vec<u8>>, ServerInfo)>,
 }
 
 impl Cluster {
@@ -101,12 +106,41 @@ impl Cluster {
         client: Option<Client>,
         members: Vec<Member>,
     ) -> Self {
-        Self { directory, describe, client, members, saved: false, shared: LeaderList::default() }
+        Self {
+            directory,
+            describe,
+            client,
+            members,
+            saved: false,
+            shared: LeaderList::default(),
+            fallback: None,
+        }
     }
 
     /// Keeps `list` up to date from now on.
     pub fn share_list(&mut self, list: LeaderList) {
         self.shared = list;
+    }
+
+    /// Names servers to ask when no known member leads to the leader: all may have been replaced while `own` was down.
+    pub fn set_fallback(&mut self, servers: &[Vec<u8>], own: &ServerInfo) {
+        self.fallback = Some((servers.to_vec(), own.clone()));
+    }
+
+    /// The leader counts only if it lists this server at its address. A renumbered copy of a cluster has the identity of
+    /// the original, and may still name its servers.
+    fn find_through_fallback(&self) -> Option<Client> {
+        let ((servers, own), budget) = (self.fallback.as_ref()?, self.describe.budget(FALLBACK_BUDGET));
+        let (own, describe) = (own.clone(), self.describe.clone());
+        let is_wanted = move |leader: &mut Client, budget: &Budget| {
+            let is_own = |it: &Member| it.id == own.id && it.address == own.address.as_bytes();
+            Ok(leader.cluster(budget)?.iter().any(is_own) && describe.is_wanted(leader, budget)?)
+        };
+        self.describe
+            .clone()
+            .with_leader_filter(Arc::new(is_wanted))
+            .find_leader(Known::Some(servers), &budget)
+            .ok()
     }
 
     /// Returns whether the leader says that it manages roles. There is a client only if the last attempt has reached it.
@@ -145,10 +179,11 @@ impl Cluster {
             Some(client) => client,
             None => {
                 let addresses: Vec<_> = self.members.iter().map(|member| member.address.clone()).collect();
-                self.describe.find_leader(Known::All(&addresses), &budget)?
+                let found = self.describe.find_leader(Known::All(&addresses), &budget);
+                found.or_else(|text| self.find_through_fallback().ok_or(text))?
             }
         };
-        let members = client.cluster(&budget).map_err(|error| error.to_string())?;
+        let members = client.cluster(&self.describe.budget(BUDGET)).map_err(|error| error.to_string())?;
         self.client = Some(client);
         self.saved &= members == self.members;
         self.members = members;
