@@ -185,7 +185,9 @@ impl Cluster {
         };
         let members = client.cluster(&self.describe.budget(BUDGET)).map_err(|error| error.to_string())?;
         self.client = Some(client);
-        self.saved &= members == self.members;
+        let stored = std::fs::read(self.directory.join(NODE_STORE));
+        let is_damaged = stored.is_ok_and(|bytes| bytes != encode_store(&self.members).as_bytes());
+        self.saved &= members == self.members && !is_damaged;
         self.members = members;
         if let Err(text) = self.save() {
             // The next refresh tries again. A list without this server counts all the same.

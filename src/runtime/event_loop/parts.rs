@@ -53,6 +53,7 @@ impl EventLoop {
             parts.core.handle_damage(DamageEvent::Compared(Some(outvoted)), now);
         }
         let loaded = parts.loaded_checksum.map(|checksum| (parts.core.stored_state().snapshot, checksum));
+        let verify_tasks = VerifyTasks::new(loaded, &mut parts.directory);
         Ok(Box::new(Self {
             registry: parts.registry,
             clock: parts.clock,
@@ -77,7 +78,7 @@ impl EventLoop {
             handovers: Vec::new(),
             snapshots_running: 0,
             transfers: SnapshotTransfers::start(parts.loaded_checksum)?,
-            verify_tasks: VerifyTasks::new(loaded),
+            verify_tasks,
             phase: Phase::Serving,
             sleeps_until: None,
             ready: VecDeque::new(),

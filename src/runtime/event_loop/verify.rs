@@ -16,7 +16,7 @@ use crate::node::effect::{PinnedDatabases, RepairOrder};
 use crate::pages::{PageDamage, View};
 use crate::runtime::os::{clock, threads};
 use crate::runtime::verify::{
-    self, LoopLink, Pace, RepairJob, ScrubJob, ScrubQuery, ScrubStep, TaskProgress,
+    self, LoopLink, Pace, RepairJob, ScrubJob, ScrubQuery, ScrubStep, StartFiles, TaskProgress,
 };
 use crate::storage::records;
 
@@ -33,11 +33,18 @@ pub(super) struct VerifyTasks {
     /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
     loaded: Option<(Index, u32)>,
     repair: Option<TaskProgress>,
+    start_files: StartFiles,
 }
 
 impl VerifyTasks {
-    pub(super) fn new(loaded: Option<(Index, u32)>) -> Self {
-        Self { tasks: BTreeMap::new(), running: Arc::default(), loaded, repair: None }
+    pub(super) fn new(loaded: Option<(Index, u32)>, directory: &mut RealDisk) -> Self {
+        Self {
+            tasks: BTreeMap::new(),
+            running: Arc::default(),
+            loaded,
+            repair: None,
+            start_files: StartFiles::read(directory),
+        }
     }
 
     pub(super) fn cancel_repair(&mut self) {
@@ -173,6 +180,7 @@ impl EventLoop {
             page_file: self.page_file(),
             loaded: self.verify_tasks.loaded,
             link: self.link(),
+            start_files: self.verify_tasks.start_files.clone(),
         };
         self.start_task(conn, move |pace| job.run(pace));
     }

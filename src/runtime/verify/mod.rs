@@ -8,11 +8,13 @@ mod pace;
 mod paced_disk;
 mod repair;
 mod scrub;
+mod start_files;
 
 pub use link::{LoopLink, ScrubQuery, ScrubStep};
 pub use pace::{Pace, TaskProgress};
 pub use repair::{RepairJob, intact_pages};
 pub use scrub::ScrubJob;
+pub use start_files::StartFiles;
 
 use crate::codec::client::verify::{Digests, TaskState, UNREADABLE};
 use crate::node::effect::PinnedDatabases;

@@ -33,6 +33,7 @@ pub struct ScrubJob {
     /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
     pub loaded: Option<(Index, u32)>,
     pub link: LoopLink,
+    pub start_files: super::StartFiles,
 }
 
 impl ScrubJob {
@@ -77,6 +78,7 @@ impl Scrub<'_> {
         let action = if is_replaced { FOR_REPLACED } else { FOR_DISK };
         findings.extend(snapshots.into_iter().map(|text| of_file(text, action)));
         findings.extend(log.into_iter().map(|text| of_file(text, FOR_DISK)));
+        findings.extend(self.job.start_files.check(&mut self.job.directory.clone())?);
         Ok(findings)
     }
 
