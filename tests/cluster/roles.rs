@@ -108,6 +108,8 @@ impl Cluster {
     fn assign(&self, id: u64, role: Role) {
         wait_for("a change of roles", || match self.at(self.leader()).assign(id, role) {
             Answer::Empty => Ok(()),
+            // Role management may have been first.
+            _ if self.roles()?.contains(&(id, role)) => Ok(()),
             other => Err(format!("{other:?}")),
         });
     }
