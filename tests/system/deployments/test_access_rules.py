@@ -154,11 +154,15 @@ def test_local_access_dials_end_with_the_node(cluster) -> None:
     with start_host(cluster, LIBDQLITE_TRACE="3") as node, Caller(cluster.folder / "1") as caller:
         node.call("add", id=2, address="silent/2")
         node.call("add", id=3, address="gone")
+        node.call("add", id=4, address="abandoned")
         for _ in range(DIALS_PER_ADDRESS_MAX):
             caller.send(caller.request("silent/2"))
-        node.wait_for("DIAL silent/2", DIALS_PER_ADDRESS_MAX)
         assert caller.ask(caller.request("silent/2")) == BUSY, "one more dial to a silent member"
+        node.wait_for("DIAL silent/2")
+        caller.send(caller.request("abandoned")).close()
         assert caller.ask(caller.request("gone")) == UNREACHABLE, "a dial to another member"
+        node.wait_for("DIAL gone")
+        assert [node.output().count(f"DIAL {name}") for name in ("silent/2", "abandoned")] == [1, 0], "dials in vain"
         node.send_signal(signal.SIGUSR1)
 
         def is_closed() -> bool:
