@@ -3,7 +3,7 @@
 use std::thread;
 
 use dqlite_protocol::report::check;
-use dqlite_wire::{Cluster, FoundLeader, Role, Server};
+use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
 use super::archive::ArchiveState;
 use super::member::Member;
@@ -37,7 +37,7 @@ impl Survey {
         let report = members.first().and_then(|leader| leader.answer.clone().ok()).unwrap_or_default();
         let unlisted = thread::scope(|scope| {
             let asked: Vec<_> = given.iter().map(|it| scope.spawn(|| Unlisted::ask(cluster, it))).collect();
-            members.extend(in_parallel(&others, |it| {
+            members.extend(together(&others, |it| {
                 Member::of(it.clone(), connect::member(cluster, servers, it))
             }));
             asked.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
@@ -50,7 +50,7 @@ impl Survey {
     /// Has the voters that do not lead connect to each other, as they must when the leader stops.
     pub fn check_links(&mut self) {
         let followers = self.members.iter_mut().skip(1).filter(|it| it.server.role == Role::Voter);
-        in_parallel(followers, |member| member.ask_again(check::LINKS));
+        together(followers, |member| member.ask_again(check::LINKS));
     }
 
     pub fn archive(&self) -> Option<ArchiveState> {
@@ -90,14 +90,4 @@ impl Survey {
         }
         problems
     }
-}
-
-fn in_parallel<T: Send, R: Send>(items: impl IntoIterator<Item = T>, run: impl Fn(T) -> R + Sync) -> Vec<R> {
-    thread::scope(|scope| {
-        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| run(item))).collect();
-        threads
-            .into_iter()
-            .map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    })
 }
