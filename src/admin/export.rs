@@ -16,8 +16,9 @@ use crate::disk::{Disk, RealDisk};
 use crate::format::names::LOCK;
 use crate::format::recovery::Listing;
 use crate::format::salvage::{self, ReplayPlan};
-use crate::format::segment;
+use crate::format::{outvoted, segment};
 use crate::storage::loader::read_log;
+use crate::storage::records;
 use output::Output;
 use snapshot::Trust;
 
@@ -105,6 +106,10 @@ impl Export<'_> {
         })?;
         if let Some(position) = self.position.filter(|position| *position < earliest) {
             return Err(format!("position {position} is too early: the oldest snapshot is at {earliest}"));
+        }
+        let record = records::read_outvoted(&mut disk);
+        if let Some(record) = record.filter(|it| it.database.is_empty() || it.database == self.database) {
+            report(Finding::Damage, outvoted::describe(&record));
         }
         for (plan, trust) in self.ways(&plans, &listing) {
             match self.replay(&mut disk, plan, trust, output) {

@@ -13,6 +13,7 @@ use crate::codec::membership::Server;
 use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
 use crate::format::names::{LOCK, PAGES};
+use crate::format::outvoted;
 use crate::pages::{Database, PageError, StoredPage, View};
 use crate::runtime::os::clock;
 use crate::runtime::snapshot::check;
@@ -40,7 +41,7 @@ pub enum Subject {
     Loss,
     /// Damage that a start mends, and what is lost with that.
     Repair,
-    /// A page that stays unreadable after a start.
+    /// A page or a database that stays unreadable after a start.
     Damage,
     /// The reason why no node can start.
     Error,
@@ -110,6 +111,9 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     }
     if has_table {
         check_pages(&mut disk, &databases, last_slot, report)?;
+    }
+    if let Some(record) = records::read_outvoted(&mut disk) {
+        report(Subject::Damage, outvoted::describe(&record));
     }
     match records::settle_divergence(&mut disk, loaded.last_index).map_err(|error| format!("io: {error}"))? {
         Some(reason) => Err(format!("its history has diverged from the cluster's: {reason}")),

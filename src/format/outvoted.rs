@@ -21,6 +21,18 @@ pub fn decode(text: &str) -> Option<Outvoted> {
     })
 }
 
+/// The record as a finding of an offline command.
+#[must_use]
+pub fn describe(record: &Outvoted) -> String {
+    match record.database.as_slice() {
+        [] => "a verification has found that this node's data differs from the majority's".to_owned(),
+        name => format!(
+            "a verification has found that database '{}' differs from the majority's",
+            name.escape_ascii()
+        ),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Outvoted, decode, encode};

@@ -60,6 +60,17 @@ impl Quarantine {
         !self.damaged.is_empty() || self.outvoted.is_some()
     }
 
+    /// Names what is quarantined, if anything is.
+    pub fn describe(&self) -> Option<String> {
+        let names = self.damaged.keys().chain(self.outvoted.as_ref().map(|it| &it.database));
+        self.is_active().then(|| names.map(|name| subject(name)).collect::<Vec<_>>().join(", "))
+    }
+
+    pub fn is_outvoted_and_alone(&self, consensus: &Consensus) -> bool {
+        let replicas = consensus.configuration().servers.iter().filter(|it| it.role != Role::Spare);
+        self.outvoted.is_some() && replicas.count() <= 1
+    }
+
     pub fn is_repairing(&self) -> bool {
         self.is_repairing
     }
@@ -155,6 +166,10 @@ impl Quarantine {
         for (_, state) in databases.iter() {
             let name = state.database.name();
             state.database.set_damaged(self.damaged.contains_key(name) || self.hides(|it| it == name));
+        }
+        // A damaged record has no index.
+        if let Some(outvoted) = self.outvoted.as_mut().filter(|it| it.index == 0) {
+            outvoted.index = consensus.last_index().0;
         }
         consensus.evict_entries();
         consensus.withhold(self.outvoted.as_ref().map(|it| Index(it.index)));

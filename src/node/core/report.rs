@@ -94,7 +94,7 @@ impl Core {
         let mut found: Vec<Problem> = self.consensus.stalls().into_iter().map(Problem::from).collect();
         found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
         found.extend(self.consensus.other_leader(now).map(|text| ProblemKind::OtherLeader.with(text)));
-        found.extend(self.replica.quarantine().is_active().then(|| ProblemKind::Damaged.into()));
+        found.extend(self.replica.quarantine().describe().map(|text| ProblemKind::Damaged.with(text)));
         found.extend(self.readiness(now).check(listed).err());
         found
     }

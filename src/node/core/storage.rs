@@ -144,6 +144,12 @@ impl Core {
         self.run_until_idle(now);
     }
 
+    /// Whether the data differs from a majority that is gone. A comparison with itself must not clear that.
+    #[must_use]
+    pub fn is_outvoted_and_alone(&self) -> bool {
+        self.replica.quarantine().is_outvoted_and_alone(&self.consensus)
+    }
+
     pub(super) fn advance_quarantine(&mut self, now: Time) {
         self.replica.quarantine_mut().advance(
             &mut self.consensus,

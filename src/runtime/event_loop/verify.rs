@@ -22,6 +22,9 @@ use crate::storage::records;
 
 const THREAD: &str = "dqlite-verify";
 
+const OUTVOTED_AND_ALONE: &str = "its data differed from the majority's, and no replica is left to compare it with: restore a \
+    backup, or accept the data by deleting the file 'outvoted' and restarting the node";
+
 /// Limit for tasks that run at once. Further ones fail.
 const TASKS_MAX: usize = 8;
 
@@ -97,6 +100,9 @@ impl EventLoop {
             VerifyRequest::Poll => {}
             VerifyRequest::Scrub => self.start_scrub(conn),
             VerifyRequest::Digest { index } => self.core.pin_at(conn, Some(Index(index))),
+            VerifyRequest::Record { check: Check::Replicas, .. } if self.core.is_outvoted_and_alone() => {
+                self.start_task(conn, |_| TaskState::Failed(OUTVOTED_AND_ALONE.to_owned()));
+            }
             VerifyRequest::Record { check, findings, outvoted } => {
                 // Findings without a majority prove nothing either way.
                 if check == Check::Replicas && (outvoted.is_some() || findings.is_empty()) {

@@ -197,3 +197,26 @@ def test_a_node_whose_log_is_wrong_stays_quarantined_across_restarts(cluster, gr
     cluster.start(leader)
     # The write has replaced the page.
     assert (verify(cluster)["result"], row_at(cluster, node)) == ("verified", [[RIGHT]])
+
+
+def test_offline_commands_name_an_outvoted_database_and_a_recovery_does_not_clear_it(cluster, grow, folder):
+    node, *_ = grow(3)
+    node.stop()
+    change_files(node, new=SAME_CHECKSUM)
+    cluster.start(node)
+    assert (row_at(cluster, node), verify(cluster)["result"]) == ([[SAME_CHECKSUM]], "failed")
+    node.stop()
+    cluster.kill(*cluster)
+    export, recover = ["export", "app", folder / "app.db", "--from"], ["recover", "--id", "1"]
+    for command, status in ((["check"], 1), (export, 1), (recover, 0)):
+        done = cluster.program.run(*command, node.directory)
+        assert done.returncode == status and "'app' differs from the majority's" in done.stdout + done.stderr
+
+    cluster.start(node)
+    done = cluster.program.run("verify", "--servers", node.address)
+    assert done.returncode != 0 and "deleting the file 'outvoted'" in done.stdout
+    with pytest.raises(Failure, match=REFUSED):
+        cluster.query(ROW)
+    (node.directory / "outvoted").unlink()
+    cluster.restart(node)
+    assert cluster.query(ROW) == [[SAME_CHECKSUM]]

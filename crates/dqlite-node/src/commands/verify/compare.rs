@@ -48,7 +48,10 @@ impl Comparison {
                 let text = difference(*own, &others.join(", "), index);
                 let action = if majority.is_some() { FOR_MINORITY } else { FOR_TIE }.to_owned();
                 findings.entry(node).or_default().push(Finding { database: name.clone(), text, action });
-                if let Some(majority) = majority {
+                // Those that have answered may be a minority which shares one damaged snapshot.
+                if let Some(majority) =
+                    majority.filter(|one| 2 * digests().filter(|it| it == one).count() > expected)
+                {
                     let difference = majority.zip(*own).map_or(0, |(right, own)| right.wrapping_sub(own));
                     outcome.outvote(node, Outvoted { index, database: name.clone(), difference });
                 }
@@ -57,6 +60,10 @@ impl Comparison {
         }
         // A result without findings clears earlier ones, so it needs a whole comparison.
         let has_peers = copies.len() - unreadable.len() >= expected.min(2);
+        let agreeing = copies.keys().filter(|it| !unreadable.contains(*it) && !findings.contains_key(*it));
+        if 2 * agreeing.count() <= expected {
+            outcome.keep_replica_findings();
+        }
         for node in copies.keys() {
             match findings.remove(node) {
                 Some(found) => outcome.add(Check::Replicas, Some(node), found),
@@ -85,7 +92,7 @@ mod tests {
     use super::{Check, Comparison, Digests, FOR_TIE, Outcome};
 
     /// One character for each replica. In: its digest, or `-` without the database. Out: `.` for cleared, `x` for outvoted,
-    /// `t` for a tie, `?` for no result.
+    /// `f` for a finding alone, `t` for a tie, `?` for no result.
     fn verdicts(digests: &str, expected: usize) -> String {
         let replica = |(node, digest): (usize, char)| {
             let databases = Vec::from_iter(digest.to_digit(10).map(|it| (b"db".to_vec(), it.into())));
@@ -99,6 +106,7 @@ mod tests {
                 None => '?',
                 Some([]) => '.',
                 Some([line]) if line.ends_with(FOR_TIE) => 't',
+                Some(_) if outcome.outvoted(node).is_none() => 'f',
                 Some(_) => 'x',
             };
         assert!(replicas.iter().all(|it| outcome.outvoted(&it.0).is_some() == (verdict(it) == 'x')));
@@ -117,6 +125,13 @@ mod tests {
             ("1", "."),
         ] {
             assert_eq!(verdicts(digests, digests.len()), expected, "{digests}");
+        }
+    }
+
+    #[test]
+    fn a_minority_of_all_replicas_neither_outvotes_nor_clears() {
+        for (digests, expected) in [("11", "??"), ("112", "??f"), ("1112", "...x")] {
+            assert_eq!(verdicts(digests, 5), expected, "{digests}");
         }
     }
 

@@ -21,6 +21,7 @@ pub struct Outcome {
     compared: Option<(u64, usize)>,
     /// The nodes that differ from a majority.
     outvoted: BTreeMap<String, Outvoted>,
+    keeps_replica_findings: bool,
 }
 
 impl Outcome {
@@ -46,6 +47,11 @@ impl Outcome {
         self.outvoted.entry(node.to_owned()).and_modify(|it| *it = several).or_insert(one);
     }
 
+    /// Too few replicas agree to clear the findings of earlier comparisons.
+    pub fn keep_replica_findings(&mut self) {
+        self.keeps_replica_findings = true;
+    }
+
     pub fn outvoted(&self, node: &str) -> Option<Outvoted> {
         self.outvoted.get(node).cloned()
     }
@@ -54,10 +60,11 @@ impl Outcome {
         self.compared = Some((index, databases));
     }
 
-    /// The findings that this node is to keep; `None` if the check has not run for it.
+    /// The findings that this node is to keep; `None` if the check has no result for it.
     pub fn lines_for(&self, check: Check, node: &str) -> Option<Vec<String>> {
         let findings = self.checks.get(&(check, (check != Check::Archive).then(|| node.to_owned())))?;
-        Some(findings.iter().map(line).collect())
+        let is_open = check == Check::Replicas && findings.is_empty() && self.keeps_replica_findings;
+        (!is_open).then(|| findings.iter().map(line).collect())
     }
 
     pub fn has_findings(&self) -> bool {
