@@ -24,7 +24,8 @@ impl SqlConn {
                 self.conn.prepare(sql, cached)
             }
             other => other,
-        }?;
+        };
+        let prepared = prepared.inspect_err(|_| self.record_not_compiled())?;
         if prepared.id.is_some_and(|id| self.conn.sets_secure_delete(id)) {
             self.control.lift_erasure_limit();
         }
@@ -64,14 +65,14 @@ impl SqlConn {
 
     /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.
     pub(super) fn leave_old_schema(&mut self) -> Result<(), SqlError> {
-        let epoch = Some(self.control.database().schema_epoch());
-        if epoch == self.schema_epoch || self.control.pinned_seq().is_some() {
+        let epoch = self.control.database().schema_epoch();
+        if (epoch == self.schema_epoch && !self.has_uncommitted_ddl) || self.control.pinned_seq().is_some() {
             return Ok(());
         }
         self.conn.outdate_statements();
         let mut compared = Ok(());
         if self.control.spoil_schema(|| compared = self.conn.compare_cookies()) {
-            self.schema_epoch = epoch;
+            (self.schema_epoch, self.has_uncommitted_ddl) = (epoch, false);
             return Ok(());
         }
         compared

@@ -49,8 +49,11 @@ pub struct SqlConn {
     control: Arc<Control>,
     /// The client's prepared statements, by its own ids.
     kept: BTreeMap<u32, StmtId>,
-    /// The [`Database::schema_epoch`] of the schema that SQLite has. `None`: it must not outlast the open transaction.
-    schema_epoch: Option<u64>,
+    /// The [`Database::schema_epoch`] of the schema that SQLite has.
+    schema_epoch: u64,
+    /// SQLite's schema must not outlast a rollback. If SQLite reloads it within the transaction, as after a failed ALTER
+    /// TABLE, it forgets that it has changed, and later takes it for another connection's with the same cookie.
+    has_uncommitted_ddl: bool,
     job: Option<Job>,
     /// The statement that began the client's transaction, up to the one that ends it.
     opener: Option<Boundary>,
@@ -146,7 +149,8 @@ impl SqlConn {
             conn,
             control,
             kept: BTreeMap::new(),
-            schema_epoch: Some(schema_epoch),
+            schema_epoch,
+            has_uncommitted_ddl: false,
             job: None,
             opener: None,
             began: Began::No,

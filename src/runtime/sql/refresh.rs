@@ -86,6 +86,13 @@ impl SqlConn {
         self.refresh.reads.take_if(|_| !Reads::allows(self.conn.text(id)));
     }
 
+    /// A client's statement did not compile. The error may tell what the pinned schema lacks.
+    pub(super) fn record_not_compiled(&mut self) {
+        if let Some(reads) = self.refresh.reads.as_mut().filter(|_| self.control.pinned_seq().is_some()) {
+            reads.note_schema_read();
+        }
+    }
+
     /// A statement has made a step. `began`: it has begun the transaction.
     pub(super) fn record_step(&mut self, id: StmtId, began: bool, step: &Result<Step, SqlError>) {
         if began {
@@ -149,7 +156,7 @@ impl SqlConn {
         };
         // Compiling alone pins a version if it connects a virtual table, but shows the client nothing.
         let schema_holds = reads.is_empty() || old.has_schema_of(&new);
-        if Some(database.schema_epoch()) != self.schema_epoch || !schema_holds {
+        if database.schema_epoch() != self.schema_epoch || !schema_holds {
             return Ok(false);
         }
         let doubtful = match database.read_check() {

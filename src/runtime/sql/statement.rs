@@ -1,6 +1,7 @@
 //! One statement: its parameters, the version it sees, the write lock, and how it ends.
 
 use super::SqlConn;
+use crate::base::sql_tokens::Tokens;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
 use crate::sqlite::{SqlError, Step, StmtId, ValueRef, codes, threads};
@@ -152,14 +153,13 @@ impl SqlConn {
         if outcome.is_ok() && self.conn.goes_back(id) {
             self.control.forget_deletion();
         }
-        // SQLite may have dropped its schema, and with it the note that the transaction has changed it. It would keep the
-        // next one after a rollback, and take it for another connection's with the same cookie.
-        if outcome.is_err() && self.control.holds_lock() && self.conn.changes_schema(id) {
-            self.schema_epoch = None;
-        }
+        self.has_uncommitted_ddl |= self.conn.changes_schema(id) && self.control.holds_lock();
         let turned = in_transaction.is_some_and(|before| before != self.conn.in_transaction());
         if turned {
             self.note_boundary(id);
+            if self.has_uncommitted_ddl && outcome.is_ok() && in_transaction == Some(true) {
+                self.has_uncommitted_ddl = Tokens::new(self.conn.text(id)).any(|it| it.is(&["ROLLBACK"]));
+            }
         }
         self.record_step(id, turned && in_transaction == Some(false), &outcome);
         outcome

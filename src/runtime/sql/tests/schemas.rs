@@ -60,3 +60,26 @@ fn a_table_that_was_rolled_back_after_a_failed_alteration_is_not_taken_for_its_s
     commit(&database, &mut open(&database, 2), "CREATE TABLE other(y)");
     assert_eq!(refused(&mut conn, "BEGIN IMMEDIATE; INSERT INTO lost VALUES(1)").1, "no such table: lost");
 }
+
+#[test]
+fn a_table_that_was_rolled_back_after_a_reload_of_the_schema_is_not_taken_for_its_successor() {
+    let (database, mut conn) = with_table();
+    exec(
+        &mut conn,
+        "BEGIN; CREATE TABLE lost(x); PRAGMA writable_schema = RESET; DELETE FROM lost; ROLLBACK",
+    );
+    commit(&database, &mut open(&database, 2), "CREATE TABLE other(y)");
+    assert_eq!(refused(&mut conn, "INSERT INTO lost VALUES(1)").1, "no such table: lost");
+}
+
+#[test]
+fn a_transaction_that_has_missed_a_table_does_not_move_past_its_creation() {
+    let (database, mut conn) = with_table();
+    let mut other = open(&database, 2);
+    commit(&database, &mut other, "CREATE VIRTUAL TABLE r USING rtree(a, b, c)");
+    // Connecting the virtual table pins a version.
+    refused(&mut conn, "BEGIN; DELETE FROM r WHERE no_such_column");
+    assert_eq!(refused(&mut conn, "DELETE FROM done").1, "no such table: done");
+    commit(&database, &mut other, "CREATE TABLE done AS SELECT count(*) FROM t");
+    assert_eq!(refused(&mut conn, "DELETE FROM t").0, 517);
+}
