@@ -169,9 +169,17 @@ impl Check<'_> {
         let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().unwrap()));
         let (kind, header) = (word(0)?, word(8)?);
         bytes.get(16..16 + usize::try_from(header).unwrap())?;
+        let is_ours = self.is_ours(from);
+        let with_summary = |plain: u64| {
+            let rest = bytes.get(16 + usize::try_from(plain).unwrap()..);
+            if is_ours && rest.is_some_and(|rest| rest.starts_with(b"history")) { plain + 40 } else { plain }
+        };
         let (mut payload, widths): (u64, Vec<u64>) = match kind {
-            1 => (0, vec![48 + 16 * word(48)?]),
-            DELTA_ENTRIES => (word(8 + usize::try_from(header).unwrap())?, vec![56 + 16 * word(48)?]),
+            1 => (0, vec![with_summary(48 + 16 * word(48)?)]),
+            DELTA_ENTRIES => {
+                let plain = 56 + 16 * word(48)?;
+                (word(8 + usize::try_from(plain).unwrap())?, vec![with_summary(plain)])
+            }
             2 if self.is_ours(from) => (0, vec![32]),
             2 => (0, vec![24, 32]),
             3 => (0, vec![40]),

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
 
-use crate::base::{Entry, EntryKind, Index, Term};
+use crate::base::{Entry, EntryKind, Index, Term, crc};
 use crate::codec::membership::Configuration;
 
 /// Entry 1 is never compared: an emptied first node writes its own.
@@ -61,7 +61,7 @@ fn fingerprint(entry: &Entry) -> Option<u32> {
         EntryKind::Command => entry.payload.fingerprint()?,
         // C pads a configuration with arbitrary bytes. One of term 1 may be a recovery's, which each node can write itself.
         EntryKind::Change if entry.term > Term(1) => {
-            crc32fast::hash(&Configuration::decode(&entry.payload.contiguous()).ok()?.encode())
+            crc::page_checksum(&Configuration::decode(&entry.payload.contiguous()).ok()?.encode())
         }
         EntryKind::Change | EntryKind::Barrier => 0,
     };
