@@ -39,7 +39,7 @@ pub use files::{CopyError, Files};
 pub use identity::NodeView;
 pub use name::check_name;
 pub use pages::{Access, CommitId, Identity, PageSet};
-pub use parallel::together;
+pub use parallel::{pause, together};
 pub use parts::Parts;
 pub use platform::limit_silence;
 pub use rows::Rows;

@@ -3,9 +3,16 @@
 use std::panic::resume_unwind;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 /// Limit for the threads of one call. Further items take turns.
 const THREADS_MAX: usize = 64;
+
+/// The pause between two polls. `park_timeout` would return at once after [`together`]: scoped threads unpark their parent.
+#[expect(clippy::disallowed_methods, reason = "other processes cannot wake this thread")]
+pub fn pause(time: Duration) {
+    thread::sleep(time);
+}
 
 /// The results of `ask` for all items, in their order. Where no thread can be started, the caller's does the work.
 pub fn together<T: Send, R: Send>(items: impl IntoIterator<Item = T>, ask: impl Fn(T) -> R + Sync) -> Vec<R> {

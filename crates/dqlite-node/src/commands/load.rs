@@ -173,7 +173,7 @@ impl Target {
                 Err(error)
                     if (error.is_in_doubt() || error.is_not_leader()) && begun.elapsed() < self.patience =>
                 {
-                    std::thread::park_timeout(RETRY_PAUSE);
+                    dqlite_wire::pause(RETRY_PAUSE);
                 }
                 Err(error) => return Err(explained(error)),
             }

@@ -13,7 +13,6 @@ mod witness;
 
 use std::io;
 use std::process::ExitCode;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -88,7 +87,7 @@ impl Status {
             {
                 return status;
             }
-            thread::park_timeout(AGREEMENT_POLL);
+            dqlite_wire::pause(AGREEMENT_POLL);
         }
     }
 

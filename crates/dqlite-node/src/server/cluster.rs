@@ -45,7 +45,7 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
                 bail!("--join: no node of the cluster can be used: {}", reasons.join("; "));
             }
             // Nodes are often started together.
-            Ok(None) | Err(_) => std::thread::park_timeout(Duration::from_millis(100)),
+            Ok(None) | Err(_) => dqlite_wire::pause(Duration::from_millis(100)),
         }
     }
 }
@@ -68,7 +68,7 @@ pub fn wait_for_catch_up(plan: &Plan) -> bool {
     let Some(other) = busy() else { return false };
     log::info(format_args!("{} is getting the databases: this node joins after it", other.address));
     while busy().is_some() {
-        std::thread::park_timeout(CATCH_UP_POLL);
+        dqlite_wire::pause(CATCH_UP_POLL);
     }
     true
 }

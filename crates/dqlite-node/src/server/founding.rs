@@ -3,9 +3,9 @@
 //! Invariant: with that option a cluster begins empty only after the store has answered that it has nothing to restore.
 //! After any failure the node waits, and tries again.
 
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::{SettingValues, node_id};
@@ -47,7 +47,7 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
 pub fn found(plan: &Plan, values: &SettingValues) -> anyhow::Result<Start> {
     let mut founding = Founding::new(plan);
     while !founding.is_ready() {
-        thread::park_timeout(founding.prepare(plan, values));
+        dqlite_wire::pause(founding.prepare(plan, values));
     }
     founding.finish(plan)
 }

@@ -102,7 +102,7 @@ pub fn run(
         match running::run(plan, values, listener) {
             Err(error) if joins && error.is::<running::NotStarted>() => {
                 log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
-                thread::park_timeout(PAUSES.1);
+                dqlite_wire::pause(PAUSES.1);
             }
             ended => return ended,
         }
@@ -140,7 +140,7 @@ fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::
         let reason = match step {
             // A peer may get its data back during a restore, so another round follows.
             Step::Found if !founding.is_ready() => {
-                thread::park_timeout(founding.prepare(plan, values).min(PAUSES.1));
+                dqlite_wire::pause(founding.prepare(plan, values).min(PAUSES.1));
                 continue;
             }
             Step::Found => {
@@ -161,7 +161,7 @@ fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::
             log::info(format_args!("waiting: {reason}"));
             told = (reason, Instant::now());
         }
-        thread::park_timeout((begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1));
+        dqlite_wire::pause((begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1));
     }
 }
 

@@ -94,7 +94,7 @@ impl Partial {
             let _ = platform::write_back(&self.file, self.written_back, length);
             self.written_back += length.get();
         }
-        std::thread::park_timeout(STEP_TIME.saturating_sub(self.step.1.elapsed()));
+        dqlite_wire::pause(STEP_TIME.saturating_sub(self.step.1.elapsed()));
         self.step = (0, Instant::now());
     }
 }

@@ -1,7 +1,6 @@
 //! One member of the cluster, as it answers for itself.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use dqlite_cluster::ClusterIdentity;
@@ -209,7 +208,7 @@ fn checked_report(connection: &mut Connection, mut checks: u64) -> Result<Report
         if !health.is_checking || health.has(ProblemKind::DiskStalled) {
             return Ok(report);
         }
-        thread::park_timeout(CHECK_POLL.max(begun.elapsed() / 16));
+        dqlite_wire::pause(CHECK_POLL.max(begun.elapsed() / 16));
     }
     Err(format!("its health checks have not ended in {} s", CHECK_TIMEOUT.as_secs()))
 }

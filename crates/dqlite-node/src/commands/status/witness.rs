@@ -3,7 +3,6 @@
 //! Only the nodes can tell, and what they know may date from before a failure. So a node's word counts once it has
 //! held for longer than the node takes to notice one.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::health::ProblemKind;
@@ -60,6 +59,6 @@ fn holds(
         if is_last || !passes {
             return passes;
         }
-        thread::park_timeout(POLL);
+        dqlite_wire::pause(POLL);
     }
 }

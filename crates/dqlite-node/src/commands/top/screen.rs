@@ -68,9 +68,9 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
         read.filter_map(Result::ok).map(Event::Key).chain([Event::Quit]).all(|event| keys.send(event).is_ok())
     })?;
     thread::Builder::new().name("samples".to_owned()).spawn(move || {
-        thread::park_timeout(REFRESH);
+        dqlite_wire::pause(REFRESH);
         while samples.send(Event::Sample(sampler.sample())).is_ok() {
-            thread::park_timeout(REFRESH);
+            dqlite_wire::pause(REFRESH);
         }
     })?;
     let mut view = View { sample, error: None, order, selected: 0, is_paused: false };

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -94,7 +93,7 @@ impl Source<'_> {
             if end.is_some_and(|end| end.index >= index) || advanced.elapsed() >= self.patience {
                 return Ok((archive, end));
             }
-            thread::park_timeout(POLL);
+            dqlite_wire::pause(POLL);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The members that take part in a verification, and the tasks that each does by itself.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -145,7 +144,7 @@ impl Nodes {
                 progress.expect(length);
                 progress.add(done - std::mem::replace(&mut shown, done));
             }
-            thread::park_timeout(pause);
+            dqlite_wire::pause(pause);
             pause = SCRUB_POLL.min(pause * 2);
         }
         for node in &self.nodes {
@@ -195,7 +194,7 @@ fn store(check: Check, records: Vec<(Vec<String>, &mut Node)>, outcome: &mut Out
         let outvoted = outcome.outvoted(node.address()).filter(|_| check == Check::Replicas);
         node.send(&VerifyRequest::record(check, findings.into_iter(), outvoted));
         while node.poll() {
-            thread::park_timeout(POLL / 5);
+            dqlite_wire::pause(POLL / 5);
         }
         node
     });

@@ -3,7 +3,6 @@
 //! A node keeps no old versions, so the entry must not be behind any node when its request arrives. On an idle cluster
 //! that is the last one. Under writes it lies ahead, by a margin that grows with each miss.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::verify::{Digests, TaskState, VerifyRequest};
@@ -67,7 +66,7 @@ fn wait(replicas: &mut [&mut Node], index: u64, patience: Duration) -> Attempt {
         {
             return Attempt::Ended;
         }
-        thread::park_timeout(POLL);
+        dqlite_wire::pause(POLL);
         let advances = together(replicas.iter_mut(), |node| {
             let before = node.last().applied;
             node.poll() && node.last().applied > before
