@@ -14,6 +14,8 @@ RIGHT = bytes(random.Random(1).choices(b"bcdefghijklmnopqrstuvwxy", k=60))
 WRONG = bytes([RIGHT[0] ^ 1]) + RIGHT[1:]
 # Adding the polynomial leaves the log's checksum as it is.
 SAME_CHECKSUM = bytes(a ^ b for a, b in zip(RIGHT, bytes.fromhex("0104c11db7").ljust(len(RIGHT), b"\0")))
+# Replication compares the first 64 KiB of each entry. Behind them, only a verification finds a difference.
+PADDING = "CREATE TABLE IF NOT EXISTS padding AS SELECT zeroblob(70000)"
 ROW, WRITE = "SELECT a FROM t WHERE rowid = 1", "INSERT INTO t VALUES('on the same page')"
 REFUSED, REPAIRED = "damaged on this node", "'app' is intact again"
 FOLLOWER_READS = 1
@@ -67,10 +69,11 @@ def row_at(cluster, node):
 
 @pytest.fixture
 def grow(cluster, c_host):
-    def start(count, *options, is_verified=True, **variables):
+    def start(count, *options, is_verified=True, is_padded=False, **variables):
         nodes = cluster.grow(count, "latency=50", *options, host=c_host, environment={"LIBDQLITE_TRACE": "3", **variables})
         cluster.execute("CREATE TABLE IF NOT EXISTS t(a)", database="other")
-        cluster.execute(f"CREATE TABLE IF NOT EXISTS t AS SELECT x'{RIGHT.hex()}' AS a")
+        table = f"CREATE TABLE IF NOT EXISTS t AS SELECT x'{RIGHT.hex()}' AS a"
+        cluster.execute(f"BEGIN; {PADDING}; {table}; COMMIT" if is_padded else table)
         # This gives the pages their checksums.
         assert not is_verified or verify(cluster)["result"] == "verified"
         return nodes
@@ -180,7 +183,7 @@ def test_a_page_that_only_the_majority_shows_wrong_is_corrected_in_the_snapshots
 
 
 def test_a_node_whose_log_is_wrong_stays_quarantined_across_restarts(cluster, grow):
-    node, *others = grow(3)
+    node, *others = grow(3, is_padded=True)
     node.stop()
     change_files(node, new=SAME_CHECKSUM)
     cluster.start(node)
@@ -200,7 +203,7 @@ def test_a_node_whose_log_is_wrong_stays_quarantined_across_restarts(cluster, gr
 
 
 def test_offline_commands_name_an_outvoted_database_and_a_recovery_does_not_clear_it(cluster, grow, folder):
-    node, *_ = grow(3)
+    node, *_ = grow(3, is_padded=True)
     node.stop()
     change_files(node, new=SAME_CHECKSUM)
     cluster.start(node)
