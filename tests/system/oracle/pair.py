@@ -131,7 +131,7 @@ class Pair:
 
     def _needs_lock(self, sql: str) -> bool:
         if CHANGES_ROWS.match(sql) and not MAY_BE_TEMP.search(sql):
-            return may_lock(sql) and not self._plain.prepare(sql).code
+            return may_lock(sql) and self._plain.compiles(sql)
         # The twin finds this out with an EXPLAIN, at which SQLite resets its count.
         before, needs = self._plain.changes(), self._plain.needs_lock(sql)
         self._knows_rows_affected &= self._plain.changes() == before

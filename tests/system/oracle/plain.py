@@ -71,6 +71,10 @@ class Plain:
         with self._keeping_deferral():
             return any(row[1:3] == ("Transaction", 0) and row[3] for row in self.query(f"EXPLAIN {sql}").rows)
 
+    def compiles(self, sql: str) -> bool:
+        with self._keeping_deferral():
+            return not self.prepare(sql).code
+
     def prepare(self, sql: str) -> Result:
         with self._statement(sql, ()) as statement:
             return Result() if statement else self._error()
