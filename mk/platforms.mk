@@ -36,7 +36,7 @@ SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
 shipped-check:
 	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test portable-short' \
 		'package-test shipped-build shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test' \
-		then 'other-systems-check host-test' 'shipped-programs-test shipped-large-test' 'operator-test interop-test'
+		then 'other-systems-check oldest-rust-check host-test' 'shipped-programs-test shipped-large-test' 'operator-test interop-test'
 
 OLDER_GO := v2 v1 v1.20 v1.11
 older-go-test:
@@ -61,6 +61,15 @@ shipped-large-test:
 # The checks of macOS and FreeBSD lint the same code.
 portable-short:
 	@$(SUBMAKE) PLATFORM=portable portable-run
+
+# The oldest compiler that Cargo.toml allows. Nothing is linked, so the C code of dependencies needs no optimisation.
+.PHONY: oldest-rust-check
+OLDEST_RUST := $(shell sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
+OLDEST_CHECK = CFLAGS=-O0 rustup run $(OLDEST_RUST) cargo check --locked --target-dir '$(abspath $(TARGET))/oldest-rust'
+oldest-rust-check:
+	@if rustup run $(OLDEST_RUST) true 2>/dev/null || rustup toolchain install $(OLDEST_RUST) --profile minimal --no-self-update; then \
+		$(OLDEST_CHECK) --workspace && cd crates/dqlite-vfs && $(OLDEST_CHECK); \
+	else tools/skip 'the oldest compiler' 'missing: Rust $(OLDEST_RUST), which rustup cannot fetch'; fi
 
 other-systems-check:
 	@if tools/deps aarch64-apple-darwin x86_64-unknown-freebsd; then $(SUBMAKE) clippy-macos-arm64 clippy-freebsd-amd64; \
