@@ -10,12 +10,14 @@ import json
 import re
 import struct
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
 from harness import ROOT, Failure, Installation, Node, free_address, until
+from harness.membership import advance_to_role
+from harness.waiting import TIMEOUT
 
 FILES = ("bin/*", "include/*.h", "lib/*.so", "lib/*.so.0", "lib/*.a", "lib/pkgconfig/*.pc")
 NODE_FILES = ("lib/systemd/system/*", "lib/*.d/*.conf", "share/dqlite-node/*/*")
@@ -23,6 +25,8 @@ LIBRARIES = ("libdqlite.so.0", "libcowsql.so.0", "libdqlitevfs.so", "libdqlite.a
 SHELLS = ("bash", "elvish", "fish", "powershell", "zsh")
 # Labels with a fixed set of values, which queries name.
 ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role", "check")
+# During its first copy an archiver reports only the first of these.
+ARCHIVER_KEYS = {f"status-key members[].report.archive_{name}" for name in ("writer", "commit", "complete")}
 
 
 def recorded(folder: Path) -> set[str]:
@@ -39,6 +43,9 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
         names = {name for path in sources for name in re.findall(pattern, path.read_text(encoding="utf-8"))}
         return names | {line.split()[1] for line in known if line.startswith(f"{kind} ")}
 
+    def awaited(*kinds: str) -> set[str]:
+        return {line for line in known - found if line.split()[0] in kinds}
+
     variables = candidates("variable", r'"((?:LIBDQLITE|LIBCOWSQL|DQLITE)_(?!TEST_)[A-Z_]+)"')
     found = {*_files(installation), *_commands(installation, scratch), *_variables(installation, scratch, variables)}
     found |= set(_node_files(installation, scratch / "node-files"))
@@ -49,18 +56,34 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
         client = node.open("x")
         client.execute("CREATE TABLE t(a)")
         until("the archive", lambda: installation.program.attempt("export", "--from", scratch / "store", "x", scratch / "exported.db"))
-        found |= until("the archiver's report", lambda: _archive_keys(installation, address))
-        # First the requests: those of a front end add keys and metrics.
-        found |= {*_requests(node), *_shell(installation, address), *_waits(installation, node), *_reports(installation, node)}
-        status = installation.run(installation.node_program, "status", "--servers", address, "--json", check=False)
-        found |= {*_keys("status", json.loads(status)), *_stubs(installation, scratch, address)}
+        # Before the requests, one of which replaces the archiver's report.
+        found |= _collect(lambda: _status(installation, node), ARCHIVER_KEYS)
+        if not ARCHIVER_KEYS <= found:
+            raise Failure(f"the archiver does not report {ARCHIVER_KEYS - found}")
+        # The requests of a front end add keys and metrics.
+        found |= {*_requests(node), *_shell(installation, address), *_waits(installation, node), *_stubs(installation, scratch, address)}
+        found |= _collect(lambda: [*_reports(installation, node), *_status(installation, node)], awaited("verify-key", "top-key", "status-key"))
         # Some metrics appear only after a failure, or with a second member.
         with suppress(Failure):
             client.query("SELECT no_such_column")
-        node.call("add", id=2, address=free_address())
-        node.call("assign", id=2, role=1)
-        found |= set(_routes(metrics, candidates("route", r'\bb"(/[a-z]*)"')))
+        routes, absent = candidates("route", r'\bb"(/[a-z]*)"'), free_address()
+
+        def scrape() -> Iterator[str]:
+            # Role management may demote it at any time.
+            until("a stand-by", lambda: advance_to_role(node, 2, absent, "stand-by"))
+            return _routes(metrics, routes)
+
+        found |= _collect(scrape, awaited("route", "metric", "metric-label"))
     return found
+
+
+def _collect(observe: Callable[[], Iterable[str]], awaited: set[str]) -> set[str]:
+    """Some lines appear late or only for a while, so this observes until it has seen all that are `awaited`, or the time is up."""
+    deadline, seen = time.monotonic() + TIMEOUT, set(observe())
+    while not awaited <= seen and time.monotonic() < deadline:
+        time.sleep(0.1)
+        seen.update(observe())
+    return seen
 
 
 def http_get(address: str, route: str) -> str | None:
@@ -98,9 +121,8 @@ def _node_files(installation: Installation, prefix: Path) -> Iterator[str]:
     yield from _lines("alert", re.findall(r"- alert: (\w+)", (prefix / "share/dqlite-node/prometheus/alerts.yml").read_text()))
 
 
-def _archive_keys(installation: Installation, address: str) -> set[str] | bool:
-    keys = set(_keys("status", json.loads(installation.program.run("status", "--servers", address, "--json").stdout)))
-    return "status-key members[].report.archive_writer" in keys and keys
+def _status(installation: Installation, node: Node) -> Iterator[str]:
+    return _keys("status", json.loads(installation.program.run("status", "--servers", node.address, "--json").stdout))
 
 
 def _reports(installation: Installation, node: Node) -> Iterator[str]:
