@@ -7,6 +7,7 @@ import ssl
 import threading
 import time
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from harness import ROOT, Failure, GoApp, NodeProgram, free_address, until
@@ -206,6 +207,7 @@ def test_an_earlier_release_refuses(tls, program_path, release_2):
         node = tls.node(name, *files("1", authority), host=NodeProgram([release_2 / "dqlite-node"], old, tls.folder))
         if tls.admits(node, "writer", "ca") or not tls.admits(node, "2", "ca"):
             raise Failure(f"{name}: only the certificate of a machine must be accepted")
-    # That library could not enforce the limits.
-    start = [program_path, "--data", "library", "--address", free_address(), "--new-cluster", *files("1")]
-    expect(tls.run(*start, ok=False, **old), "undefined symbol")
+    # That library could not enforce the limits. The server contains its own, whichever is installed.
+    node = tls.node("library", *files("1"), host=NodeProgram([program_path], old, tls.folder))
+    assert str(release_2) not in Path(f"/proc/{node.pid}/maps").read_text()
+    assert tls.admits(node, "writer", "ca")
