@@ -1,8 +1,10 @@
 """The options, fixtures and reports of all scenarios. docs/internals/testing.md introduces them."""
 
 import functools
+import itertools
 import os
 import random
+import re
 import shlex
 import shutil
 import signal
@@ -16,6 +18,7 @@ from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgra
 from harness.namespaces import NetworkNamespace
 
 STAGES = {"check", "shipped", "soak"}
+RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", "last": re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]}
 LOG_LINES = 40
 FOLDER, FAILED = pytest.StashKey(), pytest.StashKey()
 
@@ -27,6 +30,7 @@ def pytest_addoption(parser):
     group.addoption("--seed", type=int, default=1, help="the first seed of random scenarios")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
     group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
+    group.addoption("--size", action="append", default=[], metavar="NAME=NUMBER", help="replaces a default of the fixture `size`")
 
 
 def pytest_configure():
@@ -43,6 +47,14 @@ def pytest_generate_tests(metafunc):
 def pytest_itemcollected(item):
     if not STAGES & {marker.name for marker in item.iter_markers()}:
         item.add_marker("check")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    """The longest start first. A short one follows each, since a worker of xdist reserves its next scenario."""
+    seconds = {item: marker.args[0] for item in items if (marker := item.get_closest_marker("lasts"))}
+    pairs = itertools.zip_longest(sorted(seconds, key=seconds.get, reverse=True), [item for item in items if item not in seconds])
+    items[:] = [item for pair in pairs for item in pair if item]
 
 
 @pytest.hookimpl(wrapper=True)
@@ -69,7 +81,8 @@ def repeating_command(item):
     options = {name: item.config.getoption(name) for name in ("libraries", "program")}
     if "seed" in item.fixturenames:
         options.update(seed=item.callspec.params["seed"], faults=item.config.option.faults)
-    return shlex.join(["tools/scenarios", *(f"--{name}={value}" for name, value in options.items()), item.nodeid])
+    sizes = [f"--size={size}" for size in item.config.option.size]
+    return shlex.join(["tools/scenarios", *(f"--{name}={value}" for name, value in options.items()), *sizes, item.nodeid])
 
 
 @pytest.fixture(scope="session")
@@ -81,6 +94,13 @@ def dist(pytestconfig):
 @pytest.fixture(scope="session")
 def program_path(pytestconfig):
     return Path(pytestconfig.option.program).resolve(strict=True)
+
+
+@pytest.fixture(scope="session")
+def size(pytestconfig):
+    """`size("rounds", 6)` is 6, which CI uses, unless `--size rounds=200` is given."""
+    given = dict(size.split("=") for size in pytestconfig.option.size)
+    return lambda name, default: type(default)(given.get(name, default))
 
 
 @pytest.fixture(scope="session")
@@ -113,12 +133,24 @@ def debian(online):
 
 
 @pytest.fixture(scope="session")
-def release_2():
-    """The folder with the library and the server of that release. Building them takes minutes, so it is for the soak."""
-    build = [ROOT / "tools/build-commit", "bd4d8c1", "programs"]
-    if not (built := subprocess.check_output(["flock", build[0], *build], env={**os.environ, "PROFILE": "dev"}, text=True).strip()):
-        raise Missing("git does not have release 2")
-    return Path(built)
+def earlier_release(online):
+    """Takes a key of RELEASES, and returns the folder with its library and server. Building them takes minutes, so it is for the soak."""
+
+    @functools.cache
+    def build(number):
+        command = [ROOT / "tools/build-commit", RELEASES[number], "programs"]
+        with online():
+            built = subprocess.check_output(["flock", command[0], *command], env={**os.environ, "PROFILE": "dev"}, text=True).strip()
+        if not built:
+            raise Missing(f"git does not have release {number}")
+        return Path(built)
+
+    return build
+
+
+@pytest.fixture(scope="session")
+def release_2(earlier_release):
+    return earlier_release(2)
 
 
 @pytest.fixture(scope="session")

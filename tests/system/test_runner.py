@@ -1,6 +1,7 @@
 """The runner fails when it should, and says how to repeat a failure."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import pytest
 from harness import ROOT
 
 SAMPLES = """
+import pytest
 from harness import require
 
 def test_failing(folder, seed):
@@ -17,6 +19,14 @@ def test_failing(folder, seed):
 
 def test_lacking():
     require("no-such-program")
+
+@pytest.mark.lasts(10)
+def test_long(size):
+    assert size("rounds", 6) == 6
+
+@pytest.mark.lasts(20)
+def test_longest():
+    pass
 """
 
 
@@ -48,3 +58,9 @@ def test_an_unlisted_skip_is_recorded_and_fails_in_ci(run, folder):
     assert run("-k", "lacking").returncode == 0
     assert "lacking: no-such-program not found" in (folder / "skips").read_text()
     assert run("-k", "lacking", ci="true").returncode == 1
+
+
+def test_long_scenarios_start_first_and_take_sizes(run):
+    output = run("-v", "--size=rounds=7").stdout
+    assert re.findall(r"^test_samples.py::test_(\w+)", output, re.MULTILINE) == ["longest", "failing", "long", "lacking"]
+    assert "assert 7 == 6" in output and "--size=rounds=7 test_samples.py::test_long" in output
