@@ -160,10 +160,23 @@ def c_host(dist, build_folder):
 
 
 @pytest.fixture(scope="session")
-def c_library(debian, build_folder):
+def libraries(c_host, debian, build_folder):
+    """Takes `ours` or a Debian release, and returns tools/host.c on that library."""
+
+    @functools.cache
+    def library(name):
+        if name == "ours":
+            return c_host
+        debian(name)
+        return Library(name, build_folder)
+
+    return library
+
+
+@pytest.fixture(scope="session")
+def c_library(libraries):
     """tools/host.c on the newest C library."""
-    debian("sid")
-    return Library("sid", build_folder)
+    return libraries("sid")
 
 
 @pytest.fixture(scope="session")

@@ -23,10 +23,10 @@ class Busy(Failure):
 class Client:
     """One connection to the node at `address`."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, timeout: float = TIMEOUT) -> None:
         self._address = address
         with self._transport():
-            self._connection = wire_client.Conn(address, timeout=TIMEOUT)
+            self._connection = wire_client.Conn(address, timeout=timeout)
 
     def close(self) -> None:
         self._connection.close()
@@ -40,6 +40,15 @@ class Client:
         """Sends a request of `tools/wire_client.py`. Returns the fields of the response."""
         with self._transport():
             return self._checked(request, self._connection.call(request, **fields))
+
+    def send(self, request: str, **fields: object) -> None:
+        """Sends a request without waiting. `receive` reads the response."""
+        with self._transport():
+            self._connection.send(wire_client.encode_request(request, **fields))
+
+    def receive(self) -> dict[str, Any]:
+        with self._transport():
+            return self._checked("a request", self._connection.recv())
 
     def call_raw(self, request_type: int, body: bytes) -> tuple[int, bytes]:
         """Sends any message. Returns the type and the body of the response."""
@@ -58,13 +67,10 @@ class Client:
 
     def begin_query(self, sql: str) -> None:
         """Sends a query without waiting. `first_rows` reads the response."""
-        with self._transport():
-            self._connection.send(wire_client.encode_request("query_sql", db=0, sql=sql, params=None))
+        self.send("query_sql", db=0, sql=sql)
 
     def first_rows(self) -> list[list[Value]]:
-        with self._transport():
-            response = self._checked("a query", self._connection.recv())
-        return [[value for _, value in row] for row in response["rows"]]
+        return [[value for _, value in row] for row in self.receive()["rows"]]
 
     @contextmanager
     def _transport(self) -> Iterator[None]:
@@ -77,5 +83,7 @@ class Client:
         if response["response"] == "failure":
             code = response["code"]
             kind = Unavailable if code in LEADER_CHANGED else Busy if code & 0xFF == SQLITE_BUSY else Failure
-            raise kind(f"{self._address}: {what}: {response['message']} (code {code})")
+            error = kind(f"{self._address}: {what}: {response['message']} (code {code})")
+            error.code = code
+            raise error
         return response

@@ -189,6 +189,16 @@ class Cluster(ExitStack):
         node = self[which]
         self.on_leader(lambda leader: advance_to_role(leader, node.id, self._address(node), role), among)
 
+    def remove(self, which: Which, among: Sequence[Which] = ()) -> None:
+        """Removes the member with this node's ID."""
+        node_id = self[which].id
+
+        def attempt(leader: Node) -> None:
+            if node_id in [member["id"] for member in _members(leader)]:
+                request_change(leader, "remove", id=node_id)
+
+        self.on_leader(attempt, among)
+
     def roles(self, *among: Which) -> dict[int, str]:
         """The roles by the nodes' numbers, according to the leader."""
         roles = {member["address"]: ROLES[member["role"]] for member in self.on_leader(_members, among)}

@@ -13,7 +13,7 @@ from .client import Client
 from .machine import free_address
 from .process import Process
 from .tools import ROOT, library
-from .waiting import until
+from .waiting import TIMEOUT, until
 
 # What `tools/host.c` and `dqlite-node` print once they accept connections.
 READY = re.compile(r"^READY | serves at ", re.MULTILINE)
@@ -27,6 +27,8 @@ class Node(Process):
     ) -> None:
         """With `wait`, waits until the node is ready. Its output goes to a file named after `directory`, with the suffix `.log`."""
         self.address, self.directory, self.id = address, directory, 0
+        # How long new connections wait for a response.
+        self.timeout = TIMEOUT
         self._clients: list[Client] = []
         super().__init__(command, environment, directory.with_name(directory.name + ".log"), cwd)
         try:
@@ -43,7 +45,7 @@ class Node(Process):
 
     def connect(self) -> Client:
         """A connection that lasts as long as the node."""
-        self._clients.append(Client(self.address))
+        self._clients.append(Client(self.address, self.timeout))
         return self._clients[-1]
 
     def open(self, database: str) -> Client:
@@ -54,7 +56,7 @@ class Node(Process):
 
     def call(self, request: str, **fields: object) -> dict[str, Any]:
         """Sends one request on a connection of its own."""
-        with closing(Client(self.address)) as client:
+        with closing(Client(self.address, self.timeout)) as client:
             return client.call(request, **fields)
 
     def wait_for_leader(self) -> None:
@@ -84,6 +86,7 @@ class Library:
     def __init__(self, name: str, build: Path, runtime: str | None = None) -> None:
         """Compiles `tools/host.c` against the library, in a new folder below `build`. `runtime`: the Debian release of libc and SQLite."""
         self._library = library.Library(name, runtime)
+        self.name, self.is_c = name, self._library.is_c
         folder = build / f"host-{os.urandom(4).hex()}"
         folder.mkdir()
         self._host = self._library.compile(str(ROOT / "tools/host.c"), str(folder / "host"), str(folder))

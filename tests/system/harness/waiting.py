@@ -13,6 +13,9 @@ TIMEOUT = 60.0
 class Failure(Exception):
     """A node or a program did not do what was expected."""
 
+    # That of a failure response, if there was one.
+    code = 0
+
 
 class Unavailable(Failure):
     """A node is unreachable or is not the leader. Another try may succeed."""
