@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgram, compile_shim
 from harness.namespaces import NetworkNamespace
+from harness.tools import TARGET
 
 STAGES = {"check", "shipped", "soak"}
 RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", "last": re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]}
@@ -213,7 +214,8 @@ def private_network(has_private_network):
 @pytest.fixture
 def folder(request):
     """Kept after a failure, whose report shows its files `*.log`. Unlike `tmp_path`, it is short enough for the path of a socket."""
-    path = request.node.stash[FOLDER] = Path(tempfile.mkdtemp(prefix="dqlite-test-"))
+    parent = TARGET if request.node.get_closest_marker("on_disk") else None
+    path = request.node.stash[FOLDER] = Path(tempfile.mkdtemp(prefix="dqlite-test-", dir=parent))
     yield path
     if FAILED not in request.node.stash:
         shutil.rmtree(path)

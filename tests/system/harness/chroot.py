@@ -4,7 +4,11 @@ import os
 import shutil
 import stat
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from .namespaces import make_mounts_private, private_processes
 
 # Where the library under test is, inside the system.
 LIBRARIES = "/run/ours"
@@ -23,10 +27,22 @@ ETC = {
 }
 
 
+@contextmanager
+def system(root: Path, libraries: Path) -> Iterator[None]:
+    """`mount_system` and `private_processes`, for a scenario in a private network."""
+    make_mounts_private()
+    with private_processes():
+        try:
+            mount_system(root, libraries)
+            yield
+        finally:
+            subprocess.run(["umount", "--lazy", root], check=True)
+
+
 def mount_system(root: Path, libraries: Path) -> None:
     """Needs root, and a mount namespace of its own: all that the daemons write goes away with that."""
     for name in ("bin", "sbin", "lib", "lib64"):
-        if not os.path.lexists(root / name):
+        with suppress(FileExistsError):
             (root / name).symlink_to(f"usr/{name}")
     for name in ("proc", "sys", *TEMPORARY):
         (root / name).mkdir(exist_ok=True)

@@ -60,9 +60,9 @@ class Client:
     def execute(self, sql: str, parameters: Sequence[Value] = ()) -> None:
         self.call("exec_sql", db=0, sql=sql, params=parameters)
 
-    def query(self, sql: str) -> list[list[Value]]:
+    def query(self, sql: str, parameters: Sequence[Value] = ()) -> list[list[Value]]:
         with self._transport():
-            response = self._checked(sql, self._connection.query(sql))
+            response = self._checked(sql, self._connection.query(sql, parameters or None))
         return [[value for _, value in row] for row in response["rows"]]
 
     def begin_query(self, sql: str) -> None:

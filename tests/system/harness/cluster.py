@@ -17,10 +17,11 @@ from .machine import free_address
 from .membership import ROLES, advance_to_role, request_change
 from .network import Network
 from .node import Host, Node
+from .probes import metrics
 from .process import Process
 from .relays import Relays
 from .servers import NodeProgram
-from .waiting import Failure, Unavailable, until
+from .waiting import TIMEOUT, Failure, Unavailable, until
 
 T = TypeVar("T")
 
@@ -48,6 +49,8 @@ class Cluster(ExitStack):
         super().__init__()
         self._host, self._network, self._options, self._folder = host, network, options, folder
         self._setups: dict[Node, Setup] = {}
+        # The limit in seconds for a start, a leader and a response. Large databases need more.
+        self.patience = TIMEOUT
 
     def __getitem__(self, which: Which) -> Node:
         return which if isinstance(which, Node) else dict(enumerate(self, 1))[which]
@@ -86,7 +89,7 @@ class Cluster(ExitStack):
             self._network.route(number, proxy, address)
         path = directory if isinstance(directory, Path) else self.folder / (directory or f"node{number}")
         node = self.enter_context(Node((), {}, path, address, wait=False))
-        node.id = number
+        node.id, node.timeout = number, self.patience
         self._setups[node] = Setup(host or self._host, [*self._options, *options], environment or {}, wrapper, proxy)
         return node
 
@@ -107,7 +110,7 @@ class Cluster(ExitStack):
 
     def wait_until_ready(self, which: Which) -> None:
         node = self[which]
-        until(f"the start of {node.directory}", lambda: self._setups[node].host.is_ready(node))
+        until(f"the start of {node.directory}", lambda: self._setups[node].host.is_ready(node), self.patience)
 
     def join(self, which: Which, role: str | None = "voter") -> Node:
         """Starts a node as a new member; if no other runs, as the first. Only in a C host does it get `role`: the others choose theirs."""
@@ -154,7 +157,7 @@ class Cluster(ExitStack):
                     reason = str(error)
             raise Unavailable(reason)
 
-        return until("work on the leader", attempt)
+        return until("work on the leader", attempt, self.patience)
 
     def leads(self, which: Which) -> bool:
         """Whether the node runs and takes itself for the leader."""
@@ -210,6 +213,17 @@ class Cluster(ExitStack):
 
     def query(self, sql: str, database: str = "app", among: Sequence[Which] = ()) -> list[list[Value]]:
         return self._on_database(lambda client: client.query(sql), database, among)
+
+    def url(self, database: str) -> str:
+        """For a stub."""
+        return f"dqlite://{self.servers()}/{database}"
+
+    def metrics_address(self, number: int) -> str:
+        """The value of `--metrics` or LIBDQLITE_METRICS that `metrics` expects of this node."""
+        return f"@{self.folder.name}-metrics{number}"
+
+    def metrics(self, which: Which, page: str = "metrics") -> dict[str, float]:
+        return metrics(self.metrics_address(self.number(which)), page, self.patience)
 
     # Commands of dqlite-node
 
@@ -304,7 +318,7 @@ class Cluster(ExitStack):
 
     def _on_database(self, work: Callable[[Client], T], database: str, among: Sequence[Which]) -> T:
         def attempt(leader: Node) -> T:
-            with closing(Client(leader.address)) as client:
+            with closing(Client(leader.address, self.patience)) as client:
                 client.call("open", filename=database)
                 return work(client)
 

@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from .skips import require
 from .waiting import Failure, Missing
 
-CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
+CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWNET = 0x20000, 0x20000000, 0x40000000
 
 
 class NetworkNamespace:
@@ -48,6 +48,19 @@ def make_mounts_private() -> None:
         _call("unshare", CLONE_NEWNS)
         subprocess.run(["mount", "--make-rprivate", "/"], check=True)
         _private_mounts.add(os.readlink("/proc/thread-self/ns/mnt"))
+
+
+@contextmanager
+def private_processes() -> Iterator[None]:
+    """What the block starts is in a PID namespace, and ends with it. The block must reap its own children, and can start no thread."""
+    with open("/proc/thread-self/ns/pid", "rb") as before:
+        _call("unshare", CLONE_NEWPID)
+        try:
+            # The first process ends with its input, even if the test is killed, and the kernel then kills the others.
+            with subprocess.Popen(["cat"], stdin=subprocess.PIPE):
+                yield
+        finally:
+            _call("setns", before.fileno(), CLONE_NEWPID)
 
 
 def ip(*commands: str) -> None:

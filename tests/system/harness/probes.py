@@ -33,10 +33,10 @@ def peak_of(command: Sequence[str]) -> float:
     return peak
 
 
-def metrics(address: str, page: str = "metrics") -> dict[str, float]:
+def metrics(address: str, page: str = "metrics", seconds: float = TIMEOUT) -> dict[str, float]:
     """The metrics at the abstract address `@NAME`, by name and labels without `node`."""
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(TIMEOUT)
+        connection.settimeout(seconds)
         connection.connect("\0" + address[1:])
         connection.sendall(f"GET /{page} HTTP/1.0\r\n\r\n".encode())
         lines = [line.rpartition(" ") for line in connection.makefile() if line.startswith("dqlite_")]

@@ -89,6 +89,10 @@ class Process:
     def resume(self) -> None:
         self.send_signal(signal.SIGCONT)
 
+    def wait(self, seconds: float = TIMEOUT) -> int:
+        """Waits for its exit status."""
+        return self._process.wait(seconds)
+
     def stop(self) -> None:
         """Sends SIGTERM, and expects a clean exit."""
         self._process.terminate()
