@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
+import fcntl
 import re
 import shutil
 import subprocess
-import sys
 
-from harness import ROOT, skip
+from harness import ROOT, Missing
+from harness.tools import TARGET
 
 RULES = ROOT / "crates/dqlite-node/prometheus/alerts.yml"
 
@@ -21,8 +21,9 @@ def command(name: str) -> list[str]:
     """The program on the path, or else Debian's. That is only unpacked, since installing it would start a service."""
     if shutil.which(name):
         return [name]
-    folder = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools/prometheus"
-    if not (folder / "run").exists() and subprocess.call([ROOT / "tools/debian-root", "bookworm", folder, "prometheus"]):
-        skip("alerts", f"{name} not found, and Debian's package cannot be fetched")
-        sys.exit(0)
+    folder = TARGET / "tools/prometheus"
+    with open(f"{folder}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "run").exists() and subprocess.call([ROOT / "tools/debian-root", "bookworm", folder, "prometheus"]):
+            raise Missing(f"{name} not found, and Debian's package cannot be fetched")
     return [str(folder / "run"), name]

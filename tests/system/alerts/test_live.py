@@ -1,8 +1,6 @@
-#!/usr/bin/env python3
 """Prometheus scrapes three nodes on loopback, with the manual's configuration and the shipped rules. It takes about ten minutes.
 
 A writer is blocked, one node stops, then the majority, and all return. The right alerts must fire, and end.
-usage: live DQLITE_NODE
 """
 
 from __future__ import annotations
@@ -11,30 +9,29 @@ import json
 import os
 import re
 import shutil
-import sys
 import time
 import urllib.request
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-from harness import ROOT, Busy, Failure, Node, NodeProgram, Process, free_address, until, workspace
-from prometheus import RULES, command, metrics_in_rules
+import pytest
+from alerts.prometheus import RULES, command, metrics_in_rules
+from harness import ROOT, Busy, Failure, Node, Process, free_address, until
 
 ALERT_TIMEOUT = 600
 
 
 class Prometheus(Process):
-    def __init__(self, folder: Path, targets: list[str]) -> None:
+    def __init__(self, program: list[str], folder: Path, targets: list[str]) -> None:
         example = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/monitoring.md").read_text(), re.DOTALL)[0]
         config, count = re.subn(r"targets: \[.*\]", f"targets: {json.dumps(targets)}", example)
         assert count == example.count("targets") == 1, "the example's targets must all be replaced"
         (folder / "prometheus.yml").write_text(re.sub(r"/usr/share/\S+", str(RULES), config))
         self._address = free_address()
         options = [f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/tsdb", f"--web.listen-address={self._address}"]
-        super().__init__([*command("prometheus"), *options], os.environ, folder / "prometheus.log")
+        super().__init__([*program, *options], os.environ, folder / "prometheus.log")
 
     def get(self, path: str) -> Any:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{self._address}/api/v1/{path}", timeout=60) as answer:
@@ -69,43 +66,33 @@ def block_writer(leader: Node, prometheus: Prometheus) -> None:
     holder.execute("COMMIT")
 
 
-def main(program: NodeProgram, folder: Path, running: ExitStack) -> None:
-    metrics = {free_address(): free_address() for _ in range(3)}
-    addresses, servers = list(metrics), ",".join(metrics)
-
-    def serve(address: str, *how: str) -> Node:
-        options = ["--address", address, "--metrics", metrics[address], "--archive", str(folder / "archive"), *how]
-        return running.enter_context(program.serve(folder / f"node{addresses.index(address)}", address, *options))
-
-    nodes = {it: serve(it, "--new-cluster" if it == addresses[0] else f"--join={addresses[0]}") for it in addresses}
-    program.wait_until_healthy(addresses)
-    program.require("sql", "--servers", servers, "app", "CREATE TABLE t(a)")
-    program.require("verify", "--servers", servers)
-    prometheus = running.enter_context(Prometheus(folder, list(metrics.values())))
+@pytest.mark.soak
+@pytest.mark.lasts(600)
+def test_alerts_fire_and_end_in_prometheus(cluster, folder, online):
+    with online():
+        program = command("prometheus")
+    targets = [free_address() for _ in range(3)]
+    for target in targets:
+        cluster.grow(1, "--metrics", target, "--archive", str(folder / "archive"))
+    cluster.wait_until_healthy()
+    cluster.execute("CREATE TABLE IF NOT EXISTS t(a)")
+    cluster.program.require("verify", "--servers", cluster.servers())
+    prometheus = cluster.enter_context(Prometheus(program, folder, targets))
     prometheus.wait_for("Server is ready")
     until("three scraped nodes", lambda: prometheus.values("dqlite_ready") == [1, 1, 1])
     assert prometheus.values("dqlite_disk_size_bytes") == [shutil.disk_usage(folder).total] * 3
     prometheus.expect("healthy", set())
 
-    leader = program.status(addresses)["leader"]
-    follower = next(it for it in addresses if it != leader)
-    nodes[follower].kill()
-    block_writer(nodes[leader], prometheus)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    follower.kill()
+    block_writer(leader, prometheus)
     prometheus.expect("one node is down", {"DqliteNodeDown", "DqliteMemberLags"})
-    nodes[leader].kill()
+    leader.kill()
     prometheus.expect("the majority is down", {"DqliteNodeDown", "DqliteNoLeader"})
-    serve(leader)
-    serve(follower)
+    cluster.start(leader)
+    cluster.start(follower)
     prometheus.expect("all are back", set())
 
     unseen = metrics_in_rules() - set(prometheus.get("label/__name__/values"))
     assert unseen == {"dqlite_certificate_renewal_timestamp_seconds"}, f"only the metric of TLS may be missing: {unseen}"
     assert "Evaluating rule failed" not in prometheus.output(), prometheus.output()
-    print("alerts with Prometheus: ok")
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    with workspace() as scratch, ExitStack() as stack:
-        main(NodeProgram([Path(sys.argv[1]).resolve()], os.environ), scratch, stack)

@@ -1,8 +1,6 @@
-#!/usr/bin/env python3
 """Unit tests of the Prometheus rules, with promtool. Each case changes a healthy cluster, and names all alerts that must fire.
 
 Also checks that the rules use only metrics that exist, and that the manual has each alert and its remedy.
-usage: run
 """
 
 from __future__ import annotations
@@ -10,13 +8,11 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import sys
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-from harness import ROOT, workspace
-from prometheus import RULES, command, metrics_in_rules
+import pytest
+from alerts.prometheus import RULES, command, metrics_in_rules
+from harness import ROOT
 
 # A series is "NODE METRIC LABEL...". Its values are in promtool's notation, one every 30 s; a number stays constant.
 Series = dict[str, Any]
@@ -142,7 +138,7 @@ def annotation_test(external_labels: dict[str, str], manual: str) -> dict[str, A
     }
 
 
-def check_names() -> None:
+def test_the_rules_agree_with_the_code_and_the_manual():
     # tests/process/metrics.rs compares this table with the code.
     known = {row.split("\t")[0] for row in (ROOT / "docs/metrics.tsv").read_text().splitlines()}
     assert metrics_in_rules() <= known, f"no such metrics: {metrics_in_rules() - known}"
@@ -157,18 +153,23 @@ def check_names() -> None:
     assert tested == set(remedies), f"alerts without a case: {tested ^ set(remedies)}"
 
 
-def main() -> None:
-    quick = [unit_test(name, {**HEALTHY, **changes}, firing) for name, (changes, firing) in CASES.items()]
-    quick += [annotation_test({}, "file:///usr/share/doc/dqlite-doc/html/docs"), annotation_test({"dqlite_manual": "/book/docs"}, "/book/docs")]
-    slow = [unit_test(name, {**ONE_NODE, **changes}, firing) for name, (changes, firing) in SLOW_CASES.items()]
-    with workspace() as folder:
-        for interval, tests in (("30s", quick), ("2h", slow)):
-            suite = {"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": [{**it, "interval": interval} for it in tests]}
-            (folder / f"{interval}.yml").write_text(json.dumps(suite))
-        subprocess.run([*command("promtool"), "test", "rules", *folder.glob("*.yml")], check=True, timeout=300)
-    check_names()
-    print(f"alerts: {len(quick) + len(slow)} cases passed")
+@pytest.fixture
+def promtool(folder, online):
+    with online():
+        program = command("promtool")
+
+    def run(interval, tests):
+        suite = {"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": [{**it, "interval": interval} for it in tests]}
+        (folder / "tests.yml").write_text(json.dumps(suite))
+        subprocess.run([*program, "test", "rules", folder / "tests.yml"], check=True, timeout=300)
+
+    return run
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize(("interval", "usual", "cases"), [("30s", HEALTHY, CASES), ("2h", ONE_NODE, SLOW_CASES)], ids=["minutes", "days"])
+def test_the_right_alerts_fire(promtool, interval, usual, cases):
+    promtool(interval, [unit_test(name, {**usual, **changes}, firing) for name, (changes, firing) in cases.items()])
+
+
+def test_alerts_link_to_the_manual(promtool):
+    promtool("30s", [annotation_test({}, "file:///usr/share/doc/dqlite-doc/html/docs"), annotation_test({"dqlite_manual": "/book/docs"}, "/book/docs")])
