@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import Failure, NodeProgram, Process, until
 from harness.waiting import Unavailable
-from programs import Host
+from hosts.programs import Host
 
 
 class Administrator:
