@@ -17,9 +17,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 
-import samples
 from harness import Failure, Installation, NodeProgram, until
-from samples import ADDRESS, NAMES, NEW_DATABASE, Made, Queries, Sample
+from releases import samples
+from releases.samples import ADDRESS, NAMES, NEW_DATABASE, Made, Queries, Sample
 
 # A key for tests, which protects nothing.
 RECIPIENT = "age1hm5f6jw4vunmv350089nr0cuw8uaf9kdafnphsmltl57lnv2ffnsk5ju2r"

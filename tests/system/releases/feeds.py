@@ -12,10 +12,10 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
-import samples
-from archives import Archive
 from harness import Failure, Installation, NodeProgram, Process, until
-from samples import ADDRESS, Made, Sample
+from releases import samples
+from releases.archives import Archive
+from releases.samples import ADDRESS, Made, Sample
 
 Event = dict[str, Any]
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from harness import Cluster, Failure, Installation, Network, Node, NodeProgram, Value, require_free, until
-from interfaces import http_get
+from releases.interfaces import http_get
 
 Queries = dict[str, list[list[object]]]
 Databases = dict[str, Queries]
@@ -53,7 +53,6 @@ class Sample:
         self._archive, self._installation, self._scratch = archive, installation, scratch
         self._info: dict[str, Any] = json.loads(archive.with_name(f"{self.name}.json").read_text(encoding="utf-8"))
         self.kind: str = self._info["kind"]
-        self.environments: list[dict[str, str]] = self._info.get("environments", [{}])
 
     def unpack(self) -> Path:
         """A new data directory with the content of the sample."""

@@ -1,0 +1,81 @@
+"""Programs written against earlier releases keep working, and the data of those releases opens whole."""
+
+import fcntl
+
+import pytest
+from harness import Failure, Installation
+from releases import interfaces
+from releases.recordings import RECORDED, descriptions, load, record_samples, release_name, without_settings
+
+pytestmark = [pytest.mark.check, pytest.mark.shipped]
+
+SAMPLES = descriptions(RECORDED)
+OPENINGS = [
+    pytest.param(name, environment, id="-".join([name, *map("-".join, environment.items())]))
+    for name, description in SAMPLES.items()
+    for environment in description.get("environments", [{}])
+]
+
+
+def of_kind(kind):
+    return [name for name, description in SAMPLES.items() if description["kind"] == kind]
+
+
+@pytest.fixture(scope="session")
+def installation(dist, program_path, build_folder):
+    with without_settings():
+        return Installation(dist, program_path, build_folder / "releases-prefix")
+
+
+@pytest.fixture(autouse=True)
+def isolation(has_private_network):
+    """Without network namespaces, the scenarios take turns at the recorded ports."""
+    with without_settings(), open(__file__) as lock:
+        if not has_private_network:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+@pytest.fixture
+def sample(name, installation, folder):
+    return load(RECORDED, name, installation, folder)
+
+
+def test_the_last_release_is_recorded(installation):
+    name = release_name(installation, earlier_by=1)
+    assert (RECORDED / f"interfaces-{name}.txt").exists() and any(RECORDED.glob(f"{name}-*.tar.gz")), "only make release may raise the number"
+
+
+def test_the_build_has_no_seeded_bugs(dist, program_path):
+    assert not [path for path in (dist / "libdqlite.so.0", program_path) if b"LIBDQLITE_TEST_UNCHECKED_READS" in path.read_bytes()]
+
+
+def test_all_recorded_interfaces_exist(installation, folder):
+    wanted = interfaces.recorded(RECORDED)
+    assert wanted
+    gone = sorted(wanted - interfaces.offered(installation, folder, wanted))
+    assert not gone, "\n".join(gone)
+
+
+@pytest.mark.parametrize(("name", "environment"), OPENINGS)
+def test_a_sample_opens_whole(sample, environment):
+    sample.check_opens(sample.unpack(), environment)
+
+
+@pytest.mark.parametrize("name", of_kind("library"))
+def test_a_sample_replicates_to_new_nodes(sample):
+    sample.check_replicates()
+
+
+@pytest.mark.parametrize("name", [of_kind(kind)[0] for kind in ("library", "archive", "feed", "feed-buffer")])
+def test_files_lost_from_a_sample_are_noticed(sample):
+    directory = sample.unpack()
+    for path in directory.glob(sample.LOSABLE):
+        path.unlink()
+    with pytest.raises(Failure):
+        sample.check_opens(directory, {})
+
+
+@pytest.mark.lasts(20)
+def test_samples_of_this_build_can_be_recorded(installation, folder):
+    record_samples("unreleased", installation, folder)
