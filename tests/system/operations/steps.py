@@ -8,11 +8,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import Failure, free_address, until
-from machines import Machine, Release
-from offline import Fault, copy_log_as_documented, damage_log
-from procedures import Embedded
-from site_state import VOTERS, Site
+from harness import Failure, NodeProgram, free_address, until
+from operations.machines import Machine
+from operations.offline import Fault, Recovery, copy_log_as_documented, damage_log
+from operations.site_state import VOTERS, Site
 
 MEMBERS_MAX = 5
 # How long a machine may stay down before the next step: the leader looks at the roles twice meanwhile.
@@ -20,11 +19,11 @@ AWAY_SECONDS = 2.5
 
 
 class Operator:
-    def __init__(self, site: Site, seed: int, embedded: Embedded) -> None:
-        self._site, self._random, self._embedded = site, random.Random(seed), embedded
+    def __init__(self, site: Site, seed: int, recovery: Recovery) -> None:
+        self._site, self._random, self._recovery = site, random.Random(seed), recovery
         self._backups: list[tuple[Path, frozenset[int]]] = []
 
-    def found(self, release: Release) -> str:
+    def found(self, release: NodeProgram) -> str:
         site = self._site
         site.members = [site.new_machine(release) for _ in range(VOTERS)]
         if release == site.release and self._random.random() < 0.5:
@@ -156,8 +155,8 @@ class Operator:
             wiped = self._random.choice(site.members)
             self._give_up_all_but(wiped)
             machine = site.new_machine(site.release, wiped.address)
-            words = ("restore", "--new", machine.directory, "--address", machine.address, folder)
-            if self._is_killed(*words) and not (machine.directory / "info.yaml").exists():
+            words = ("restore", "--new", machine.node.directory, "--address", machine.address, folder)
+            if self._is_killed(*words) and not (machine.node.directory / "info.yaml").exists():
                 site.release.require(*words)
             site.members = [machine]
             site.rows.go_back_to(rows)
@@ -175,8 +174,8 @@ class Operator:
             self._give_up_all_but(machine)
             machine.release, machine.generation = site.release, site.generation
             if is_damaged := self._random.random() < 0.3:
-                damage_log(machine.directory)
-            self._finish("recover", machine.directory)
+                damage_log(machine.node.directory)
+            self._finish("recover", machine.node.directory)
             site.members = [machine]
             machine.start()
             if is_damaged or machine.address != view.leader:
@@ -195,8 +194,8 @@ class Operator:
             other = self._random.choice([machine for machine in site.members if machine is not source])
             self._give_up_all_but(source, other)
             site.members = [source, other]
-            self._embedded.recovery.set_members(source.directory, [(ids[machine.address], machine.address) for machine in site.members], self._fault())
-            copy_log_as_documented(source.directory, other.directory)
+            self._recovery.set_members(source.node.directory, [(ids[machine.address], machine.address) for machine in site.members], self._fault())
+            copy_log_as_documented(source.node.directory, other.node.directory)
             for machine in self._shuffled(site.members):
                 machine.generation = site.generation
                 machine.start()
@@ -229,8 +228,8 @@ class Operator:
             moves = {machine.address: free_address() for machine in site.members}
             for machine in site.members:
                 if len(site.members) > 1:
-                    self._finish("renumber", machine.directory, *(f"{old}={new}" for old, new in moves.items()))
-                machine.address = moves[machine.address]
+                    self._finish("renumber", machine.node.directory, *(f"{old}={new}" for old, new in moves.items()))
+                machine.node.address = moves[machine.address]
             for machine in self._shuffled(site.members):
                 machine.start()
         site.settle()
@@ -238,10 +237,14 @@ class Operator:
 
     def _fault(self) -> Fault | None:
         fault = Fault.draw(self._random)
-        return fault if self._random.random() < 0.5 and self._embedded.interrupts else None
+        return fault if self._random.random() < 0.5 and self._recovery.interrupts else None
 
     def _is_killed(self, *words: str | Path) -> bool:
-        return self._site.release.is_interrupted(self._fault(), self._site.folder / "trace", *words)
+        program = self._site.release
+        if fault := self._fault():
+            return fault.run([*program.command, *words], program.environment, self._site.folder / "trace") is not None
+        program.require(*words)
+        return False
 
     def _finish(self, *words: str | Path) -> None:
         if self._is_killed(*words):

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import ROOT, Failure, skip
+from harness import ROOT, Failure
 from harness.tools import library
 from harness.waiting import TIMEOUT
 
@@ -22,11 +22,7 @@ KILL = "signal=KILL"
 
 
 def has_strace() -> bool:
-    """Without strace no command is interrupted, which is reported as a skip."""
-    if shutil.which("strace") and subprocess.run(["strace", "-o", os.devnull, "true"], capture_output=True).returncode == 0:
-        return True
-    skip("operator, commands that fail midway", "strace is missing or may not trace")
-    return False
+    return bool(shutil.which("strace")) and subprocess.run(["strace", "-o", os.devnull, "true"], capture_output=True).returncode == 0
 
 
 @dataclass(frozen=True)
@@ -63,10 +59,11 @@ def succeed(done: subprocess.CompletedProcess[str]) -> str:
 
 
 class Recovery:
-    """`dqlite_node_recover_ext` of one library."""
+    """`dqlite_node_recover_ext` of one library. `interrupts`: whether scenarios may kill it, and other commands, midway."""
 
     def __init__(self, name: str, build: Path) -> None:
         self._library = library.Library(name)
+        self.interrupts = not self._library.is_c and has_strace()
         folder = build / f"recover-{os.urandom(4).hex()}"
         folder.mkdir()
         self._program = self._library.compile(str(Path(__file__).with_name("recover.c")), str(folder / "recover"), str(folder))

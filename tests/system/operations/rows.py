@@ -7,8 +7,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from harness import Failure, until
-from machines import Release
+from harness import Failure, NodeProgram, until
 
 PAUSE_SECONDS = 0.2
 
@@ -16,7 +15,7 @@ PAUSE_SECONDS = 0.2
 class Rows:
     """`servers` returns the `--servers` of the present cluster."""
 
-    def __init__(self, commands: Release, servers: Callable[[], str]) -> None:
+    def __init__(self, commands: NodeProgram, servers: Callable[[], str]) -> None:
         self._commands, self._servers = commands, servers
         self._numbers = itertools.count()
         self._acknowledged: set[int] = set()

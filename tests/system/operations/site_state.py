@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
-from harness import Failure, until
+from harness import Cluster, Failure, NodeProgram, until
 from harness.waiting import Unavailable
-from machines import Machine, Release, View
-from rows import Rows
+from operations.machines import Machine, View
+from operations.rows import Rows
 
 VOTERS = 3
 # The exit status of a node that was told that it was removed.
@@ -20,21 +19,19 @@ STATUS_TRIES = 5
 class Site:
     """`members` belong to the present cluster. `strays` were removed from it, or belong to an earlier one."""
 
-    def __init__(self, folder: Path, release: Release) -> None:
-        self.folder, self.release = folder, release
+    def __init__(self, cluster: Cluster, *options: str) -> None:
+        """`options` are for all nodes."""
+        self._cluster, self._options = cluster, options
+        self.folder, self.release = cluster.folder, cluster.program
         self.members: list[Machine] = []
         self.strays: list[Machine] = []
         self.generation = 0
-        self.rows = Rows(release, self.servers)
+        self.rows = Rows(self.release, self.servers)
         self._all: list[Machine] = []
 
-    def new_machine(self, release: Release, address: str | None = None) -> Machine:
-        self._all.append(Machine(self.folder / f"node{len(self._all)}", release, self.generation, address))
+    def new_machine(self, release: NodeProgram, address: str | None = None) -> Machine:
+        self._all.append(Machine(self._cluster, self._cluster.new(*self._options, address=address), release, self.generation))
         return self._all[-1]
-
-    def kill_all(self) -> None:
-        for machine in self._all:
-            machine.kill()
 
     def servers(self) -> str:
         return ",".join(machine.address for machine in self.members)
@@ -92,12 +89,12 @@ class Site:
 
     def _check_exits(self) -> None:
         for machine in self._all:
-            status = machine.exit_status()
+            status = machine.node.exit_status() if machine.started else None
             # A node of an earlier release believes any cluster.
             if status == REMOVED and machine in self.strays and (machine.removed or machine.release != self.release):
                 machine.kill()
             elif status is not None:
-                raise Failure(f"{machine} exited with {status}: {machine.last_words()}")
+                machine.node.require_running()
 
     def _verify(self) -> None:
         """Fails on any finding, since no step damages data. A cluster whose members all run must get a complete result."""
