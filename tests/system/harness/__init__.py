@@ -12,9 +12,9 @@ Scenarios get all this from the fixtures in `tests/system/conftest.py`. A script
 The same for `dqlite-node`:
 
     program = NodeProgram(["dist/dev/dqlite-node"], {**os.environ, "LD_LIBRARY_PATH": "dist/dev"})
-    with workspace() as folder, Servers(program, folder, "--pages", "write") as servers:
-        servers.grow(3)
-        program.require("sql", "--servers", servers.leader(), "app", "CREATE TABLE t(a)")
+    with workspace() as folder, Cluster(program, folder=folder) as cluster:
+        cluster.grow(3, "--pages", "write")
+        program.require("sql", "--servers", cluster.servers(), "app", "CREATE TABLE t(a)")
 
 Every wait is for a condition and has a time limit. Whatever goes wrong raises `Failure`.
 """
@@ -29,7 +29,7 @@ from .network import Network
 from .node import GoApp, Library, Node
 from .process import Process
 from .relays import Relays
-from .servers import NodeProgram, Servers
+from .servers import NodeProgram
 from .skips import require, skip
 from .tools import ROOT
 from .waiting import Failure, Missing, Unavailable, until
@@ -50,7 +50,6 @@ __all__ = [
     "NodeProgram",
     "Process",
     "Relays",
-    "Servers",
     "Unavailable",
     "Value",
     "compile_shim",

@@ -1,16 +1,14 @@
-"""The program `dqlite-node`: its commands, its nodes, and clusters of them."""
+"""The program `dqlite-node`: its commands and its nodes."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 from .lan import SUBNET
-from .machine import free_address
 from .node import Node
 from .waiting import TIMEOUT, Failure, Unavailable, until
 
@@ -108,39 +106,3 @@ class NodeProgram:
     def within(self, *wrapper: str) -> NodeProgram:
         """The same program, executed by a wrapper."""
         return NodeProgram([*wrapper, *self.command], self.environment, self._cwd)
-
-
-class Servers(ExitStack):
-    """A cluster of `dqlite-node` without TLS, whose nodes have the same options. The end of the `with` block kills them."""
-
-    def __init__(self, program: NodeProgram, folder: Path, *options: str) -> None:
-        super().__init__()
-        self._program, self._folder, self._options = program, folder, options
-        self.addresses: list[str] = []
-        self.nodes: dict[str, Node] = {}
-
-    def grow(self, count: int) -> None:
-        """Adds nodes, and waits until the cluster is healthy. The first node founds it."""
-        for _ in range(count):
-            how = ["--join", ",".join(self.addresses)] if self.addresses else ["--new-cluster"]
-            self.addresses.append(free_address())
-            self._serve(self.addresses[-1], *how)
-        self._program.wait_until_healthy(self.addresses)
-
-    def restart(self, address: str) -> None:
-        """Stops a node as a service manager does, starts it again, and waits until the cluster is healthy."""
-        self.nodes[address].stop()
-        self._serve(address)
-        self._program.wait_until_healthy(self.addresses)
-
-    def leader(self) -> str:
-        """Waits for a leader, and returns its address."""
-        return str(until("a leader", lambda: self._program.status(self.addresses).get("leader") or False))
-
-    def url(self, database: str) -> str:
-        """For a stub."""
-        return f"dqlite://{','.join(self.addresses)}/{database}"
-
-    def _serve(self, address: str, *options: str) -> None:
-        directory = self._folder / f"node{self.addresses.index(address)}"
-        self.nodes[address] = self.enter_context(self._program.serve(directory, address, "--address", address, *self._options, *options))

@@ -1,12 +1,13 @@
-"""An ordinary program: reads a table that nobody changes again and again, in transactions. usage: reader.py DATABASE SECONDS"""
+"""An ordinary program: reads a table that nobody changes again and again, in transactions. usage: reader.py DATABASE
+It ends with its input."""
+import select
 import sqlite3
 import sys
-import time
 
 db = sqlite3.connect(sys.argv[1], isolation_level=None)
 db.execute("PRAGMA cache_size = 5")
-end, done, errors, expected = time.time() + float(sys.argv[2]), 0, 0, None
-while time.time() < end:
+done, errors, expected = 0, 0, None
+while not select.select([sys.stdin], [], [], 0)[0]:
     try:
         db.execute("BEGIN")
         found = [db.execute("SELECT count(*), sum(a), total(length(b)) FROM t").fetchone() for _ in range(2)]
@@ -20,4 +21,4 @@ while time.time() < end:
     if found != [expected] * 2:
         sys.exit(f"{expected} twice expected, found {found}")
     done += 1
-print(f"{done} scans, {errors} errors")
+    print(f"{done} scans, {errors} errors")

@@ -8,7 +8,7 @@ ACCOUNTS, EACH = 50, 100
 random.seed(sys.argv[3])
 db = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=30)
 end, done, refused = time.time() + float(sys.argv[2]), 0, 0
-while time.time() < end:
+while time.time() < end or done < 3:
     try:
         if random.random() < 0.3:
             total, count = db.execute("SELECT sum(money), count(*) FROM accounts").fetchone()

@@ -1,12 +1,13 @@
-"""An ordinary program: inserts numbers and prints each one that was acknowledged. usage: writer.py DATABASE SECONDS"""
+"""An ordinary program: inserts numbers and prints each one that was acknowledged. usage: writer.py DATABASE
+It ends with its input."""
+import select
 import sqlite3
 import sys
-import time
 
 db = sqlite3.connect(sys.argv[1], isolation_level=None)
 db.execute("CREATE TABLE IF NOT EXISTS t(a INTEGER PRIMARY KEY, n INTEGER)")
-end, n, errors = time.time() + float(sys.argv[2]), 0, 0
-while time.time() < end:
+n, errors = 0, 0
+while not select.select([sys.stdin], [], [], 0)[0]:
     try:
         db.execute("INSERT INTO t(n) VALUES(?)", (n,))
         print(n)

@@ -15,20 +15,16 @@ class Service:
 
     name = health_path = stored_names = ""
 
-    def __init__(self, three, python):
-        self.three, self.python, self.address, self.token = three, python, free_address(), None
-        self.folder = three.folder / self.name
+    def __init__(self, cluster, spawn, *python):
+        self.address, self.token = free_address(), None
+        self.folder = cluster.folder / self.name
         self.folder.mkdir()
         self.database = self.folder / "app.db"
-        self.database.write_text(three.url(self.name) + "\n")
-        self.process = three.spawn(self.folder, self.name, three.dqlite_run, python, "-m", *self.configure())
-
-    def output(self):
-        return (self.folder / f"{self.name}.log").read_text(errors="replace")
+        self.database.write_text(cluster.url(self.name) + "\n")
+        self.process = spawn(self.folder, *python, "-m", *self.configure())
 
     def is_up(self):
-        if self.process.poll() is not None:
-            raise Failure(f"{self.name} has ended: {self.output()[-2000:]}")
+        self.process.require_running()
         try:
             self.call("GET", self.health_path)
         except (OSError, Failure):

@@ -1,11 +1,10 @@
 """APSW's own tests, with each database in the cluster."""
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
-from harness import Failure
+import pytest
+from programs.support import prepare
 
 # Debian's Python has the APSW that uses the system's SQLite. The one on PyPI has a copy of its own.
 PYTHON = "/usr/bin/python3"
@@ -27,31 +26,27 @@ EXPECTED = {
 }
 
 
-def install():
-    if not Path(PYTHON).exists() or subprocess.run([PYTHON, "-c", "import apsw.tests"], capture_output=True, check=False).returncode:
-        sys.exit("APSW and its tests are missing: install Debian's python3-apsw")
-
-
-def run_tests(three, name, *launcher, url="files", tests=()):
-    folder = three.folder / name
+def run_tests(spawn, folder, *launcher, url="files", tests=()):
     folder.mkdir()
-    three.run(folder, "apsw", *launcher, PYTHON, "-B", RUNNER, "results.json", url, *tests, timeout=SECONDS_MAX)
+    assert spawn(folder, *launcher, PYTHON, "-B", RUNNER, "results.json", url, *tests).wait(SECONDS_MAX) == 0
     return json.loads((folder / "results.json").read_text())
 
 
-def run(three):
-    results = run_tests(three, "cluster", three.dqlite_run, url=three.url("apsw"))
+@pytest.mark.soak
+@pytest.mark.lasts(600)
+def test_the_suite_of_apsw(three, programs, spawn, folder):
+    prepare(PYTHON, "-c", "import apsw.tests")
+    results = run_tests(spawn, folder / "cluster", programs.launcher, url=three.url("apsw"))
     ran, failed = set(results["ran"]), results["failed"]
     # What fails on files too says nothing about the cluster.
-    broken = set(run_tests(three, "files", tests=sorted(failed))["failed"]) if failed else set()
+    broken = set(run_tests(spawn, folder / "files", tests=sorted(failed))["failed"]) if failed else set()
     problems = [f"{name} opened no database of the cluster" for name in sorted(ran - set(results["in_cluster"]))]
     problems += [f"{name} opened a local database" for name in sorted(set(results["local"]) & ran)]
     problems += [f"{name} passes, and is listed as failing" for name in sorted(ran & set(EXPECTED) - set(failed))]
     for name in sorted(set(failed) - broken):
         if name not in EXPECTED or EXPECTED[name][0] not in failed[name]:
             problems.append(f"{name} fails in the cluster only:\n{failed[name][-2000:]}")
-    if problems:
-        raise Failure("\n".join(problems))
+    assert not problems, "\n".join(problems)
     for name in sorted(set(failed) - broken):
         print(f"   {name}: {EXPECTED[name][1]}")
-    return f"{results['versions']}: {len(ran) - len(failed)} of {len(ran)} tests pass; {len(broken)} fail on files too"
+    print(f"{results['versions']}: {len(ran) - len(failed)} of {len(ran)} tests pass; {len(broken)} fail on files too")

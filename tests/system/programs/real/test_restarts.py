@@ -3,17 +3,14 @@
 import itertools
 import random
 import re
-import subprocess
-import sys
+import signal
 import threading
 import time
 
-from harness import ROOT, Failure, until
+import pytest
+from harness import Failure, until
 from harness.waiting import TIMEOUT
-from services import PACKAGES, JupyterHub, Synapse
-
-ENVIRONMENT = ROOT / "target/programs" / "-".join(PACKAGES).replace("==", "-")
-PYTHON = str(ENVIRONMENT / "bin/python")
+from programs.real.services import PACKAGES, JupyterHub, Synapse
 
 ROUNDS, CLIENTS = 4, 3
 
@@ -25,15 +22,6 @@ START_SECONDS = 10 * TIMEOUT
 
 # In a service's output: the levels of errors in both, and any line of the library, which traces each failure.
 ERROR = re.compile(r"^.*( - (ERROR|CRITICAL) - |^\[[EC] |^Traceback|^dqlite: |OperationalError).*$", re.MULTILINE)
-
-
-def install():
-    if (ENVIRONMENT / "complete").exists():
-        return
-    create = [sys.executable, "-m", "venv", "--clear", str(ENVIRONMENT)]
-    if subprocess.call(create) or subprocess.call([PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", *PACKAGES]):
-        sys.exit(f"{' and '.join(PACKAGES)} could not be installed: they need Python 3.10 or newer, with python3-venv")
-    (ENVIRONMENT / "complete").touch()
 
 
 class Load:
@@ -59,7 +47,7 @@ class Load:
         self._check()
 
     def _check(self):
-        if errors := self.errors + [found[0] for found in ERROR.finditer(self.service.output())]:
+        if errors := self.errors + [found[0] for found in ERROR.finditer(self.service.process.output())]:
             raise Failure(f"{self.service.name}: no error expected, found {len(errors)}: {errors[:5]}")
 
     def _run(self, client):
@@ -78,13 +66,14 @@ class Load:
 
 def restart_all(three, loads, follows_leader):
     """Restarts each node once. Returns how many of them were leading."""
-    waiting, leaders = list(three.addresses), 0
+    waiting, leaders = list(three), 0
     while waiting:
         leader = three.leader()
-        address = leader if follows_leader and leader in waiting else waiting[0]
-        waiting.remove(address)
-        leaders += address == leader
-        three.restart(address)
+        node = leader if follows_leader and leader in waiting else waiting[0]
+        waiting.remove(node)
+        leaders += node == leader
+        three.restart(node)
+        three.wait_until_healthy()
         for load in loads:
             load.wait_for_writes()
     return leaders
@@ -93,25 +82,24 @@ def restart_all(three, loads, follows_leader):
 def verify(three, load):
     """Compares what was acknowledged with what the leader has, once the service is gone."""
     service = load.service
-    service.process.terminate()
+    service.process.send_signal(signal.SIGTERM)
     service.process.wait(TIMEOUT)
-    stored = sorted(name for (name,) in three.query(service.name, service.stored_names))
+    stored = sorted(name for (name,) in three.query(service.stored_names, service.name))
     if stored != sorted(load.acknowledged):
         different = sorted(set(stored) ^ set(load.acknowledged))[:5]
         raise Failure(f"{service.name}: {len(load.acknowledged)} writes acknowledged, {len(stored)} stored; different: {different}")
-    if (integrity := three.query(service.name, "PRAGMA integrity_check")) != [["ok"]]:
+    if (integrity := three.query("PRAGMA integrity_check", service.name)) != [["ok"]]:
         raise Failure(f"{service.name}: {integrity[:5]}")
-    return f"{service.name}: {len(stored)} writes, all stored, the slowest in {load.longest:.1f} s"
+    print(f"{service.name}: {len(stored)} writes, all stored, the slowest in {load.longest:.1f} s")
 
 
-def run(three):
-    services = [Synapse(three, PYTHON), JupyterHub(three, PYTHON)]
-    deadline = time.monotonic() + START_SECONDS
+@pytest.mark.soak
+@pytest.mark.lasts(300)
+def test_synapse_and_jupyterhub_notice_no_rolling_restart(three, programs, spawn, python_with):
+    python = python_with(*PACKAGES)
+    services = [kind(three, spawn, programs.launcher, python) for kind in (Synapse, JupyterHub)]
     for service in services:
-        while not service.is_up():
-            if time.monotonic() > deadline:
-                raise Failure(f"{service.name} did not start in {START_SECONDS:g} s")
-            time.sleep(0.2)
+        until(f"the start of {service.name}", service.is_up, START_SECONDS)
         service.prepare()
     loads = [Load(service) for service in services]
     for load in loads:
@@ -119,4 +107,6 @@ def run(three):
     leaders = sum(restart_all(three, loads, follows_leader=number % 2 == 0) for number in range(ROUNDS))
     for load in loads:
         load.stop()
-    return f"{3 * ROUNDS} restarts, {leaders} of a leader, no error; " + "; ".join(verify(three, load) for load in loads)
+    print(f"{3 * ROUNDS} restarts, {leaders} of a leader")
+    for load in loads:
+        verify(three, load)
