@@ -25,6 +25,8 @@ FOLDER, FAILED = pytest.StashKey(), pytest.StashKey()
 
 
 def pytest_addoption(parser):
+    # Folders add to the group too.
+    global group
     group = parser.getgroup("dqlite")
     group.addoption("--libraries", default="dist/dev", metavar="DIR", help="the folder with the built libraries")
     group.addoption("--program", default="target/crates/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
@@ -79,9 +81,10 @@ def apply_skip_rule(item, report, reason):
 
 
 def repeating_command(item):
-    options = {name: item.config.getoption(name) for name in ("libraries", "program")}
+    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("seeds", "size")}
+    options = {option.names()[0][2:]: value for option, value in values.items() if value not in (None, option.attrs().get("default"))}
     if "seed" in item.fixturenames:
-        options.update(seed=item.callspec.params["seed"], faults=item.config.option.faults)
+        options.update(seed=item.callspec.params["seed"])
     sizes = [f"--size={size}" for size in item.config.option.size]
     return shlex.join(["tools/scenarios", *(f"--{name}={value}" for name, value in options.items()), *sizes, item.nodeid])
 

@@ -48,10 +48,10 @@ def test_a_name_that_matches_nothing_fails(run):
 
 
 def test_a_failure_shows_the_logs_and_the_command_with_its_seed(run):
-    done = run("-m", "check", "-k", "failing", "--seed=17")
+    done = run("-m", "check", "-k", "failing", "--seed=17", "--libraries=other")
     assert done.returncode == 1 and "the last words" in done.stdout
     (command,) = [line for line in done.stdout.splitlines() if line.startswith("tools/scenarios ")]
-    assert "--seed=17" in command and "test_samples.py::test_failing[seed17]" in command
+    assert "--libraries=other --seed=17" in command and "test_samples.py::test_failing[seed17]" in command
 
 
 def test_an_unlisted_skip_is_recorded_and_fails_in_ci(run, folder):
