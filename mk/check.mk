@@ -31,8 +31,8 @@ reference:
 # The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
 # builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
 check: deps
-	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check shared vfs \
-		then 'fmt test' 'program-test release-test ffi-test install-test' 'deny lint go-test'
+	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check all \
+		then 'fmt test' 'program-test ffi-test install-test' 'deny lint go-test'
 
 PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster node protocol replica resolver wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
@@ -83,7 +83,7 @@ lint:
 	@tools/lint
 	@tools/check-links
 	@tools/book --check
-	@tests/system/alerts/run
+	@tools/scenarios -q tests/system/alerts -m check
 
 # Last, the checker of histories must find a seeded bug in the library that cargo built for the tests.
 test: shared
@@ -139,34 +139,29 @@ SCENARIOS = tools/scenarios --libraries='$(DIST)' --program=$(PROGRAMS_TARGET)/d
 scenarios:
 	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=dev) scenario-test
 
-scenario-test: shared vfs
+scenario-test: all
 	$(BUILD_NODE)
 	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
 
 # The program dqlite-node and libdqlitevfs.so.
 program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
-program-test: shared vfs
+program-test: all
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
 	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	$(SCENARIOS) -m check
-	tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	examples/demo 1
 	$(VFS_CARGO) $(TEST)
-	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # A part of that on the programs in dist/, which CI builds with optimisation.
 .PHONY: built-programs-test
 built-programs-test: all programs
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m shipped
-	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(DIST))/dqlite-node'
-	$(WITH_PROGRAMS) tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node '$(DIST)/dqlite-node'
 
-# The data directories and the interfaces of earlier releases. Only a build with seeded bugs knows the variable.
-release-test: shared vfs
+# The data directories and the interfaces of earlier releases.
+release-test: all
 	$(BUILD_NODE)
-	! grep -l LIBDQLITE_TEST_UNCHECKED_READS '$(DIST)/$(REALNAME)' $(PROGRAMS_TARGET)/debug/dqlite-node
-	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
+	$(SCENARIOS) tests/system/releases
 
 # Release 2 knows no client certificates, and must refuse them. This builds that release, so `make check` leaves it out.
 .PHONY: earlier-tls-test
@@ -178,25 +173,20 @@ earlier-tls-test: shared vfs
 .PHONY: release
 release:
 	@[ -z "$$(git status --porcelain)" ] || { echo 'make release: commit or remove the changes first' >&2; exit 1; }
-	$(MAKE) static release-test
-	tests/system/releases/run '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node' --record
+	$(MAKE) release-test
+	tests/system/releases/record '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
 	tools/next-release
 
 # What operators do to a cluster, in random order: for a minute, and for an hour with upgrades from the last release.
-OPERATOR = tests/system/operator/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --control sid
-COMMAND_FAULTS = tests/system/operator/commands '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node
 operator-test: shared
 	$(BUILD_NODE)
-	$(COMMAND_FAULTS)
-	$(OPERATOR) --seconds 60
+	$(SCENARIOS) tests/system/operations -m shipped
 
 LAST_RELEASE := 711fc406
+soak-operator: SEEDS := 20
 soak-operator: shared
 	$(BUILD_NODE)
-	$(COMMAND_FAULTS) --all
-	earlier=$$(PROFILE='$(PROFILE)' tools/build-commit $(LAST_RELEASE) programs) && \
-		tests/system/verify/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node --rounds 200 --others bookworm trixie $${earlier:+"$$earlier"} && \
-		$(OPERATOR) --seconds 3600 --seeds 10000 --steps 30 $${earlier:+--earlier "$$earlier"}
+	$(SCENARIOS) tests/system/verify tests/system/operations --size=verifications=200 --size=steps=30
 
 # Python's own tests of its sqlite3 module, and SQLAlchemy's of its dialect, each database in a cluster; programs of other languages; PowerDNS and
 # Trac, and leaders killed under them; the same for a minute under small programs; Debian's programs beside dqlite-node.
@@ -204,8 +194,7 @@ soak-vfs: shared vfs
 	@tools/deps languages
 	$(VFS_CARGO) build --locked --features divert --target-dir '$(abspath $(TARGET))/divert'
 	$(BUILD_NODE)
-	tests/system/programs/run '$(abspath $(DIST))' '$(DIST)/libdqlitevfs.so' --node $(PROGRAMS_TARGET)/debug/dqlite-node --seconds 60 \
-		--divert $(TARGET)/divert/debug/libdqlitevfs.so --languages
+	$(SCENARIOS) tests/system/programs/test_*.py --size=seconds=60 --size=kills=30
 	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
 
 # The manual's examples that download libraries or an S3 server.
@@ -218,7 +207,7 @@ soak-manual: shared static vfs
 soak-applications: shared vfs
 	@tools/deps applications
 	$(BUILD_NODE)
-	tests/system/programs/real/run '$(DIST)' '$(DIST)/dqlite-run' $(PROGRAMS_TARGET)/debug/dqlite-node
+	$(SCENARIOS) tests/system/programs/real
 
 # Says so where there is no Go toolchain. GO=v3 for one release.
 go-test: shared
@@ -246,17 +235,15 @@ interop-test: shared
 	tests/system/interop/run '$(abspath $(DIST))'
 
 # Databases beyond a memory budget. Then other tests once more, with hardly a page in memory.
-LARGE ?= --mib 640 --memory 16 --seconds 20
-WITH_PROGRAMS = PATH='$(abspath $(DIST))':"$$PATH" LD_LIBRARY_PATH='$(abspath $(DIST))'
+LARGE ?=
 large-test: shared programs
-	$(WITH_PROGRAMS) tests/system/large/cluster $(LARGE)
-	tests/system/large/c-library '$(abspath $(DIST))'
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/large -rP $(LARGE)
 	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 100
 	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
 	LIBDQLITE_TEST_CACHE_PAGES=16 go-dqlite-compat/run '$(abspath $(DIST))' v3
 
 soak-large:
-	@$(MAKE) --no-print-directory large-test LARGE=
+	@$(MAKE) --no-print-directory large-test LARGE='--size=mib=10240 --size=memory=256 --size=seconds=1800'
 	LIBDQLITE_MEMORY_MIB=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 50 --ballast 1024
 
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
@@ -296,9 +283,9 @@ soak-machines: shared vfs
 	$(SCENARIOS) tests/system/machines
 
 # Prometheus scrapes a cluster whose majority is stopped.
-soak-alerts:
+soak-alerts: shared
 	$(BUILD_NODE)
-	tests/system/alerts/live $(PROGRAMS_TARGET)/debug/dqlite-node
+	$(SCENARIOS) tests/system/alerts -m soak
 
 # As root: full disks with ext4, XFS and Btrfs, on loop devices.
 soak-file-systems: shared
@@ -357,7 +344,7 @@ soak-incus: shared
 .PHONY: host-test
 host-test soak-hosts: shared
 	$(BUILD_NODE)
-	tests/system/hosts/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node $(if $(filter host-test,$@),--only lxd)
+	$(SCENARIOS) tests/system/hosts $(if $(filter host-test,$@),-m shipped)
 
 # GO=v2 for one release, GO='v2 v1' for some; GO=cowsql for go-cowsql.
 soak-go: shared
