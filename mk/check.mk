@@ -215,15 +215,11 @@ go-test: shared
 
 # A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
-# (tests/system/crash/identities without --short for all cases). Last whole histories: random transactions on a cluster under all kinds of faults,
+# (soak-identity has more cases). Last whole histories: random transactions on a cluster under all kinds of faults,
 # checked for strict serialisability; with planted stale reads first, and in the end with delay between the nodes, in both modes of reading.
 PAUSES ?= 6
 crash-test: shared
-	tests/system/crash/faults '$(abspath $(DIST))'
-	tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 200
-	tests/system/crash/paused '$(abspath $(DIST))' --rounds $(PAUSES)
-	tests/system/crash/deaf '$(abspath $(DIST))'
-	tests/system/crash/identities '$(abspath $(DIST))' --short
+	$(SCENARIOS) tests/system/crash -m shipped -k 'not small_cache' --size=pauses=$(PAUSES)
 	tests/system/histories/checker_test.py
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 5 --nodes 3 --plant --delay 20
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
@@ -238,13 +234,13 @@ interop-test: shared
 LARGE ?=
 large-test: shared programs
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/large -rP $(LARGE)
-	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 100
+	$(SCENARIOS) tests/system/crash -k small_cache --numprocesses=0
 	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
 	LIBDQLITE_TEST_CACHE_PAGES=16 go-dqlite-compat/run '$(abspath $(DIST))' v3
 
 soak-large:
 	@$(MAKE) --no-print-directory large-test LARGE='--size=mib=10240 --size=memory=256 --size=seconds=1800'
-	LIBDQLITE_MEMORY_MIB=16 tests/system/crash/kill9 '$(abspath $(DIST))' --cycles 50 --ballast 1024
+	$(SCENARIOS) tests/system/crash -k ballast --numprocesses=0
 
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
 format-test: message-test
@@ -296,7 +292,7 @@ soak-file-systems: shared
 # Cluster identity beside every library that has none.
 soak-identity: shared vfs
 	$(BUILD_NODE)
-	$(SCENARIOS) tests/system/identity
+	$(SCENARIOS) tests/system/identity tests/system/crash/test_identities.py
 
 # The runbook for Kubernetes; `make check` follows the one for Compose.
 soak-containers: shared vfs
