@@ -366,7 +366,8 @@ soak-histories: shared
 	older=$$(PROFILE='$(PROFILE)' tools/build-commit $(BEFORE_LEASES)) && { [ -z "$$older" ] || $(HISTORIES) --delay 2 --other "$$older"; }
 
 soak-sessions: shared
-	tests/system/sessions/run '$(abspath $(DIST))' --seconds 3600 --steps 100
+	$(BUILD_NODE)
+	$(SCENARIOS) tests/system/sessions --size=seconds=3600 --size=steps=100
 
 BENCH ?= --runs 1 --seconds 1
 DEBIAN_BENCH ?= --runs 1 --seconds 2
