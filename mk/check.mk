@@ -195,7 +195,7 @@ soak-vfs: shared vfs
 	$(VFS_CARGO) build --locked --features divert --target-dir '$(abspath $(TARGET))/divert'
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/programs/test_*.py --size=seconds=60 --size=kills=30
-	LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/interop/node-program $(PROGRAMS_TARGET)/debug/dqlite-node
+	$(SCENARIOS) tests/system/interop/test_server.py
 
 # The manual's examples that download libraries or an S3 server.
 soak-manual: shared static vfs
@@ -228,7 +228,8 @@ crash-test: shared
 
 # Says so where Debian's packages of the C library cannot be fetched.
 interop-test: shared
-	tests/system/interop/run '$(abspath $(DIST))'
+	$(BUILD_NODE)
+	$(SCENARIOS) tests/system/interop tests/system/sessions -m shipped
 
 # Databases beyond a memory budget. Then other tests once more, with hardly a page in memory.
 LARGE ?=
@@ -329,12 +330,12 @@ soak-arm64: shared
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/architecture arm64 '$(DIST)'
 
 soak-programs: shared
-	tests/system/interop/programs '$(abspath $(DIST))' --long
-	tests/system/interop/programs '$(abspath $(DIST))' --cowsql --long
+	$(BUILD_NODE)
+	$(SCENARIOS) tests/system/interop/test_programs.py -m soak
 
 # As root: it makes namespaces.
 soak-incus: shared
-	tests/system/interop/incus '$(abspath $(DIST))'
+	$(SCENARIOS) tests/system/interop/test_incus.py --numprocesses=2
 
 # As root: the steps of docs/hosts.md on a single LXD; then also on Incus, on clusters of both, and on go-dqlite's app.
 .PHONY: host-test
@@ -349,8 +350,10 @@ soak-go: shared
 soak-race: shared
 	DQLITE_TEST_FULL=1 DQLITE_TEST_RACE=1 go-dqlite-compat/run '$(abspath $(DIST))' v3
 
+# ROWS=1,5-7 as an expression for pytest.
+ROW_NAMES = $(shell echo '$(ROWS)' | tr , '\n' | awk -F- '{ for (n = $$1; n <= $$NF + 0; n++) printf "row_%02d or ", n }') row_none
 soak-cluster: shared
-	tests/system/interop/cluster '$(abspath $(DIST))' --long $(if $(ROWS),--rows $(ROWS))
+	$(SCENARIOS) tests/system/interop/mixed -m soak $(if $(ROWS),-k '$(ROW_NAMES)')
 
 # An episode takes a minute; each run has a sixth of them. The last two are rolling upgrades and back: from the C library, and from the last
 # commit without leases. Says so where git does not have that one.

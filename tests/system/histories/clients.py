@@ -185,9 +185,9 @@ class Client(threading.Thread):
         self.opened += 1
         reply = self.conn.call("open", filename="ledger", flags=self.flags, vfs="")
         # After the answer: if the node has been started again since, this connection tells nothing more.
-        member = self.cluster.members[self.node]
-        self.on_c = member.lut.is_c
-        self.provisional = member.lut is self.wares.lut and not self.on_c and member.environment.get("LIBDQLITE_READS") != "quorum"
+        host = self.cluster.host(self.node)
+        self.on_c = host.is_c
+        self.provisional = host is self.wares.lut and not self.on_c and self.cluster.environments[self.node].get("LIBDQLITE_READS") != "quorum"
         if reply["response"] != "db":
             self.close()
         return reply["response"] == "db"

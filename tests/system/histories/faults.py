@@ -5,10 +5,11 @@ import threading
 import time
 
 import clients
-import members
-import nodes
-from members import SPARE, STANDBY, Wrong, until
+from harness import Failure
+from interop.mixed.replicas import DATABASE
+from interop.mixed.tapped import eventually
 
+STANDBY, SPARE = 1, 2
 CATCH_UP = 60.0
 # Seconds from the kill of one of our nodes until another library may start on its directory: that one knows nothing of its promise.
 DOWNGRADE_PAUSE = 1.0
@@ -29,7 +30,7 @@ class Faults:
 
     def choose_reads(self, n):
         reads = self.random.choice(("lease", "quorum")) if self.reads == "mixed" else self.reads
-        self.cluster.members[n].environment = {"LIBDQLITE_READS": reads}
+        self.cluster.environments[n] = {"LIBDQLITE_READS": reads}
         return reads
 
     def say(self, text):
@@ -51,12 +52,12 @@ class Faults:
 
     def is_excused(self, n):
         """Whether the node runs on a C library that is not under test. That one aborts or hangs now and then, which counts as a kill."""
-        return self.cluster.members[n].lut is self.other and self.other.is_c
+        return self.cluster.host(n) is self.other and self.other.is_c
 
     def shut_down(self, n):
         try:
             self.cluster.stop(n, 10 if self.is_excused(n) else 30)
-        except (Wrong, nodes.StartFailed) as error:
+        except Failure as error:
             if not self.is_excused(n):
                 raise
             self.say(f"{n} did not stop well: {str(error)[:80]!r}")
@@ -64,14 +65,14 @@ class Faults:
     def revive(self):
         """Starts the excused nodes again that have died."""
         for n in self.cluster.live():
-            if self.is_excused(n) and self.cluster.members[n].host.process.poll() is not None:
+            if self.is_excused(n) and not self.cluster[n].is_running():
                 self.say(f"{n} has died")
                 self.cluster.kill(n)
                 self.paused.discard(n)
                 self.start(n)
 
     def until(self, what, condition, pause=0.03):
-        return until(what, CATCH_UP, lambda: self.revive() or condition(), pause)
+        return eventually(what, CATCH_UP, lambda: self.revive() or condition(), pause)
 
     def end(self, how):
         n = self.victim()
@@ -89,14 +90,14 @@ class Faults:
         return lambda: [self.start(n) for n in self.random.sample(victims, len(victims))]
 
     def start(self, n, lut=None):
-        if not self.cluster.members[n].alive():
-            lut = lut or self.cluster.members[n].lut
-            self.say(f"start {n} on {lut.label()}, reads by {self.choose_reads(n)}")
-            self.cluster.start(n, lut, wait=CATCH_UP)
+        if n not in self.cluster.live():
+            lut = lut or self.cluster.host(n)
+            self.say(f"start {n} on {lut.name}, reads by {self.choose_reads(n)}")
+            self.cluster.start(n, host=lut)
 
     def roll(self):
         """A step of a rolling upgrade, or of the way back."""
-        behind = [n for n in self.cluster.live() if n not in self.paused and self.cluster.members[n].lut is not self.aim]
+        behind = [n for n in self.cluster.live() if n not in self.paused and self.cluster.host(n) is not self.aim]
         if behind:
             self.move(self.random.choice(behind))
 
@@ -108,7 +109,7 @@ class Faults:
         if how == self.cluster.kill and self.aim is self.other:
             time.sleep(DOWNGRADE_PAUSE)
         self.start(n, self.aim)
-        if all(member.lut is self.aim for member in self.cluster.members.values()):
+        if all(self.cluster.host(member) is self.aim for member in self.cluster.members):
             self.aim, self.rolls = self.wares.lut if self.aim is self.other else self.other, self.rolls + 1
 
     def pause(self):
@@ -123,7 +124,7 @@ class Faults:
     def resume(self, n):
         if n in self.paused:
             self.paused.discard(n)
-            if self.cluster.members[n].alive():
+            if n in self.cluster.live():
                 self.say(f"resume {n}")
                 self.cluster.resume(n)
 
@@ -174,7 +175,7 @@ class Faults:
 
     def duel(self):
         """A client has a lease. Its leader is cut off, another client takes the lease from the next leader, and the first one renews it."""
-        leader, patience = self.cluster.leader(CATCH_UP), 6 * self.cluster.election
+        leader, patience = self.cluster.leader_id(CATCH_UP), 6 * self.cluster.election
         others = [n for n in self.cluster.live() if n != leader]
         holder, taker = (clients.Client(name, self.cluster, self.wares, self.history, name) for name in ("holder", "taker"))
         # Nothing else is under way: what waits for a majority would hold up the holder, and hide a wrong answer.
@@ -184,7 +185,7 @@ class Faults:
             holder.go_to(leader, patience)
             self.lease(holder)
             self.cluster.cut(leader, how="hold")
-            following = self.cluster.leader(CATCH_UP, others)
+            following = self.cluster.leader_id(CATCH_UP, others)
             self.say(f"duel: {leader} is cut off, {following} leads")
             taker.go_to(following, patience)
             self.lease(taker)
@@ -228,7 +229,7 @@ class Faults:
             time.sleep(2 * self.cluster.election)
             self.say(f"forget: {leader} is cut off, {n} restarts")
             self.cluster.cut(leader)
-            if self.other and self.cluster.members[n].lut is not self.aim:
+            if self.other and self.cluster.host(n) is not self.aim:
                 self.move(n)
             else:
                 self.cluster.kill(n)
@@ -242,7 +243,7 @@ class Faults:
         Their connections are opened before, and nothing else is under way, as in a duel."""
         self.wares.calm = True
         time.sleep(self.cluster.election)
-        leader, threads = self.cluster.leader(CATCH_UP), []
+        leader, threads = self.cluster.leader_id(CATCH_UP), []
         readers = [clients.Client(f"reader {at}", self.cluster, self.wares, self.history, self.random.random()) for at in range(6)]
 
         def alone(reader):
@@ -337,9 +338,9 @@ class Faults:
         self.revive()
         began = time.monotonic()
         # The C library has no queue of writers: beside the clients, the mark would hardly ever get its turn.
-        self.wares.calm = any(member.lut.is_c for member in self.cluster.members.values())
+        self.wares.calm = any(self.cluster.host(member).is_c for member in self.cluster.members)
         for n in self.cluster.members:
-            self.cluster.join(n, seconds=CATCH_UP)
+            self.cluster.assign(n, "voter")
         self.marks += 1
         mark = f"mark-{self.marks}."
         self.until("a write", lambda: self.write(f"INSERT INTO marks VALUES('{mark}')"))
@@ -354,7 +355,7 @@ class Faults:
             conn = leader and self.cluster.conn(leader)
             if not conn:
                 return False
-            done = conn.call("open", filename=members.DATABASE, flags=0, vfs="")["response"] == "db"
+            done = conn.call("open", filename=DATABASE, flags=0, vfs="")["response"] == "db"
             done = done and conn.call("exec_sql", db=0, sql=sql)["response"] == "result"
             conn.close()
             return done
@@ -362,5 +363,5 @@ class Faults:
             return False
 
     def holds(self, n, content):
-        reply = self.cluster.ask(n, "dump", 10.0, filename=members.DATABASE)
+        reply = self.cluster.ask(n, "dump", 10.0, filename=DATABASE)
         return bool(reply) and any(content in data for _, data in reply.get("files", []))

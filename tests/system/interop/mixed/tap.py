@@ -1,8 +1,8 @@
 """The network between the nodes of a test: a proxy that knows the messages of the peer protocol.
 
-tap.py CAPTURE ID=LISTEN=TARGET...     run by members.Tap, which writes commands to its standard input and reads one answer for each
+tap.py CAPTURE     run by tapped.Tap, which writes commands to its standard input and reads one answer for each
 
-The address of node ID in the configuration is LISTEN, the node itself listens at TARGET: all that other nodes send to it passes here,
+The command `up` gives the address of a node in the configuration, and where it listens itself: all that other nodes send to it passes here,
 message by message. Each message is written to CAPTURE (a line of JSON) with the time it came, the time it went on and what is in it.
 A rule for (from, to) says what happens to messages between two nodes; the newest rule for a pair holds:
   drop     nothing arrives, connections stay
@@ -210,11 +210,8 @@ class Link:
 
 
 class Tap:
-    def __init__(self, capture, nodes):
+    def __init__(self, capture):
         self.targets, self.listen, self.servers, self.links = {}, {}, {}, set()
-        for text in nodes:
-            number, listen, target = text.split("=")
-            self.listen[int(number)], self.targets[int(number)] = address(listen), address(target)
         self.out, self.rules, self.count = open(capture, "w"), {}, 0
         self.sent, self.answered, self.kinds, self.delay = {}, {}, {}, 0
 
@@ -301,7 +298,7 @@ class Tap:
 
 
 if __name__ == "__main__":
-    asyncio.run(Tap(sys.argv[1], sys.argv[2:]).run())
+    asyncio.run(Tap(sys.argv[1]).run())
     # Connections that are still open need no farewell.
     sys.stdout.flush()
     os._exit(0)

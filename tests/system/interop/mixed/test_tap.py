@@ -1,15 +1,16 @@
-#!/usr/bin/env python3
 """The proxy must not invent faults: a connection that comes while its node goes down is closed, as the kernel would close it."""
+
 import json
 import os
 import select
 import signal
 import socket
-import tempfile
+from contextlib import closing
 
-import members
-import nodes
-import tap
+import pytest
+from harness import free_address
+from interop.mixed import tap
+from interop.mixed.tapped import Tap
 
 
 def is_closed(proxy, listen, dials_first):
@@ -21,7 +22,7 @@ def is_closed(proxy, listen, dials_first):
     def go_down():
         print(json.dumps(dict(what="down", node=1)), file=proxy.process.stdin, flush=True)
 
-    proxy.tell("up", node=1)
+    proxy.listen(1)
     os.kill(proxy.process.pid, signal.SIGSTOP)
     os.waitid(os.P_PID, proxy.process.pid, os.WSTOPPED)
     with socket.socket() as conn:
@@ -32,16 +33,10 @@ def is_closed(proxy, listen, dials_first):
         return bool(select.select([conn], [], [], 20)[0])
 
 
-def main():
-    with tempfile.TemporaryDirectory() as folder:
-        listen = nodes.free_address()
-        proxy = members.Tap(os.path.join(folder, "capture"), {1: (listen, nodes.free_address())})
-        try:
-            assert all(is_closed(proxy, listen, dials_first) for dials_first in (False, True) * 3), "a connection was left open"
-        finally:
-            proxy.close()
-    print("proxy: ok")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.shipped
+def test_no_connection_is_left_open(folder):
+    listen = free_address()
+    with closing(Tap(folder)) as proxy:
+        proxy.route(1, listen, free_address())
+        for dials_first in (False, True) * 3:
+            assert is_closed(proxy, listen, dials_first)

@@ -1,17 +1,13 @@
-#!/usr/bin/env python3
-"""Shows that each rule of checks.py finds the violation that is planted for it, and that a sound capture passes.
+"""Each rule of checks.py finds the violation that is planted for it, and sound captures pass."""
 
-usage: checks_test.py      exit 1 when a rule finds nothing, or something else
-"""
-import copy
 import json
-import os
 import struct
-import sys
-import tempfile
 
-import checks
-import peer_tap
+import pytest
+from interop.mixed import checks
+from interop.mixed.checks import peer_tap
+
+pytestmark = pytest.mark.shipped
 
 ECHO = 7 << 32 | 0xbeef << 16 | 1 << 12
 PROMISED, RELEASED = 1 << 8, 1 << 9
@@ -103,8 +99,7 @@ def partial(features, commit=1):
     return capture
 
 
-def misread_words():
-    """Tags and echoes that the decoder of messages does not give as they were sent."""
+def test_tags_and_echoes_are_decoded_as_they_were_sent():
     fields = dict(promise_ms=0, promised=False, released=False, check=0xbeef, stamp=7)
     for word, tag, echo in [(0, None, None), (1, None, None), (checks.EXACT, None, None), (ECHO ^ 3 << 12, None, None),
                             (ECHO | RELEASED, dict(fields, released=True), dict(fields, released=True)),
@@ -112,8 +107,7 @@ def misread_words():
                             (ECHO | PROMISED | 250, dict(fields, promised=True, promise_ms=1000), None)]:
         append, _, _ = peer_tap.decode_header(1, struct.pack("<6Q", 2, 3, 2, 3, 0, word))
         result, _, _ = peer_tap.decode_header(2, struct.pack("<4Q", 2, 0, 3, word))
-        if (append.get("tag"), result.get("echo")) != (tag, echo):
-            yield f"the word {word:#x}: tag {tag} and echo {echo} expected, found {append.get('tag')} and {result.get('echo')}"
+        assert (append.get("tag"), result.get("echo")) == (tag, echo), hex(word)
 
 
 def planted():
@@ -158,38 +152,16 @@ def planted():
     yield "W12", of(lambda c: c.append(1, 2, 2, 3, 2, 4, []))
 
 
-def found(capture):
-    with tempfile.NamedTemporaryFile("w", suffix=".jsonl", delete=False) as f:
-        f.writelines(json.dumps(copy.deepcopy(record)) + "\n" for record in capture.records)
-    try:
-        return checks.check(f.name)[0]
-    finally:
-        os.unlink(f.name)
+def violated_rules(capture, folder):
+    (folder / "capture").write_text("".join(json.dumps(record) + "\n" for record in capture.records))
+    return {text.split()[0] for text in checks.check(folder / "capture")[0]}
 
 
-def main():
-    bad = []
-    for capture in (sound, alone):
-        if wrong := found(capture()):
-            bad.append(f"the sound capture {capture.__name__}: {wrong}")
-    for features in (checks.EXACT, ECHO, ECHO | PROMISED, ECHO | RELEASED):
-        if wrong := found(partial(features)):
-            bad.append(f"a partial append after the features {features:#x}: {wrong}")
-    bad += misread_words()
-    rules = set()
-    for number, (rule, capture) in enumerate(planted(), 1):
-        rules.add(rule)
-        wrong = found(capture)
-        if {text.split()[0] for text in wrong} != {rule}:
-            bad.append(f"plant {number}: {rule} expected alone, found {wrong}")
-    missing = {f"W{n}" for n in range(1, 13)} - rules
-    if missing:
-        bad.append(f"nothing planted for {sorted(missing)}")
-    for text in bad:
-        print("checks_test:", text)
-    print(f"checks_test: {'FAILED' if bad else 'ok'}, {number} violations planted")
-    sys.exit(bool(bad))
+def test_sound_captures_pass(folder):
+    for capture in (sound(), alone(), *map(partial, (checks.EXACT, ECHO, ECHO | PROMISED, ECHO | RELEASED))):
+        assert not violated_rules(capture, folder)
 
 
-if __name__ == "__main__":
-    main()
+def test_each_planted_violation_breaks_its_rule_alone(folder):
+    assert [violated_rules(capture, folder) for _, capture in planted()] == [{rule} for rule, _ in planted()]
+    assert {rule for rule, _ in planted()} == {f"W{number}" for number in range(1, 13)}
