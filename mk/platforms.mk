@@ -83,7 +83,7 @@ short-platforms-test:
 
 # The program of the container image, in an empty root.
 static-test: static-musl
-	CC='$(MUSL_CC)' tests/system/static/run '$(MUSL_DIST)' $(ARCH) symbols host empty_root
+	$(SCENARIOS) tests/system/static --musl='$(MUSL_DIST)' --musl-arch=$(ARCH) -m shipped
 
 $(SYSTEMS:%=platform-%): platform-%:
 	@$(SUBMAKE) $(call as_system,$*) system-test

@@ -1,30 +1,18 @@
-#!/usr/bin/env python3
-"""Checks what `make static-musl` built: the archive in C programs, and dqlite-node in an empty root.
-
-usage: CC=COMPILER run FOLDER amd64|arm64 [CHECK...]       `make musl-test` runs this with the compiler for musl
-Another architecture than the machine's runs under qemu.
-"""
+"""What `make static-musl` built: the archive in C programs, and dqlite-node in an empty root. `make musl-test` runs all of these."""
 
 import os
-import platform
 import re
 import shutil
 import sqlite3
 import subprocess
-import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from harness import ROOT, Failure, Node, NodeProgram, free_address, skip, until, workspace
+import pytest
+from harness import ROOT, Failure, Missing, Node, NodeProgram, free_address, require, until
+from harness.probes import status_mib
 from harness.waiting import TIMEOUT
 
-if len(sys.argv) < 3 or "CC" not in os.environ:
-    sys.exit(__doc__)
-DIST, CPU = Path(sys.argv[1]).resolve(), {"amd64": "x86_64", "arm64": "aarch64"}[sys.argv[2]]
-EMULATOR = [] if platform.machine() == CPU else [shutil.which(f"qemu-{CPU}-static")]
 SOURCES = Path(__file__).resolve().parent / "musl"
 
 # Statements for each extension of Debian's SQLite, and the result of the last one.
@@ -39,10 +27,6 @@ FEATURES = {
 }
 
 
-class Skipped(Exception):
-    pass
-
-
 def output(*command, **options):
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=5 * TIMEOUT, check=False, **options)
     if done.returncode:
@@ -50,63 +34,56 @@ def output(*command, **options):
     return done.stdout
 
 
-def packaged(name="dqlite"):
-    """The flags of the pkg-config files."""
-    folders = {"PKG_CONFIG_LIBDIR": f"{DIST}/pkgconfig:{DIST}/sqlite", "PKG_CONFIG_PATH": ""}
-    return output("pkg-config", "--static", "--cflags", "--libs", name, "sqlite3", env={**os.environ, **folders}).split()
-
-
-def build(folder, source, *flags):
-    """The command that runs the program."""
-    program = folder / source.stem
-    output(os.environ["CC"], "-static", "-Wall", "-Wextra", "-Werror", "-o", program, source, *flags)
-    return [*EMULATOR, str(program)]
-
-
-def symbols(_):
+@pytest.mark.shipped
+def test_symbols(musl):
     """The library defines the API alone: no malloc, unwinder or SQLite that could clash with the program's."""
-    listed = output("readelf", "--wide", "--syms", DIST / "libdqlite.a")
+    listed = output("readelf", "--wide", "--syms", musl.dist / "libdqlite.a")
     defined = set(re.findall(r" (?:GLOBAL|WEAK) +\w+ +(?:\[\w+\] +)?(?:\d+|COM|ABS) (\S+)", listed))
     expected = set(re.findall(r"^dqlite_\w+", (ROOT / "include/symbols.txt").read_text(), re.MULTILINE))
     assert expected and defined == expected, defined ^ expected
     assert " UND sqlite3_open_v2\n" in listed
-    program = output("readelf", "--wide", "--program-headers", "--dynamic", DIST / "dqlite-node")
+    program = output("readelf", "--wide", "--program-headers", "--dynamic", musl.dist / "dqlite-node")
     assert "INTERP" not in program and "NEEDED" not in program, program
 
 
-def memory_functions(folder):
-    command = build(folder, SOURCES / "string_test.c", "-O2", "-fno-builtin", "-fno-tree-loop-distribute-patterns", ROOT / "tools/musl/string.c")
+@pytest.mark.soak
+def test_memory_functions(musl):
+    command = musl.compile(SOURCES / "string_test.c", "-O2", "-fno-builtin", "-fno-tree-loop-distribute-patterns", ROOT / "tools/musl/string.c")
     assert output(*command) == "DONE\n"
 
 
-def panic(folder):
-    """With the flags of pkg-config, and with only those that go-dqlite passes."""
-    plain = [f"-I{DIST}/include", f"-I{DIST}/sqlite", f"-L{DIST}", f"-L{DIST}/sqlite", "-ldqlite", "-lsqlite3"]
-    gold = [[*packaged(), "-fuse-ld=gold"]] if shutil.which(f"{CPU}-linux-gnu-ld.gold") else []
-    if not gold:
-        skip("static panic with gold", f"{CPU}-linux-gnu-ld.gold not found")
-    for flags in (packaged(), plain, [*plain, "-Wl,--gc-sections"], *gold):
-        assert output(*build(folder, SOURCES / "panic.c", "-Wl,--wrap=clock_gettime", *flags)) == "caught\ncaught\nworks\n"
+@pytest.mark.parametrize("linking", ["pkg_config", "plain", "gc_sections", "gold"])
+@pytest.mark.soak
+def test_panic(musl, linking):
+    """`plain` has only the flags that go-dqlite passes."""
+    if linking == "gold":
+        require(f"{musl.cpu}-linux-gnu-ld.gold")
+    plain = [f"-I{musl.dist}/include", f"-I{musl.dist}/sqlite", f"-L{musl.dist}", f"-L{musl.dist}/sqlite", "-ldqlite", "-lsqlite3"]
+    flags = {"pkg_config": musl.flags(), "plain": plain, "gc_sections": [*plain, "-Wl,--gc-sections"], "gold": [*musl.flags(), "-fuse-ld=gold"]}
+    assert output(*musl.compile(SOURCES / "panic.c", "-Wl,--wrap=clock_gettime", *flags[linking])) == "caught\ncaught\nworks\n"
 
 
-def allocators(folder):
-    assert output(*build(folder, SOURCES / "allocators.c", "-Wl,--wrap=malloc", *packaged())) == "library\nprogram\n"
+@pytest.mark.soak
+def test_allocators(musl):
+    assert output(*musl.compile(SOURCES / "allocators.c", "-Wl,--wrap=malloc", *musl.flags())) == "library\nprogram\n"
 
 
-def small_stack(folder):
+@pytest.mark.soak
+def test_small_stack(musl, folder):
     """The restored database has a schema that SQLite parses and checks by deep recursion."""
     with closing(sqlite3.connect(folder / "app.db")) as db:
         chain = " + ".join(["a"] * 900)
         db.executescript(f"CREATE TABLE t(a CHECK({chain} >= 0)); CREATE INDEX i ON t({chain}); INSERT INTO t VALUES(1)")
     for name in ("node", "server"):
         (folder / name).mkdir()
-    said = output(*build(folder, SOURCES / "small_stack.c", *packaged()), free_address(), folder / "app.db", folder / "node", folder / "server")
+    said = output(*musl.compile(SOURCES / "small_stack.c", *musl.flags()), free_address(), folder / "app.db", folder / "node", folder / "server")
     assert "app" in said and said.endswith("DONE\n"), said
 
 
-def host(folder):
+@pytest.mark.shipped
+def test_host(musl, folder):
     """A C program serves statements that recurse deeply in SQLite."""
-    command, address = build(folder, ROOT / "tools/host.c", *packaged()), free_address()
+    command, address = musl.compile(ROOT / "tools/host.c", *musl.flags()), free_address()
     (folder / "one").mkdir()
     with Node([*command, "1", address, str(folder / "one")], {}, folder / "one", address) as node:
         node.wait_for_leader()
@@ -114,23 +91,25 @@ def host(folder):
         node.stop()
 
 
-def cowsql(folder):
+@pytest.mark.soak
+def test_cowsql(musl, folder):
     source = folder / "version.c"
     source.write_text("#include <cowsql.h>\nint main(void) { return cowsql_version_number() <= 0; }\n")
-    output(*build(folder, source, *packaged("cowsql")))
+    output(*musl.compile(source, *musl.flags("cowsql")))
 
 
-def empty_root(folder):
+@pytest.mark.shipped
+def test_empty_root(musl, folder):
     """A cluster with TLS and the commands, in a root that has nothing but the program. An emulator is too slow for more than one node."""
     enter = ["unshare", *["--map-root-user"] * (os.geteuid() != 0)]
     if not shutil.which("unshare") or subprocess.run([*enter, "--root=/", "true"], capture_output=True, check=False).returncode:
-        raise Skipped("the root cannot be changed")
+        raise Missing("the root cannot be changed")
     root = folder / "root"
     root.mkdir()
-    for program in (*EMULATOR, DIST / "dqlite-node"):
+    for program in (*musl.emulator, musl.dist / "dqlite-node"):
         shutil.copy(program, root)
-    program = [shutil.which(enter[0]), *enter[1:], f"--root={root}", *(f"/{Path(name).name}" for name in EMULATOR), "/dqlite-node"]
-    restored, *addresses = (free_address() for _ in range(2 if EMULATOR else 4))
+    program = [shutil.which(enter[0]), *enter[1:], f"--root={root}", *(f"/{Path(name).name}" for name in musl.emulator), "/dqlite-node"]
+    restored, *addresses = (free_address() for _ in range(2 if musl.emulator else 4))
     tls = ["--cert", "/certs/1.crt", "--key", "/certs/1.key"]
     cluster = ["--servers", ",".join(addresses), *tls, "--timeout", "60"]
 
@@ -168,45 +147,23 @@ def empty_root(folder):
     assert {path.name for path in root.iterdir()}.isdisjoint({"dev", "etc", "proc", "tmp"})
 
 
-def memory_returns(folder):
+@pytest.mark.soak
+def test_memory_returns(musl, folder):
     """The memory of deleted data goes back to the system, in a C program and in dqlite-node. Not under an emulator."""
     address = free_address()
     for name, command in [
-        ("in-host", [*build(folder, ROOT / "tools/host.c", *packaged()), "1", address, str(folder / "in-host")]),
-        ("in-node", [str(DIST / "dqlite-node"), "--data", str(folder / "in-node"), "--address", address, "--new-cluster"]),
+        ("in-host", [*musl.compile(ROOT / "tools/host.c", *musl.flags()), "1", address, str(folder / "in-host")]),
+        ("in-node", [str(musl.dist / "dqlite-node"), "--data", str(folder / "in-node"), "--address", address, "--new-cluster"]),
     ]:
         (folder / name).mkdir()
-        with Node(["/bin/sh", "-c", 'echo $$ > "$0" && exec "$@"', str(folder / "pid"), *command], {}, folder / name, address) as node:
-
-            def resident_mib():
-                status = Path("/proc", (folder / "pid").read_text().strip(), "status").read_text()
-                return int(re.search(r"RssAnon:\s+(\d+)", status)[1]) >> 10
-
+        with Node(command, {}, folder / name, address) as node:
             node.wait_for_leader()
             client = node.open("app")
             client.execute("CREATE TABLE small(a); CREATE TABLE large(a)")
             for table, rows in [("small", 512), ("large", 1536)] * 16:
                 numbers = f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows})"
                 client.execute(f"{numbers} INSERT INTO {table} SELECT randomblob(3600) FROM n")
-            assert resident_mib() >= 128
+            assert status_mib(node.pid, "RssAnon") >= 128
             for statement in ("UPDATE small SET a = randomblob(3600)", "DROP TABLE large", "VACUUM", "DELETE FROM small", "VACUUM"):
                 client.execute(statement)
-            until(f"less than 64 MiB in {name}", lambda: resident_mib() < 64)
-
-
-def main():
-    checks = (symbols, memory_functions, panic, allocators, small_stack, host, cowsql, empty_root, memory_returns)
-    if unknown := set(sys.argv[3:]) - {check.__name__ for check in checks}:
-        sys.exit(f"static: there is no check {' '.join(unknown)}")
-    with workspace() as folder:
-        for check in checks:
-            if check.__name__ in (sys.argv[3:] or [check.__name__]) and not (EMULATOR and check is memory_returns):
-                (folder / check.__name__).mkdir()
-                try:
-                    check(folder / check.__name__)
-                    print(f"static {sys.argv[2]}: {check.__name__} ok", flush=True)
-                except Skipped as reason:
-                    skip(f"static {check.__name__}", str(reason))
-
-
-main()
+            until(f"less than 64 MiB in {name}", lambda node=node: status_mib(node.pid, "RssAnon") < 64)
