@@ -123,7 +123,7 @@ install-test: all
 # Packages of the libraries in dist/, in the place of Debian's. Says so where they cannot be made or installed.
 package-test: shared static vfs
 	$(BUILD_NODE)
-	tests/system/packages/run '$(DIST)' $(PROGRAMS_TARGET)/debug/dqlite-node '$(DIST)/libdqlitevfs.so'
+	$(SCENARIOS) tests/system/packages -m shipped --numprocesses=0
 
 # Scenarios mostly wait, so more of them run at once than a small machine has processors.
 # Only the command line sets these: the names are common in the environment.
@@ -310,7 +310,7 @@ soak-archive: shared
 # The packages as they are given out, in three releases of Debian.
 soak-packages soak-package-upgrade: export DQLITE_TEST_LINTIAN := strict
 soak-packages: deb
-	tests/system/packages/upgrade '$(DIST)/deb'
+	$(SCENARIOS) tests/system/packages/test_upgrade.py --packages='$(DIST)/deb'
 	tests/system/packages/cowsql '$(DIST)/deb'
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' DQLITE_TEST_CINSTALL=yes tests/system/consumers.sh
 
@@ -324,7 +324,7 @@ soak-package-source: deps tarballs
 # apt upgrades the packages of the last release, with their data.
 soak-package-upgrade: deb
 	earlier=$$(PROFILE=dev tools/build-commit $(LAST_RELEASE) packages) && \
-		{ [ -z "$$earlier" ] || tests/system/packages/from-release "$$earlier/deb" '$(DIST)/deb'; }
+		{ [ -z "$$earlier" ] || $(SCENARIOS) tests/system/packages/test_from_release.py --earlier-packages="$$earlier/deb" --packages='$(DIST)/deb'; }
 
 soak-arm64: shared
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/architecture arm64 '$(DIST)'
