@@ -355,11 +355,11 @@ ROW_NAMES = $(shell echo '$(ROWS)' | tr , '\n' | awk -F- '{ for (n = $$1; n <= $
 soak-cluster: shared
 	$(SCENARIOS) tests/system/interop/mixed -m soak $(if $(ROWS),-k '$(ROW_NAMES)')
 
-# An episode takes a minute; each run has a sixth of them. The last two are rolling upgrades and back: from the C library, and from the last
-# commit without leases. Says so where git does not have that one.
+# An episode takes a minute; each run has a seventh of them. The last three are rolling upgrades and back: from the C library, from the last
+# commit without leases, and from the last release. Says so where git does not have those.
 EPISODES ?= 240
 BEFORE_LEASES := bd4d8c1
-HISTORIES = tests/system/histories/run '$(abspath $(DIST))' --episodes $$((($(EPISODES) + 5) / 6))
+HISTORIES = tests/system/histories/run '$(abspath $(DIST))' --episodes $$((($(EPISODES) + 6) / 7))
 soak-histories: shared
 	$(HISTORIES)
 	$(HISTORIES) --delay 10
@@ -367,6 +367,7 @@ soak-histories: shared
 	$(HISTORIES) --delay 2 --reads mixed
 	$(HISTORIES) --delay 2 --other sid
 	older=$$(PROFILE='$(PROFILE)' tools/build-commit $(BEFORE_LEASES)) && { [ -z "$$older" ] || $(HISTORIES) --delay 2 --other "$$older"; }
+	older=$$(PROFILE='$(PROFILE)' tools/build-commit $(LAST_RELEASE)) && { [ -z "$$older" ] || $(HISTORIES) --delay 2 --other "$$older"; }
 
 soak-sessions: shared
 	$(BUILD_NODE)

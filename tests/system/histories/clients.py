@@ -1,11 +1,13 @@
 """Clients that run random transactions on a cluster and write down what they were told, in the facts of checker.py."""
 import collections
+import functools
 import itertools
 import math
 import random
 import threading
 import time
 
+import library
 import wire_client
 from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, WRITES, Transaction, read_at_once
 
@@ -42,6 +44,13 @@ class Operation:
         self.sql, self.params, self.sent, self.rows = sql, params, list(sent), rows
         self.told = told or (lambda _: self.sent)
         self.writes = not sql.startswith("SELECT")
+
+
+@functools.cache
+def has_leases(name: str) -> bool:
+    """Whether this library reads under leases, as releases 3 and later do. Only they know the variable that turns leases off."""
+    with open(library.Library(name).file, "rb") as file:
+        return b"LIBDQLITE_READS" in file.read()
 
 
 class Wares:
@@ -187,7 +196,7 @@ class Client(threading.Thread):
         # After the answer: if the node has been started again since, this connection tells nothing more.
         host = self.cluster.host(self.node)
         self.on_c = host.is_c
-        self.provisional = host is self.wares.lut and not self.on_c and self.cluster.environments[self.node].get("LIBDQLITE_READS") != "quorum"
+        self.provisional = has_leases(host.name) and self.cluster.environments[self.node].get("LIBDQLITE_READS") != "quorum"
         if reply["response"] != "db":
             self.close()
         return reply["response"] == "db"
