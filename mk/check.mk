@@ -1,7 +1,7 @@
 # Tests, benchmarks and demos. The Makefile includes this file and defines the variables.
 #
 #   make check              the tests for every change; ends with each part's result and time. CI adds `make shipped-check`
-#   make test               of it the Rust tests; ffi-test, install-test, program-test, release-test and go-test are the rest
+#   make test               of it the Rust tests; ffi-test, install-test, program-test and go-test are the rest
 #   make scenarios          the system tests that pytest runs; ONLY=EXPRESSION for those that match, SEED=N, SEEDS=COUNT, WORKERS=COUNT
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
@@ -32,7 +32,7 @@ reference:
 # builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
 check: deps
 	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check all \
-		then 'fmt test' 'program-test ffi-test install-test' 'deny lint go-test'
+		then 'fmt test' 'crate-test check-scenarios install-test' 'deny lint go-test ffi-test'
 
 PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster node protocol replica resolver wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
@@ -144,18 +144,26 @@ scenario-test: all
 	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
 
 # The program dqlite-node and libdqlitevfs.so.
-program-test: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
-program-test: all
-	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES)
-	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
+.PHONY: crate-test check-scenarios
+program-test: crate-test check-scenarios
+crate-test check-scenarios: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
+
+# On the server that the Rust tests use, which saves a build.
+check-scenarios: all
+	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --no-run
 	$(SCENARIOS) -m check
+
+crate-test: all
+	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --no-fail-fast
+	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
 	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
 	examples/demo 1
 	$(VFS_CARGO) $(TEST)
 
-# A part of that on the programs in dist/, which CI builds with optimisation.
+# The scenarios marked `shipped`, on the programs in dist/, which CI builds with optimisation, and on the static server.
 .PHONY: built-programs-test
 built-programs-test: all programs
+	@tools/deps deb musl $(MUSL_TARGET) && $(SUBMAKE) PROFILE=dev static-musl
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m shipped
 
 # The data directories and the interfaces of earlier releases.
@@ -215,11 +223,17 @@ go-test: shared
 
 # A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
-# (soak-identity has more cases). Last whole histories: random transactions on a cluster under all kinds of faults,
-# checked for strict serialisability; with planted stale reads first, and in the end with delay between the nodes, in both modes of reading.
+# (soak-identity has more cases). Each run has another seed.
 PAUSES ?= 6
+crash-test: SEED = $$(date +%s)
 crash-test: shared
 	$(SCENARIOS) tests/system/crash -m shipped -k 'not small_cache' --size=pauses=$(PAUSES)
+	@$(SUBMAKE) history-test
+
+# Random transactions on a cluster under all kinds of faults, checked for strict serialisability: with planted stale reads first, and in
+# the end with delay between the nodes, in both modes of reading.
+.PHONY: history-test small-cache-test
+history-test: shared
 	tests/system/histories/checker_test.py
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 5 --nodes 3 --plant --delay 20
 	tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
@@ -236,6 +250,9 @@ LARGE ?=
 large-test: shared programs
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/large -rP $(LARGE)
 	$(SCENARIOS) tests/system/crash -k small_cache --numprocesses=0
+	@$(SUBMAKE) small-cache-test
+
+small-cache-test: shared
 	LIBDQLITE_TEST_CACHE_PAGES=16 tests/system/histories/run '$(abspath $(DIST))' --seconds 12 --nodes 3
 	LIBDQLITE_TEST_CACHE_PAGES=16 go-dqlite-compat/run '$(abspath $(DIST))' v3
 

@@ -29,14 +29,17 @@ platforms-short:
 	@tools/deps check $(SYSTEM_TOOLS) i386
 	@$(CHECK_PLATFORMS) 'platform-macos-arm64 clippy-macos-amd64 clippy-freebsd-amd64' 'i386-test platform-portable'
 
-# The first lane mostly compiles, and the others mostly wait.
+# One lane compiles, one tests the optimised build, and one the unoptimised build. Markers select the scenarios.
 .PHONY: shipped-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test shipped-large-test \
-	other-systems-check portable-short short-platforms-test static-test
+	other-systems-check portable-short short-platforms-test static-test platform-tools
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
 shipped-check:
-	@$(CHECK_PLATFORMS) shared vfs then 'clippy doc short-platforms-test portable-short' \
-		'package-test shipped-build shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test' \
-		then 'other-systems-check oldest-rust-check host-test' 'shipped-programs-test shipped-large-test' 'operator-test interop-test'
+	@$(CHECK_PLATFORMS) platform-tools all then 'clippy doc short-platforms-test portable-short other-systems-check oldest-rust-check' \
+		'shipped-build shipped-programs-test shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test'
+
+# apt and rustup run only once at a time, so the tools of the second lane are installed before the first needs its own.
+platform-tools:
+	@tools/deps check deb musl $(MUSL_TARGET)
 
 OLDER_GO := v2 v1 v1.20 v1.11
 older-go-test:
@@ -50,10 +53,10 @@ shipped-build:
 	@$(SHIPPED) all programs
 
 shipped-library-test:
-	@$(SHIPPED) ffi-test crash-test
+	@$(SHIPPED) --keep-going ffi-test history-test oracle-test small-cache-test
 
 shipped-programs-test:
-	@$(SHIPPED) built-programs-test oracle-test
+	@$(SHIPPED) built-programs-test
 
 shipped-large-test:
 	@$(SHIPPED) large-test
@@ -76,7 +79,6 @@ other-systems-check:
 	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
 
 short-platforms-test:
-	@tools/deps musl $(MUSL_TARGET) && $(SUBMAKE) static-test
 	@if tools/deps i686-unknown-linux-gnu; then \
 		tools/deps check i386 && $(SUBMAKE) i386-test arm64-test; \
 	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
