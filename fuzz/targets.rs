@@ -7,7 +7,13 @@ use std::io::Cursor;
 use dqlite::base::crc::checksum;
 use dqlite::base::{EntryKind, Index, NodeId, PageNo, Payload};
 use dqlite::codec::client::activity::{Activity, CancelOutcome};
+use dqlite::codec::client::archived::ArchiveHealth;
+use dqlite::codec::client::extension::{decode_offers, decode_report};
 use dqlite::codec::client::follow::{Record, Subscription};
+use dqlite::codec::client::front_end::Restriction;
+use dqlite::codec::client::load::LoadRequest;
+use dqlite::codec::client::pages::{PageSet, PagesRequest};
+use dqlite::codec::client::report::Report;
 use dqlite::codec::client::verify::{VerifyRequest, VerifyResponse};
 use dqlite::codec::client::{Context, Format, FrameReader, Position, Request, Response, failure};
 use dqlite::codec::command::{Command, FramesLayout, frames_filename, split};
@@ -28,10 +34,13 @@ use dqlite::storage::loader::{self, LoadOptions};
 pub type Target = fn(&[u8]);
 
 /// Every target and its name, which is also that of its corpus.
-pub const TARGETS: [(&str, Target); 12] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("client_request", client_request),
     ("client_response", client_response),
     ("client_session", client_session),
+    ("diagnostics", diagnostics),
+    ("page_messages", page_messages),
+    ("report", report),
     ("peer_stream", peer_stream),
     ("command", command),
     ("configuration", configuration),
@@ -131,6 +140,57 @@ pub fn client_session(data: &[u8]) {
     assert_eq!(heard(1), heard(data.len().max(1)));
 }
 
+/// The body of a request or response of VERIFY, ACTIVITY or CANCEL.
+pub fn diagnostics(data: &[u8]) {
+    let body = &data[..data.len() / 8 * 8];
+    let words = u32::try_from(body.len() / 8).expect("a short input").to_le_bytes();
+    for kind in 75..=77 {
+        client_request(&[&words, &[kind, 0, 0, 0], body].concat());
+    }
+    client_response(&[&words, &[76, 0, 0, 0], body].concat());
+    if let Ok(response) = VerifyResponse::decode(body) {
+        // The first encoding shortens findings to one line.
+        let encoded = response.encode();
+        assert_eq!(VerifyResponse::decode(&encoded[8..]).map(|again| again.encode()), Ok(encoded));
+    }
+}
+
+/// The body of a request or response of PAGES or LOAD.
+pub fn page_messages(data: &[u8]) {
+    let body = &data[..data.len() / 8 * 8];
+    if let Ok(request) = PagesRequest::decode(body) {
+        assert_eq!(PagesRequest::decode(&request.encode()).ok(), Some(request));
+    }
+    if let Ok(request) = LoadRequest::decode(body) {
+        let mut encoded = dqlite::base::Writer::new();
+        request.encode(&mut encoded);
+        assert_eq!(encoded.as_slice(), body);
+    }
+    if let Ok((set, images)) = PageSet::decode(body) {
+        let encoded = [&set.encode_head()[8..], images, &set.encode_tail()].concat();
+        assert_eq!(PageSet::decode(&encoded), Ok((set, images)));
+    }
+}
+
+/// The body of a node's report or welcome, or of what an archiver or a front end tells a node.
+pub fn report(body: &[u8]) {
+    let _any = decode_offers(body);
+    if let Ok(restriction) = Restriction::decode(body) {
+        assert_eq!(Restriction::decode(&restriction.encode()), Ok(restriction));
+    }
+    if let Some(health) = ArchiveHealth::decode(body) {
+        assert_eq!(Report::from_iter(health.report_items()).archive_health(), Some(health));
+    }
+    let read = |body: &[u8]| -> Option<Report> {
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        Some(decode_report(body).ok()?.into_iter().map(|(name, value)| (text(name), text(value))).collect())
+    };
+    if let Some(report) = read(body) {
+        let _any = (report.health().unready(true).map(ToString::to_string), report.archive_health());
+        assert!(read(&report.encode()[8..]).is_some_and(|again| again.texts().eq(report.texts())));
+    }
+}
+
 /// Bytes of another server. What arrives is the same however it is cut; what can be encoded comes back.
 pub fn peer_stream(data: &[u8]) {
     let heard = |piece: usize| {
@@ -221,6 +281,7 @@ pub fn segment_file(data: &[u8]) {
 /// The data of a snapshot, compressed or not.
 pub fn snapshot_data(data: &[u8]) {
     let _databases = snapshot::decode_data(Cursor::new(data), data.len() as u64);
+    let _salvaged = snapshot::unchecked::decode(Cursor::new(data), data.len() as u64, |_| Ok(()));
     let mut out = Limited(8 << 20);
     let _whole = lz4::decompress(Cursor::new(data), &mut out);
 }

@@ -3,7 +3,7 @@
 //! Requests are measured with the times that the core is given anyway, so this needs no clock and no lock, and can be read
 //! while SQLite is busy.
 
-mod normal_form;
+pub mod normal_form;
 mod slow_log;
 mod table;
 #[cfg(test)]

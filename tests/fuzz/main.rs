@@ -9,6 +9,8 @@
 
 #[path = "../../fuzz/targets.rs"]
 mod targets;
+#[path = "../../fuzz/text_targets.rs"]
+mod text_targets;
 
 mod mutate;
 mod seeds;
@@ -70,7 +72,7 @@ fn no_bytes_make_a_decoder_panic_or_take_memory() {
     let rounds = number("DQLITE_TEST_FUZZ_ROUNDS").unwrap_or(ROUNDS);
     let first_seed = number("DQLITE_TEST_FUZZ_SEED").unwrap_or(0);
     let before = peak_mib();
-    for (name, target) in TARGETS {
+    for (name, target) in TARGETS.into_iter().chain(text_targets::TARGETS) {
         let files = files(name);
         assert!(!files.is_empty(), "no corpus for {name}");
         run(name, target, &[], "nothing");

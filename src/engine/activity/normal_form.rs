@@ -4,7 +4,7 @@ use crate::base::sql_tokens::{Lexeme, Token, Tokens};
 use crate::engine::class::SCANNED_BYTES;
 
 /// Limit for a normal form, without the mark of a cut.
-pub(super) const TEXT_BYTES_MAX: usize = 2048;
+pub const TEXT_BYTES_MAX: usize = 2048;
 
 const CUT: &str = " ...";
 const MORE: &str = ", ...";
@@ -16,7 +16,7 @@ const BEFORE_NAME: &[&str] =
 const NOTHING: Token<'_> = Token::Symbol(b';');
 
 /// Replaces `out` with the normal form of the text, or of `only_first` of its statements.
-pub(super) fn normalize(sql: &[u8], only_first: bool, out: &mut String) {
+pub fn normalize(sql: &[u8], only_first: bool, out: &mut String) {
     out.clear();
     let mut is_cut = sql.len() > SCANNED_BYTES;
     let mut tokens = Tokens::new(sql.get(..SCANNED_BYTES).unwrap_or(sql));

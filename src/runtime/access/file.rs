@@ -46,7 +46,7 @@ impl AccessFile {
         Ok((Self::decode(&text).ok_or(io::ErrorKind::InvalidData)?, owner))
     }
 
-    fn decode(text: &str) -> Option<Self> {
+    pub fn decode(text: &str) -> Option<Self> {
         let mut lines = text.strip_suffix('\n')?.splitn(5, '\n');
         lines.next().filter(|version| *version == VERSION)?;
         Some(Self {

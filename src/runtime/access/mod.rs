@@ -8,10 +8,10 @@
 
 mod client;
 mod dialer;
-mod file;
+pub mod file;
 mod listener;
-mod message;
-mod stored_members;
+pub mod message;
+pub mod stored_members;
 
 use std::io;
 use std::path::Path;

@@ -27,7 +27,7 @@ pub fn read(directory: &Path) -> Vec<(String, Role)> {
 }
 
 /// go-dqlite writes each address on a line of its own, in quotes if it begins with `[` or `@`, and the role after it.
-fn members_in_yaml(text: &str) -> Vec<(String, Role)> {
+pub fn members_in_yaml(text: &str) -> Vec<(String, Role)> {
     let mut members = Vec::new();
     for (key, value) in text.lines().filter_map(|line| line.trim_start_matches([' ', '-']).split_once(": ")) {
         match (key.to_ascii_lowercase().as_str(), value.trim(), members.last_mut()) {
