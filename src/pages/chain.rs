@@ -26,6 +26,14 @@ use first_page::FirstPage;
 /// would have to be held across this many losses to be taken for a committed one.
 const DISCARDED_RANGES_MAX: usize = 1024;
 
+/// Why a version will never be committed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DiscardCause {
+    /// Leadership or disk space was lost, or its client was told that the commit is lost.
+    Lost,
+    Malformed,
+}
+
 struct WriteLock {
     who: WriterId,
     /// The versions below were discarded, for this reason: this writer can never publish.
@@ -61,7 +69,7 @@ pub(super) struct Chain {
     is_damaged: bool,
     /// Limit of the bytes of pages that a transaction may change.
     transaction_max: u64,
-    discarded: VecDeque<(u64, u64)>,
+    discarded: VecDeque<(u64, u64, DiscardCause)>,
     /// Pages held by `records`.
     pages_held: usize,
     recent: Recent,
@@ -182,20 +190,16 @@ impl Chain {
         finished: Finished,
         built: Option<Version>,
     ) -> Arc<Version> {
-        let seq = self.next_seq;
-        self.next_seq += 1;
         let stands = self.lock.as_ref().is_some_and(|lock| lock.who == who && lock.broken.is_none())
             && pinned.seq == self.head().seq
             && finished.id.is_none_or(|id| !self.ids.is_lost(id));
         if !stands {
-            let mut version = built.unwrap_or_else(|| advanced(&pinned, &finished));
-            (version.seq, version.counter) = (seq, self.fresh_counter());
-            // One more, so that the next writer's counter, which may be this one, counts as used.
-            self.counter_max += 1;
-            self.note_discarded(seq, seq);
-            return Arc::new(version);
+            return self
+                .discard_at_once(built.unwrap_or_else(|| advanced(&pinned, &finished)), DiscardCause::Lost);
         }
 
+        let seq = self.next_seq;
+        self.next_seq += 1;
         self.masks.note(&pinned, seq, &finished);
         let before = self.head().n_pages;
         // The counter that SQLite wrote itself, so that it keeps its cache; unless a discarded transaction
@@ -219,13 +223,25 @@ impl Chain {
         let version = Arc::make_mut(&mut next);
         (version.seq, version.counter) = (seq, counter);
         let Finished { pages, n_pages, deletes, prepared, id } = finished;
-        let untouched = pages.first().is_none_or(|(no, _)| *no != PageNo(1));
-        debug_assert!(untouched || version.is_sound(), "page 1 does not fit version {version:?}");
         self.pages_held += pages.len();
         self.recent.note(seq, n_pages, &pages);
         self.records.push_back(Record { seq, counter, pages, before, n_pages, deletes, id, prepared });
         self.versions.push_back(Arc::clone(&next));
         next
+    }
+
+    /// In place of [`Self::publish`]: the transaction's version has none of its changes, and counts as discarded.
+    pub(super) fn refuse_malformed(&mut self, pinned: &Version) -> Arc<Version> {
+        self.discard_at_once(pinned.clone(), DiscardCause::Malformed)
+    }
+
+    fn discard_at_once(&mut self, mut version: Version, cause: DiscardCause) -> Arc<Version> {
+        (version.seq, version.counter) = (self.next_seq, self.fresh_counter());
+        self.next_seq += 1;
+        // One more, so that the next writer's counter, which may be this one, counts as used.
+        self.counter_max += 1;
+        self.note_discarded((version.seq, version.seq, cause));
+        Arc::new(version)
     }
 
     pub(super) fn take_group(&mut self, max_pages: usize, max_bytes: usize) -> Option<Group> {
@@ -236,7 +252,14 @@ impl Chain {
         let first = self.records.get_mut(at)?;
         let group = match first.pages.len() > pages_max {
             true => group::alone(first),
-            false => group::merge(self.records.iter().skip(at), page_size, pages_max)?,
+            false => match group::merge(self.records.iter().skip(at), page_size, pages_max)? {
+                Ok(group) => group,
+                Err(flaw) => {
+                    debug_assert!(false, "malformed group: {flaw}");
+                    log::error!("merged transactions were malformed, and are committed separately: {flaw}");
+                    group::alone(self.records.get_mut(at)?)
+                }
+            },
         };
         self.taken = group.last_seq;
         self.logged = group.last_seq;
@@ -275,9 +298,9 @@ impl Chain {
     }
 
     pub(super) fn discard(&mut self) -> Garbage {
-        let range = (self.committed.seq + 1, self.next_seq - 1);
+        let range = (self.committed.seq + 1, self.next_seq - 1, DiscardCause::Lost);
         if range.0 <= range.1 && self.discarded.back() != Some(&range) {
-            self.note_discarded(range.0, range.1);
+            self.note_discarded(range);
         }
         let mut garbage = Garbage::default();
         self.records.drain(..).for_each(|record| garbage.note_record(record));
@@ -384,15 +407,15 @@ impl Chain {
         self.counter_max += versions;
     }
 
-    fn note_discarded(&mut self, first: u64, last: u64) {
+    fn note_discarded(&mut self, range: (u64, u64, DiscardCause)) {
         if self.discarded.len() == DISCARDED_RANGES_MAX {
             self.discarded.pop_front();
         }
-        self.discarded.push_back((first, last));
+        self.discarded.push_back(range);
     }
 
-    pub(super) fn was_discarded(&self, seq: u64) -> bool {
-        self.discarded.iter().any(|(first, last)| (*first..=*last).contains(&seq))
+    pub(super) fn discard_cause(&self, seq: u64) -> Option<DiscardCause> {
+        self.discarded.iter().find(|(first, last, _)| (*first..=*last).contains(&seq)).map(|range| range.2)
     }
 
     /// The client's commits of the database.

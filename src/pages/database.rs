@@ -2,6 +2,7 @@
 
 mod evict;
 mod first_page;
+mod publish;
 mod readers;
 mod refresh;
 
@@ -13,10 +14,10 @@ use super::chain::{Chain, Finished, advanced};
 use super::pins::Pins;
 use super::tree::Tree;
 use super::{
-    ApplyError, Changes, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageStore,
-    ReadCheck, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
+    ApplyError, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageStore, ReadCheck,
+    StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
 };
-use crate::base::limits::{GROUP_PAGES_MAX, SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
+use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
 use crate::base::{CommitId, PageNo, lock};
 pub use first_page::FirstPageUse;
 
@@ -184,28 +185,6 @@ impl Database {
         self.chain().check_commit(who, bytes)
     }
 
-    /// The commit point: makes the transaction the newest version, and returns it. It cannot fail. If the
-    /// speculative versions were discarded just now, the returned version counts as discarded with them
-    /// ([`Self::was_discarded`]), and no other connection sees it.
-    ///
-    /// Pass the pin by value: if no other connection holds the version, its nodes are reused.
-    #[must_use]
-    pub fn publish(&self, who: WriterId, pinned: Arc<Version>, changes: Changes) -> Arc<Version> {
-        self.publish_finished(who, pinned, |pinned| finish(pinned, changes))
-    }
-
-    /// Like [`Self::publish`], for a client that may ask for the outcome by `id`.
-    #[must_use]
-    pub fn publish_as(
-        &self,
-        id: CommitId,
-        who: WriterId,
-        pinned: Arc<Version>,
-        changes: Changes,
-    ) -> Arc<Version> {
-        self.publish_finished(who, pinned, |pinned| Finished { id: Some(id), ..finish(pinned, changes) })
-    }
-
     /// The fate of a client's commit; final, once it is called lost. `entry`: a log entry before it, or 0.
     #[must_use]
     pub fn commit_outcome(&self, id: CommitId, entry: u64) -> CommitOutcome {
@@ -234,35 +213,6 @@ impl Database {
     /// The database is that of a snapshot at this log entry.
     pub fn note_snapshot(&self, entry: u64) {
         self.chain().ids().note_snapshot(entry);
-    }
-
-    /// The commit point of a transaction that deletes the database: an empty schema, in an entry of its own.
-    #[must_use]
-    pub fn publish_delete(&self, who: WriterId, pinned: Arc<Version>) -> Arc<Version> {
-        self.publish_finished(who, pinned, |pinned| Finished {
-            pages: vec![(PageNo(1), page1::marker(pinned.first()))],
-            n_pages: 1,
-            deletes: true,
-            prepared: None,
-            id: None,
-        })
-    }
-
-    fn publish_finished(
-        &self,
-        who: WriterId,
-        pinned: Arc<Version>,
-        finish: impl FnOnce(&Version) -> Finished,
-    ) -> Arc<Version> {
-        let mut finished = finish(&pinned);
-        if finished.pages.len() > GROUP_PAGES_MAX {
-            finished.prepared = Some(finished.pages.clone());
-        }
-        let large = finished.pages.len() > IN_PLACE_PAGES_MAX;
-        // Both also keep the replaced pages from being freed under the mutex.
-        let kept = large.then(|| (self.repinned(&pinned), Arc::clone(&pinned)));
-        let built = kept.as_ref().map(|(base, _)| advanced(base, &finished));
-        self.chain().publish(who, pinned, finished, built)
     }
 
     /// Releases the write lock; does nothing when `who` does not have it.
@@ -328,7 +278,7 @@ impl Database {
     /// not be sent then, even if the committed version is beyond it.
     #[must_use]
     pub fn was_discarded(&self, seq: u64) -> bool {
-        self.chain().was_discarded(seq)
+        self.chain().discard_cause(seq).is_some()
     }
 
     /// Whether this version may be in the log, committed or not, or will be. If not, it is lost for good.
@@ -478,23 +428,4 @@ fn check_size(page_size: u32, image: &[u8]) -> Result<(), ApplyError> {
     } else {
         Err(ApplyError::PageSize { expected: page_size, found: image.len() })
     }
-}
-
-/// Converts the pages that SQLite wrote over `pinned` into the form that is stored and replicated.
-fn finish(pinned: &Version, changes: Changes) -> Finished {
-    let Changes { mut pages, n_pages } = changes;
-    let n_pages = n_pages.max(1);
-    let _above_the_end = pages.split_off(&PageNo(n_pages.saturating_add(1)));
-    pages.remove(&pending_page(pinned.page_size));
-    let written = pages.remove(&PageNo(1));
-    let first = pinned.first();
-    let stored = match &written {
-        Some(written) => page1::normalise(written.as_slice(), first, n_pages),
-        // SQLite writes page 1 in each transaction. If it ever does not, the page count must still be
-        // replicated.
-        None if n_pages != pinned.n_pages => page1::normalise(first, first, n_pages),
-        None => None,
-    };
-    let pages = stored.map(|page| (PageNo(1), page)).into_iter().chain(pages).collect();
-    Finished { pages, n_pages, deletes: false, prepared: None, id: None }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Page, page1, pending_page};
+use super::entry_shape::EntryShape;
+use super::{Page, pending_page};
 use crate::base::{CommitId, PageNo};
 
 /// The changes of one finished transaction, kept until it is committed or discarded.
@@ -37,13 +38,12 @@ pub struct Group {
     pub ids: Vec<CommitId>,
 }
 
-/// The group of a record that is too large to share one.
+/// The group of a single record, which was checked when it was published.
 pub(super) fn alone(record: &mut Record) -> Group {
     let pages = record.prepared.take().unwrap_or_else(|| record.pages.clone());
     let ids = record.id.into_iter().collect();
-    let group = Group { last_seq: record.seq, pages, n_pages: record.n_pages, transactions: 1, ids };
-    debug_assert!(group.is_sound(record.before, record.deletes), "unsound group {group:?}");
-    group
+    let transactions = u32::from(!pages.is_empty());
+    Group { last_seq: record.seq, pages, n_pages: record.n_pages, transactions, ids }
 }
 
 /// How many pages fit a group.
@@ -51,12 +51,13 @@ pub(super) fn pages_max(page_size: u32, max_pages: usize, max_bytes: usize) -> u
     max_pages.min(max_bytes / page_size.max(1) as usize)
 }
 
-/// Merges as many records as the limits allow, at least one; none when there is none.
+/// Merges as many records as the limits allow, at least one; none when there is none. An error says how the
+/// result is malformed.
 pub(super) fn merge<'a>(
     records: impl Iterator<Item = &'a Record>,
     page_size: u32,
     max_pages: usize,
-) -> Option<Group> {
+) -> Option<Result<Group, String>> {
     let mut records = records.peekable();
     let first = records.next()?;
     let (before, mut floor, mut last) = (first.before, first.before.min(first.n_pages), first);
@@ -86,20 +87,31 @@ pub(super) fn merge<'a>(
     }
     let (last_seq, n_pages) = (last.seq, last.n_pages);
     let group = Group { last_seq, pages: pages.into_iter().collect(), n_pages, transactions, ids };
-    debug_assert!(group.is_sound(before, last.deletes), "unsound group {group:?} after {before} pages");
-    Some(group)
+    let shape = EntryShape { page_size, before, n_pages, deletes: last.deletes };
+    Some(shape.check(&group.pages).map(|()| group))
 }
 
-impl Group {
-    /// The rules that each node which applies the entry relies on.
-    fn is_sound(&self, before: u32, deletes: bool) -> bool {
-        let first = self.pages.first().filter(|(no, _)| *no == PageNo(1));
-        let ends_inside = self.pages.last().is_none_or(|(no, _)| no.0 <= self.n_pages);
-        let ascends = self.pages.is_sorted_by(|(a, _), (b, _)| a < b);
-        let size_known = match first {
-            Some((_, image)) => page1::is_sound(image.as_slice(), self.n_pages),
-            None => self.n_pages == before,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_merge_is_an_error() {
+        let record = |n_pages| {
+            let pages = vec![(PageNo(2), Page::zeroed(512))];
+            Record {
+                seq: 1,
+                counter: 1,
+                pages,
+                before: n_pages,
+                n_pages,
+                deletes: false,
+                id: None,
+                prepared: None,
+            }
         };
-        ends_inside && ascends && size_known && (!deletes || self.pages.len() == 1)
+        let merged = |second| merge([record(3), record(second)].iter(), 512, 9).unwrap();
+        assert_eq!(merged(3).unwrap().transactions, 2);
+        assert_eq!(merged(4).unwrap_err(), "page 1 expected, since 3 pages became 4");
     }
 }

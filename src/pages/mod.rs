@@ -20,6 +20,7 @@ mod chain;
 mod commit_ids;
 mod content;
 mod database;
+mod entry_shape;
 mod freelist;
 mod garbage;
 mod group;

@@ -255,11 +255,6 @@ impl Version {
         self.n_pages = n_pages;
         self.changes = !pages.is_empty();
     }
-
-    /// Whether page 1 has the header that other nodes expect. For versions that were made here.
-    pub(super) fn is_sound(&self) -> bool {
-        page1::is_sound(self.first(), self.n_pages)
-    }
 }
 
 /// The pages to ask the system for when a caller that reads all in order has come to this one: mostly none.

@@ -11,6 +11,15 @@ pub use frame::{FrameError, FrameReader};
 pub mod failure {
     pub use dqlite_protocol::failure::*;
 
+    /// `SQLITE_INTERNAL`: the transaction would have made a malformed log entry.
+    #[must_use]
+    pub fn malformed_transaction() -> Failure {
+        Failure::new(
+            2,
+            "internal error: the transaction was malformed and is not committed; see the node's log",
+        )
+    }
+
     use crate::base::limits::PREPARED_STATEMENTS_MAX;
 
     /// The error for one prepared statement too many.

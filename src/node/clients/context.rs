@@ -39,6 +39,10 @@ impl Context<'_> {
         self.databases.get(db).is_some_and(|state| state.database.was_discarded(seq))
     }
 
+    pub fn was_malformed(&self, db: DatabaseId, seq: u64) -> bool {
+        self.databases.get(db).is_some_and(|state| state.database.was_malformed(seq))
+    }
+
     /// Checks that none of the selected databases is quarantined. Clients look for another node, unless this one stays
     /// the leader.
     pub fn check_intact(&self, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {

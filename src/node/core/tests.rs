@@ -11,6 +11,7 @@ mod interrupts;
 mod leftovers;
 mod linearizable_reads;
 mod log_lines;
+mod malformed;
 mod memory_budget;
 mod peers;
 mod programs;

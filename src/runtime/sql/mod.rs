@@ -428,6 +428,9 @@ impl SqlConn {
         if self.conn.is_interrupted() {
             return Err(Halt::Failed(failure::INTERRUPTED));
         }
+        if self.published.is_some_and(|seq| self.control.database().was_malformed(seq)) {
+            return Err(Halt::Failed(failure::malformed_transaction()));
+        }
         let overloaded = self.published.is_some()
             && !self.conn.in_transaction()
             && self.control.database().is_overloaded();

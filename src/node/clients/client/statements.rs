@@ -251,6 +251,9 @@ impl ActiveClient<'_, '_> {
         match seq.map_or(Hold::Committed, |seq| self.node.databases.hold(db, seq, self.conn)) {
             Hold::Committed => self.send_held(),
             Hold::Held => self.note_reply_waits(true),
+            Hold::Discarded if seq.is_some_and(|seq| self.node.was_malformed(db, seq)) => {
+                self.fail_and_roll_back(failure::malformed_transaction());
+            }
             // The transaction was finished while the disk became full.
             Hold::Discarded => self.fail_held(),
         }

@@ -83,3 +83,16 @@ fn a_transaction_that_has_missed_a_table_does_not_move_past_its_creation() {
     commit(&database, &mut other, "CREATE TABLE done AS SELECT count(*) FROM t");
     assert_eq!(refused(&mut conn, "DELETE FROM t").0, 517);
 }
+
+#[test]
+fn a_malformed_transaction_ends_its_text_and_leaves_nothing_on_its_connection() {
+    for lost in ["INSERT INTO t VALUES(1, 1)", "BEGIN; CREATE TABLE lost(a); COMMIT"] {
+        let (database, mut conn) = super::with_table();
+        Database::spoil_next_transaction();
+        assert_eq!(super::refused(&mut conn, &format!("{lost}; INSERT INTO t VALUES(2, 2)")).0, 2);
+        assert_eq!(database.take_group(usize::MAX, usize::MAX), None);
+        exec(&mut open(&database, 2), "CREATE TABLE other(a)");
+        assert_eq!(super::refused(&mut conn, "INSERT INTO lost VALUES(1)").1, "no such table: lost");
+        assert_eq!(exec(&mut conn, "INSERT INTO t VALUES(1, 1), (2, 2)").1, 2);
+    }
+}
