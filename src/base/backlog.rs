@@ -1,6 +1,7 @@
 //! Backlog: received bytes of a socket that are not read yet.
 
 use super::memory;
+use crate::base::Part;
 
 /// Capacity above which an emptied buffer is freed.
 const KEPT_CAPACITY: usize = 64 << 10;
@@ -47,7 +48,7 @@ impl Backlog {
     /// The unread bytes.
     #[must_use]
     pub fn rest(&self) -> &[u8] {
-        self.buffer.get(self.start..).unwrap_or_default()
+        self.buffer.part(self.start..)
     }
 
     /// The number of unread bytes.

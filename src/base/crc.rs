@@ -7,6 +7,7 @@
 use crc32fast::Hasher;
 
 use super::page_pool;
+use crate::base::Part;
 
 /// Bytes that are reversed at a time.
 const CHUNK: usize = 4096;
@@ -21,7 +22,7 @@ pub fn checksum(initial: u32, bytes: &[u8]) -> u32 {
     } else {
         let mut turned = [0; CHUNK];
         for chunk in bytes.chunks(CHUNK) {
-            let turned = turned.get_mut(..chunk.len()).unwrap_or_default();
+            let turned = turned.part_mut(..chunk.len());
             turned.copy_from_slice(chunk);
             turn_round(turned);
             hasher.update(turned);

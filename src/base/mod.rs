@@ -23,7 +23,7 @@ pub mod time;
 
 pub use backlog::Backlog;
 pub use chunk::Chunk;
-pub use dqlite_protocol::{DecodeError, Reader, Writer, bytes, health};
+pub use dqlite_protocol::{DecodeError, Part, Reader, Writer, bytes, health};
 pub use entry::{Entry, EntryKind, Payload, Unread};
 pub use flight_recorder::{Event, FlightRecorder};
 pub use ids::{CommitId, Index, NodeId, PageNo, Term};

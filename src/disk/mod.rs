@@ -4,6 +4,8 @@
 //! one in memory for tests and simulations. [`SharedFile`] is a file for many threads. [`copy_on_write`] reads a
 //! directory without changing it. [`directory`] checks the real one before it is used, and keeps a second node out.
 
+use crate::base::Part;
+
 pub mod copy_on_write;
 mod deferred;
 pub mod directory;
@@ -35,7 +37,5 @@ fn overwrite(content: &mut Vec<u8>, start: usize, bytes: &[u8]) {
     if content.len() < end {
         resize(content, end);
     }
-    if let Some(place) = content.get_mut(start..end) {
-        place.copy_from_slice(bytes);
-    }
+    content.part_mut(start..end).copy_from_slice(bytes);
 }

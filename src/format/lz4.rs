@@ -7,6 +7,8 @@ use std::io::{self, Cursor, Read, Write};
 
 use lz4_flex::frame::{BlockMode, BlockSize, Error as FrameError, FrameDecoder, FrameEncoder, FrameInfo};
 
+use crate::base::Part;
+
 /// The first bytes of a frame. A snapshot without them is not compressed.
 pub const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
@@ -164,7 +166,7 @@ impl<R: Read> Read for Tail<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let len = self.inner.read(buf)?;
         self.at_end |= len == 0 && !buf.is_empty();
-        for &byte in buf.get(len.saturating_sub(8)..len).unwrap_or_default() {
+        for &byte in buf.try_part(len.saturating_sub(8)..len)? {
             self.last.rotate_left(1);
             if let Some(newest) = self.last.last_mut() {
                 *newest = byte;

@@ -12,7 +12,7 @@ use super::{Class, FormatError};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
 use crate::base::page_pool::is_zero;
-use crate::base::{Entry, EntryKind, Reader, Term};
+use crate::base::{Entry, EntryKind, Part, Reader, Term};
 
 /// The first word of every segment: the format.
 pub const SEGMENT_HEADER: [u8; 8] = 1u64.to_le_bytes();
@@ -246,7 +246,7 @@ fn decode_head(reader: &mut Reader<'_>) -> Result<BatchHead, FormatError> {
         return Err(corrupt(format!("entries count {count} in preamble is too high")));
     }
     let headers = take(reader, "header", ENTRY_HEADER_BYTES * count)?;
-    let covered = headers_start.get(..8 + headers.len()).unwrap_or_default();
+    let covered = headers_start.part(..8 + headers.len());
     if checksum(0, covered) != header_crc {
         return Err(corrupt("header checksum mismatch".to_owned()));
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use super::{Class, FormatError};
 use crate::base::crc::checksum;
 use crate::base::limits::CONFIGURATION_BYTES_MAX;
-use crate::base::{Index, Reader, Writer};
+use crate::base::{Index, Part, Reader, Writer};
 use crate::codec::membership::Configuration;
 pub(super) use payload::valid_page_size;
 pub use reader::{DataForm, SnapshotReader};
@@ -76,7 +76,7 @@ pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), F
     let rest = reader.rest();
     let encoded = usize::try_from(len).ok().and_then(|len| rest.get(..len));
     let encoded = encoded.ok_or_else(|| short(rest.len(), len))?;
-    let covered = bytes.get(16..META_HEADER_BYTES + encoded.len()).unwrap_or_default();
+    let covered = bytes.part(16..META_HEADER_BYTES + encoded.len());
     let found = checksum(0, covered);
     // C compares only the lower half.
     if u64::from(found) != expected & u64::from(u32::MAX) {

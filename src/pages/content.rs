@@ -26,11 +26,13 @@ pub fn content_digest<E>(
     mut checksum: impl FnMut(PageNo) -> Result<u32, E>,
 ) -> Result<Option<u64>, E> {
     let mut first = image(PageNo(1))?;
-    let is_deleted = page1::is_marker(&first);
+    if stored == 0 || page1::is_marker(&first) {
+        return Ok(None);
+    }
     for field in [COUNTER, VALID_FOR, SQLITE_VERSION] {
         set_field(&mut first, field, 1);
     }
-    if stored == 0 || is_deleted || page1::is_base(&first) {
+    if page1::is_base(&first) {
         return Ok(None);
     }
     let n_pages =

@@ -15,6 +15,7 @@ use dqlite_btree::header::{
 };
 
 use super::Page;
+use crate::base::Part;
 
 pub(super) const HEADER: usize = header::BYTES;
 
@@ -58,7 +59,7 @@ pub fn is_base(image: &[u8]) -> bool {
 ///
 /// The part of `out` behind the end of the page is not changed.
 pub fn present(stored: &[u8], counter: u32, at: usize, out: &mut [u8]) {
-    let tail = stored.get(at..).unwrap_or_default();
+    let tail = stored.part(at..);
     out.iter_mut().zip(tail).for_each(|(to, from)| *to = *from);
     header::present(out, at, counter);
 }
@@ -94,7 +95,7 @@ pub(super) fn differs_only_in_size(one: &[u8], other: &[u8]) -> bool {
 #[must_use]
 pub fn marker(previous: &[u8]) -> Page {
     let mut image = vec![0; previous.len()];
-    put(&mut image, 0, previous.get(..HEADER).unwrap_or_default());
+    put(&mut image, 0, previous.part(..HEADER));
     let counter = match field(previous, COUNTER).wrapping_add(1) {
         DELETED => DELETED + 1,
         other => other,
@@ -139,7 +140,7 @@ pub(super) fn schema_cookie(image: &[u8]) -> u32 {
 
 /// Gives the header another schema cookie.
 pub fn spoil_schema_cookie(image: &mut [u8]) {
-    set_field(image, COOKIE, schema_cookie(image) ^ 0x4000_0000);
+    header::overlay(image, 0, COOKIE, &(schema_cookie(image) ^ 0x4000_0000).to_be_bytes());
 }
 
 /// The change counter in the header.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::Chunk;
+use crate::base::{Chunk, Part};
 
 /// Bytes to be sent. There is one reply, or one part of one, at a time.
 #[derive(Debug, Default)]
@@ -28,15 +28,13 @@ impl Output {
 
     /// The first of [`Output::parts`]; empty if there is none.
     pub(super) fn first(&self) -> &[u8] {
-        self.pieces.front().and_then(|piece| piece.bytes().get(self.written..)).unwrap_or_default()
+        self.pieces.front().map_or(&[], |piece| piece.bytes().part(self.written..))
     }
 
     /// The bytes to write, in pieces.
     pub(super) fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let mut written = self.written;
-        self.pieces
-            .iter()
-            .map(move |piece| piece.bytes().get(std::mem::take(&mut written)..).unwrap_or_default())
+        self.pieces.iter().map(move |piece| piece.bytes().part(std::mem::take(&mut written)..))
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use super::codes::{self, SqlError};
 use super::{Conn, Step, StmtId, ValueRef, threads};
+use crate::base::Part;
 
 impl Conn {
     /// Pins a version, and makes SQLite read the schema again if it has changed.
@@ -77,7 +78,7 @@ impl Conn {
                 }
                 Ok(())
             })?;
-            rest = rest.get(prepared.tail..).unwrap_or_default();
+            rest = rest.part(prepared.tail..);
         }
         Ok(texts)
     }

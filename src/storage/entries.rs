@@ -16,7 +16,7 @@ use std::io;
 use super::snapshots::complete_snapshots;
 use crate::base::crc::checksum;
 use crate::base::page_pool::is_zero;
-use crate::base::{Entry, EntryKind, Index, Payload, Unread};
+use crate::base::{Entry, EntryKind, Index, Part, Payload, Unread};
 use crate::codec::command;
 use crate::disk::{Disk, is_no_space};
 use crate::format::names::FileName;
@@ -331,7 +331,7 @@ impl<D: Disk> Batches<'_, D> {
         self.buffer.try_reserve_exact(more).map_err(|_| io::ErrorKind::OutOfMemory)?;
         self.buffer.resize(len, 0);
         let found = self.disk.read_at(&self.file, at, &mut self.buffer)?;
-        Ok(self.buffer.get(..found).unwrap_or_default())
+        Ok(self.buffer.try_part(..found)?)
     }
 
     /// Decodes the head of the next batch.

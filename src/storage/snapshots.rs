@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 use std::ops::Deref;
 
 use super::io::{Io, StorageError};
+use crate::base::Part;
 use crate::base::crc::checksum;
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
@@ -309,7 +310,7 @@ impl<D: Disk> Read for DataReader<'_, D> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let len = self.disk.read_at(self.file, self.at, buf)?;
         self.at += len as u64;
-        self.sum = checksum(self.sum, buf.get(..len).unwrap_or_default());
+        self.sum = checksum(self.sum, buf.try_part(..len)?);
         Ok(len)
     }
 }
@@ -373,11 +374,9 @@ impl<S: PageSource, L: Deref<Target = [S]>> Read for PayloadReader<L> {
             }
             self.refill()?;
         }
-        let rest = self.chunk.get(self.given..).unwrap_or_default();
+        let rest = self.chunk.try_part(self.given..)?;
         let len = rest.len().min(buf.len());
-        if let (Some(to), Some(bytes)) = (buf.get_mut(..len), rest.get(..len)) {
-            to.copy_from_slice(bytes);
-        }
+        buf.try_part_mut(..len)?.copy_from_slice(rest.try_part(..len)?);
         self.given += len;
         Ok(len)
     }

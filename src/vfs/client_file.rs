@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::control::Control;
 use super::growth::commit_bytes;
-use crate::base::{CommitId, PageNo, memory};
+use crate::base::{CommitId, PageNo, Part, memory};
 use crate::pages::{Changes, CommitDenied, Database, Page, Version, View, WriteLockError, WriterId, page1};
 use crate::pages::{PAGE_NO_MAX, pending_page};
 
@@ -218,7 +218,7 @@ fn check_numbers(pin: &Version, n_pages: u32, pages: &[PageNo], images: &[u8]) -
         return Err("ascending page numbers expected".to_owned());
     }
     match pages.first() {
-        Some(PageNo(1)) => page1::check_written(images.get(..size).unwrap_or_default(), n_pages),
+        Some(PageNo(1)) => page1::check_written(images.part(..size), n_pages),
         _ if n_pages != pin.n_pages() => Err("page 1 expected, since the page count has changed".to_owned()),
         _ => Ok(()),
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use libsqlite3_sys as ffi;
 
 use super::main_file::Code;
-use crate::base::PageNo;
+use crate::base::{PageNo, Part};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, Version, page1, pending_page};
 
 /// The page at a file offset, and the place within it; no page when the number is beyond SQLite's.
@@ -48,10 +48,7 @@ pub(super) fn fill(
 }
 
 fn copy(page: &Page, within: usize, out: &mut [u8]) {
-    match page.as_slice().get(within..within.saturating_add(out.len())) {
-        Some(bytes) => out.copy_from_slice(bytes),
-        None => out.fill(0),
-    }
+    out.copy_from_slice(page.as_slice().part(within..within + out.len()));
 }
 
 /// A write set that changes nothing yet.

@@ -163,9 +163,10 @@ pub(crate) fn number(bytes: &[u8], at: usize, len: usize) -> u32 {
     bytes.get(at..at + len).unwrap_or_default().iter().fold(0, |value, byte| value << 8 | u32::from(*byte))
 }
 
-/// Overwrites bytes of a page, unless they would reach beyond its end.
+/// Overwrites bytes of an image.
+///
+/// # Panics
+/// If they are not all within it; [`overlay`] is for parts of a page.
 pub fn put(image: &mut [u8], at: usize, bytes: &[u8]) {
-    if let Some(place) = image.get_mut(at..at + bytes.len()) {
-        place.copy_from_slice(bytes);
-    }
+    image.split_at_mut(at).1.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
 }

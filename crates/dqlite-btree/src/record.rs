@@ -31,7 +31,7 @@ struct Column {
 impl Record {
     fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let parts = std::iter::once(&self.local).chain(&self.overflow);
-        parts.map(|(page, range)| page.bytes.get(range.clone()).unwrap_or_default())
+        parts.map(|(page, range)| page.bytes.split_at(range.end).0.split_at(range.start).1)
     }
 
     fn bytes(&self) -> impl Iterator<Item = u8> {
@@ -91,9 +91,9 @@ impl Record {
         put_varint(&mut kind, INTEGER_8);
         // A longer form of the same number, so that the header keeps its length.
         let padding = vec![0x80; column.in_header.len() - kind.len()];
-        let part = |range: Range<usize>| bytes.get(range).unwrap_or_default();
-        let between = part(column.in_header.end..column.value.start);
-        let (before, after) = (part(0..column.in_header.start), part(column.value.end..bytes.len()));
+        let part = |range: Range<usize>| bytes.get(range).ok_or("a column within its record expected");
+        let between = part(column.in_header.end..column.value.start)?;
+        let (before, after) = (part(0..column.in_header.start)?, part(column.value.end..bytes.len())?);
         Ok([before, &padding, &kind, between, &u64::from(root).to_be_bytes(), after].concat())
     }
 }

@@ -29,7 +29,7 @@ pub fn repack(pages: Pages<'_>, page_size: u32, write: &mut WritePage<'_>) -> Ch
         out.write_root(*new, &image)?;
     }
     let mut first = copy_schema(pages, &mut out, &roots)?;
-    put(&mut first, 0, walk.first().get(..header::BYTES).unwrap_or_default());
+    put(&mut first, 0, walk.first().get(..header::BYTES).ok_or("a header expected in page 1")?);
     // 65536 is written as 1.
     header::set_page_size(&mut first, page_size);
     put(&mut first, header::RESERVED, &[0]);

@@ -133,7 +133,8 @@ impl<'a> State<'a> {
         loop {
             let page = self.read(number)?;
             let (next, content) = page.split_first_chunk().unwrap_or((&[0; 4], &[]));
-            let part = content.get(..left.min(self.layout.usable - 4)).unwrap_or_default();
+            let part = content.get(..left.min(self.layout.usable - 4));
+            let part = part.ok_or_else(|| damaged(number, "a whole page", "a shorter one"))?;
             visit(number, part)?;
             left -= part.len();
             match (left, u32::from_be_bytes(*next)) {

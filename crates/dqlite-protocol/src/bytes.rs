@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use crate::Part;
 use crate::memory;
 
 /// A decoding error: the field, the expected and the found value.
@@ -163,7 +164,7 @@ impl<'a> Reader<'a> {
     pub fn text(&mut self, field: &'static str) -> Result<&'a [u8], DecodeError> {
         let end = self.rest.iter().position(|&byte| byte == 0).ok_or(DecodeError::Unterminated { field })?;
         let whole = self.take(field, pad8(end.saturating_add(1)))?;
-        Ok(whole.get(..end).unwrap_or_default())
+        Ok(whole.part(..end))
     }
 }
 
@@ -253,9 +254,7 @@ impl Writer {
 
     /// Overwrites 8 bytes at `at`, which must have been written before.
     pub fn set_u64(&mut self, at: usize, value: u64) {
-        if let Some(slot) = self.buffer.get_mut(at..at.saturating_add(8)) {
-            slot.copy_from_slice(&value.to_le_bytes());
-        }
+        self.buffer.part_mut(at..at.saturating_add(8)).copy_from_slice(&value.to_le_bytes());
     }
 
     /// The written bytes.

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use crate::{DecodeError, Reader, Writer};
+use crate::{DecodeError, Part, Reader, Writer};
 
 use crate::frame::finish;
 use crate::response::{ROWS, too_big};
@@ -194,7 +194,7 @@ impl<'a> Rows<'a> {
             writer.begin_row();
             row.iter().for_each(|cell| writer.push(*cell));
         }
-        out.bytes(writer.out.as_slice().get(8..).unwrap_or_default()).u64(self.end.mark());
+        out.bytes(writer.out.as_slice().part(8..)).u64(self.end.mark());
     }
 }
 

@@ -3,7 +3,7 @@
 //! A parameter tuple whose header fits is valid as a message. A bad value in it is found when it is bound, so
 //! [`Params`] is decoded one value at a time.
 
-use crate::{DecodeError, Reader, Writer, memory};
+use crate::{DecodeError, Part, Reader, Writer, memory};
 
 use crate::Schema;
 
@@ -172,12 +172,9 @@ impl OwnedParams {
     /// The parameters.
     #[must_use]
     pub fn view(&self) -> Params<'_> {
-        let (types, bodies) = self.bytes.split_at_checked(self.count).unwrap_or_default();
+        let (types, bodies) = self.bytes.split_at(self.count);
         let (types_passed, bytes_passed) = self.passed;
-        Params {
-            types: types.get(types_passed..).unwrap_or_default(),
-            bodies: bodies.get(bytes_passed..).unwrap_or_default(),
-        }
+        Params { types: types.part(types_passed..), bodies: bodies.part(bytes_passed..) }
     }
 
     /// Types and values as they were sent.
@@ -324,7 +321,7 @@ pub(crate) fn append_text<'w>(out: &'w mut Writer, text: &[u8]) -> &'w mut Write
 
 fn append_blob<'w>(out: &'w mut Writer, blob: &[u8]) -> &'w mut Writer {
     let zeros = [0; 8];
-    let padding = zeros.get(..blob.len().wrapping_neg() % 8).unwrap_or_default();
+    let padding = zeros.part(..blob.len().wrapping_neg() % 8);
     out.u64(blob.len() as u64).bytes(blob).bytes(padding)
 }
 

@@ -126,8 +126,9 @@ impl Journal {
                 for number in [range.start, range.len() - 1] {
                     out.extend(u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes());
                 }
-                out.extend_from_slice(old.get(range.clone()).unwrap_or_default());
-                out.extend_from_slice(new.get(range).unwrap_or_default());
+                for image in [old, new] {
+                    out.extend_from_slice(image.split_at(range.end).0.split_at(range.start).1);
+                }
             }
         });
         let length = u32::try_from(self.unwritten.len() - at).unwrap_or(u32::MAX);
@@ -237,13 +238,10 @@ impl Journal {
         let start = self.unwritten.len();
         self.unwritten.resize(start + HEAD_BYTES, kind);
         body(&mut self.unwritten);
-        if let Some((head, body)) =
-            self.unwritten.get_mut(start..).and_then(|it| it.split_at_mut_checked(HEAD_BYTES))
-        {
-            let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-            let fields = checksum(kind, body).to_le_bytes().into_iter().chain(length.to_le_bytes());
-            head.iter_mut().zip(fields).for_each(|(to, byte)| *to = byte);
-        }
+        let (head, body) = self.unwritten.split_at_mut(start).1.split_at_mut(HEAD_BYTES);
+        let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        let fields = checksum(kind, body).to_le_bytes().into_iter().chain(length.to_le_bytes());
+        head.iter_mut().zip(fields).for_each(|(to, byte)| *to = byte);
     }
 
     /// The file that has this offset, and the place in it.

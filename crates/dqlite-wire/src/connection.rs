@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use dqlite_protocol::archived::{ArchiveHealth, Archived};
 use dqlite_protocol::{
-    Context, DecodeError, Frame, Header, NodeId, Params, Request, Response, Schema, ServerEntry, VERSION,
-    extension, open,
+    Context, DecodeError, Frame, Header, NodeId, Params, Part, Request, Response, Schema, ServerEntry,
+    VERSION, extension, open,
 };
 
 use crate::codec::{Role, Server, WORD, answer, describe, string};
@@ -367,7 +367,7 @@ impl Connection {
             // Grows with what arrives, whatever length was announced.
             let begun = body.len();
             body.resize(length.min(begun.saturating_mul(2).max(ANSWER_BYTES_FIRST)), 0);
-            let rest = body.get_mut(begun..).unwrap_or_default();
+            let rest = body.part_mut(begun..);
             if self.fill(rest)? < rest.len() {
                 return Err(self.closed());
             }
@@ -380,7 +380,7 @@ impl Connection {
         let mut header = [0; WORD];
         let count = self.fill(&mut header)?;
         if count < WORD {
-            return Err(self.ended(header.get(..count).unwrap_or_default()));
+            return Err(self.ended(header.part(..count)));
         }
         self.answered = true;
         let header = Header::decode(header);

@@ -2,6 +2,8 @@
 
 use std::io::{self, Read, Write};
 
+use dqlite_protocol::Part;
+
 use crate::codec::{WORD, answer};
 use crate::connection::Connection;
 use crate::error::Error;
@@ -84,14 +86,14 @@ pub(crate) fn copy(
     let mut chunk = vec![0; usize::try_from(*left).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES)];
     while *left > 0 {
         let wanted = usize::try_from(*left).unwrap_or(CHUNK_BYTES).min(chunk.len());
-        let buffer = chunk.get_mut(..wanted).unwrap_or_default();
+        let buffer = chunk.part_mut(..wanted);
         let read = match connection.stream().read(buffer) {
             Ok(0) => return Err(CopyError::Server(connection.closed())),
             Ok(read) => read,
             Err(error) => return Err(CopyError::Server(connection.io(error))),
         };
         *left -= read as u64;
-        out.write_all(buffer.get(..read).unwrap_or_default()).map_err(CopyError::Out)?;
+        out.write_all(buffer.part(..read)).map_err(CopyError::Out)?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dqlite_protocol::delta::Delta;
 use dqlite_protocol::pages::{self, LOST, Leadership, PagesRequest, RELEASE_BODY, encode_commit};
-use dqlite_protocol::{DecodeError, PageNo, Request};
+use dqlite_protocol::{DecodeError, PageNo, Part, Request};
 
 use crate::codec::answer;
 use crate::connection::{Connection, Encoded};
@@ -50,7 +50,7 @@ pub struct PageSet {
 impl PageSet {
     /// Pages with their images.
     pub fn images(&self) -> impl Iterator<Item = (u32, &[u8])> {
-        let bytes = self.body.get(self.at..).unwrap_or_default();
+        let bytes = self.body.part(self.at..);
         self.images.iter().map(|page| page.0).zip(bytes.chunks_exact(self.page_size.max(1) as usize))
     }
 

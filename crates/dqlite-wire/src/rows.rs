@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use dqlite_protocol::rows::{DONE, decode_columns, decode_row};
 use dqlite_protocol::value::CUT_TEXT;
-use dqlite_protocol::{Cell, DecodeError, Reader, RowsEnd};
+use dqlite_protocol::{Cell, DecodeError, Part, Reader, RowsEnd};
 
 use crate::codec::{Value, WORD, answer, describe, string};
 use crate::connection::{Connection, Message};
@@ -63,7 +63,7 @@ impl<'a> Rows<'a> {
     /// The next row.
     pub fn next_row(&mut self) -> Result<Option<Vec<Value>>, Error> {
         while !self.done {
-            let mut reader = Reader::new(self.body.get(self.at..).unwrap_or_default());
+            let mut reader = Reader::new(self.body.part(self.at..));
             let (guesses, mut column, mut cut_column) = (!self.connection.has_exact_nulls(), 0, None);
             let value = |code: u8, cell: Cell<'_>| {
                 cut_column = cut_column.or((code == CUT_TEXT).then_some(column));

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use super::encode::{EncodeError, encode_delta_head};
 use super::message::AppendEntries;
 use crate::base::page_pool::{self, BUFFER_BYTES as PAGE_BYTES};
-use crate::base::{DecodeError, EntryKind, PageNo, Payload, Reader, Writer, crc};
+use crate::base::{DecodeError, EntryKind, PageNo, Part, Payload, Reader, Writer, crc};
 use crate::codec::command::{self, SharedFrames};
 
 /// Page images that each end of a connection keeps: 4 MiB, mostly shared with the databases.
@@ -216,7 +216,7 @@ impl RunWriter<'_> {
     }
 
     fn end(&mut self, at: usize) {
-        let bytes = self.image.get(std::mem::replace(&mut self.start, at)..at).unwrap_or_default();
+        let bytes = self.image.part(std::mem::replace(&mut self.start, at)..at);
         if let Ok(words @ 1..) = u16::try_from(bytes.len() / WORD_BYTES) {
             self.out.u16((self.run as u16) << COUNT_BITS | words);
             if self.run == Run::Literal {

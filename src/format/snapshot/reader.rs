@@ -7,6 +7,7 @@ use std::io::{self, Chain, Cursor, ErrorKind, Read};
 use std::sync::Arc;
 
 use super::{SnapshotDatabase, payload};
+use crate::base::Part;
 use crate::base::crc::checksum;
 use crate::format::lz4::{self, Lz4Reader};
 use crate::format::{Class, FormatError, page_table};
@@ -163,7 +164,7 @@ impl<R: Read> Read for Content<R> {
         match self {
             Self::Uncompressed(file, sum) => {
                 let len = file.read(buf)?;
-                *sum = checksum(*sum, buf.get(..len).unwrap_or_default());
+                *sum = checksum(*sum, buf.try_part(..len)?);
                 Ok(len)
             }
             Self::Compressed(frame) => frame.read(buf),

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use super::{FANOUT, Leaf, Node, Slot, Tree, width};
-use crate::base::{PageNo, Prng, crc};
+use crate::base::{PageNo, Part, Prng, crc};
 
 /// The sum below a node; 0 while it is not known. Threads that compute it at once get the same value.
 #[derive(Default)]
@@ -117,7 +117,7 @@ impl Tree {
             Node::Leaf(leaf) => leaf.sums.all.known(),
         };
         known.unwrap_or_else(|| {
-            let zeros = crc::page_checksum(ZEROS.get(..page_size as usize).unwrap_or_default());
+            let zeros = crc::page_checksum(ZEROS.part(..page_size as usize));
             sum(&self.root, self.level, 0, zeros)
         })
     }

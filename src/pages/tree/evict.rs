@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{BITS, Node, Slot, Tree, bits, slot, width};
-use crate::base::{PageAddress, PageNo};
+use crate::base::{PageAddress, PageNo, Part};
 use crate::pages::Page;
 
 /// A page of a tree, and where it was written to.
@@ -21,7 +21,7 @@ impl Tree {
     pub(in crate::pages) fn evict(&mut self, written: &[Written]) {
         let reach = width(self.level + 1);
         let end = written.partition_point(|(no, ..)| u64::from(no.0) <= reach);
-        evict(&mut self.root, self.level, written.get(..end).unwrap_or_default());
+        evict(&mut self.root, self.level, written.part(..end));
     }
 
     /// Calls `note` with the address of each evicted page, but for nodes that the tree `known` shares.

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub use dqlite_cluster::Member;
 use rustix::io::Errno;
 
-use crate::base::{NodeId, Role, Time};
+use crate::base::{NodeId, Part, Role, Time};
 use crate::codec::client::request::VERIFY;
 use crate::codec::client::verify::{self, TaskState, VerifyRequest, VerifyResponse};
 use crate::codec::client::{
@@ -281,7 +281,7 @@ impl Client {
                 return answer(frame);
             }
             let len = self.read(&mut chunk, budget)?;
-            self.frames.feed(chunk.get(..len).unwrap_or_default());
+            self.frames.feed(chunk.part(..len));
         }
     }
 

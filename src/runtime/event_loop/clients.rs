@@ -11,8 +11,8 @@ use super::evicted_pages::PagesWanted;
 use super::run::FIRST_CONNECTION;
 use super::stats::SpaceRequests;
 use super::{EventLoop, Phase};
-use crate::base::Time;
 use crate::base::limits::FLUSH_PER_TURN_BYTES;
+use crate::base::{Part, Time};
 use crate::engine::ConnectionId;
 use crate::node::Core;
 use crate::node::effect::LogRead;
@@ -191,7 +191,7 @@ impl EventLoop {
                 ReadOutcome::Bytes(count) => {
                     // A promise counts from this time. The process may have been paused since `now`.
                     let arrived = self.clock.now();
-                    self.core.handle_bytes(conn, buffer.get(..count).unwrap_or_default(), arrived);
+                    self.core.handle_bytes(conn, buffer.part(..count), arrived);
                     if count < buffer.len() && !ends {
                         return;
                     }

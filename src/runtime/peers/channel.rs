@@ -34,7 +34,7 @@ use crate::base::limits::{
     PEER_CLOSED_PAUSE, PEER_DIAL_RETRY, PEER_DIAL_RETRY_MAX, PEER_KEPT_MESSAGES, PEER_MESSAGE_AGE_MAX,
     PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX,
 };
-use crate::base::{Chunk, Payload, Term, Time};
+use crate::base::{Chunk, Part, Payload, Term, Time};
 use crate::codec::peer::{AppendEntries, DeltaEncoder, EncodeError, Message, encode, encode_head};
 
 #[cfg(test)]
@@ -332,7 +332,7 @@ impl Channel {
         let pieces = ready.flat_map(|message| &message.pieces).map(Chunk::bytes);
         for (number, bytes) in pieces.take(PARTS_PER_WRITE).enumerate() {
             let from = if number == 0 { self.written } else { 0 };
-            slices.push(IoSlice::new(bytes.get(from..).unwrap_or_default()));
+            slices.push(IoSlice::new(bytes.part(from..)));
         }
     }
 

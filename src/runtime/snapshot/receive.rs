@@ -14,6 +14,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::check::ReceivedDamage;
 use super::pages::{SnapshotPages, committed};
+use crate::base::Part;
 use crate::base::limits::INTAKE_BYTES_MAX;
 use crate::disk::Disk;
 use crate::format::snapshot::decode_data_with;
@@ -176,11 +177,9 @@ impl<W: Fn()> Read for Arriving<W> {
             self.make_room(chunk.len());
             (self.chunk, self.given) = (chunk, 0);
         }
-        let rest = self.chunk.get(self.given..).unwrap_or_default();
+        let rest = self.chunk.try_part(self.given..)?;
         let len = rest.len().min(buf.len());
-        if let (Some(to), Some(bytes)) = (buf.get_mut(..len), rest.get(..len)) {
-            to.copy_from_slice(bytes);
-        }
+        buf.try_part_mut(..len)?.copy_from_slice(rest.try_part(..len)?);
         self.given += len;
         Ok(len)
     }

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::base::Part;
 use crate::base::limits::IDLE_CACHE_BYTES_MAX;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
@@ -400,7 +401,7 @@ impl SqlConn {
 
     /// Runs one statement of a text. Returns whether there was one left.
     fn exec_next(&mut self, script: &mut Script) -> Result<bool, Halt> {
-        let text = script.sql.get(script.at..).unwrap_or_default();
+        let text = script.sql.part(script.at..);
         // Almost all of these write, and those after a CREATE TABLE must see it.
         self.set_prepare_view(View::Head);
         let prepared =

@@ -1,6 +1,7 @@
 //! One statement: its parameters, the version it sees, the write lock, and how it ends.
 
 use super::SqlConn;
+use crate::base::Part;
 use crate::base::sql_tokens::Tokens;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
@@ -97,7 +98,7 @@ impl SqlConn {
     }
 
     pub(super) fn has_blank_tail(&mut self, sql: &[u8], tail: usize) -> bool {
-        self.conn.is_blank(sql.get(tail..).unwrap_or_default())
+        self.conn.is_blank(sql.part(tail..))
     }
 
     /// Binds the parameters of a client's statement, which runs next.

@@ -10,6 +10,7 @@
 //! cancels, and that was to leave its transaction open: the rest of that transaction comes in later requests.
 
 use super::{Script, SqlConn};
+use crate::base::Part;
 use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::Failure;
 use crate::engine::jobs::{LostTransaction, SqlRequest, Stage};
@@ -41,7 +42,7 @@ impl SqlConn {
     pub(super) fn note_stopped(&mut self, script: &Script) {
         if self.began == Began::Yes
             && let Some(opener) = &self.opener
-            && leaves_open(script.sql.get(script.at..).unwrap_or_default(), opener)
+            && leaves_open(script.sql.part(script.at..), opener)
         {
             self.began = Began::ToLeaveOpen(opener.clone());
         }

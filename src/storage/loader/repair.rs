@@ -5,6 +5,7 @@ use std::io;
 
 use super::LoadError;
 use super::read::{is_short_metadata, whole};
+use crate::base::Part;
 use crate::disk::{Disk, is_full, is_no_space};
 use crate::format::FormatError;
 use crate::format::metadata::Metadata;
@@ -126,7 +127,7 @@ fn rewrite<D: Disk>(disk: &mut D, file: &mut D::File, len: u64) -> io::Result<()
     let mut at = 0;
     while at < len {
         let wanted = usize::try_from(len - at).unwrap_or(REWRITE_BYTES).min(REWRITE_BYTES);
-        let found = disk.read_at(file, at, chunk.get_mut(..wanted).unwrap_or_default())?;
+        let found = disk.read_at(file, at, chunk.try_part_mut(..wanted)?)?;
         let Some(bytes) = chunk.get(..found).filter(|bytes| !bytes.is_empty()) else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use dqlite_protocol::Part;
 use dqlite_protocol::bytes::Reader;
 use dqlite_replica::diff;
 use dqlite_wire::follow::{CommitTime, FollowEvent, PageImages, Position};
@@ -87,7 +88,7 @@ pub fn push_page(out: &mut Vec<u8>, page: u32, image: &[u8], previous: Option<&[
             for number in [range.len(), range.start] {
                 out.extend(u16::try_from(number).unwrap_or(0).to_le_bytes());
             }
-            out.extend_from_slice(image.get(range).unwrap_or_default());
+            out.extend_from_slice(image.part(range));
         }
         out.extend(0u16.to_le_bytes());
         // So no range has the length 65,536 either.

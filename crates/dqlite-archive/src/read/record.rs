@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dqlite_protocol::Part;
 use dqlite_protocol::bytes::Reader;
 use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::FollowEvent;
@@ -87,7 +88,7 @@ impl RecordReader {
         loop {
             self.fill()?;
             let Payload { object, bytes, at } = &mut self.current;
-            let mut rest = Reader::new(bytes.get(*at..).unwrap_or_default());
+            let mut rest = Reader::new(bytes.try_part(*at..)?);
             let item = self.decoder.item(&mut rest).map_err(|flaw| self.log.error(object, flaw))?;
             *at = bytes.len() - rest.rest().len();
             match &item {

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::follow::{BODY_BYTES_MAX, HEARTBEAT_MS, Record, Subscription, TYPE};
-use dqlite_protocol::{HEADER_BYTES, Header, response};
+use dqlite_protocol::{HEADER_BYTES, Header, Part, response};
 
 use crate::{Connection, Error};
 
@@ -53,7 +53,7 @@ impl RecordStream {
         let Some(length) = self.wait_for_record(deadline)? else { return Ok(None) };
         let start = self.start + HEADER_BYTES;
         self.start = start + length;
-        let body = self.buffer.get(start..self.start).unwrap_or_default();
+        let body = self.buffer.part(start..self.start);
         Record::decode(body).map(Some).map_err(|error| self.malformed(error.0.to_owned()))
     }
 
@@ -70,7 +70,7 @@ impl RecordStream {
     }
 
     fn buffered_record(&self) -> Result<Option<usize>, Error> {
-        let received = self.buffer.get(self.start..self.end).unwrap_or_default();
+        let received = self.buffer.part(self.start..self.end);
         let Some((header, rest)) = received.split_first_chunk() else { return Ok(None) };
         let header = Header::decode(*header);
         let length = usize::try_from(header.body_bytes()).unwrap_or(usize::MAX);
@@ -98,7 +98,7 @@ impl RecordStream {
         // After a pause of the caller, the server gets time to refill the socket.
         let given_up_at = given_up_at.max(begun + Duration::from_millis(HEARTBEAT_MS));
         self.connection.set_deadline(deadline.min(given_up_at).max(begun + WAIT_MIN));
-        match self.connection.stream().read(self.buffer.get_mut(self.end..).unwrap_or_default()) {
+        match self.connection.stream().read(self.buffer.part_mut(self.end..)) {
             Ok(0) => Err(self.connection.closed()),
             Ok(count) => {
                 (self.end, self.heard_at) = (self.end + count, Instant::now());

@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind, Read};
 
 use dqlite_protocol::follow::{BODY_BYTES_MAX, Record};
-use dqlite_protocol::{HEADER_BYTES, Header};
+use dqlite_protocol::{HEADER_BYTES, Header, Part};
 use dqlite_wire::follow::{FollowEvent, PageImages};
 use twox_hash::XxHash3_64;
 
@@ -31,9 +31,8 @@ pub fn encode(event: &FollowEvent, out: &mut Vec<u8>) {
         FollowEvent::CopyEnd { position, time } => Record::CopyEnd { position, time }.encode(out),
         FollowEvent::Abandoned => out.extend([0; HEADER_BYTES]),
     }
-    if let Some((checksum, record)) = out.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut) {
-        *checksum = XxHash3_64::oneshot(record.get(HEADER_BYTES..).unwrap_or_default()).to_le_bytes();
-    }
+    let (checksum, record) = out.part_mut(start..).split_at_mut(CHECKSUM_BYTES);
+    checksum.copy_from_slice(&XxHash3_64::oneshot(record.part(HEADER_BYTES..)).to_le_bytes());
 }
 
 /// The next event and the length of its frame. `None` at the end, and for a frame that is torn or damaged.
