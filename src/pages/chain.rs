@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::commit_ids::CommitIds;
 use super::group::{self, Group, Record};
 use super::recent::Recent;
-use super::store::Lease;
+use super::store::StoreAccess;
 use super::tree::Written;
 use super::{
     ApplyError, CommitDenied, CommitOutcome, Garbage, Page, Version, View, WriteLockError, WriterId,
@@ -212,7 +212,7 @@ impl Chain {
         let replaced = if self.head().seq > self.taken { self.versions.pop_back() } else { None };
         let mut next = match built {
             // It names no page that the newest version does not name.
-            Some(version) => Arc::new(Version { lease: self.head().lease.clone(), ..version }),
+            Some(version) => Arc::new(Version { access: self.head().access.clone(), ..version }),
             None => {
                 let mut base = replaced.unwrap_or_else(|| Arc::clone(self.head()));
                 drop(pinned);
@@ -329,7 +329,7 @@ impl Chain {
         if let Some(version) = built {
             garbage.pages =
                 changes.pages.len() + self.committed.n_pages.saturating_sub(version.n_pages) as usize;
-            let version = Version { lease: self.committed.lease.clone(), ..version };
+            let version = Version { access: self.committed.access.clone(), ..version };
             garbage.versions.push(std::mem::replace(&mut self.committed, Arc::new(version)));
         }
         let version = Arc::make_mut(&mut self.committed);
@@ -346,7 +346,7 @@ impl Chain {
     pub(super) fn restore(&mut self, from: &Version) -> Vec<Arc<Version>> {
         let mut old = self.discard().versions;
         let mut version = from.clone();
-        version.lease = version.lease.or_else(|| self.committed.lease.clone());
+        version.access = version.access.or_else(|| self.committed.access.clone());
         (version.seq, version.counter) = (self.next_seq, self.fresh_counter());
         self.recent.restart(version.seq, version.n_pages);
         old.push(std::mem::replace(&mut self.committed, Arc::new(version)));
@@ -355,7 +355,7 @@ impl Chain {
     }
 
     /// Replaces committed pages by their addresses in the page file, in all versions that have them.
-    pub(super) fn evict(&mut self, written: &[Written], lease: &Arc<Lease>) {
+    pub(super) fn evict(&mut self, written: &[Written], access: &Arc<StoreAccess>) {
         let written = match written {
             [(PageNo(1), ..), rest @ ..] if !self.is_idle() => rest,
             [(PageNo(1), ..), ..] => {
@@ -367,14 +367,14 @@ impl Chain {
         };
         for version in self.all_mut() {
             version.tree.evict(written);
-            version.lease = Some(Arc::clone(lease));
+            version.access = Some(Arc::clone(access));
         }
     }
 
-    /// Gives a new lease to all versions, and returns what they were. Later versions name no pages but theirs.
-    pub(super) fn renew_lease(&mut self, lease: &Arc<Lease>) -> Vec<Arc<Version>> {
+    /// Gives a new store access to all versions, and returns what they were. Later versions name no pages but theirs.
+    pub(super) fn renew_access(&mut self, access: &Arc<StoreAccess>) -> Vec<Arc<Version>> {
         let before = std::iter::once(&self.committed).chain(&self.versions).cloned().collect();
-        self.all_mut().for_each(|version| version.lease = Some(Arc::clone(lease)));
+        self.all_mut().for_each(|version| version.access = Some(Arc::clone(access)));
         before
     }
 

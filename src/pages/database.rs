@@ -52,7 +52,7 @@ impl Database {
         tree.set(PageNo(1), page1::base(page_size, sqlite_version));
         Self::with(
             name,
-            Version { seq: 0, n_pages: 1, page_size, counter: 1, changes: false, tree, lease: None },
+            Version { seq: 0, n_pages: 1, page_size, counter: 1, changes: false, tree, access: None },
         )
     }
 
@@ -84,7 +84,7 @@ impl Database {
         let counter = u64::from(page1::counter(first.as_slice()));
         Ok(Self::with(
             name,
-            Version { seq: 0, n_pages, page_size, counter, changes: false, tree, lease: None },
+            Version { seq: 0, n_pages, page_size, counter, changes: false, tree, access: None },
         ))
     }
 

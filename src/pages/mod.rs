@@ -50,7 +50,7 @@ pub use repair::DamagedPage;
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{
     CacheShare, Import, MemoryBudget, PageDamage, PageError, PageEvent, PageIo, PageScrub, PageStats,
-    PageStore, PageUsage, Reservation, StoredPage,
+    PageStore, PageUsage, RetainedSlots, StoredPage,
 };
 pub use version::{PageRef, Version, prefetched_at};
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::garbage::LARGE_PAGES;
-use super::store::Lease;
+use super::store::StoreAccess;
 use super::{Garbage, Version, WriterId};
 use crate::base::lock;
 
@@ -99,7 +99,7 @@ impl Pin {
         let pages = usize::try_from(limit / page_bytes).unwrap_or(usize::MAX).saturating_add(1);
         PinCost {
             memory: version.tree.count_beside(&committed.tree, pages) as u64 * page_bytes,
-            file: version.lease.as_deref().map_or(0, Lease::kept_bytes),
+            file: version.access.as_deref().map_or(0, StoreAccess::kept_bytes),
         }
     }
 
@@ -250,7 +250,7 @@ mod tests {
                 counter: 0,
                 changes: false,
                 tree,
-                lease: None,
+                access: None,
             });
             for step in 1..=20 {
                 let n_pages = [60, 200, 200, 5000][below(4) as usize] + below(100);

@@ -4,7 +4,7 @@
 //! which page is known to the versions, and to the page tables of snapshots.
 //!
 //! Invariants:
-//! * A slot of the file is written only while no version and no [`Reservation`] names it. So an address stands
+//! * A slot of the file is written only while no version and no [`RetainedSlots`] names it. So an address stands
 //!   for one image, as long as anything can reach it.
 //! * The cache has lost the image that a slot had before, when a version names the slot.
 //! * One thread at a time writes to the file.
@@ -15,7 +15,7 @@ mod cache;
 #[cfg(feature = "test-doubles")]
 pub mod memory_file;
 mod release;
-mod reservation;
+mod retained;
 mod scrub;
 mod seeded_bugs;
 mod slot_set;
@@ -35,7 +35,7 @@ use super::{Database, Page, View};
 use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset};
 use cache::PageCache;
-pub use reservation::{Import, Reservation, StoredPage};
+pub use retained::{Import, RetainedSlots, StoredPage};
 pub use scrub::{PageDamage, PageScrub};
 use space::{Claim, FreeSpace, Usage};
 pub use writer_cache::CacheShare;
@@ -194,15 +194,15 @@ pub struct PageStore {
 
 /// A version's access to evicted pages. As long as it exists, no slot that the version names is written.
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(super) struct StoreAccess {
     pub(super) store: Arc<PageStore>,
     pub(super) database_name: Box<[u8]>,
     database: Weak<Database>,
     claim: Arc<Claim>,
 }
 
-impl Lease {
-    /// Bytes of the file that are not free because of the versions with this lease, and newer old ones.
+impl StoreAccess {
+    /// Bytes of the file that are not free because of the versions with this store access, and newer old ones.
     pub(super) fn kept_bytes(&self) -> u64 {
         bytes_of_slots(self.claim.kept.load(Ordering::Relaxed))
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use super::store::{Caching, Lease, PageError};
+use super::store::{Caching, PageError, StoreAccess};
 use super::tree::{Found, Tree};
 use super::{Page, page1};
 use crate::base::{PageAddress, PageNo};
@@ -23,7 +23,7 @@ pub struct Version {
     pub(super) changes: bool,
     pub(super) tree: Tree,
     /// Access to evicted pages; `None` where all are in memory.
-    pub(super) lease: Option<Arc<Lease>>,
+    pub(super) access: Option<Arc<StoreAccess>>,
 }
 
 /// A page of a version, or what was read for it.
@@ -110,8 +110,8 @@ impl Version {
 
     /// These pages will be read soon.
     pub fn prefetch(&self, numbers: Range<u32>) {
-        if let Some(lease) = &self.lease {
-            lease.store.prefetch(numbers.filter_map(|no| self.address(PageNo(no))));
+        if let Some(access) = &self.access {
+            access.store.prefetch(numbers.filter_map(|no| self.address(PageNo(no))));
         }
     }
 
@@ -126,14 +126,14 @@ impl Version {
     }
 
     fn load(&self, no: PageNo, address: PageAddress, caching: Caching) -> Result<Page, PageError> {
-        let lease = self.lease.as_ref().ok_or_else(|| PageError("no page file is open".to_owned()))?;
-        lease.store.read((&lease.database_name, no), address, caching)
+        let access = self.access.as_ref().ok_or_else(|| PageError("no page file is open".to_owned()))?;
+        access.store.read((&access.database_name, no), address, caching)
     }
 
     /// Whether its pages can be evicted.
     #[must_use]
     pub fn has_store(&self) -> bool {
-        self.lease.is_some()
+        self.access.is_some()
     }
 
     /// Where a page is in the page file, if it was evicted.

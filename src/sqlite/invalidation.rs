@@ -5,7 +5,7 @@
 //! end of its transaction, which may undo it. The connection's owner reports the changes of other connections.
 
 use super::codes::SqlError;
-use super::heard::Heard;
+use super::effects::StatementEffects;
 use super::{Conn, StmtId, threads};
 
 /// What is known of a connection's schemas and settings without asking SQLite.
@@ -38,7 +38,7 @@ impl Conn {
     /// Whether running the statement may change a schema.
     #[must_use]
     pub fn changes_schema(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.changes_schema)
+        self.effects(id).is_some_and(|effects| effects.changes_schema)
     }
 
     /// Call this before each reuse. It sees the end of every transaction, since it takes a statement to begin the next.
@@ -51,9 +51,9 @@ impl Conn {
     }
 
     /// SQLite has compiled a text with these effects, or failed to.
-    pub(super) fn note_compiled(&mut self, heard: &Heard) {
-        self.invalidation.may_defer |= heard.sets_deferral;
-        if heard.changes_setting {
+    pub(super) fn note_compiled(&mut self, effects: &StatementEffects) {
+        self.invalidation.may_defer |= effects.sets_deferral;
+        if effects.changes_setting {
             self.invalidation.is_query_only = None;
             self.note_change();
         }
@@ -61,11 +61,12 @@ impl Conn {
 
     /// A statement has made its first step. `nested` is what SQLite compiled meanwhile: the statement again, or SQL of
     /// functions and virtual tables.
-    pub(super) fn note_started(&mut self, id: StmtId, nested: &Heard) {
+    pub(super) fn note_started(&mut self, id: StmtId, nested: &StatementEffects) {
         self.note_compiled(nested);
-        let changes =
-            |heard: &Heard| heard.changes_schema || (heard.goes_back && self.invalidation.may_revert);
-        if changes(nested) || self.heard(id).is_some_and(changes) {
+        let changes = |effects: &StatementEffects| {
+            effects.changes_schema || (effects.goes_back && self.invalidation.may_revert)
+        };
+        if changes(nested) || self.effects(id).is_some_and(changes) {
             self.note_change();
         }
     }

@@ -10,8 +10,8 @@ mod columns;
 mod conn;
 mod counters;
 mod depth;
+mod effects;
 pub mod extensions;
-mod heard;
 mod hooks;
 mod interrupt;
 mod invalidation;
@@ -29,7 +29,7 @@ mod value;
 
 pub use codes::SqlError;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
-pub use heard::Boundary;
+pub use effects::Boundary;
 pub use repeatable::HostFunctions;
 pub use stack::set_stack;
 pub use statements::StmtId;

@@ -30,7 +30,7 @@ thread_local! {
 }
 
 /// Records an action that SQLite reports to the authorizer.
-pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
+pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
     let name = match action {
         ffi::SQLITE_READ => first,
         ffi::SQLITE_FUNCTION => second,
@@ -76,13 +76,14 @@ impl Conn {
     /// Whether the statement is an INSERT, UPDATE or DELETE that writes the replicated database.
     #[must_use]
     pub fn writes_rows(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.is_reusable && heard.writes_rows) && !self.readonly(id)
+        self.effects(id).is_some_and(|effects| effects.is_reusable && effects.writes_rows)
+            && !self.readonly(id)
     }
 
     /// Whether the statement reads a table that shows the size of the database or its header.
     #[must_use]
     pub fn reads_header(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.reads_header)
+        self.effects(id).is_some_and(|effects| effects.reads_header)
     }
 
     /// The functions that a second run must not call. `None`: this SQLite does not list them.

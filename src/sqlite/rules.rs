@@ -13,7 +13,7 @@ use libsqlite3_sys as ffi;
 use super::codes::SqlError;
 use super::conn::ConnOptions;
 use super::hooks::Function;
-use super::{heard, interrupt, recursion};
+use super::{effects, interrupt, recursion};
 use crate::base::limits;
 
 /// Switches that keep SQL from running code of its choice in the process.
@@ -203,7 +203,7 @@ fn pragma_verdict(name: &[u8], sets: bool) -> c_int {
         Some(_) if !sets => ffi::SQLITE_OK,
         Some((Rule::Keep, _)) => ffi::SQLITE_IGNORE,
         Some((Rule::KeepAndReport, name)) => {
-            heard::hear_ignored_setting(name);
+            effects::record_ignored_setting(name);
             ffi::SQLITE_IGNORE
         }
         Some((Rule::Read, _)) => ffi::SQLITE_DENY,
@@ -249,7 +249,7 @@ unsafe extern "C" fn authorize<const DEFENSIVE: bool, const READ_ONLY: bool>(
     // none.
     let bytes = |text: *const c_char| unsafe { (!text.is_null()).then(|| CStr::from_ptr(text).to_bytes()) };
     let (first, second) = (bytes(first), bytes(second));
-    heard::hear(action, first, second, bytes(database));
+    effects::record(action, first, second, bytes(database));
     let sets = |pragma: &[u8]| {
         action == ffi::SQLITE_PRAGMA
             && second.is_some()

@@ -10,7 +10,7 @@ use std::ptr::NonNull;
 use libsqlite3_sys as ffi;
 
 use super::bindings::Bindings;
-use super::heard::Heard;
+use super::effects::StatementEffects;
 use crate::base::limits::{STATEMENT_CACHE_BYTES_MAX, STATEMENT_CACHE_COUNT_MAX};
 use crate::base::sql_tokens::Tokens;
 
@@ -48,7 +48,7 @@ pub(super) fn is_reusable(sql: &[u8]) -> bool {
 #[derive(Debug)]
 pub(super) struct Statement {
     raw: NonNull<ffi::sqlite3_stmt>,
-    pub(super) heard: Heard,
+    pub(super) effects: StatementEffects,
     pub(super) bindings: Bindings,
     /// The [`Statements::generation`] in which it was compiled.
     generation: u64,
@@ -72,9 +72,9 @@ struct Entry {
 impl Statement {
     /// # Safety
     /// `raw` is a new statement that nothing else finalizes, of a connection that outlives the result.
-    pub(super) unsafe fn new(raw: NonNull<ffi::sqlite3_stmt>, heard: Heard) -> Self {
+    pub(super) unsafe fn new(raw: NonNull<ffi::sqlite3_stmt>, effects: StatementEffects) -> Self {
         // SAFETY: the caller's contract; the bindings end with the statement.
-        Self { raw, heard, bindings: unsafe { Bindings::new(raw) }, generation: 0, entry: None }
+        Self { raw, effects, bindings: unsafe { Bindings::new(raw) }, generation: 0, entry: None }
     }
 
     pub(super) fn raw(&self) -> *mut ffi::sqlite3_stmt {

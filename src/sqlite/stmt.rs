@@ -8,7 +8,7 @@ use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
 use super::depth::Depth;
-use super::heard::{self, Boundary, Heard};
+use super::effects::{self, Boundary, StatementEffects};
 use super::recursion::Kind;
 use super::statements::{self, Statement, StmtId};
 use super::{Conn, ValueRef, interrupt, threads};
@@ -56,8 +56,10 @@ impl Conn {
         self.forget_stale_schema();
         let prepared = self.compile(sql, cached)?;
         // A virtual table compiles writes of its own at its first use, which the authorizer cannot tell from the statement's.
-        let is_ambiguous = |heard: &Heard| heard.is_reusable && heard.writes_rows && heard.writes_local_rows;
-        if let Some(id) = prepared.id.filter(|id| self.heard(*id).is_some_and(is_ambiguous)) {
+        let is_ambiguous = |effects: &StatementEffects| {
+            effects.is_reusable && effects.writes_rows && effects.writes_local_rows
+        };
+        if let Some(id) = prepared.id.filter(|id| self.effects(*id).is_some_and(is_ambiguous)) {
             self.discard(id);
             return self.compile(sql, cached);
         }
@@ -74,7 +76,7 @@ impl Conn {
         let (mut raw, mut end) = (ptr::null_mut(), ptr::null());
         let (start, flags) = (sql.as_ptr().cast::<c_char>(), ffi::SQLITE_PREPARE_PERSISTENT);
         let compile = |conn: &Self| {
-            let (db, _of_an_earlier_one) = (conn.db.as_ptr(), heard::take());
+            let (db, _of_an_earlier_one) = (conn.db.as_ptr(), effects::take());
             // SAFETY: the handle is open, the text has this length, and both results have a place.
             let code =
                 || unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
@@ -87,8 +89,8 @@ impl Conn {
         let begins_with = |words| Tokens::new(sql).accept(words);
         let rolls_back = begins_with(&["ROLLBACK"]);
         let compiled = self.guarded(Kind::Compile(depth), compile);
-        let heard = heard::take();
-        self.note_compiled(&heard);
+        let effects = effects::take();
+        self.note_compiled(&effects);
         if rolls_back && let Err(error) = &compiled {
             self.note_rollback_error(error);
         }
@@ -98,10 +100,11 @@ impl Conn {
         let tail = tail.min(text.len());
         let Some(raw) = NonNull::new(raw) else { return Ok(Prepared { id: None, tail }) };
         let is_reusable = statements::is_reusable(sql);
-        let heard = Heard { vacuums: begins_with(&["VACUUM"]), rolls_back, is_reusable, depth, ..heard };
+        let effects =
+            StatementEffects { vacuums: begins_with(&["VACUUM"]), rolls_back, is_reusable, depth, ..effects };
         // SAFETY: the statement is new, and the connection drops its statements before it closes.
-        let statement = unsafe { Statement::new(raw, heard) };
-        let id = match statement.heard.ignored_setting {
+        let statement = unsafe { Statement::new(raw, effects) };
+        let id = match statement.effects.ignored_setting {
             Some(name) => self.prepare_reading(name)?,
             None if cached && is_reusable => Some(self.statements.insert_reusable(statement, text, tail)),
             None => Some(self.statements.insert(statement)),
@@ -113,7 +116,7 @@ impl Conn {
     fn prepare_reading(&mut self, pragma: &'static str) -> Result<Option<StmtId>, SqlError> {
         let id = self.compile(format!("PRAGMA {pragma}").as_bytes(), false)?.id;
         if let Some(statement) = id.and_then(|id| self.statements.get_mut(id)) {
-            statement.heard.ignored_setting = Some(pragma);
+            statement.effects.ignored_setting = Some(pragma);
         }
         Ok(id)
     }
@@ -172,41 +175,41 @@ impl Conn {
     /// How the statement begins or ends a transaction, if it does, as SQLite parsed it.
     #[must_use]
     pub fn boundary(&self, id: StmtId) -> Option<&Boundary> {
-        self.heard(id)?.boundary.as_ref()
+        self.effects(id)?.boundary.as_ref()
     }
 
-    pub(super) fn heard(&self, id: StmtId) -> Option<&Heard> {
-        Some(&self.statements.get(id)?.heard)
+    pub(super) fn effects(&self, id: StmtId) -> Option<&StatementEffects> {
+        Some(&self.statements.get(id)?.effects)
     }
 
     /// Whether the statement undoes the changes after a savepoint, and leaves the transaction open.
     #[must_use]
     pub fn goes_back(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.goes_back)
+        self.effects(id).is_some_and(|effects| effects.goes_back)
     }
 
     /// Whether the statement creates an index of existing rows.
     #[must_use]
     pub fn indexes(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.indexes)
+        self.effects(id).is_some_and(|effects| effects.indexes)
     }
 
     /// Whether the statement sets `PRAGMA secure_delete` for the replicated database.
     #[must_use]
     pub fn sets_secure_delete(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.sets_secure_delete)
+        self.effects(id).is_some_and(|effects| effects.sets_secure_delete)
     }
 
     /// Whether the statement is a VACUUM.
     #[must_use]
     pub fn vacuums(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.vacuums)
+        self.effects(id).is_some_and(|effects| effects.vacuums)
     }
 
     /// Whether the statement sets a PRAGMA without effect. Its row is only for those who want one.
     #[must_use]
     pub fn is_ignored_setting(&self, id: StmtId) -> bool {
-        self.heard(id).is_some_and(|heard| heard.ignored_setting.is_some())
+        self.effects(id).is_some_and(|effects| effects.ignored_setting.is_some())
     }
 
     /// Whether SQLite has executed an instruction of the statement since the last call.
@@ -246,15 +249,15 @@ impl Conn {
     pub fn step(&mut self, id: StmtId) -> Result<Step, SqlError> {
         let _guard = threads::enter();
         let raw = self.raw(id).ok_or_else(no_statement)?;
-        let kind = match self.heard(id) {
+        let kind = match self.effects(id) {
             _ if self.is_running(id) => Kind::Continued,
-            Some(heard) if heard.alters || heard.vacuums => Kind::Reparse(raw, heard.depth),
-            heard => Kind::Start(raw, heard.map(|heard| heard.depth).unwrap_or_default()),
+            Some(effects) if effects.alters || effects.vacuums => Kind::Reparse(raw, effects.depth),
+            effects => Kind::Start(raw, effects.map(|effects| effects.depth).unwrap_or_default()),
         };
         if kind != Kind::Continued {
             self.begin_run(id);
         }
-        let rolls_back = self.heard(id).is_some_and(|heard| heard.rolls_back);
+        let rolls_back = self.effects(id).is_some_and(|effects| effects.rolls_back);
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
         let code = |conn: &Self| unsafe {
             interrupt::while_stepping(raw, &conn.shared.interrupted, rolls_back, || ffi::sqlite3_step(raw))
@@ -274,11 +277,11 @@ impl Conn {
             self.note_rollback_error(error);
         }
         if kind != Kind::Continued {
-            let nested = heard::take();
+            let nested = effects::take();
             self.note_started(id, &nested);
             // SQLite may have compiled the statement again, with other views.
             if let Some(statement) = self.statements.get_mut(id) {
-                statement.heard.reads_header |= nested.reads_header;
+                statement.effects.reads_header |= nested.reads_header;
             }
         }
         outcome

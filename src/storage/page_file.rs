@@ -23,7 +23,7 @@ use crate::disk::{Disk, SharedDisk, open_or_create};
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::format::page_file::PageFileHeader;
 use crate::format::page_table::{PageTable, TableDatabase};
-use crate::pages::{MemoryBudget, Page, PageError, PageEvent, PageIo, PageStore, Reservation, Version};
+use crate::pages::{MemoryBudget, Page, PageError, PageEvent, PageIo, PageStore, RetainedSlots, Version};
 use access::Access;
 pub use access::PageThreads;
 pub use convert::delete_unused;
@@ -57,14 +57,14 @@ struct Tables {
     /// The tables that are in the directory, or that a crash could bring back.
     kept: Vec<Table>,
     /// Until [`PageFile::adopt`]: the length that the file had, and its slots.
-    found: Option<(u64, Reservation)>,
+    found: Option<(u64, RetainedSlots)>,
 }
 
 #[derive(Debug)]
 struct Table {
     name: SnapshotName,
     generation: u64,
-    slots: Reservation,
+    slots: RetainedSlots,
 }
 
 impl PageFile {
@@ -182,7 +182,7 @@ impl PageFile {
 
     /// The slots of this snapshot's page table; `None` if it has none, or was deleted.
     #[must_use]
-    pub fn slots_of(&self, name: SnapshotName) -> Option<Reservation> {
+    pub fn slots_of(&self, name: SnapshotName) -> Option<RetainedSlots> {
         let slots = lock(&self.tables).kept.iter().rfind(|it| it.name == name).map(|it| it.slots.clone());
         // It may have found the tables locked.
         self.wake();

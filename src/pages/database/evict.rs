@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Database;
 use crate::pages::chain::Chain;
-use crate::pages::store::{CacheShare, Lease};
+use crate::pages::store::{CacheShare, StoreAccess};
 use crate::pages::tree::Written;
 use crate::pages::{Version, View, WriterId};
 
@@ -20,20 +20,20 @@ impl Database {
     }
 
     /// Lets the store evict pages from now on. The first store stays.
-    pub(in crate::pages) fn use_store(&self, lease: &Arc<Lease>) {
-        self.store.get_or_init(|| Arc::clone(&lease.store));
-        let _before = self.renew_lease(lease);
+    pub(in crate::pages) fn use_store(&self, access: &Arc<StoreAccess>) {
+        self.store.get_or_init(|| Arc::clone(&access.store));
+        let _before = self.renew_access(access);
         self.note_held();
     }
 
-    /// The versions of now get a new lease; returns what they were.
-    pub(in crate::pages) fn renew_lease(&self, lease: &Arc<Lease>) -> Vec<Arc<Version>> {
-        self.chain().renew_lease(lease)
+    /// The versions of now get a new store access; returns what they were.
+    pub(in crate::pages) fn renew_access(&self, access: &Arc<StoreAccess>) -> Vec<Arc<Version>> {
+        self.chain().renew_access(access)
     }
 
     /// Replaces committed pages by their addresses in the page file.
-    pub(in crate::pages) fn evict(&self, written: &[Written], lease: &Arc<Lease>) {
-        self.chain().evict(written, lease);
+    pub(in crate::pages) fn evict(&self, written: &[Written], access: &Arc<StoreAccess>) {
+        self.chain().evict(written, access);
     }
 
     /// The version `pinned` without the pages that were evicted since, if it is still the newest one. A version that
@@ -47,7 +47,7 @@ impl Database {
     /// version and the bytes.
     #[must_use]
     pub fn pins_beyond_in_file(&self, limit: u64) -> Vec<(WriterId, u64, u64)> {
-        let waiting = |version: &Version| version.lease.as_deref().map_or(0, Lease::kept_bytes);
+        let waiting = |version: &Version| version.access.as_deref().map_or(0, StoreAccess::kept_bytes);
         let found = self.pins.versions().map(|(who, version)| (who, version.seq(), waiting(&version)));
         found.filter(|(.., bytes)| *bytes > limit).collect()
     }

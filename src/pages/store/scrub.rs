@@ -29,16 +29,16 @@ impl PageScrub {
     /// # Errors
     /// The copy that is damaged.
     pub fn check_page(&mut self, version: &Version, no: PageNo) -> Result<(), PageDamage> {
-        let is_intact = match version.address(no).zip(version.lease.as_deref()) {
+        let is_intact = match version.address(no).zip(version.access.as_deref()) {
             None => version.tree.confirm_checksum(no),
-            Some((address, lease)) => {
+            Some((address, access)) => {
                 // The cache first: statements read it without a check.
-                let cached = lease.store.cache.peek(address.slot());
+                let cached = access.store.cache.peek(address.slot());
                 if cached.is_some_and(|it| address.verify(it.as_slice()).is_err()) {
                     return Err(PageDamage::Memory);
                 }
                 return self
-                    .check_slot(&lease.store, (&lease.database_name, no), address)
+                    .check_slot(&access.store, (&access.database_name, no), address)
                     .map_err(PageDamage::File);
             }
         };

@@ -7,13 +7,13 @@ use super::PageStore;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeededBug {
     /// Slots that the databases do not name are free at once, whatever older versions name.
-    NoLease,
-    /// The versions get their new lease before the slots are counted that they name.
-    EarlyLease,
+    NoAccess,
+    /// The versions get their new store access before the slots are counted that they name.
+    EarlyAccess,
     /// An image enters the cache when versions name its slot already.
     LateCache,
     /// A snapshot reserves only the slots that it has written itself.
-    NoReservation,
+    NotRetained,
     /// A sweep lists the databases first, and misses one whose import ends right afterwards.
     EarlyDatabases,
 }

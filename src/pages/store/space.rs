@@ -3,10 +3,10 @@
 //! There is no free list, and nothing is noted when a page is replaced. Everything that may read slots has a
 //! [`Claim`], and each claim has a set of slots. A slot is free if it is in the set of no claim that still exists.
 //!
-//! * All versions between two sweeps share a claim. Its set is what the databases and reservations named at the
+//! * All versions between two sweeps share a claim. Its set is what the databases and retained sets named at the
 //!   first sweep, and what was written or reserved until the second. So an old reader keeps the slots of its own
 //!   time, however much is written later.
-//! * A reservation has a claim of its own.
+//! * A retained set has a claim of its own.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -54,11 +54,11 @@ pub(super) struct FreeSpace {
     next: u32,
     /// The same for slots that have room on the disk.
     next_on_disk: u32,
-    /// The set of the versions since the last sweep. It includes those of all reservations.
+    /// The set of the versions since the last sweep. It includes those of all retained sets.
     current: SlotSet,
     /// The claims of versions before, oldest first.
     old: Vec<(Weak<Claim>, SlotSet)>,
-    reservations: Vec<(Weak<Claim>, SlotSet)>,
+    retained: Vec<(Weak<Claim>, SlotSet)>,
     /// Slots that take room on the disk.
     on_disk: SlotSet,
     /// Slots that were taken since the last sweep.
@@ -73,7 +73,7 @@ impl Default for FreeSpace {
             next_on_disk: 0,
             current: header(),
             old: Vec::new(),
-            reservations: Vec::new(),
+            retained: Vec::new(),
             on_disk: header(),
             taken_since: 0,
         }
@@ -111,38 +111,38 @@ impl FreeSpace {
         self.taken_since = self.taken_since.saturating_sub(1);
     }
 
-    /// Adds slots to a reservation.
+    /// Adds slots to a retained set.
     pub(super) fn reserve(&mut self, claim: &Arc<Claim>, slots: &SlotSet) {
         [&mut self.taken, &mut self.current, &mut self.on_disk]
             .into_iter()
             .for_each(|set| set.insert_all(slots));
-        self.reservations.push((Arc::downgrade(claim), slots.clone()));
+        self.retained.push((Arc::downgrade(claim), slots.clone()));
     }
 
-    /// Adds a slot that was just taken to a reservation.
+    /// Adds a slot that was just taken to a retained set.
     pub(super) fn reserve_taken(&mut self, claim: &Arc<Claim>, slot: u32) {
-        match self.reservations.iter_mut().find(|(known, _)| known.as_ptr() == Arc::as_ptr(claim)) {
+        match self.retained.iter_mut().find(|(known, _)| known.as_ptr() == Arc::as_ptr(claim)) {
             Some((_, slots)) => slots.insert(slot),
             None => self.reserve(claim, &SlotSet::from_iter([slot])),
         }
     }
 
-    /// Whether a sweep is worth its time, which grows with the databases: a reservation has ended, or many slots
+    /// Whether a sweep is worth its time, which grows with the databases: a retained set has ended, or many slots
     /// were taken since the last one.
     pub(super) fn is_sweep_due(&self) -> bool {
-        self.reservations.iter().any(|(claim, _)| claim.strong_count() == 0)
+        self.retained.iter().any(|(claim, _)| claim.strong_count() == 0)
             || self.taken_since > self.current.len() / 16
     }
 
-    /// Begins a sweep: returns the slots of all reservations.
+    /// Begins a sweep: returns the slots of all retained sets.
     pub(super) fn begin_sweep(&mut self) -> SlotSet {
-        self.reservations.retain(|(claim, _)| claim.strong_count() > 0);
+        self.retained.retain(|(claim, _)| claim.strong_count() > 0);
         let mut all = header();
-        self.reservations.iter().for_each(|(_, slots)| all.insert_all(slots));
+        self.retained.iter().for_each(|(_, slots)| all.insert_all(slots));
         all
     }
 
-    /// Ends a sweep. `named`: the slots of the reservations, and of the versions of now. `before`: the claim of
+    /// Ends a sweep. `named`: the slots of the retained sets, and of the versions of now. `before`: the claim of
     /// the versions before.
     pub(super) fn end_sweep(&mut self, named: SlotSet, before: Weak<Claim>) {
         self.old.push((before, std::mem::replace(&mut self.current, named)));
@@ -242,16 +242,16 @@ mod tests {
     }
 
     #[test]
-    fn the_databases_are_looked_through_when_much_was_written_or_a_reservation_has_ended() {
-        let (mut space, reservation) = (FreeSpace::default(), claim());
-        space.reserve(&reservation, &(1..=800).collect());
+    fn the_databases_are_looked_through_when_much_was_written_or_a_retained_set_has_ended() {
+        let (mut space, retained) = (FreeSpace::default(), claim());
+        space.reserve(&retained, &(1..=800).collect());
         take(&mut space, 50);
         assert!(!space.is_sweep_due());
         take(&mut space, 10);
         assert!(space.is_sweep_due());
         sweep(&mut space, []);
         assert!(!space.is_sweep_due());
-        drop(reservation);
+        drop(retained);
         assert!(space.is_sweep_due());
     }
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use super::seeded_bugs::SeededBug;
 use super::slot_set::SlotSet;
 use super::space::{Claim, FreeSpace};
-use super::{Lease, PageStore, cache_pages};
+use super::{PageStore, StoreAccess, cache_pages};
 use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, slot_offset};
 use crate::pages::tree::Written;
@@ -28,18 +28,18 @@ impl PageStore {
     /// store's.
     pub fn attach(self: &Arc<Self>, database: &Arc<Database>) {
         if database.page_size() as usize == SLOT_BYTES && !database.has_store() {
-            // Under the lock: a sweep or a spill that finds the database finds it with its first lease.
+            // Under the lock: a sweep or a spill that finds the database finds it with its first store access.
             let mut databases = lock(&self.databases);
             if databases.len() == databases.capacity() {
                 databases.retain(|database| database.strong_count() > 0);
             }
             databases.push(Arc::downgrade(database));
-            database.use_store(&self.lease(database));
+            database.use_store(&self.access(database));
         }
     }
 
-    fn lease(self: &Arc<Self>, database: &Arc<Database>) -> Arc<Lease> {
-        Arc::new(Lease {
+    fn access(self: &Arc<Self>, database: &Arc<Database>) -> Arc<StoreAccess> {
+        Arc::new(StoreAccess {
             store: Arc::clone(self),
             database_name: database.name().into(),
             database: Arc::downgrade(database),
@@ -146,7 +146,7 @@ impl PageStore {
     }
 
     /// Finds out which slots the databases name now, and gives their versions a new claim. Returns the number
-    /// of slots that only reservations have.
+    /// of slots that only retained sets have.
     pub(super) fn sweep(self: &Arc<Self>, space: &mut FreeSpace) -> usize {
         // Before the list of databases, to which an import adds its own before it ends.
         let early = self.has_bug(SeededBug::EarlyDatabases).then(|| self.databases());
@@ -155,10 +155,10 @@ impl PageStore {
         let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
         self.interlude();
         for database in &early.unwrap_or_else(|| self.databases()) {
-            // In one step: a version with the new lease that is unknown here would lose its pages.
-            let mut versions = database.renew_lease(&self.lease(database));
+            // In one step: a version with the new store access that is unknown here would lose its pages.
+            let mut versions = database.renew_access(&self.access(database));
             self.interlude();
-            if self.has_bug(SeededBug::EarlyLease) {
+            if self.has_bug(SeededBug::EarlyAccess) {
                 versions = vec![database.pin(View::Committed)];
             }
             let mut counted = None;
@@ -167,7 +167,7 @@ impl PageStore {
                 counted = Some(&version.tree);
             }
         }
-        let before = if self.has_bug(SeededBug::NoLease) { Weak::new() } else { Arc::downgrade(&before) };
+        let before = if self.has_bug(SeededBug::NoAccess) { Weak::new() } else { Arc::downgrade(&before) };
         let in_databases = named.len();
         named.insert_all(&reserved);
         let only_reserved = named.len() - in_databases;
@@ -230,11 +230,11 @@ impl PageStore {
             cache();
         }
         if let Some(database) = database {
-            // A leader's snapshot brings its own lease, whose claim may be too old for these slots.
-            let lease = self.lease(database);
+            // A leader's snapshot brings its own store access, whose claim may be too old for these slots.
+            let access = self.access(database);
             for part in written.chunks(PAGES_PER_LOCK) {
                 self.interlude();
-                database.evict(part, &lease);
+                database.evict(part, &access);
             }
         }
         if self.has_bug(SeededBug::LateCache) {

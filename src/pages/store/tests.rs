@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::memory_file::MemoryFile;
 use super::seeded_bugs::SeededBug;
-use super::{Caching, Import, PageStore, Reservation};
+use super::{Caching, Import, PageStore, RetainedSlots};
 use crate::base::{PageAddress, PageNo, Prng, SLOT_BYTES, lock};
 use crate::pages::{
     Changes, CommitDenied, Database, Page, StoredPage, Version, View, WriteLockError, WriterId, page1,
@@ -82,7 +82,7 @@ struct World {
     /// The version for the next snapshot, which is written later.
     pinned: Option<(Arc<Version>, Content)>,
     /// The two newest page tables.
-    tables: VecDeque<(Reservation, BTreeMap<u32, PageAddress>, Content)>,
+    tables: VecDeque<(RetainedSlots, BTreeMap<u32, PageAddress>, Content)>,
     /// A leader's snapshot; the import has ended once the database is attached.
     intake: Option<(Option<Import>, Arc<Database>, Content)>,
 }
@@ -306,10 +306,10 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
 #[test]
 fn each_seeded_bug_is_found() {
     for bug in [
-        SeededBug::NoLease,
-        SeededBug::EarlyLease,
+        SeededBug::NoAccess,
+        SeededBug::EarlyAccess,
         SeededBug::LateCache,
-        SeededBug::NoReservation,
+        SeededBug::NotRetained,
         SeededBug::EarlyDatabases,
     ] {
         assert!((0..40).any(|seed| run(seed, Some(bug)).is_err()), "{bug:?}");

@@ -7,7 +7,7 @@ use crate::base::{PageAddress, PageNo};
 use crate::disk::Disk;
 use crate::format::names::{self, SnapshotName};
 use crate::format::page_table::{PageTable, TableDatabase};
-use crate::pages::{Reservation, prefetched_at};
+use crate::pages::{RetainedSlots, prefetched_at};
 use crate::storage::io::StorageError;
 use crate::storage::page_file::PageFile;
 
@@ -25,7 +25,7 @@ pub(in crate::storage) fn write_table<D: Disk>(
 /// One database of a page table. Its pages stay, also when the snapshot is deleted meanwhile.
 pub(in crate::storage) struct TableSource {
     database: TableDatabase,
-    slots: Reservation,
+    slots: RetainedSlots,
 }
 
 /// The databases of this snapshot; `NotFound` if it was deleted.

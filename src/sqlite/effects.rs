@@ -27,7 +27,7 @@ const PRAGMAS_WITHOUT_SETTING: &[&str] = &[
 
 /// The reported effects of one statement.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct StatementEffects {
     pub(super) boundary: Option<Boundary>,
     /// It creates an index of existing rows.
     pub(super) indexes: bool,
@@ -70,52 +70,52 @@ pub struct Boundary {
 
 thread_local! {
     /// The effects of the statement that this thread compiles.
-    static HEARD: RefCell<Heard> = RefCell::default();
+    static EFFECTS: RefCell<StatementEffects> = RefCell::default();
 }
 
 /// Records an action that SQLite reports to the authorizer. ROLLBACK TO is no boundary: the transaction goes
 /// on.
-pub(super) fn hear(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
-    super::repeatable::hear(action, first, second);
-    hear_change(action, first, second);
+pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
+    super::repeatable::record(action, first, second);
+    record_change(action, first, second);
     let savepoint = match action {
         ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE if database == Some(b"main") => {
-            return HEARD.with_borrow_mut(|heard| heard.writes_rows = true);
+            return EFFECTS.with_borrow_mut(|effects| effects.writes_rows = true);
         }
         ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE => {
-            return HEARD.with_borrow_mut(|heard| heard.writes_local_rows = true);
+            return EFFECTS.with_borrow_mut(|effects| effects.writes_local_rows = true);
         }
         ffi::SQLITE_READ if first.is_some_and(super::repeatable::shows_header) => {
-            return HEARD.with_borrow_mut(|heard| heard.reads_header = true);
+            return EFFECTS.with_borrow_mut(|effects| effects.reads_header = true);
         }
         ffi::SQLITE_TRANSACTION => None,
         ffi::SQLITE_SAVEPOINT if first != Some(b"ROLLBACK") => {
             Some(second.unwrap_or_default().to_ascii_lowercase().into())
         }
-        ffi::SQLITE_SAVEPOINT => return HEARD.with_borrow_mut(|heard| heard.goes_back = true),
+        ffi::SQLITE_SAVEPOINT => return EFFECTS.with_borrow_mut(|effects| effects.goes_back = true),
         ffi::SQLITE_CREATE_INDEX | ffi::SQLITE_REINDEX => {
-            return HEARD.with_borrow_mut(|heard| heard.indexes = true);
+            return EFFECTS.with_borrow_mut(|effects| effects.indexes = true);
         }
-        ffi::SQLITE_ALTER_TABLE => return HEARD.with_borrow_mut(|heard| heard.alters = true),
+        ffi::SQLITE_ALTER_TABLE => return EFFECTS.with_borrow_mut(|effects| effects.alters = true),
         ffi::SQLITE_PRAGMA
             if first.is_some_and(|name| name.eq_ignore_ascii_case(b"secure_delete"))
                 && second.is_some()
                 && matches!(database, None | Some(b"main")) =>
         {
-            return HEARD.with_borrow_mut(|heard| heard.sets_secure_delete = true);
+            return EFFECTS.with_borrow_mut(|effects| effects.sets_secure_delete = true);
         }
         ffi::SQLITE_PRAGMA
             if second.and(first).is_some_and(|name| name.eq_ignore_ascii_case(b"defer_foreign_keys")) =>
         {
-            return HEARD.with_borrow_mut(|heard| heard.sets_deferral = true);
+            return EFFECTS.with_borrow_mut(|effects| effects.sets_deferral = true);
         }
         _ => return,
     };
-    HEARD.with_borrow_mut(|heard| heard.boundary = Some(Boundary { savepoint }));
+    EFFECTS.with_borrow_mut(|effects| effects.boundary = Some(Boundary { savepoint }));
 }
 
 /// Records an action after which statements may compile differently. That includes any that a later SQLite adds.
-fn hear_change(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
+fn record_change(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
     match action {
         ffi::SQLITE_SELECT
         | ffi::SQLITE_READ
@@ -128,18 +128,18 @@ fn hear_change(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
         | ffi::SQLITE_SAVEPOINT => {}
         ffi::SQLITE_PRAGMA => {
             let sets = second.and(first).is_some_and(|name| !Token::Word(name).is(PRAGMAS_WITHOUT_SETTING));
-            HEARD.with_borrow_mut(|heard| heard.changes_setting |= sets);
+            EFFECTS.with_borrow_mut(|effects| effects.changes_setting |= sets);
         }
-        _ => HEARD.with_borrow_mut(|heard| heard.changes_schema = true),
+        _ => EFFECTS.with_borrow_mut(|effects| effects.changes_schema = true),
     }
 }
 
 /// Records that the authorizer has ignored the setting of this PRAGMA, which SQLite would answer with a row.
-pub(super) fn hear_ignored_setting(name: &'static str) {
-    HEARD.with_borrow_mut(|heard| heard.ignored_setting = Some(name));
+pub(super) fn record_ignored_setting(name: &'static str) {
+    EFFECTS.with_borrow_mut(|effects| effects.ignored_setting = Some(name));
 }
 
 /// Takes the effects that were recorded since the last call.
-pub(super) fn take() -> Heard {
-    HEARD.take()
+pub(super) fn take() -> StatementEffects {
+    EFFECTS.take()
 }

@@ -1,4 +1,4 @@
-//! Reservation: slots that are needed though no version may name them. They belong to the page table of a
+//! Retained slots: slots that are needed though no version may name them. They belong to the page table of a
 //! snapshot, or to an import: pages that come one by one, and belong to no version yet.
 
 use std::io;
@@ -34,7 +34,7 @@ impl From<Arc<[u8]>> for StoredPage {
 
 /// Keeps slots from being written, until it and all its clones are dropped.
 #[derive(Clone, Debug)]
-pub struct Reservation {
+pub struct RetainedSlots {
     store: Arc<PageStore>,
     claim: Arc<Claim>,
 }
@@ -43,7 +43,7 @@ pub struct Reservation {
 /// needed.
 #[derive(Debug)]
 pub struct Import {
-    slots: Reservation,
+    slots: RetainedSlots,
     /// How many more pages stay in memory: a small database needs no file.
     held_max: AtomicUsize,
 }
@@ -51,10 +51,10 @@ pub struct Import {
 impl PageStore {
     /// Reserves these slots. Unless nothing was written yet, they must be reserved already.
     #[must_use]
-    pub fn reserve(self: &Arc<Self>, slots: impl IntoIterator<Item = u32>) -> Reservation {
+    pub fn reserve(self: &Arc<Self>, slots: impl IntoIterator<Item = u32>) -> RetainedSlots {
         let (claim, slots) = (Claim::new(&self.file), slots.into_iter().collect());
         lock(&self.space).reserve(&claim, &slots);
-        Reservation { store: Arc::clone(self), claim }
+        RetainedSlots { store: Arc::clone(self), claim }
     }
 
     /// Begins an import.
@@ -71,14 +71,14 @@ impl PageStore {
     pub fn write_out<'a>(
         self: &Arc<Self>,
         versions: impl IntoIterator<Item = &'a mut Version>,
-    ) -> io::Result<Reservation> {
-        // Until they are reserved, the leases keep the old slots, and this keeps the new ones.
+    ) -> io::Result<RetainedSlots> {
+        // Until they are reserved, the store accesses keep the old slots, and this keeps the new ones.
         let (written, mut named) = (self.reserve([]), SlotSet::default());
         for version in versions {
             written.evict_all(version)?;
             version.tree.addresses(None, &mut |address| named.insert(address.slot()));
         }
-        if self.has_bug(SeededBug::NoReservation) {
+        if self.has_bug(SeededBug::NotRetained) {
             return Ok(written);
         }
         lock(&self.space).reserve(&written.claim, &named);
@@ -86,10 +86,10 @@ impl PageStore {
     }
 }
 
-impl Reservation {
+impl RetainedSlots {
     fn evict_all(&self, version: &mut Version) -> io::Result<()> {
-        let Some(lease) = &version.lease else { return Ok(()) };
-        let (store, database) = (&self.store, lease.database.upgrade());
+        let Some(access) = &version.access else { return Ok(()) };
+        let (store, database) = (&self.store, access.database.upgrade());
         let mut space = lock(&store.space);
         loop {
             let mut pages = version.tree.pages_in_memory(PageNo(1), PAGES_PER_WRITE);
@@ -139,7 +139,7 @@ impl Import {
         if page.as_slice().len() != SLOT_BYTES || is_held() {
             return Ok(page.into());
         }
-        let Reservation { store, claim } = &self.slots;
+        let RetainedSlots { store, claim } = &self.slots;
         let mut space = lock(&store.space);
         store.check_space(1, &space)?;
         let Some(address) = store.write([&page].into_iter(), &mut space)?.pop() else {
