@@ -49,46 +49,95 @@ pub(super) fn check<D: Disk>(
     purpose: Purpose,
 ) -> Result<Option<Lack>, LoadError> {
     let end = (remains.last_term, plan.last_index());
-    let lost = plan.loss.as_ref().map(|loss| {
-        let highest = remains.stored_term.max(remains.last_term);
-        (loss.term().unwrap_or(highest).max(remains.last_term), loss.last)
+    let earlier = remains.marks.iter().copied().filter(|last| *last > end).max();
+    let mark = earlier.map(|(term, index)| read::whole(disk, &lacking_name(term, index))).transpose()?;
+    let earlier = earlier.map(|last| LostEntries {
+        last,
+        configuration: mark.and_then(|bytes| Configuration::decode(&bytes).ok()),
     });
-    let earlier = remains.marks.iter().copied().filter(|lost| *lost > end).max();
-    let recorded = earlier.map(|last| read::whole(disk, &lacking_name(last.0, last.1))).transpose()?;
-    let recorded = recorded.and_then(|bytes| Configuration::decode(&bytes).ok());
-    let found = plan.loss.as_ref().and_then(Loss::configuration);
-    let newest = if earlier >= lost { recorded.as_ref().or(found) } else { found.or(recorded.as_ref()) };
-    let configuration = newest.unwrap_or(remains.configuration).clone();
-    let others = has_other_voters(&configuration, options.id);
-    if let Some(loss) = &plan.loss {
-        let accepts = matches!(purpose, Purpose::Recover) && plan.last_index() > Index(0);
-        // A start that was interrupted leaves a gap before the segments that it had not renamed yet.
-        let is_recorded = earlier.is_some_and(|(_, index)| index >= loss.last);
-        let heals = purpose.is_start() && others && (!loss.misplaced || is_recorded);
-        if !(options.auto_recovery && (accepts || heals)) {
-            let advice = match (others || plan.last_index() == Index(0), loss.may_hide_change()) {
-                (true, _) => ADVICE,
-                (false, true) => ADVICE_UNSURE,
-                (false, false) => ADVICE_ALONE,
-            };
-            return Err(LoadError::new(format_args!("{loss}; {advice}")));
+    let lack = match decide(remains, plan, earlier, options, purpose) {
+        Decision::Proceed => None,
+        Decision::ProceedWithout(lack) => Some(lack),
+        Decision::RefuseNew(loss, advice) => return Err(LoadError::new(format_args!("{loss}; {advice}"))),
+        Decision::RefuseEarlier(index) => {
+            return Err(LoadError::new(format_args!("entries up to {index} are lost; {ADVICE_UNSURE}")));
         }
+    };
+    if let Some(loss) = &plan.loss {
         plan.notes.push(loss.to_string());
     }
-    let lacks = earlier.max(lost);
-    if !purpose.is_start() {
-        // A recovery may fail or be undone, and then the loss still counts.
-        return Ok(lacks.filter(|_| lost.is_some()).map(|last| Lack { last, configuration }));
-    }
-    for &(term, index) in remains.marks.iter().filter(|lost| Some(**lost) != lacks) {
-        plan.steps.push(RecoveryStep::Unlink { name: lacking_name(term, index) });
-    }
-    match lacks {
-        Some((_, index)) if !others => {
-            Err(LoadError::new(format_args!("entries up to {index} are lost; {ADVICE_UNSURE}")))
+    // A recovery keeps all marks: it may fail or be undone, and then the loss still counts.
+    if purpose.is_start() {
+        let current = lack.as_ref().map(|lack| lack.last);
+        for &(term, index) in remains.marks.iter().filter(|mark| Some(**mark) != current) {
+            plan.steps.push(RecoveryStep::Unlink { name: lacking_name(term, index) });
         }
-        lacks => Ok(lacks.map(|last| Lack { last, configuration })),
     }
+    Ok(lack)
+}
+
+/// The entries of one loss.
+struct LostEntries {
+    last: (Term, Index),
+    /// The newest configuration that is known with them.
+    configuration: Option<Configuration>,
+}
+
+enum Decision<'a> {
+    /// No loss needs to be recorded.
+    Proceed,
+    ProceedWithout(Lack),
+    /// The loss that this load has found stops it, with this advice.
+    RefuseNew(&'a Loss, &'static str),
+    /// Entries up to this one are still missing, and no other voter is known that could send them.
+    RefuseEarlier(Index),
+}
+
+/// `earlier`: the loss that an earlier start has marked, unless the log has those entries again.
+fn decide<'a>(
+    remains: &Remains<'_>,
+    plan: &'a LogPlan,
+    earlier: Option<LostEntries>,
+    options: &LoadOptions,
+    purpose: Purpose,
+) -> Decision<'a> {
+    let marked_to = earlier.as_ref().map(|earlier| earlier.last.1);
+    let new = plan.loss.as_ref().map(|loss| LostEntries {
+        last: (loss.term().unwrap_or(remains.stored_term).max(remains.last_term), loss.last),
+        configuration: loss.configuration().cloned(),
+    });
+    let Some(LostEntries { last, configuration }) = earlier.into_iter().chain(new).reduce(combined) else {
+        return Decision::Proceed;
+    };
+    let lack = Lack { last, configuration: configuration.unwrap_or_else(|| remains.configuration.clone()) };
+    let can_fetch = has_other_voters(&lack.configuration, options.id);
+    let Some(loss) = &plan.loss else {
+        return match purpose {
+            Purpose::Start if can_fetch => Decision::ProceedWithout(lack),
+            Purpose::Start => Decision::RefuseEarlier(last.1),
+            Purpose::Describe | Purpose::Recover => Decision::Proceed,
+        };
+    };
+    let has_log = plan.last_index() > Index(0);
+    let is_acceptable = match purpose {
+        // A start that was interrupted leaves a gap before the segments that it had not renamed yet.
+        Purpose::Start => can_fetch && (!loss.misplaced || marked_to >= Some(loss.last)),
+        Purpose::Recover => has_log,
+        Purpose::Describe => false,
+    };
+    if options.auto_recovery && is_acceptable {
+        Decision::ProceedWithout(lack)
+    } else if can_fetch || !has_log {
+        Decision::RefuseNew(loss, ADVICE)
+    } else {
+        Decision::RefuseNew(loss, if loss.may_hide_change() { ADVICE_UNSURE } else { ADVICE_ALONE })
+    }
+}
+
+/// Two losses as one. The one that reaches further has the newer configuration, if it has any.
+fn combined(earlier: LostEntries, new: LostEntries) -> LostEntries {
+    let (further, other) = if earlier.last >= new.last { (earlier, new) } else { (new, earlier) };
+    LostEntries { last: further.last, configuration: further.configuration.or(other.configuration) }
 }
 
 /// The last lost entry that was not fetched again before the recovery at `index`. `snapshot`: the entry that the log
