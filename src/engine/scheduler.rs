@@ -10,12 +10,14 @@
 //! gives way before a writer would be refused because of it.
 
 mod reservation;
+mod writers;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::base::{Time, limits};
 use reservation::{Applicants, Reservation};
+use writers::{Writer, Writers};
 
 /// Identifies a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -87,16 +89,8 @@ pub struct WriteQueue {
     paused: bool,
     /// When a granted write last ended.
     moved_at: Time,
-    /// Sorted by deadline, which is the order of arrival.
-    waiting: VecDeque<(ConnectionId, Time)>,
-    /// Granted connections that are not done, with their deadlines: one that is refused by the page store
-    /// gets its old place back.
-    granted: BTreeMap<ConnectionId, Time>,
-    /// Connections that wait for a shorter time than the others, and until when.
-    hurried: BTreeMap<ConnectionId, Time>,
+    writers: Writers,
     applicants: Applicants,
-    /// Places of those that were refused and may try again, and until when they are kept.
-    kept: BTreeMap<ConnectionId, (Time, Time)>,
     effects: VecDeque<QueueEffect>,
 }
 
@@ -109,11 +103,8 @@ impl WriteQueue {
             holder: Holder::Nobody,
             paused: false,
             moved_at: Time::default(),
-            waiting: VecDeque::new(),
-            granted: BTreeMap::new(),
-            hurried: BTreeMap::new(),
+            writers: Writers::default(),
             applicants: Applicants::default(),
-            kept: BTreeMap::new(),
             effects: VecDeque::new(),
         }
     }
@@ -132,8 +123,7 @@ impl WriteQueue {
             }
             Holder::Transaction(..) if self.timeouts.wait.is_zero() => self.refuse(conn),
             Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) | Holder::Reserved(..) => {
-                self.waiting.push_back((conn, now.after(self.timeouts.wait)));
-                self.grant_next();
+                self.enqueue(conn, None, now);
             }
         }
     }
@@ -145,12 +135,11 @@ impl WriteQueue {
         let Some(wait) = wait.filter(|wait| !owns && *wait < self.timeouts.wait) else {
             return self.handle_request(conn, now);
         };
-        let kept = self.kept.remove(&conn).filter(|(_, until)| now <= *until);
-        self.hurried.insert(conn, now.after(wait));
-        match kept {
-            Some((place, _)) => self.insert(conn, place),
-            None => self.waiting.push_back((conn, now.after(self.timeouts.wait))),
-        }
+        self.enqueue(conn, Some(now.after(wait)), now);
+    }
+
+    fn enqueue(&mut self, conn: ConnectionId, gives_up: Option<Time>, now: Time) {
+        self.writers.push(Writer { conn, deadline: now.after(self.timeouts.wait), gives_up }, now);
         self.grant_next();
     }
 
@@ -214,10 +203,9 @@ impl WriteQueue {
 
     /// The statement of `conn` ended; `holds_lock` says whether the connection still has the write lock.
     pub fn handle_done(&mut self, conn: ConnectionId, holds_lock: bool, now: Time) {
-        if self.granted.remove(&conn).is_some() {
+        if self.writers.take_granted(conn).is_some() {
             self.moved_at = now;
         }
-        self.hurried.remove(&conn);
         match self.holder {
             Holder::Running(owner, _) | Holder::Transaction(owner, _) if owner == conn => {
                 self.holder = if holds_lock { Holder::Transaction(conn, Some(now)) } else { Holder::Nobody };
@@ -231,7 +219,7 @@ impl WriteQueue {
         }
         if holds_lock && self.timeouts.wait.is_zero() {
             // With a timeout of zero, waiters are refused as soon as a transaction has the write lock.
-            for (conn, _) in std::mem::take(&mut self.waiting) {
+            while let Some(conn) = self.writers.refuse_first() {
                 self.refuse(conn);
             }
         }
@@ -242,7 +230,7 @@ impl WriteQueue {
     /// lock, `taken` is that one, and whether it is idle in a transaction. `conn` goes on waiting; if it
     /// waited before, with its old place and deadline.
     pub fn handle_refused(&mut self, conn: ConnectionId, taken: Option<(ConnectionId, bool)>, now: Time) {
-        let deadline = self.granted.remove(&conn);
+        let granted = self.writers.take_granted(conn);
         let idles = matches!(self.holder, Holder::Transaction(_, Some(_)));
         match taken {
             // The idle time counts from the transaction's own last statement, however often others try.
@@ -256,11 +244,11 @@ impl WriteQueue {
             None if self.holder() == Some(conn) => self.holder = Holder::Nobody,
             None => {}
         }
-        let Some(deadline) = deadline else { return self.handle_request(conn, now) };
+        let Some(writer) = granted else { return self.handle_request(conn, now) };
         if matches!(self.holder, Holder::Transaction(..)) && self.timeouts.wait.is_zero() {
             return self.refuse(conn);
         }
-        self.insert(conn, deadline);
+        self.writers.put_back(writer);
         self.grant_next();
     }
 
@@ -321,15 +309,14 @@ impl WriteQueue {
         while self.applicants_timeout().is_some_and(|end| end <= now) {
             self.effects.extend(self.applicants.pop().map(QueueEffect::NotReserved));
         }
-        self.refuse_hurried(now);
+        self.writers.refuse_hurried(now, |conn| self.effects.push_back(QueueEffect::Busy(conn)));
         while self.pause_timeout().is_some_and(|end| end <= now)
-            && let Some((conn, _)) = self.waiting.pop_front()
+            && let Some(conn) = self.writers.refuse_first()
         {
-            self.hurried.remove(&conn);
             self.effects.push_back(QueueEffect::Stalled(conn));
         }
         while self.busy_timeout().is_some_and(|end| end <= now)
-            && let Some((conn, _)) = self.waiting.pop_front()
+            && let Some(conn) = self.writers.refuse_first()
         {
             self.refuse(conn);
         }
@@ -349,29 +336,25 @@ impl WriteQueue {
             self.idle_timeout(),
             self.reservation_timeout(),
             self.applicants_timeout(),
-            self.hurried_timeout(),
+            self.writers.hurried_timeout(),
             self.pause_timeout(),
         ])
     }
 
     /// When the first waiter gives up, if only the pause keeps it waiting.
     fn pause_timeout(&self) -> Option<Time> {
-        let &(_, deadline) = self.waiting.front().filter(|_| self.paused && self.holder == Holder::Nobody)?;
+        let deadline =
+            self.writers.first_deadline().filter(|_| self.paused && self.holder == Holder::Nobody)?;
         let since = deadline.before(self.timeouts.wait).max(self.moved_at);
         Some(since.after(self.timeouts.wait.max(limits::WRITER_PAUSE_MAX)))
-    }
-
-    fn hurried_timeout(&self) -> Option<Time> {
-        let hurried = self.hurried.iter().filter(|(conn, _)| !self.granted.contains_key(conn));
-        hurried.map(|(_, deadline)| *deadline).min()
     }
 
     /// A reservation also ends when a writer has waited for half of its busy timeout, or a hurried one for all of it.
     fn reservation_timeout(&self) -> Option<Time> {
         let Holder::Reserved(_, reservation) = self.holder else { return None };
-        let halfway = |&(_, deadline): &(_, Time)| deadline.before(self.timeouts.wait / 2);
+        let halfway = |deadline: Time| deadline.before(self.timeouts.wait / 2);
         let end = reservation.end().filter(|_| self.waiting() > 0);
-        Time::earliest([end, self.waiting.front().map(halfway), self.hurried_timeout()])
+        Time::earliest([end, self.writers.first_deadline().map(halfway), self.writers.hurried_timeout()])
     }
 
     fn applicants_timeout(&self) -> Option<Time> {
@@ -381,7 +364,7 @@ impl WriteQueue {
 
     /// When the first waiter is refused, if the holder keeps the write lock.
     fn busy_timeout(&self) -> Option<Time> {
-        let &(_, deadline) = self.waiting.front()?;
+        let deadline = self.writers.first_deadline()?;
         match self.holder {
             Holder::Transaction(..) => Some(deadline),
             Holder::Running(_, Some(since)) if self.timeouts.is_wait_set => {
@@ -398,8 +381,8 @@ impl WriteQueue {
 
     /// Frees the memory of an empty queue: a node may have thousands of idle databases.
     pub fn shrink(&mut self) {
-        if self.holder == Holder::Nobody && self.waiting() == 0 && self.granted.is_empty() {
-            (self.granted, self.waiting) = Default::default();
+        if self.holder == Holder::Nobody && self.waiting() == 0 {
+            self.writers.shrink();
             self.effects.shrink_to_fit();
         }
     }
@@ -412,7 +395,7 @@ impl WriteQueue {
     /// Number of waiting connections.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.waiting.len() + self.applicants.len()
+        self.writers.waiting() + self.applicants.len()
     }
 
     /// The connection that has the write lock, or may try to take it.
@@ -430,7 +413,7 @@ impl WriteQueue {
     #[must_use]
     pub fn idle_holder(&self) -> Option<(ConnectionId, Time)> {
         let Holder::Transaction(owner, Some(since)) = self.holder else { return None };
-        (!self.waiting.is_empty()).then_some((owner, since))
+        (self.writers.waiting() > 0).then_some((owner, since))
     }
 
     /// Whether a statement outside of an explicit transaction runs or is about to.
@@ -447,48 +430,24 @@ impl WriteQueue {
 
     /// Drops undelivered effects for the connection's old request: they must not reach its next one.
     fn forget_request(&mut self, conn: ConnectionId) {
-        self.waiting.retain(|&(waiter, _)| waiter != conn);
+        self.writers.forget(conn);
         self.effects.retain(|effect| !effect.is_answer_to(conn));
-        self.granted.remove(&conn);
-        self.hurried.remove(&conn);
         self.applicants.remove(conn);
-        self.kept.remove(&conn);
     }
 
-    /// Refuses waiters that wanted to wait for a shorter time.
-    fn refuse_hurried(&mut self, now: Time) {
-        self.kept.retain(|_, (_, until)| now <= *until);
-        let due = |(conn, deadline): (&ConnectionId, &Time)| (*deadline <= now).then_some(*conn);
-        for conn in self.hurried.iter().filter_map(due).collect::<Vec<_>>() {
-            if let Some(at) = self.waiting.iter().position(|&(waiter, _)| waiter == conn)
-                && let Some((_, place)) = self.waiting.remove(at)
-            {
-                self.kept.insert(conn, (place, now.after(limits::WRITER_PLACE_KEPT)));
-                self.refuse(conn);
-            }
-        }
-    }
-
-    /// Ends the request of `conn`, which is not in `waiting` any more.
+    /// Ends the request of `conn`, which does not wait any more.
     fn refuse(&mut self, conn: ConnectionId) {
-        self.hurried.remove(&conn);
         self.effects.push_back(QueueEffect::Busy(conn));
-    }
-
-    fn insert(&mut self, conn: ConnectionId, deadline: Time) {
-        let place = self.waiting.partition_point(|&(_, other)| other < deadline);
-        self.waiting.insert(place, (conn, deadline));
     }
 
     fn grant_next(&mut self) {
         if self.holder != Holder::Nobody || self.paused {
             return;
         }
-        if let Some(conn) = self.applicants.take_turn(self.waiting.len()) {
+        if let Some(conn) = self.applicants.take_turn(self.writers.waiting()) {
             self.holder = Holder::Reserved(conn, Reservation::default());
             self.effects.push_back(QueueEffect::Reserved(conn));
-        } else if let Some((conn, deadline)) = self.waiting.pop_front() {
-            self.granted.insert(conn, deadline);
+        } else if let Some(conn) = self.writers.grant_first() {
             self.holder = Holder::Running(conn, None);
             self.effects.push_back(QueueEffect::Grant(conn));
         }

@@ -1,0 +1,112 @@
+//! The writers of a queue. Each has one record, which moves between the line and the time after its turn.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::ConnectionId;
+use crate::base::{Time, limits};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Writer {
+    pub conn: ConnectionId,
+    /// The end of its busy timeout, and so its place in the line.
+    pub deadline: Time,
+    /// When a hurried writer, which waits for a shorter time than the others, gives up.
+    pub gives_up: Option<Time>,
+}
+
+/// Why a writer that has left the line may get its place back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Absence {
+    /// It has a grant, but the page store may refuse it.
+    Granted,
+    /// It has given up, and may try again until this time.
+    GaveUp(Time),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Writers {
+    /// Sorted by deadline, which is the order of arrival.
+    line: VecDeque<Writer>,
+    /// The number of hurried writers in the line. Without any, no timer searches it.
+    hurried: usize,
+    absent: BTreeMap<ConnectionId, (Writer, Absence)>,
+}
+
+impl Writers {
+    pub fn waiting(&self) -> usize {
+        self.line.len()
+    }
+
+    pub fn first_deadline(&self) -> Option<Time> {
+        self.line.front().map(|writer| writer.deadline)
+    }
+
+    /// When the next hurried writer gives up.
+    pub fn hurried_timeout(&self) -> Option<Time> {
+        self.line.iter().filter_map(|writer| writer.gives_up).take(self.hurried).min()
+    }
+
+    /// Adds a writer at the end, or a hurried one at the place that it gave up a moment ago.
+    pub fn push(&mut self, writer: Writer, now: Time) {
+        match writer.gives_up.and_then(|_| self.absent.remove(&writer.conn)) {
+            Some((Writer { deadline, .. }, Absence::GaveUp(until))) if now <= until => {
+                self.put_back(Writer { deadline, ..writer });
+            }
+            _ => self.insert(self.line.len(), writer),
+        }
+    }
+
+    pub fn put_back(&mut self, writer: Writer) {
+        self.insert(self.line.partition_point(|other| other.deadline < writer.deadline), writer);
+    }
+
+    fn insert(&mut self, place: usize, writer: Writer) {
+        self.hurried += usize::from(writer.gives_up.is_some());
+        self.line.insert(place, writer);
+    }
+
+    fn remove(&mut self, place: usize) -> Option<Writer> {
+        self.line.remove(place).inspect(|writer| self.hurried -= usize::from(writer.gives_up.is_some()))
+    }
+
+    pub fn refuse_first(&mut self) -> Option<ConnectionId> {
+        self.remove(0).map(|writer| writer.conn)
+    }
+
+    pub fn grant_first(&mut self) -> Option<ConnectionId> {
+        let writer = self.remove(0)?;
+        self.absent.insert(writer.conn, (writer, Absence::Granted));
+        Some(writer.conn)
+    }
+
+    /// Ends the grant of `conn`, if it has one.
+    pub fn take_granted(&mut self, conn: ConnectionId) -> Option<Writer> {
+        self.absent.get(&conn).filter(|(_, absence)| *absence == Absence::Granted)?;
+        self.absent.remove(&conn).map(|(writer, _)| writer)
+    }
+
+    /// Removes the hurried writers whose time is over.
+    pub fn refuse_hurried(&mut self, now: Time, mut refuse: impl FnMut(ConnectionId)) {
+        self.absent.retain(|_, (_, absence)| !matches!(*absence, Absence::GaveUp(until) if until < now));
+        while let Some(place) = self.line.iter().position(|it| it.gives_up.is_some_and(|at| at <= now))
+            && let Some(writer) = self.remove(place)
+        {
+            self.absent.insert(writer.conn, (writer, Absence::GaveUp(now.after(limits::WRITER_PLACE_KEPT))));
+            refuse(writer.conn);
+        }
+    }
+
+    pub fn forget(&mut self, conn: ConnectionId) {
+        while let Some(place) = self.line.iter().position(|writer| writer.conn == conn) {
+            self.remove(place);
+        }
+        self.absent.remove(&conn);
+    }
+
+    /// Frees the memory if there are no writers.
+    pub fn shrink(&mut self) {
+        if self.line.is_empty() && self.absent.is_empty() {
+            *self = Self::default();
+        }
+    }
+}
