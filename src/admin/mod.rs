@@ -21,7 +21,7 @@ pub use failure::{AdminError, Code};
 pub use node::Node;
 pub use server::ManagedServer;
 
-pub use crate::base::{Index, NodeId};
+pub use crate::base::{Index, NodeId, sql_tokens};
 pub use crate::runtime::access::{LocalNode, unlocked_writer};
 pub use crate::runtime::logging::{LogFormat, WhenFull, install as install_log, output as log_output};
 pub use crate::runtime::metrics::health::waiting_metrics;

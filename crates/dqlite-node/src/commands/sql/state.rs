@@ -2,6 +2,8 @@
 //!
 //! The protocol does not tell, so it follows from the first words of the statements that succeeded.
 
+use dqlite::admin::sql_tokens::{Lexeme, Token, Tokens};
+
 use super::transaction::Transaction;
 
 /// PRAGMAs that change the database if they have an argument.
@@ -186,7 +188,7 @@ pub fn may_commit(sql: &str) -> bool {
 
 /// Whether the text is one SELECT for certain: a semicolon within a string makes it none.
 pub fn is_one_select(sql: &str) -> bool {
-    sql.split_once(';').is_none_or(|(_, rest)| without_blanks(rest).is_empty())
+    sql.split_once(';').is_none_or(|(_, rest)| tokens(rest).next().is_none())
         && tokens(sql).next().as_deref() == Some("SELECT")
 }
 
@@ -199,40 +201,19 @@ pub fn pragma_name(sql: &str) -> Option<String> {
     }
 }
 
-/// The text from its first token on.
-fn without_blanks(mut sql: &str) -> &str {
-    loop {
-        sql = sql.trim_start_matches(|found: char| found.is_ascii_whitespace() || found == ';');
-        sql = if sql.starts_with("--") {
-            sql.split_once('\n').map_or("", |(_, rest)| rest)
-        } else if let Some(comment) = sql.strip_prefix("/*") {
-            comment.split_once("*/").map_or("", |(_, rest)| rest)
-        } else {
-            return sql;
-        };
-    }
-}
-
 /// Words, names without their quotes, and single signs, in upper case.
-pub fn tokens(mut sql: &str) -> impl Iterator<Item = String> {
-    let is_letter = |found: char| found.is_ascii_alphanumeric() || "_$".contains(found) || !found.is_ascii();
-    std::iter::from_fn(move || {
-        sql = without_blanks(sql);
-        let token;
-        (token, sql) = match sql.chars().next()? {
-            '[' => sql.get(1..)?.split_once(']')?,
-            quote @ ('"' | '\'' | '`') => {
-                // A doubled quote stands for one.
-                let mut rest = sql;
-                while let Some(quoted) = rest.strip_prefix(quote) {
-                    (_, rest) = quoted.split_once(quote)?;
-                }
-                (sql.get(1..sql.len() - rest.len() - 1)?, rest)
-            }
-            _ => sql.split_at_checked(sql.find(|found| !is_letter(found)).unwrap_or(sql.len()).max(1))?,
-        };
-        Some(token.chars().take(TOKEN_CHARS_MAX).map(|found| found.to_ascii_uppercase()).collect())
-    })
+pub fn tokens(sql: &str) -> impl Iterator<Item = String> {
+    let mut tokens = Tokens::new(sql.as_bytes());
+    std::iter::from_fn(move || tokens.next_lexeme())
+        .filter(|(lexeme, _)| !matches!(lexeme, Lexeme::Blank | Lexeme::Symbol(b';')))
+        .map(|(_, text)| {
+            let text = if let Token::Word(inner) = Token::Word(text).unquoted() { inner } else { text };
+            String::from_utf8_lossy(text)
+                .chars()
+                .take(TOKEN_CHARS_MAX)
+                .map(|it| it.to_ascii_uppercase())
+                .collect()
+        })
 }
 
 #[cfg(test)]
