@@ -104,6 +104,7 @@ const RUNTIME: Layout = &[
             "os",
             "page_file",
             "peers",
+            "settings",
             "snapshot",
             "sql",
             "verify",

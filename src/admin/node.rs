@@ -112,7 +112,7 @@ impl Node {
     /// Whether the environment forbids this node to vote.
     #[must_use]
     pub fn never_votes(&self) -> bool {
-        self.options.settings.never_votes
+        self.options.settings.core.never_votes
     }
 
     /// Changes a setting that may change at any time.

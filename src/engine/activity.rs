@@ -24,7 +24,7 @@ pub struct ActivityMonitor {
 }
 
 /// What a node records.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct ActivitySettings {
     /// Whether it keeps texts and statistics.
     pub has_statistics: bool,

@@ -15,6 +15,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 
+use super::clients::pages::PagesAccess;
 use super::clients::{Clients, Closed};
 use super::cluster::leader_monitor::LeaderMonitor;
 use super::cluster::membership::Membership;
@@ -65,6 +66,7 @@ impl Core {
         let mut databases = Databases::new(config.timeouts, config.page_size, config.sqlite_version)
             .with_seed(config.consensus.seed)
             .skipping_read_checks(consensus.has_bug(consensus::SeededBug::UncheckedReads));
+        databases.set_takes_pages(config.settings.pages == PagesAccess::Write);
         for database in restored.databases {
             databases.insert(database);
         }
@@ -74,11 +76,11 @@ impl Core {
             consensus,
             databases,
             replica: DataReplica::new(restored.snapshot),
-            clients: Clients::default(),
+            clients: Clients::new(&config.settings),
             peers: Peers::default(),
             membership: Membership::new(&config),
             leader_monitor: LeaderMonitor::default(),
-            snapshots: Snapshotter::new(config.snapshots, restored.snapshot),
+            snapshots: Snapshotter::new(config.snapshots, config.settings.keep_log, restored.snapshot),
             intake: Intake::default(),
             backpressure: Backpressure::default(),
             outbox: Outbox::default(),

@@ -33,7 +33,7 @@ pub mod stats;
 mod status;
 mod verification;
 
-pub use config::CoreConfig;
+pub use config::{CoreConfig, CoreSettings};
 pub use core::Core;
 pub use effect::Effect;
 pub use quarantine::DamageEvent;

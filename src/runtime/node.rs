@@ -205,14 +205,9 @@ impl RunningNode {
         memory::reclaim();
         let memory = NodeMemory::begin();
         core.set_cluster_files(files, options.founds_cluster, clock.now());
-        core.set_reader_limits(options.settings.readers);
-        core.set_activity(options.settings.activity);
-        core.set_keep_log(options.settings.keep_log);
-        core.set_pages_access(options.settings.pages);
         if let Some(file) = &page_file {
             core.set_page_store(Arc::clone(file.store()));
         }
-        core.set_never_votes(options.settings.never_votes);
         if options.role_management {
             let targets = Targets { voters: options.target_voters, standbys: options.target_standbys };
             core.enable_role_management(targets, clock.now());
@@ -277,8 +272,7 @@ impl RunningNode {
             handle: handle.clone(),
             directory,
             compress: options.compression,
-            defensive: options.settings.defensive,
-            exact_nulls: options.settings.exact_nulls,
+            settings: options.settings.clone(),
             page_file,
             snapshot_time,
             loaded_checksum: parts.loaded_checksum,
@@ -484,6 +478,7 @@ fn core_config(options: &NodeOptions) -> CoreConfig {
             reads: options.settings.reads,
             seed: Prng::new(u64::from_le_bytes(seed)).next_u64(),
         },
+        settings: options.settings.core,
         failure_domain: options.failure_domain,
         snapshots: options.snapshots.relaxed(options.settings.exact_snapshots),
         timeouts: options.settings.timeouts(options.busy_timeout),

@@ -12,6 +12,7 @@ use crate::base::{SLOT_BYTES, limits};
 use crate::consensus::Reads;
 use crate::engine::Timeouts;
 use crate::engine::activity::ActivitySettings;
+use crate::node::CoreSettings;
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::node::snapshots::retention::KeepLog;
@@ -46,6 +47,7 @@ impl MemorySetting {
 /// The settings of one node.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    pub core: CoreSettings,
     /// How to deal with SQLite's threading mode.
     pub sqlite_threads: threads::Setting,
     /// Whether SQLite's memory statistics stay as the host has them.
@@ -54,23 +56,15 @@ pub struct Settings {
     pub busy_timeout: Option<Duration>,
     /// How long a transaction may idle with the write lock while others wait.
     pub idle_transaction_timeout: Option<Duration>,
-    /// Limits for readers of old versions.
-    pub readers: ReaderLimits,
-    /// Statistics of statements, and the slow log.
-    pub activity: ActivitySettings,
     /// Threads that run SQL while statements are short.
     pub sql_workers: usize,
     pub memory: MemorySetting,
-    /// What clients may do with pages.
-    pub pages: PagesAccess,
     /// How a leader confirms reads.
     pub reads: Reads,
     /// Whether SQL is refused that could damage its database.
     pub defensive: bool,
     /// Whether the program's threshold counts exactly for large snapshots too.
     pub exact_snapshots: bool,
-    /// How much log stays for feeds and archivers.
-    pub keep_log: KeepLog,
     /// The network latency in milliseconds, unless the program sets one.
     pub network_latency_ms: Option<u32>,
     /// Address of the metrics endpoint.
@@ -81,8 +75,6 @@ pub struct Settings {
     pub server_refresh: Duration,
     /// How long an absent node keeps its role although another could take it.
     pub role_grace: Duration,
-    /// Whether role management keeps this node from being a voter.
-    pub never_votes: bool,
     /// Whether all clients get NULL as NULL in columns of dates and booleans.
     pub exact_nulls: bool,
     /// The failure domain, unless the program sets one.
@@ -106,6 +98,22 @@ impl Settings {
         let idle = set.duration(&table::IDLE_TRANSACTION_TIMEOUT_MS);
         let workers = usize::try_from(set.number(&table::SQL_WORKERS)).unwrap_or(1);
         Self {
+            core: CoreSettings {
+                readers: ReaderLimits {
+                    age: set.duration(&table::OLD_READER_GRACE_MS),
+                    bytes: set.number(&table::OLD_READER_MIB_MAX) << 20,
+                },
+                activity: ActivitySettings {
+                    has_statistics: set.is_on(&table::STATEMENT_STATISTICS),
+                    slow: Some(set.duration(&table::SLOW_STATEMENT_MS)).filter(|it| !it.is_zero()),
+                },
+                pages: set.text(&table::PAGES).and_then(PagesAccess::parse).unwrap_or_default(),
+                keep_log: KeepLog {
+                    bytes: set.number(&table::KEEP_LOG_MIB) << 20,
+                    time: Duration::from_secs(set.number(&table::KEEP_LOG_FOR)),
+                },
+                never_votes: set.is_on(&table::NEVER_VOTE),
+            },
             sqlite_threads: set
                 .text(&table::SQLITE_THREADS)
                 .and_then(threads::Setting::parse)
@@ -113,24 +121,11 @@ impl Settings {
             keeps_memory_statistics: set.text(&table::SQLITE_MEMORY_STATISTICS) != Some("off"),
             busy_timeout: set.given(&table::BUSY_TIMEOUT_MS).map(Duration::from_millis),
             idle_transaction_timeout: (!idle.is_zero()).then_some(idle),
-            readers: ReaderLimits {
-                age: set.duration(&table::OLD_READER_GRACE_MS),
-                bytes: set.number(&table::OLD_READER_MIB_MAX) << 20,
-            },
-            activity: ActivitySettings {
-                has_statistics: set.is_on(&table::STATEMENT_STATISTICS),
-                slow: Some(set.duration(&table::SLOW_STATEMENT_MS)).filter(|it| !it.is_zero()),
-            },
             sql_workers: workers.min(limits::SQL_THREADS_MAX),
             memory,
-            pages: set.text(&table::PAGES).and_then(PagesAccess::parse).unwrap_or_default(),
             reads: if set.text(&table::READS) == Some("quorum") { Reads::Quorum } else { Reads::Lease },
             defensive: set.is_on(&table::DEFENSIVE),
             exact_snapshots: set.is_on(&table::EXACT_SNAPSHOTS),
-            keep_log: KeepLog {
-                bytes: set.number(&table::KEEP_LOG_MIB) << 20,
-                time: Duration::from_secs(set.number(&table::KEEP_LOG_FOR)),
-            },
             network_latency_ms: u32::try_from(set.number(&table::NETWORK_LATENCY_MS))
                 .ok()
                 .filter(|ms| *ms > 0),
@@ -138,7 +133,6 @@ impl Settings {
             local_access: set.is_on(&table::LOCAL_ACCESS),
             server_refresh: set.duration(&table::SERVER_REFRESH_MS),
             role_grace: set.duration(&table::ROLE_GRACE_MS),
-            never_votes: set.is_on(&table::NEVER_VOTE),
             exact_nulls: set.is_on(&table::EXACT_NULLS),
             failure_domain: set.number(&table::FAILURE_DOMAIN),
         }
@@ -347,7 +341,10 @@ mod tests {
         .unwrap();
         assert_eq!(settings.timeouts(None).wait, Duration::from_millis(201));
         assert_eq!(settings.idle_transaction_timeout, Some(Duration::from_millis(202)));
-        assert_eq!((settings.readers.age, settings.readers.bytes), (Duration::from_millis(203), 3 << 20));
+        assert_eq!(
+            (settings.core.readers.age, settings.core.readers.bytes),
+            (Duration::from_millis(203), 3 << 20)
+        );
         assert_eq!(
             read(&[("LIBDQLITE_READER_AGE_MS", "99")]).unwrap_err(),
             "LIBDQLITE_READER_AGE_MS: a number from 100 to 86400000 expected, found '99'"

@@ -89,7 +89,7 @@ fn a_position_outlasts_large_commits_snapshots_and_restarts() {
     let mut client = subscribe(&node, &old);
     while !matches!(Record::decode(&message(&mut client).1).unwrap(), Record::EntryEnd { .. }) {}
     drop(client);
-    node.change_options(|options| options.settings.keep_log.bytes = 0);
+    node.change_options(|options| options.settings.core.keep_log.bytes = 0);
     node.restart();
     cause_snapshot(&node);
     assert_eq!(refusal(&node, &old), Some(TOO_OLD));

@@ -14,8 +14,8 @@ const FILL: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM
 
 fn serve() -> (TestNode, Client) {
     let node = TestNode::start_with(|options| {
-        options.settings.readers.age = Duration::from_millis(200);
-        options.settings.readers.bytes = 1 << 20;
+        options.settings.core.readers.age = Duration::from_millis(200);
+        options.settings.core.readers.bytes = 1 << 20;
     });
     let mut writer = Client::with_database(node.address(), NAME);
     writer.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b)", &[]).ok();

@@ -21,7 +21,7 @@ use dqlite::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use dqlite::node::clients::pages::PagesAccess;
 use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::node::snapshots::policy::SnapshotPolicy;
-use dqlite::node::{Core, CoreConfig, Effect};
+use dqlite::node::{Core, CoreConfig, CoreSettings, Effect};
 use dqlite::pages::{Database, MemoryBudget, Page};
 use dqlite::runtime::load::{LoadedNode, StartOptions, load};
 use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter, Turn};
@@ -155,7 +155,6 @@ impl Node {
         change(&mut config);
         let mut core = Core::new(config, restored, now)?;
         page_file.iter().for_each(|file| core.set_page_store(Arc::clone(file.store())));
-        core.set_pages_access(PagesAccess::Write);
         let writer =
             WriterConfig { segment_bytes: SEGMENT_BYTES, prewrite: prng.below(2) == 0, ..Default::default() };
         let mut node = Self {
@@ -529,6 +528,7 @@ fn config(id: NodeId, address: String, prng: &mut Prng) -> CoreConfig {
             reads: Reads::Lease,
             seed: prng.next_u64(),
         },
+        settings: CoreSettings { pages: PagesAccess::Write, ..CoreSettings::default() },
         failure_domain: 0,
         snapshots,
         timeouts: Timeouts {

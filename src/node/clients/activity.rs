@@ -10,7 +10,6 @@ use super::context::Context;
 use crate::base::Time;
 use crate::codec::client::activity::{ActiveConnection, Activity, State, WITH_STATEMENTS};
 use crate::codec::client::{Failure, code, failure};
-use crate::engine::activity::{ActivityMonitor, ActivitySettings};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::stats::LockAges;
 use crate::session::Reply;
@@ -26,10 +25,6 @@ fn holder_of(db: DatabaseId, databases: &Databases) -> Option<ConnectionId> {
 }
 
 impl Clients {
-    pub fn set_activity(&mut self, settings: ActivitySettings) {
-        self.counters.activity = ActivityMonitor::new(settings);
-    }
-
     /// The clients with a request or a transaction, without texts.
     fn active(&self, databases: &Databases, now: Time) -> Vec<(&Client, ActiveConnection)> {
         let mut waiters = BTreeMap::new();

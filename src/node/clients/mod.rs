@@ -30,9 +30,11 @@ use crate::base::Time;
 use crate::codec::client::Failure;
 use crate::codec::client::failure::STALLED;
 use crate::consensus::ReadIndexId;
+use crate::engine::activity::ActivityMonitor;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 use crate::engine::{ConnectionId, DatabaseId, Databases, QueueEffect};
+use crate::node::config::CoreSettings;
 use crate::node::stats::ClientCounters;
 use crate::pages::WriterId;
 use crate::session::{Reply, Session, SessionEvent};
@@ -43,7 +45,7 @@ use dump::Dumps;
 use follow::Streams;
 use linearizable_reads::ReadQueue;
 use pages::PagesAccess;
-use reader_limits::{ReaderLimits, Readers};
+use reader_limits::Readers;
 use told::Told;
 use waits::Waits;
 
@@ -83,12 +85,16 @@ pub(in crate::node) enum Closed {
 }
 
 impl Clients {
-    pub fn set_pages_access(&mut self, access: PagesAccess) {
-        self.pages_access = access;
-    }
-
-    pub fn set_reader_limits(&mut self, limits: ReaderLimits) {
-        self.readers.set_limits(limits);
+    pub fn new(settings: &CoreSettings) -> Self {
+        Self {
+            pages_access: settings.pages,
+            readers: Readers::new(settings.readers),
+            counters: ClientCounters {
+                activity: ActivityMonitor::new(settings.activity),
+                ..ClientCounters::default()
+            },
+            ..Self::default()
+        }
     }
 
     pub fn poll_event(&mut self) -> Option<ClientEvent> {

@@ -11,20 +11,11 @@ use crate::engine::DatabaseId;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::SqlRequest;
 use crate::engine::scheduler::WriteQueue;
+pub use crate::node::config::PagesAccess;
 use crate::session::{Reply, Sql};
 
 /// Copying more bytes of pages takes long.
 const SHORT_COPY_BYTES_MAX: usize = 256 << 10;
-
-/// What this node lets clients do with pages. A client that may write them can write anything into a database,
-/// beyond the checks of SQL.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PagesAccess {
-    #[default]
-    Off,
-    Read,
-    Write,
-}
 
 impl PagesAccess {
     /// The access with this name, as the setting has it.

@@ -5,28 +5,13 @@
 //! first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use crate::base::{Time, limits};
+use crate::base::Time;
 use crate::engine::{ConnectionId, DatabaseId, Databases};
+pub use crate::node::config::ReaderLimits;
 
 /// Number of checks within the allowed age of a pin.
 const CHECKS: u32 = 12;
-
-/// Limits for the age and the memory of readers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReaderLimits {
-    /// Younger readers are not interrupted.
-    pub age: Duration,
-    /// Limit for replaced pages per database, in bytes; a quarter of the database, where that is more.
-    pub bytes: u64,
-}
-
-impl Default for ReaderLimits {
-    fn default() -> Self {
-        Self { age: limits::READER_AGE_MAX, bytes: limits::READER_BYTES_MAX }
-    }
-}
 
 /// Ages of all pinned versions.
 #[derive(Debug, Default)]
@@ -45,12 +30,12 @@ pub(super) struct OldReaders {
 }
 
 impl Readers {
-    pub fn limits(&self) -> ReaderLimits {
-        self.limits
+    pub fn new(limits: ReaderLimits) -> Self {
+        Self { limits, ..Self::default() }
     }
 
-    pub fn set_limits(&mut self, limits: ReaderLimits) {
-        self.limits = limits;
+    pub fn limits(&self) -> ReaderLimits {
+        self.limits
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {

@@ -68,7 +68,10 @@ impl Membership {
             queued: VecDeque::new(),
             manager: Manager::new(false, config.id(), Targets { voters: 0, standbys: 0 }),
             asked: Configuration::default(),
-            metadata: NodeMetadata { failure_domain: config.failure_domain, weight: 0 },
+            metadata: NodeMetadata {
+                failure_domain: config.failure_domain,
+                weight: if config.settings.never_votes { NodeMetadata::NEVER_VOTES } else { 0 },
+            },
         }
     }
 

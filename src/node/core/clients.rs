@@ -3,13 +3,10 @@
 use super::Core;
 use crate::base::{Entry, Event, PageNo, Time, Unread};
 use crate::codec::client::Failure;
-use crate::engine::activity::ActivitySettings;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 use crate::engine::{ConnectionId, DatabaseId, QueueEffect};
 use crate::node::clients::context::{Context, ReadAccess};
-use crate::node::clients::pages::PagesAccess;
-use crate::node::clients::reader_limits::ReaderLimits;
 use crate::node::clients::{ClientEvent, Clients};
 use crate::node::cluster::frozen_members;
 use crate::node::cluster::peers::Opening;
@@ -21,23 +18,9 @@ use crate::roles::NodeMetadata;
 use crate::session::{Reply, SessionEvent};
 
 impl Core {
-    /// Lets clients read or write pages.
-    pub fn set_pages_access(&mut self, access: PagesAccess) {
-        self.clients.set_pages_access(access);
-        self.databases.set_takes_pages(access == PagesAccess::Write);
-    }
-
-    pub fn set_activity(&mut self, settings: ActivitySettings) {
-        self.clients.set_activity(settings);
-    }
-
     #[must_use]
     pub fn lock_ages(&self, now: Time) -> LockAges {
         self.clients.lock_ages(&self.databases, now)
-    }
-
-    pub fn set_reader_limits(&mut self, limits: ReaderLimits) {
-        self.clients.set_reader_limits(limits);
     }
 
     /// Until a call with `false`, reads are collected for one read index. They go on with the next `handle_*`

@@ -62,11 +62,6 @@ impl Core {
         self.membership.metadata_mut().failure_domain = code;
     }
 
-    /// Sets the weight that tells leaders whether this node must never vote.
-    pub fn set_never_votes(&mut self, never_votes: bool) {
-        self.membership.metadata_mut().weight = if never_votes { NodeMetadata::NEVER_VOTES } else { 0 };
-    }
-
     /// From now on this node chooses the roles of all nodes whenever it leads.
     pub fn enable_role_management(&mut self, targets: Targets, now: Time) {
         *self.membership.roles_mut() = Manager::new(true, self.config.id(), targets);

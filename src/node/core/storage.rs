@@ -10,7 +10,6 @@ use crate::node::clients::{Clients, Closed};
 use crate::node::effect::SnapshotForm;
 use crate::node::memory_budget;
 use crate::node::quarantine::DamageEvent;
-use crate::node::snapshots::retention::KeepLog;
 use crate::pages::{Database, PageEvent, PageStore, Version};
 
 impl Core {
@@ -59,11 +58,6 @@ impl Core {
     pub fn set_page_store(&mut self, store: Arc<PageStore>) {
         self.snapshots.set_budget(store.budget());
         self.databases.set_page_store(store);
-    }
-
-    /// Sets how much log stays for clients that follow.
-    pub fn set_keep_log(&mut self, keep: KeepLog) {
-        self.snapshots.set_keep_log(keep);
     }
 
     /// The page file has news.

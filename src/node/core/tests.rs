@@ -32,6 +32,7 @@ use crate::codec::peer::Message;
 use crate::consensus;
 use crate::engine::jobs::{LostTransaction, Outcome, Progress, SqlRequest};
 use crate::engine::{ConnectionId, Timeouts};
+use crate::node::CoreSettings;
 use crate::node::clients::report::DirectorySpace;
 use crate::node::effect::{Discarded, Effect, HandoverStep};
 use crate::node::snapshots::policy::SnapshotPolicy;
@@ -86,6 +87,7 @@ fn config(snapshots: SnapshotPolicy, wait: Duration) -> CoreConfig {
             reads: consensus::Reads::Lease,
             seed: 1,
         },
+        settings: CoreSettings::default(),
         failure_domain: 7,
         snapshots,
         timeouts: Timeouts { wait, is_wait_set: false, idle: Some(Duration::from_secs(60)) },
@@ -129,6 +131,14 @@ impl World {
 
     fn with(snapshots: SnapshotPolicy, wait: Duration) -> Self {
         let mut world = Self::asleep(snapshots, wait);
+        world.sync();
+        world
+    }
+
+    fn with_settings(change: impl FnOnce(&mut CoreSettings)) -> Self {
+        let mut config = config(SnapshotPolicy::Default, Duration::from_secs(10));
+        change(&mut config.settings);
+        let mut world = Self::of(Core::new(config, fresh(), Time(0)).unwrap());
         world.sync();
         world
     }

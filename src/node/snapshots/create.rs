@@ -41,11 +41,11 @@ pub(in crate::node) struct Snapshotter {
 
 impl Snapshotter {
     /// The state after a snapshot at this entry, 0 for none.
-    pub fn new(policy: SnapshotPolicy, (index, term): (Index, Term)) -> Self {
+    pub fn new(policy: SnapshotPolicy, keep: KeepLog, (index, term): (Index, Term)) -> Self {
         let schedule = SnapshotSchedule::new(policy, index, term);
         Self {
             schedule,
-            retention: Retention::new(policy),
+            retention: Retention::new(policy, keep),
             space: DiskSpace::new(),
             watch: SpaceWatch::default(),
             shortened: None,
@@ -61,10 +61,6 @@ impl Snapshotter {
     pub fn set_budget(&mut self, budget: MemoryBudget) {
         self.schedule.set_budget(budget);
         self.space.set_budget(budget);
-    }
-
-    pub fn set_keep_log(&mut self, keep: KeepLog) {
-        self.retention.set_keep(keep);
     }
 
     pub fn space(&self) -> &DiskSpace {

@@ -59,12 +59,8 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    pub fn new(policy: SnapshotPolicy) -> Self {
-        Self { policy, keep: KeepLog::default(), periods: VecDeque::new(), expired: Index(0) }
-    }
-
-    pub fn set_keep(&mut self, keep: KeepLog) {
-        self.keep = keep;
+    pub fn new(policy: SnapshotPolicy, keep: KeepLog) -> Self {
+        Self { policy, keep, periods: VecDeque::new(), expired: Index(0) }
     }
 
     pub fn handle_applied(&mut self, index: Index, now: Time) {
@@ -119,9 +115,7 @@ mod tests {
         Compaction { index: Index(50_000), data_bytes: 0, is_table: false, spare_bytes: u64::MAX };
 
     fn retention(policy: SnapshotPolicy, seconds: u64) -> Retention {
-        let mut retention = Retention::new(policy);
-        retention.set_keep(KeepLog { bytes: 256 << 20, time: Duration::from_secs(seconds) });
-        retention
+        Retention::new(policy, KeepLog { bytes: 256 << 20, time: Duration::from_secs(seconds) })
     }
 
     #[test]

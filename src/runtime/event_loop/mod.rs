@@ -55,6 +55,7 @@ use crate::node::effect::LogRead;
 use crate::node::effect::{Effect, HandoverStep};
 use crate::pages::{Page, PageError, PageEvent};
 use crate::roles::{NodeMetadata, Targets};
+use crate::runtime::settings::Settings;
 use crate::storage::snapshots::FinishedSnapshot;
 use mailbox::Inbox;
 use single_writer::SingleWriterDetector;
@@ -195,10 +196,7 @@ pub struct EventLoop {
     directory: RealDisk,
     /// Whether snapshots are compressed.
     compress: bool,
-    /// Whether connections of clients are in SQLite's defensive mode.
-    defensive: bool,
-    /// Whether all clients get NULL as NULL, as if they had asked for it.
-    exact_nulls: bool,
+    settings: Settings,
     /// Takes the pages for which the memory budget leaves no room, if there is one.
     page_file: Option<PageFileHandle>,
     /// The greatest time in the name of a snapshot so far.
@@ -411,9 +409,9 @@ impl EventLoop {
             Effect::Flush { conn } => _ = self.sockets.to_flush.insert(conn),
             Effect::Close { conn } => self.drop_socket(conn, now),
             Effect::OpenSql { conn, database, mut detail, access } => {
-                detail.nulls |= self.exact_nulls;
+                detail.nulls |= self.settings.exact_nulls;
                 self.sockets.sql.insert(conn, SqlOwner::Opening);
-                let defensive = self.defensive;
+                let defensive = self.settings.defensive;
                 self.pool.submit(SqlWork::Open { conn, database, detail, defensive, access }, now);
             }
             Effect::RunSql { conn, request } => self.begin_request(conn, request, now),

@@ -12,6 +12,7 @@ use super::{
     SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
 };
 use crate::node::DamageEvent;
+use crate::runtime::settings::Settings;
 use crate::storage::records;
 
 /// What the event loop takes over. Each becomes the field of [`EventLoop`] with its name.
@@ -27,8 +28,7 @@ pub struct LoopParts {
     pub handle: LoopHandle,
     pub directory: RealDisk,
     pub compress: bool,
-    pub defensive: bool,
-    pub exact_nulls: bool,
+    pub settings: Settings,
     pub page_file: Option<PageFileHandle>,
     pub snapshot_time: u64,
     pub loaded_checksum: Option<u32>,
@@ -67,8 +67,7 @@ impl EventLoop {
             handle: parts.handle,
             directory: parts.directory,
             compress: parts.compress,
-            defensive: parts.defensive,
-            exact_nulls: parts.exact_nulls,
+            settings: parts.settings,
             page_file: parts.page_file,
             snapshot_time: parts.snapshot_time,
             sockets: Sockets::default(),

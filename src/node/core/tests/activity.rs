@@ -11,8 +11,9 @@ const SECOND: Duration = Duration::from_secs(1);
 impl World {
     /// A has the write lock, B is another client, and C an administrator.
     fn with_administrator() -> Self {
-        let mut world = Self::new();
-        world.core.set_activity(ActivitySettings { has_statistics: true, slow: Some(5 * SECOND) });
+        let mut world = Self::with_settings(|settings| {
+            settings.activity = ActivitySettings { has_statistics: true, slow: Some(5 * SECOND) }
+        });
         world.open(A);
         world.open(B);
         world.connect(C);

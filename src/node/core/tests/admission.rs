@@ -57,6 +57,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
             reads: consensus::Reads::Lease,
             seed: 1,
         },
+        settings: Default::default(),
         failure_domain: 0,
         snapshots: SnapshotPolicy::Default,
         timeouts: Timeouts { wait: Duration::from_secs(1), is_wait_set: false, idle: None },

@@ -14,8 +14,8 @@ impl World {
     }
 
     fn asked_during_transaction(request: &Request<'_>) -> Self {
-        let mut world = Self::with_two_voters();
-        world.core.set_pages_access(PagesAccess::Write);
+        let mut world =
+            Self::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
         world.open(A);
         world.open(B);
         world.ask_to_begin(A, Access::Write { shows_no_row: true });

@@ -9,8 +9,7 @@ const AUTOCOMMIT: Access = Access::Write { shows_no_row: true };
 
 /// So many programs have asked for the write lock, and the first one has it.
 fn world_with_programs(count: u64, access: Access, deltas: bool) -> World {
-    let mut world = World::new();
-    world.core.set_pages_access(PagesAccess::Write);
+    let mut world = World::with_settings(|settings| settings.pages = PagesAccess::Write);
     for conn in (1..=count).map(ConnectionId) {
         world.open(conn);
         let wait = Duration::from_secs(60);

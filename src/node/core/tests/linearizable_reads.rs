@@ -9,7 +9,11 @@ use crate::node::clients::pages::PagesAccess;
 impl World {
     /// A leader and a second voter, which has stored all entries.
     pub(super) fn with_two_voters() -> Self {
-        let mut world = Self::new();
+        Self::new().and_second_voter()
+    }
+
+    pub(super) fn and_second_voter(self) -> Self {
+        let mut world = self;
         let server = |id, port| Server { id, address: format!("127.0.0.1:{port}"), role: Role::Voter };
         let servers = vec![server(NodeId(1), 9001), server(NodeId(2), 9002)];
         world.core.consensus.propose_change(&Configuration { servers }).unwrap();
@@ -116,8 +120,7 @@ fn a_write_proves_itself_and_one_that_changed_nothing_is_proved_like_a_read() {
 
 #[test]
 fn only_a_confirmed_leader_says_that_a_commit_is_lost() {
-    let mut world = World::with_two_voters();
-    world.core.set_pages_access(PagesAccess::Write);
+    let mut world = World::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
     world.open(A);
     world.send(
         A,
@@ -134,8 +137,7 @@ fn only_a_confirmed_leader_says_that_a_commit_is_lost() {
 
 #[test]
 fn only_a_confirmed_leader_ends_the_write_of_a_client_that_had_nothing_to_change() {
-    let mut world = World::with_two_voters();
-    world.core.set_pages_access(PagesAccess::Write);
+    let mut world = World::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
     world.open(A);
     world.send(A, &Request::Pages { body: &PagesRequest::End.encode() });
     world.end_job(Outcome { reply: Some(Reply::Empty), ..Outcome::default() });

@@ -29,10 +29,10 @@ fn spill(store: &Arc<PageStore>) {
 
 impl World {
     fn serving_pages(reader_bytes: u64) -> Self {
-        let mut world = Self::new();
-        world.core.set_pages_access(PagesAccess::Write);
-        world.core.set_reader_limits(ReaderLimits { age: limits::READER_AGE_MAX, bytes: reader_bytes });
-        world
+        Self::with_settings(|settings| {
+            settings.pages = PagesAccess::Write;
+            settings.readers = ReaderLimits { age: limits::READER_AGE_MAX, bytes: reader_bytes };
+        })
     }
 
     /// A program opens a database of its own, which is filled, and begins to read it. Returns its pin, and the answer.

@@ -44,8 +44,9 @@ const PAGES: u32 = 300;
 
 impl World {
     fn with_limits(bytes: u64) -> Self {
-        let mut world = Self::new();
-        world.core.set_reader_limits(ReaderLimits { age: limits::READER_AGE_MAX, bytes });
+        let mut world = Self::with_settings(|settings| {
+            settings.readers = ReaderLimits { age: limits::READER_AGE_MAX, bytes }
+        });
         world.open(A);
         world.replace_pages(0);
         world
