@@ -1,10 +1,10 @@
 //! The members that take part in a verification, and the tasks that each does by itself.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
-use dqlite_cluster::{ClusterIdentity, NodeId, REPORT_ITEM, Relation};
+use dqlite_cluster::{ClusterIdentity, NodeId, Relation};
+use dqlite_protocol::report::{Report, item};
 use dqlite_protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
 use dqlite_wire::{Cluster, Connection, Error, Role, Server, together};
 
@@ -19,7 +19,7 @@ pub const POLL: Duration = Duration::from_millis(25);
 const SCRUB_POLL: Duration = Duration::from_millis(250);
 
 /// A member's report, and the connection to it.
-type Greeting = Result<(BTreeMap<String, String>, Connection), Error>;
+type Greeting = Result<(Report, Connection), Error>;
 
 /// A member that knows the request.
 pub struct Node {
@@ -76,7 +76,7 @@ impl Nodes {
         let mut all = Self { members: members.clone(), nodes: Vec::new(), identity: None };
         let greetings = together(&members, |server| {
             let mut connection = connect::member(cluster, &members, server)?;
-            Ok((BTreeMap::from_iter(connection.report_if_offered()?), connection))
+            Ok((connection.node_report()?, connection))
         });
         for (server, greeting) in members.into_iter().zip(greetings) {
             let address = Some(server.address.as_str());
@@ -93,9 +93,9 @@ impl Nodes {
     /// Adds a member, or returns the library that keeps it out.
     fn admit(&mut self, server: &Server, greeting: Greeting) -> anyhow::Result<Option<&'static str>> {
         let (report, mut connection) = greeting?;
-        let Some(id) = report.get("id") else { return Ok(Some("the C library")) };
-        ensure!(*id == server.id.to_string(), "node {} expected, found node {id}", server.id);
-        if let Some(theirs) = report.get(REPORT_ITEM).and_then(|it| ClusterIdentity::decode(it.as_bytes())) {
+        let Some(id) = report.get(item::ID) else { return Ok(Some("the C library")) };
+        ensure!(id == server.id, "node {} expected, found node {id}", server.id);
+        if let Some(theirs) = report.get(item::CLUSTER_RECORD) {
             let (ours, first) = self.identity.get_or_insert_with(|| (theirs.clone(), NodeId(server.id)));
             let relation =
                 ClusterIdentity::relation((Some(ours), *first), (Some(&theirs), NodeId(server.id)));
@@ -172,11 +172,12 @@ impl Nodes {
 
     /// Names the findings that keep `status` degraded, since their checks have not run.
     pub fn note_earlier_findings(&mut self, outcome: &mut Outcome) {
-        let ask =
-            |node: &mut Node| node.connection.as_mut().and_then(|it| it.report().ok()).unwrap_or_default();
+        let ask = |node: &mut Node| {
+            node.connection.as_mut().and_then(|it| it.node_report().ok()).unwrap_or_default()
+        };
         for (report, node) in together(self.connected(), |node| (ask(node), node)) {
             for check in Check::ALL {
-                let is_kept = report.iter().any(|(name, _)| name == check.report_item());
+                let is_kept = report.get(item::findings(check)).is_some();
                 if is_kept && outcome.lines_for(check, node.address()).is_none() {
                     let reason = format!(
                         "an earlier finding about the {} remains: see dqlite-node status",
