@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -315,6 +316,12 @@ impl RunningNode {
     #[must_use]
     pub fn loop_latency(&self) -> Latencies {
         self.source.meters.turns.read()
+    }
+
+    /// The number of statements that [`Self::stop`] gave up waiting for.
+    #[must_use]
+    pub fn abandoned_statements(&self) -> u64 {
+        self.source.meters.abandoned.load(Ordering::Relaxed)
     }
 
     /// The node's statistics; `None` when it does not answer. Blocks for a moment.

@@ -65,3 +65,9 @@ fn open_dump(client: &mut Client, name: &str) -> (tempfile::TempDir, rusqlite::C
     assert_eq!(check, "ok");
     (directory, plain)
 }
+
+/// No timer ends a wait for the write lock, so only the event under test can.
+fn without_timeouts(options: &mut dqlite::runtime::NodeOptions) {
+    options.settings.busy_timeout = Some(std::time::Duration::from_secs(86_400));
+    options.settings.idle_transaction_timeout = None;
+}

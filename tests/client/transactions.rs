@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::client::{Answer, Client, Value};
 use crate::support::node::TestNode;
-use crate::{NAME, connect, serve};
+use crate::{NAME, connect, serve, without_timeouts};
 
 const LOCKED: &str = "database is locked";
 
@@ -89,21 +89,18 @@ fn a_transaction_that_has_read_nothing_is_never_stale() {
 
 #[test]
 fn a_client_that_goes_away_frees_the_lock_at_once() {
-    // A waiting client would get its error only after ten seconds.
-    let (node, mut other, _) = serve_two(|_| {});
+    let (node, mut other, _) = serve_two(without_timeouts);
     let begins =
         ["BEGIN IMMEDIATE", "BEGIN; INSERT INTO t VALUES(1)", "SAVEPOINT s; INSERT INTO t VALUES(1)"];
     for (begin, abort) in begins.into_iter().flat_map(|begin| [(begin, false), (begin, true)]) {
         let mut holder = connect(&node);
         holder.exec(begin, &[]).ok();
-        let begun = Instant::now();
         if abort {
             holder.abort();
         } else {
             drop(holder);
         }
         other.exec("INSERT INTO t VALUES(2)", &[]).ok();
-        assert!(begun.elapsed() < Duration::from_secs(2), "{begin}: {:?}", begun.elapsed());
     }
     assert_eq!(count(&mut other), 6);
 }
@@ -111,13 +108,16 @@ fn a_client_that_goes_away_frees_the_lock_at_once() {
 #[test]
 fn a_waiter_behind_a_transaction_gets_5_after_the_busy_timeout() {
     let timeout = Duration::from_millis(300);
-    let (_node, mut holder, mut waiter) = serve_two(|options| options.busy_timeout = Some(timeout));
+    let (_node, mut holder, mut waiter) = serve_two(|options| {
+        without_timeouts(options);
+        options.busy_timeout = Some(timeout);
+    });
     holder.exec("BEGIN IMMEDIATE", &[]).ok();
     for sql in ["INSERT INTO t VALUES(1)", "BEGIN IMMEDIATE", "BEGIN EXCLUSIVE"] {
         let begun = Instant::now();
         assert_eq!(waiter.exec(sql, &[]).failure(), (5, LOCKED.to_owned()), "{sql}");
         let waited = begun.elapsed();
-        assert!(waited >= timeout && waited < Duration::from_secs(5), "{sql}: {waited:?}");
+        assert!(waited >= timeout, "{sql}: {waited:?}");
     }
     // Readers do not wait.
     assert_eq!(count(&mut waiter), 0);
@@ -163,8 +163,10 @@ fn waiters_are_served_in_order_when_the_transaction_ends() {
 
 #[test]
 fn a_transaction_that_idles_on_the_lock_is_rolled_back_for_those_who_wait_and_its_connection_goes_on() {
-    let (_node, mut holder, mut waiter) =
-        serve_two(|options| options.settings.idle_transaction_timeout = Some(Duration::from_millis(200)));
+    let (_node, mut holder, mut waiter) = serve_two(|options| {
+        without_timeouts(options);
+        options.settings.idle_transaction_timeout = Some(Duration::from_millis(200));
+    });
     for (begins, ends, refusal) in [
         ("BEGIN IMMEDIATE", "COMMIT", "cannot commit - no transaction is active"),
         ("/* a client's */ BEGIN", "/* its */ ROLLBACK", "cannot rollback - no transaction is active"),
@@ -172,9 +174,7 @@ fn a_transaction_that_idles_on_the_lock_is_rolled_back_for_those_who_wait_and_it
     ] {
         holder.exec(begins, &[]).ok();
         holder.exec("INSERT INTO t VALUES(1)", &[]).ok();
-        let begun = Instant::now();
         waiter.exec("INSERT INTO t VALUES(2)", &[]).ok();
-        assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
         let (code, text) = holder.exec("INSERT INTO t VALUES(3)", &[]).failure();
         assert_eq!(code, 5);
         assert!(text.starts_with("database is locked: this connection's transaction idled"), "{text}");

@@ -55,6 +55,13 @@ impl TestNode {
         }
     }
 
+    /// Stops the node, and returns the number of statements that had not ended by then.
+    pub fn stop_and_count_abandoned(mut self) -> u64 {
+        let node = self.node.take().unwrap();
+        assert_eq!(node.stop(), 0);
+        node.abandoned_statements()
+    }
+
     /// Starts a stopped node on its directory, at the same address and with the same options.
     pub fn start_again(&mut self) {
         let listener = Listener::bind(self.address.as_bytes()).unwrap();

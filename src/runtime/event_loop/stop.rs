@@ -1,6 +1,7 @@
 //! The phases of a stop.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{EventLoop, Phase};
@@ -57,6 +58,7 @@ impl EventLoop {
                 log::warn!("a snapshot thread did not end in time; the node stops without it");
             }
             if !self.sockets.sql.is_empty() {
+                self.meters.abandoned.store(self.sockets.sql.len() as u64, Ordering::Relaxed);
                 log::warn!(
                     "{} statements did not end in time; the node stops without them",
                     self.sockets.sql.len()

@@ -59,6 +59,8 @@ pub struct Meters {
     pub snapshot_latency: Latency,
     /// Size of the newest snapshot, in bytes.
     pub snapshot_bytes: AtomicU64,
+    /// Statements that still ran at the end of the stop.
+    pub abandoned: AtomicU64,
     /// Checksums of the databases that were computed on request.
     pub checksums: Mutex<Checksums>,
     pub leader_list: LeaderList,
@@ -71,6 +73,7 @@ impl Default for Meters {
         let disk = || Arc::new(DiskCounters::new(clock::boot_ns));
         Self {
             turns: Arc::default(),
+            abandoned: AtomicU64::default(),
             log: disk(),
             ahead: disk(),
             snapshots: disk(),
