@@ -2,6 +2,7 @@ use std::path::Path;
 use std::thread::yield_now;
 
 use super::super::event_loop::parked::Tried;
+use super::super::net::connector::Connector;
 use super::super::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
 use super::*;
 use crate::base::{Entry, EntryKind, Index, Payload, Role, Term};
