@@ -347,7 +347,7 @@ async fn copy_outward(
             return Ok(());
         }
         let mut sent = pin!(async {
-            outside.write_all(buffer.get(..count).unwrap_or_default()).await?;
+            outside.write_all(buffer.split_at(count).0).await?;
             outside.flush().await
         });
         if let Ok(sent) = timeout(patience / 5, &mut sent).await {

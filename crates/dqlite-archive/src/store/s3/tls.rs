@@ -97,7 +97,7 @@ impl Transport for TlsTransport {
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
         self.stream.sock.set_timeout(timeout);
-        self.stream.write_all(self.buffers.output().get(..amount).unwrap_or_default())?;
+        self.stream.write_all(self.buffers.output().split_at(amount).0)?;
         Ok(self.stream.flush()?)
     }
 
