@@ -331,7 +331,7 @@ impl<D: Disk> Batches<'_, D> {
         self.buffer.try_reserve_exact(more).map_err(|_| io::ErrorKind::OutOfMemory)?;
         self.buffer.resize(len, 0);
         let found = self.disk.read_at(&self.file, at, &mut self.buffer)?;
-        Ok(self.buffer.try_part(..found)?)
+        self.buffer.try_part(..found)
     }
 
     /// Decodes the head of the next batch.
