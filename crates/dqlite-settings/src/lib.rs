@@ -123,11 +123,17 @@ table! {
         "How far back the archive can restore every moment; 7d by default");
     ARCHIVE_RECIPIENT = text().option("archive-recipient", "KEY,...", Release4,
         "Encrypt the archive for these public keys, which age-keygen makes, or off");
+    ARCHIVE_READ_BACK = switch().default(1).option("archive-read-back", "BOOL", Release5,
+        "Slowly read back what a restore needs, and replace corrupt objects; true by default. Turn it off where \
+         downloads are expensive");
     RESTORE_IF_EMPTY = switch().option("restore-if-empty", "BOOL", Release5,
         "When --peers or --new-cluster creates a cluster, restore it from --archive first. While the archive \
          cannot be read, the node waits");
+    RESTORE_FROM = text().option("restore-from", "LOCATION", Release5,
+        "As --restore-if-empty, but from this archive, which is only read; or off. For a rehearsal or a staging \
+         cluster");
     RESTORE_IDENTITY = text().option("restore-identity", "FILE", Release5,
-        "The file with the secret key of an encrypted archive, for --restore-if-empty");
+        "The file with the secret key of an encrypted archive, for --restore-if-empty and --restore-from");
     /// A word's position is its number in `LIBDQLITE_TRACE`, which the library reads once for the whole process.
     LOG_LEVEL = words(&["trace", "debug", "info", "warn", "error"]).synonym("warning", "warn").default(2)
         .option("log-level", "LEVEL", Release3, "The least severe messages to log; info by default");
