@@ -23,6 +23,7 @@ pub use server::ManagedServer;
 
 pub use crate::base::{Index, NodeId, sql_tokens};
 pub use crate::runtime::access::{LocalNode, unlocked_writer};
+pub use crate::runtime::event_loop::WriteGate;
 pub use crate::runtime::logging::{LogFormat, WhenFull, install as install_log, output as log_output};
 pub use crate::runtime::metrics::health::waiting_metrics;
 pub use crate::runtime::net::connector::{Connector, NO_CONNECTION};

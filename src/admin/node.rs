@@ -11,7 +11,7 @@ use super::recover::{self, LastEntry};
 use super::restore::{self, DatabaseFile};
 use crate::base::NodeId;
 use crate::disk::DirectoryLock;
-use crate::runtime::event_loop::IdentityHandle;
+use crate::runtime::event_loop::{IdentityHandle, WriteGate};
 use crate::runtime::metrics::health::LeaderList;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::listener::Listener;
@@ -236,6 +236,12 @@ impl Node {
             log::info!("node {}: nothing more to hand over: {text}", self.options.id);
             AdminError::silent(Code::Error)
         })
+    }
+
+    /// The means to end this node's writes ahead of its stop.
+    #[must_use]
+    pub fn write_gate(&self) -> WriteGate {
+        self.running("write gate").map(RunningNode::write_gate).unwrap_or_default()
     }
 
     /// Takes the leader's list of members, for the health checks of a running node.

@@ -16,6 +16,7 @@ use crate::base::{NodeId, Role, ids::BOOTSTRAP_IDS};
 use crate::format::names::METADATA;
 use crate::runtime::cluster::client::Client;
 use crate::runtime::cluster::describe::{DescribeClient, Known};
+use crate::runtime::event_loop::WriteGate;
 use crate::runtime::logging;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::node::NodeOptions;
@@ -358,6 +359,12 @@ impl ManagedServer {
         let node = &self.running("handover")?.node;
         let handed_over = with_signals_blocked(|| node.handover());
         handed_over.map_err(|_| "handover: no other server can take over".to_owned())
+    }
+
+    /// The means to end this server's writes ahead of its stop.
+    #[must_use]
+    pub fn write_gate(&self) -> WriteGate {
+        self.started.as_ref().map(|started| started.node.write_gate()).unwrap_or_default()
     }
 
     /// Checks that the server still serves its cluster. Blocks for a moment.

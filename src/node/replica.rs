@@ -2,6 +2,7 @@
 //! and decides whether the databases take writes. The replica knows nothing of clients or peers.
 
 use super::effect::Outbox;
+use super::last_writes::{LastWrites, WriteIndexes};
 use super::quarantine::Quarantine;
 use super::shortage::Shortage;
 use super::verification::Verification;
@@ -44,6 +45,9 @@ pub(super) struct DataReplica {
     entry_bytes: u64,
     verification: Verification,
     quarantine: Quarantine,
+    writes: WriteIndexes,
+    /// The node is about to stop, and proposes no more transactions.
+    have_writes_ended: bool,
 }
 
 impl DataReplica {
@@ -113,6 +117,16 @@ impl DataReplica {
         self.proposer.committed()
     }
 
+    /// Transactions that are not in the log yet wait from now on, as during a leadership transfer.
+    pub fn end_writes(&mut self) {
+        self.have_writes_ended = true;
+    }
+
+    pub fn last_writes(&self, consensus: &Consensus) -> LastWrites {
+        let has_other_leader = !self.is_leading() && consensus.leader().is_some();
+        self.writes.last(has_other_leader, self.proposer.in_flight(), consensus.durable_commit_index())
+    }
+
     pub fn poll_timeout(&self) -> Option<Time> {
         Time::earliest([self.proposer.poll_timeout(), self.quarantine.poll_timeout()])
     }
@@ -147,7 +161,7 @@ impl DataReplica {
         }
         // Transactions wait during a leadership transfer. If the transfer fails they go on. Otherwise they never
         // left this node, and their clients get an error that says so.
-        if !self.is_leading() || !consensus.takes_proposals() {
+        if !self.is_leading() || !consensus.takes_proposals() || self.have_writes_ended {
             return Ok(());
         }
         if self.is_within_transaction() && !self.proposer.has_undone() {
@@ -179,10 +193,12 @@ impl DataReplica {
     /// # Errors
     /// The entry is invalid. It does not count as applied, so no snapshot will cover it.
     pub fn apply(&mut self, entry: &Entry, databases: &mut Databases, now: Time) -> Result<(), ApplyFailure> {
-        if entry.kind == EntryKind::Command
-            && !self.proposer.handle_committed(databases, entry.index, entry.term, now)
-        {
-            self.applier.apply(databases, entry.index, &entry.payload)?;
+        if entry.kind == EntryKind::Command {
+            let is_own = self.proposer.handle_committed(databases, entry.index, entry.term, now);
+            if !is_own {
+                self.applier.apply(databases, entry.index, &entry.payload)?;
+            }
+            self.writes.handle_applied(entry.index, is_own);
         }
         self.applied = (entry.index, entry.term);
         self.entries += 1;
@@ -193,6 +209,7 @@ impl DataReplica {
     /// The databases were replaced by those of a snapshot at this entry: earlier entries do not count.
     pub fn handle_restored(&mut self, applied: (Index, Term)) {
         (self.applier, self.applied) = (Applier::default(), applied);
+        self.writes.handle_applied(applied.0, false);
         self.verification.handle_restored(applied.0);
     }
 

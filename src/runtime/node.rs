@@ -295,6 +295,11 @@ impl RunningNode {
         self.handle.mailbox.post(Message::RoleTargets(Targets { voters, standbys }));
     }
 
+    #[must_use]
+    pub fn write_gate(&self) -> event_loop::WriteGate {
+        event_loop::WriteGate::new(self.handle.clone())
+    }
+
     /// Transfers leadership and the vote to other nodes, if there are any. Blocks.
     ///
     /// # Errors
@@ -305,17 +310,14 @@ impl RunningNode {
         let handovers = Handover { handle, describe, id, election_timeout, keeps_vote };
         let (report, result) = bounded(1);
         // The program's connect function is never called on a thread of the program.
-        let started = threads::start("dqlite-leave", move || {
-            // The receiver below waits until this is sent.
-            let _ = report.send(handovers.hand_over());
-        });
+        // The receiver below waits for the result, so sending it cannot fail.
+        let started = threads::start("dqlite-leave", move || _ = report.send(handovers.hand_over()));
         started.map_err(|error| format!("no thread to hand over: {error}"))?;
         let result = result.recv().unwrap_or_else(|_| Err("internal error, see the log".to_owned()));
         result.inspect_err(|_| self.handle.mailbox.post(Message::HandoverFailed))
     }
 
-    /// Stops the node, closes its files and waits for its threads. Returns 1 when a thread had failed, else
-    /// 0.
+    /// Stops the node, closes its files and waits for its threads. Returns 1 when a thread had failed, else 0.
     pub fn stop(&self) -> i32 {
         drop(lock(&self.registration).take());
         self.describe.cancel();

@@ -17,6 +17,7 @@ mod peers;
 mod policy;
 mod running;
 mod signals;
+mod stopping;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};

@@ -16,6 +16,7 @@ use crate::node::cluster::admission::{ClusterFiles, IdentityEvent};
 use crate::node::cluster::membership::ChangeRequester;
 use crate::node::cluster::peers::{Peers, Received};
 use crate::node::effect::{Effect, Outbox};
+use crate::node::last_writes::LastWrites;
 use crate::node::status::NodeStatus;
 use crate::roles::{Manager, NodeMetadata, Targets};
 use crate::session::{Reply, SessionEvent};
@@ -56,6 +57,16 @@ impl Core {
     pub fn handle_stop(&mut self, now: Time) {
         self.consensus.handle_stop(now);
         self.run_until_idle(now);
+    }
+
+    /// No further transaction enters the log through this node. It still replicates, and streams its log to archivers.
+    pub fn end_writes(&mut self) {
+        self.replica.end_writes();
+    }
+
+    #[must_use]
+    pub fn last_writes(&self) -> LastWrites {
+        self.replica.last_writes(&self.consensus)
     }
 
     pub fn set_failure_domain(&mut self, code: u64) {

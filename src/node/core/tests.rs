@@ -8,6 +8,7 @@ mod follower_reads;
 mod frozen_members;
 mod gathering;
 mod interrupts;
+mod last_writes;
 mod leftovers;
 mod linearizable_reads;
 mod log_lines;

@@ -88,6 +88,7 @@ pub use identity::IdentityHandle;
 pub use parts::LoopParts;
 pub use run::{ACCESS, LISTEN, Poller, WAKE, start};
 pub use snapshots::SnapshotTransfers;
+pub use stop::WriteGate;
 
 /// Messages from other threads.
 pub enum Message {
@@ -171,6 +172,8 @@ pub enum Message {
     Scrub(super::verify::ScrubQuery),
     /// Request for the node's statistics.
     Stats(Sender<StatsReport>),
+    /// The node is about to stop, and must take no more writes.
+    EndWrites(Sender<crate::node::LastWrites>),
     Stop,
 }
 
@@ -378,6 +381,7 @@ impl EventLoop {
             Message::Scrub(query) => self.answer_scrub(query, now),
             // The requester's timeout may have passed.
             Message::Stats(reply) => _ = reply.try_send(self.report()),
+            Message::EndWrites(reply) => self.end_writes(&reply),
             Message::Stop => self.begin_stop(now),
         }
     }

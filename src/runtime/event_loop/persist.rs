@@ -1,6 +1,6 @@
 //! Results of the log writer.
 
-use super::{EventLoop, Phase};
+use super::EventLoop;
 use crate::base::Time;
 use crate::runtime::log_writer::DiskDone;
 
@@ -35,7 +35,7 @@ impl EventLoop {
                 if let Some(error) = error {
                     log::warn!("the log could not be closed cleanly; the next start does it: {error}");
                 }
-                self.phase = Phase::Done;
+                self.finish_stop();
             }
         }
     }

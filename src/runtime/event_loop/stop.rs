@@ -4,16 +4,52 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{EventLoop, Phase};
+use crossbeam_channel::{Sender, bounded};
+
+use super::{EventLoop, LoopHandle, Message, Phase};
 use crate::base::Time;
 use crate::engine::ConnectionId;
+use crate::node::LastWrites;
 use crate::runtime::log_writer::DiskWork;
 use crate::runtime::net::lingering;
 
 /// How long a stopping node waits for running statements.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Lets another thread end a node's writes ahead of its stop. The default is that of a node that does not run.
+#[derive(Default)]
+pub struct WriteGate(Option<LoopHandle>);
+
+impl WriteGate {
+    #[must_use]
+    pub fn new(handle: LoopHandle) -> Self {
+        Self(Some(handle))
+    }
+
+    /// Ends the writes for good, and may be repeated. `None` if the node does not answer within `limit`.
+    #[must_use]
+    pub fn close(&self, limit: Duration) -> Option<LastWrites> {
+        let (reply, last) = bounded(1);
+        self.0.as_ref()?.mailbox.post(Message::EndWrites(reply));
+        last.recv_timeout(limit).ok()
+    }
+}
+
 impl EventLoop {
+    pub(super) fn end_writes(&mut self, reply: &Sender<LastWrites>) {
+        self.core.end_writes();
+        // The requester's timeout may have passed.
+        let _ = reply.try_send(self.core.last_writes());
+    }
+
+    /// The log writer has closed its files. A node that is unavailable has logged its error before.
+    pub(super) fn finish_stop(&mut self) {
+        if !self.core.last_writes().is_durable && self.core.unavailable().is_none() {
+            log::error!("this node's disk may lack acknowledged commits: keep the other nodes' directories");
+        }
+        self.phase = Phase::Done;
+    }
+
     pub(super) fn begin_stop(&mut self, now: Time) {
         self.access = None;
         self.transfers.end();

@@ -15,11 +15,12 @@ use dqlite_wire::Role;
 use dqlite_wire::tls::now;
 use tokio::runtime::Runtime;
 
+use super::archiver::HostedArchiver;
 use super::network::accept;
 use super::notify::{READY, STOPPING, notify};
 use super::peers::PeerWatch;
 use super::signals::exit_now;
-use super::{FirstStart, Inside, Network, Plan, Start, cluster, report};
+use super::{FirstStart, Inside, Network, Plan, Start, cluster, report, stopping};
 use crate::directory::{Member, REMOVED, Removed};
 use crate::files;
 use crate::platform;
@@ -27,9 +28,6 @@ use crate::terminal::log;
 
 /// How often the library is asked whether it still serves.
 const CHECK: Duration = Duration::from_secs(2);
-
-/// How long the end may take, duties handed over included.
-const END_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The exit status after a second signal, as of a program that it has killed.
 const AT_ONCE: i32 = 143;
@@ -119,12 +117,9 @@ pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> any
     let ended = serve(&plan, &network, &mut server, &signals, kept.is_ok());
     notify(STOPPING);
     log::info("the node stops");
-    if let Some(archiver) = archiver {
-        archiver.stop();
-    }
     // Before the end, which may not come: the process then ends with this status, too.
     let status = ended.as_ref().map_or_else(report, |()| 0);
-    end(&plan, server, &network, &runtime, &signals, status);
+    end(&plan, server, archiver, &network, &runtime, &signals, status);
     // A name that is being looked up would keep the process.
     runtime.shutdown_background();
     Ok(ExitCode::from(status))
@@ -272,31 +267,26 @@ fn removed(plan: &Plan) -> Removed {
 /// is safe from that as from a power cut. `status` is its exit status where it did not stop in time.
 fn end(
     plan: &Plan,
-    mut server: ManagedServer,
+    server: ManagedServer,
+    archiver: Option<HostedArchiver>,
     network: &Arc<Network>,
     runtime: &Runtime,
     signals: &Receiver<()>,
     status: u8,
 ) {
-    let hand_over = status == 0;
+    let (hand_over, gate) = (status == 0, server.write_gate());
     let (done, ended) = channel::<()>();
     let (closing, others) =
         (Arc::clone(network), hand_over && runtime.block_on(cluster::others_answer(network, &plan.address)));
     let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
-        // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
-        let _ = others.then(|| server.handover());
-        closing.close();
-        match server.stop() {
-            Ok(()) => log::info("the node has stopped"),
-            Err(error) => log::error(error),
-        }
+        stopping::stop(server, archiver, &closing, others);
         drop(done);
     });
     if stopping.is_err() {
         return;
     }
     let wait = Duration::from_millis(20);
-    for _ in 0..END_TIMEOUT.as_millis() / wait.as_millis() {
+    for _ in 0..stopping::TIMEOUT.as_millis() / wait.as_millis() {
         if ended.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
             return;
         }
@@ -304,7 +294,7 @@ fn end(
             exit_now(AT_ONCE);
         }
     }
-    log::warn("the node did not stop in time, the process exits anyway");
+    stopping::report_timeout(&gate);
     log::finish(status != 0);
     exit_now(status.into());
 }

@@ -1,0 +1,85 @@
+//! The order of a stop: hand over, take no more writes, finish the archive, stop the node.
+//!
+//! Invariant: the archive has every commit that this node has acknowledged, or an error is logged. The handover comes
+//! first, so that a cluster that goes on never waits for the store.
+
+use std::sync::mpsc::channel;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use dqlite::admin::{ManagedServer, WriteGate};
+
+use super::Network;
+use super::archiver::HostedArchiver;
+use crate::terminal::log;
+
+/// How long the whole stop may take. The other limits count from the same moment.
+pub const TIMEOUT: Duration = Duration::from_secs(9);
+
+/// When writes end although the handover has not. It waits up to 5 s for the transactions of programs.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(5500);
+
+/// Until when writes that are in the log may take to be committed or dropped.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(6);
+
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(8);
+
+const POLL: Duration = Duration::from_millis(5);
+
+/// Blocks until the node has stopped, which with a disk that hangs is never.
+pub fn stop(
+    mut server: ManagedServer,
+    archiver: Option<HostedArchiver>,
+    network: &Network,
+    hands_over: bool,
+) {
+    let (begun, gate, (handing_over, handed_over)) = (Instant::now(), server.write_gate(), channel::<()>());
+    thread::scope(|scope| {
+        if let Some(archiver) = archiver {
+            let finish = move || {
+                // Nothing is sent: this returns when the sender is dropped.
+                let _ = handed_over.recv_timeout(HANDOVER_TIMEOUT);
+                finish_archive(archiver, &gate, begun).unwrap_or_else(|error| report_unarchived(&error));
+            };
+            let thread = thread::Builder::new().name("archive-finish".to_owned());
+            if let Err(error) = thread.spawn_scoped(scope, finish) {
+                report_unarchived(&error.into());
+            }
+        }
+        // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
+        let _ = hands_over.then(|| server.handover());
+        drop(handing_over);
+    });
+    network.close();
+    match server.stop() {
+        Ok(()) => log::info("the node has stopped"),
+        Err(error) => log::error(error),
+    }
+}
+
+/// Says what is at risk when [`stop`] has not returned within [`TIMEOUT`].
+pub fn report_timeout(gate: &WriteGate) {
+    if gate.close(Duration::from_millis(250)).is_none_or(|last| !last.is_durable) {
+        log::error("this node's disk may lack acknowledged commits: keep the other nodes' directories");
+    }
+    log::warn("the node did not stop in time, the process exits anyway");
+}
+
+fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) -> anyhow::Result<()> {
+    let left = |limit: Duration| limit.saturating_sub(begun.elapsed());
+    let last = loop {
+        match gate.close(left(COMMIT_TIMEOUT).max(POLL)) {
+            Some(last) if !last.is_final && !left(COMMIT_TIMEOUT).is_zero() => dqlite_wire::pause(POLL),
+            last => break last,
+        }
+    };
+    // Whatever the node says, the archiver stores what it has received.
+    archiver.finish(last.map_or(0, |last| last.index.0), left(ARCHIVE_TIMEOUT))?;
+    ensure!(last.context("the node does not answer")?.is_final, "a commit is still in progress");
+    Ok(())
+}
+
+fn report_unarchived(error: &anyhow::Error) {
+    log::error(format_args!("the last commits may not be in the archive yet: {error:#}"));
+}

@@ -1,0 +1,35 @@
+//! A node that is about to stop takes no more writes, and knows its last ones.
+
+use super::*;
+use crate::node::LastWrites;
+
+fn write(world: &mut World, conn: ConnectionId) -> Index {
+    world.open(conn);
+    world.exec(conn, "UPDATE t SET a = 1");
+    world.run_write(false);
+    world.core.consensus.last_index()
+}
+
+#[test]
+fn a_write_in_the_log_is_still_acknowledged_and_a_later_one_never_enters_it() {
+    let mut world = World::new();
+    let index = write(&mut world, A);
+    world.core.end_writes();
+    assert!(!world.core.last_writes().is_final);
+    write(&mut world, B);
+    world.sync();
+    world.pass(Duration::from_secs(1));
+    assert_eq!(world.answers(A), ["result 1"]);
+    assert!(world.answers(B).is_empty());
+    assert_eq!(world.core.consensus.last_index(), index);
+    assert_eq!(world.core.last_writes(), LastWrites { index, is_final: true, is_durable: true });
+}
+
+#[test]
+fn a_full_disk_still_has_the_writes_that_it_took() {
+    let mut world = World::new();
+    let index = write(&mut world, B);
+    world.sync();
+    world.fill_log();
+    assert_eq!(world.core.last_writes(), LastWrites { index, is_final: true, is_durable: true });
+}
