@@ -1,10 +1,11 @@
 //! A store in S3, or in a service with its interface and conditional writes.
 //!
 //! object_store signs requests and parses answers. `settings` reads the environment, `client` makes one HTTP request
-//! with `proxy` and `tls`, `failure` says what went wrong, and `retry` whether to ask again.
+//! with `proxy`, `fallback` and `tls`, `failure` says what went wrong, and `retry` whether to ask again.
 
 mod client;
 mod failure;
+mod fallback;
 mod proxy;
 mod retry;
 mod settings;
@@ -13,6 +14,7 @@ mod tests;
 mod tls;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
@@ -28,7 +30,7 @@ use tokio::runtime::Runtime;
 
 use self::client::{Client, Truncated};
 use self::failure::{Failure, Kind};
-use self::retry::Retries;
+use self::retry::{Downloads, Retries};
 use self::settings::Environment;
 use super::{Patience, Store, Unconditional};
 
@@ -42,6 +44,8 @@ pub struct S3 {
     bucket: String,
     prefix: Path,
     retries: Retries,
+    /// Why every request fails. It is no error of [`Self::open`], which would keep a node from serving.
+    bad_setting: Option<Failure>,
     /// Only for object_store's timers: requests block the calling thread.
     runtime: Runtime,
 }
@@ -58,7 +62,8 @@ impl S3 {
             if bucket.contains(':') { ": the server belongs in AWS_ENDPOINT_URL" } else { "" }
         );
         let environment = Environment::read(variables).with_context(|| format!("s3://{place}"))?;
-        let http = Client::new(&environment, patience)?;
+        let downloads = Downloads::default();
+        let http = Client::new(&environment, patience, downloads.clone())?;
         let retry = |max_retries| RetryConfig { max_retries, ..RetryConfig::default() };
         let builder = environment.builder().with_bucket_name(bucket);
         // The services that issue credentials have other answers than S3, which object_store handles itself.
@@ -66,13 +71,14 @@ impl S3 {
         let builder = builder
             .with_credentials(Arc::clone(issuer.credentials()))
             .with_retry(retry(0))
-            .with_http_connector(http.for_bucket());
+            .with_http_connector(http.for_bucket(patience.warn));
         Ok(Self {
             client: builder.clone().build()?,
             builder,
             bucket: bucket.to_owned(),
             prefix: Path::parse(prefix).with_context(|| format!("s3://{place}"))?,
-            retries: Retries::new(patience),
+            retries: Retries::new(patience, downloads),
+            bad_setting: environment.unsendable().map(|text| Failure::new(Kind::Refused, text)),
             runtime: tokio::runtime::Builder::new_current_thread().enable_time().build()?,
         })
     }
@@ -95,7 +101,48 @@ impl S3 {
 
     /// Every request of an archive may be repeated. Each attempt is signed anew.
     fn request<T>(&self, attempt: impl AsyncFn() -> object_store::Result<T>) -> Result<T, Failure> {
-        self.retries.run(|| self.runtime.block_on(attempt()).map_err(|error| Failure::of(&error)))
+        self.retries.run(|| self.once(attempt()))
+    }
+
+    fn once<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> Result<T, Failure> {
+        self.bad_setting.clone().map_or(Ok(()), Err)?;
+        self.runtime.block_on(request).map_err(|error| Failure::of(&error))
+    }
+
+    /// An object or a range of it. `None` only if the store itself says that it has no such object.
+    fn get(&self, path: &Path, range: Option<Range<u64>>) -> Result<Option<Vec<u8>>, Failure> {
+        let options = GetOptions::new().with_range(range);
+        self.retries.run(|| {
+            match self.once(async { self.client.get_opts(path, options.clone()).await?.bytes().await }) {
+                Err(failure) if failure.kind() == Kind::Missing => Ok(None),
+                Err(failure) if failure.kind() == Kind::NotFound && self.is_unlisted(path)? => Ok(None),
+                found => found.map(|bytes| Some(bytes.into())),
+            }
+        })
+    }
+
+    /// Whether a listing proves that the object is missing, for stores and gateways that send 404 without a code.
+    fn is_unlisted(&self, path: &Path) -> Result<bool, Failure> {
+        let options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
+        let page = self.once(self.client.list_paginated(Some(path.as_ref()), options))?.result;
+        // The object would be the first of the listing.
+        let has_begun = last_key(&page).is_some() || page.extensions.get::<Truncated>().is_none();
+        Ok(has_begun && page.objects.iter().all(|object| object.location != *path))
+    }
+
+    /// The first bytes of an object. Objects never change, so a download that breaks goes on where it was.
+    fn download(&self, path: &Path, limit: usize) -> Result<Option<Vec<u8>>, Failure> {
+        let mut start = Vec::new();
+        while start.len() < limit.max(1) {
+            match self.get(path, Some(start.len() as u64..limit as u64)) {
+                Err(failure) if failure.kind() == Kind::Partial => start.extend(failure.received()),
+                // An empty object has no range, and a server may ignore ranges.
+                Err(failure) if failure.kind() == Kind::Unexpected => return self.get(path, None),
+                Ok(Some(rest)) if !start.is_empty() => return Ok(Some([start, rest].concat())),
+                whole => return whole,
+            }
+        }
+        Ok(Some(start))
     }
 
     /// All pages of a listing, or an error: with a part of it, an old record would pass for the newest.
@@ -141,23 +188,10 @@ impl Store for S3 {
     }
 
     fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
-        let path = self.path(name);
-        let get = |options: GetOptions| {
-            self.request(async || self.client.get_opts(&path, options.clone()).await?.bytes().await)
-        };
-        let found = match get(GetOptions::new().with_range(Some(0..limit as u64))) {
-            // An empty object has no range, and a server may ignore ranges.
-            Err(failure) if failure.kind() == Kind::Unexpected => get(GetOptions::new()),
-            found => found,
-        };
-        match found {
-            Ok(mut bytes) => {
-                bytes.truncate(limit);
-                Ok(Some(bytes.into()))
-            }
-            Err(failure) if failure.kind() == Kind::Missing => Ok(None),
-            Err(failure) => Err(failure).context(format!("cannot read {}", self.describe(name))),
-        }
+        let found = self.download(&self.path(name), limit);
+        let mut found = found.with_context(|| format!("cannot read {}", self.describe(name)))?;
+        found.iter_mut().for_each(|bytes| bytes.truncate(limit));
+        Ok(found)
     }
 
     fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {

@@ -1,11 +1,12 @@
 //! The HTTP client under object_store. A request blocks its thread, as all callers of a store wait anyway.
 
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
-use http::{Method, Request, request, response};
+use http::{Method, Request, Response, StatusCode, request};
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
@@ -13,24 +14,28 @@ use object_store::client::{
 };
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
-use ureq::{Agent, AsSendBody};
+use ureq::{Agent, AsSendBody, Body};
 
 use super::failure::{Failure, Kind, element};
+use super::fallback::{Answer, Fallback};
 use super::proxy::{self, AbsoluteForm, Proxies, Route};
+use super::retry::Downloads;
 use super::settings::Environment;
 use super::tls::TlsConnector;
 use crate::store::Patience;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The slowest link that works: 300 kbit/s.
+/// The slowest link for uploads: 300 kbit/s. A download may take any time, unless it falls silent.
 const BYTES_PER_SECOND_MIN: u64 = 37_500;
 
-/// Enough for the largest object on that link.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limit for a response: more than any object or list has.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+
+/// A download notes its progress after so many bytes.
+const PROGRESS_BYTES: u64 = 16 << 10;
 
 /// As many as read ahead.
 const IDLE_CONNECTIONS: usize = 16;
@@ -46,12 +51,14 @@ pub struct Client {
     tunnel: Agent,
     forward: Agent,
     proxies: Arc<Proxies>,
+    fallback: Arc<Fallback>,
+    downloads: Downloads,
     silence: Duration,
     is_for_bucket: bool,
 }
 
 impl Client {
-    pub fn new(environment: &Environment, patience: Patience) -> anyhow::Result<Self> {
+    pub fn new(environment: &Environment, patience: Patience, downloads: Downloads) -> anyhow::Result<Self> {
         let tls = TlsConnector::new(environment, patience.warn)?;
         let proxies = Arc::new(Proxies::new(environment, patience.warn));
         let config = |proxy| {
@@ -62,36 +69,44 @@ impl Client {
                 .max_idle_connections(IDLE_CONNECTIONS)
                 .max_idle_connections_per_host(IDLE_CONNECTIONS)
                 .timeout_connect(Some(CONNECT_TIMEOUT))
-                .timeout_global(Some(REQUEST_TIMEOUT))
+                .timeout_resolve(Some(RESOLVE_TIMEOUT))
                 .build()
         };
         let connector =
             || ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(tls.clone());
         Ok(Self {
             direct: Agent::with_parts(config(None), connector(), DefaultResolver::default()),
-            tunnel: Agent::with_parts(config(proxies.for_https()), connector(), DefaultResolver::default()),
+            tunnel: Agent::with_parts(config(proxies.for_tunnels()), connector(), DefaultResolver::default()),
             forward: Agent::with_parts(
                 config(None),
                 connector().chain(AbsoluteForm),
                 DefaultResolver::default(),
             ),
             proxies,
+            fallback: Arc::new(Fallback::new(patience.warn)),
+            downloads,
             silence: patience.silence,
             is_for_bucket: false,
         })
     }
 
     /// A client that turns the refusals of S3 into a [`Failure`].
-    pub fn for_bucket(self) -> Self {
-        Self { is_for_bucket: true, ..self }
+    pub fn for_bucket(self, warn: fn(&str)) -> Self {
+        Self { is_for_bucket: true, fallback: Arc::new(Fallback::new(warn)), ..self }
     }
 
-    fn exchange(&self, head: request::Parts, body: Vec<u8>) -> Result<HttpResponse, Failure> {
-        let route = self.proxies.route(&head.uri);
-        let server = format!("{}{route}", proxy::host_and_port(&head.uri));
+    fn exchange(&self, head: &request::Parts, body: &[u8]) -> Result<HttpResponse, Failure> {
+        let (host, (usual, mut others)) = (proxy::host_and_port(&head.uri), self.proxies.routes(&head.uri));
+        // An issuer of credentials without TLS is local. Through a proxy, the answer would be for the proxy's machine.
+        if !self.is_for_bucket && head.uri.scheme_str() != Some("https") {
+            others.clear();
+        }
         let is_listing = head.uri.query().is_some_and(|query| query.split('&').any(|it| it == "list-type=2"));
-        let (mut head, body) =
-            self.send(route, head, body).map_err(|it| Failure::of_transport(&server, &it))?;
+        let (route, (mut head, body)) = self.fallback.send(host, (usual, &others), |route| {
+            let failure = |error| Failure::of_transport(&format!("{host}{route}"), &error);
+            self.receive(self.send(route, head.clone(), body).map_err(failure)?, failure)
+        })?;
+        let server = format!("{host}{route}");
         if self.is_for_bucket && !head.status.is_success() {
             return Err(Failure::of_answer(&server, &head, &String::from_utf8_lossy(&body)));
         }
@@ -110,7 +125,31 @@ impl Client {
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 
-    fn send(&self, route: Route<'_>, mut head: request::Parts, body: Vec<u8>) -> Result<Answer, ureq::Error> {
+    fn receive(
+        &self,
+        response: Response<Body>,
+        failure: impl Fn(ureq::Error) -> Failure,
+    ) -> Result<Answer, Failure> {
+        let (head, mut body) = response.into_parts();
+        let (mut reader, mut bytes) = (body.with_config().limit(RESPONSE_BYTES_MAX).reader(), Vec::new());
+        let is_range = head.status == StatusCode::PARTIAL_CONTENT;
+        loop {
+            match reader.by_ref().take(PROGRESS_BYTES).read_to_end(&mut bytes) {
+                Ok(0) => return Ok((head, bytes)),
+                Ok(_) if is_range => self.downloads.note_progress(),
+                Ok(_) => {}
+                Err(error) if is_range => return Err(failure(error.into()).after(bytes)),
+                Err(error) => return Err(failure(error.into())),
+            }
+        }
+    }
+
+    fn send(
+        &self,
+        route: Route<'_>,
+        mut head: request::Parts,
+        body: &[u8],
+    ) -> Result<Response<Body>, ureq::Error> {
         let agent = match route {
             Route::Direct => &self.direct,
             Route::Tunnel(_) => &self.tunnel,
@@ -139,17 +178,18 @@ impl HttpConnector for Client {
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
-        let body = body.into_data_stream().map_ok(Vec::from).try_concat().await?;
+        let body: Vec<u8> = body.into_data_stream().map_ok(Vec::from).try_concat().await?;
         // object_store does not retry this kind.
-        self.exchange(head, body).map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))
+        self.exchange(&head, &body).map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))
     }
 }
 
-type Answer = (response::Parts, Vec<u8>);
-
-fn run(agent: &Agent, request: Request<impl AsSendBody>, silence: Duration) -> Result<Answer, ureq::Error> {
+fn run(
+    agent: &Agent,
+    request: Request<impl AsSendBody>,
+    silence: Duration,
+) -> Result<Response<Body>, ureq::Error> {
     let request =
         agent.configure_request(request).timeout_per_read(Some(silence)).timeout_per_write(Some(silence));
-    let (head, mut body) = agent.run(request.build())?.into_parts();
-    Ok((head, body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?))
+    agent.run(request.build())
 }

@@ -19,6 +19,10 @@ pub enum Kind {
     Conflict,
     /// The bucket exists, and the object does not.
     Missing,
+    /// A 404 without an error code of S3. A proxy may send it while the store restarts.
+    NotFound,
+    /// The connection broke after a part of the requested range.
+    Partial,
     Exists,
     /// The store lacks a feature that the request uses.
     Unsupported,
@@ -33,11 +37,24 @@ pub struct Failure {
     kind: Kind,
     text: String,
     retry_after: Duration,
+    received: Vec<u8>,
 }
 
 impl Failure {
     pub fn new(kind: Kind, text: String) -> Self {
-        Self { kind, text, retry_after: Duration::ZERO }
+        Self { kind, text, retry_after: Duration::ZERO, received: Vec::new() }
+    }
+
+    /// The same failure, after these bytes of a range had arrived.
+    pub fn after(self, received: Vec<u8>) -> Self {
+        if received.is_empty() || self.kind != Kind::Unreachable {
+            return self;
+        }
+        Self { kind: Kind::Partial, received, ..self }
+    }
+
+    pub fn received(&self) -> &[u8] {
+        &self.received
     }
 
     /// The failure that the HTTP client has passed through object_store, or object_store's own.
@@ -57,7 +74,8 @@ impl Failure {
             (408 | 429 | 500.., _) | (_, "RequestTimeout" | "SlowDown" | "IncompleteBody" | "BadDigest") => {
                 Kind::Busy
             }
-            (404, _) => Kind::Missing,
+            (404, "NoSuchKey") => Kind::Missing,
+            (404, _) => Kind::NotFound,
             (304 | 412, _) => Kind::Exists,
             (409, _) => Kind::Conflict,
             (416, _) => Kind::Unexpected,
@@ -74,7 +92,7 @@ impl Failure {
             vec![format!("{server} answers {}", head.status), quote(code), quote(message), advice];
         parts.retain(|part| !part.is_empty());
         let retry_after = header("retry-after").and_then(|seconds| seconds.parse().ok()).unwrap_or(0);
-        Self { kind, text: parts.join(": "), retry_after: Duration::from_secs(retry_after) }
+        Self { retry_after: Duration::from_secs(retry_after), ..Self::new(kind, parts.join(": ")) }
     }
 
     /// For a request without a whole answer.

@@ -61,17 +61,22 @@ impl Proxies {
         }
     }
 
-    pub fn for_https(&self) -> Option<Proxy> {
-        self.https.clone()
+    /// The proxy of every [`Route::Tunnel`].
+    pub fn for_tunnels(&self) -> Option<Proxy> {
+        self.https.clone().or(self.http.clone())
     }
 
-    pub fn route(&self, uri: &Uri) -> Route<'_> {
-        let route = match uri.scheme_str() {
-            _ if self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry, uri)) => None,
-            Some("https") => self.https.as_ref().map(Route::Tunnel),
-            _ => self.http.as_ref().map(Route::Forward),
-        };
-        route.unwrap_or(Route::Direct)
+    /// The usual route, and those through the proxy of the other scheme, if only that one is set.
+    pub fn routes(&self, uri: &Uri) -> (Route<'_>, Vec<Route<'_>>) {
+        let is_direct = self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry, uri));
+        let [http, https] = [&self.http, &self.https].map(|proxy| proxy.as_ref().filter(|_| !is_direct));
+        match (uri.scheme_str() == Some("https"), http, https) {
+            (_, None, None) => (Route::Direct, Vec::new()),
+            (true, _, Some(own)) => (Route::Tunnel(own), Vec::new()),
+            (false, Some(own), _) => (Route::Forward(own), Vec::new()),
+            (true, Some(other), None) => (Route::Direct, vec![Route::Tunnel(other)]),
+            (false, None, Some(other)) => (Route::Direct, vec![Route::Tunnel(other), Route::Forward(other)]),
+        }
     }
 }
 

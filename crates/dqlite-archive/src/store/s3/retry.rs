@@ -1,6 +1,7 @@
 //! Retries with exponential backoff and jitter.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use super::failure::{Failure, Kind};
@@ -9,26 +10,48 @@ use crate::store::Patience;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
+/// Counts the progress of all downloads from one store. On a slow link, some of them starve the others.
+#[derive(Clone, Debug, Default)]
+pub struct Downloads(Arc<AtomicUsize>);
+
+impl Downloads {
+    pub fn note_progress(&self) {
+        self.0.fetch_add(1, Relaxed);
+    }
+
+    fn progress(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+}
+
 pub struct Retries {
+    downloads: Downloads,
     patience: Patience,
     has_answered: AtomicBool,
     has_warned: AtomicBool,
 }
 
 impl Retries {
-    pub fn new(patience: Patience) -> Self {
-        Self { patience, has_answered: AtomicBool::new(false), has_warned: AtomicBool::new(false) }
+    pub fn new(patience: Patience, downloads: Downloads) -> Self {
+        Self { downloads, patience, has_answered: AtomicBool::new(false), has_warned: AtomicBool::new(false) }
     }
 
     /// Repeats `attempt` while it fails for a reason that may pass: at least once, and then up to the time limit.
     pub fn run<T>(&self, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
-        let (begun, mut pause) = (Instant::now(), PAUSE_MIN);
+        let (mut begun, mut pause, mut progress) = (Instant::now(), PAUSE_MIN, self.downloads.progress());
         loop {
             let outcome = attempt();
-            let is_answer = !outcome.as_ref().is_err_and(|failure| failure.kind() == Kind::Unreachable);
+            let is_answer = !outcome
+                .as_ref()
+                .is_err_and(|failure| matches!(failure.kind(), Kind::Unreachable | Kind::NotFound));
             self.has_answered.fetch_or(is_answer, Relaxed);
             let Err(failure) = &outcome else { return outcome };
             let Some(limit) = self.limit(failure.kind()) else { return outcome };
+            let has_progressed = std::mem::replace(&mut progress, self.downloads.progress()) != progress;
+            // The link works. An archiver reports the failure all the same.
+            if has_progressed && failure.kind() == Kind::Unreachable && limit > Patience::BRIEF {
+                begun = Instant::now();
+            }
             let waited = begun.elapsed();
             if waited >= limit && pause > PAUSE_MIN {
                 return outcome;
@@ -47,10 +70,17 @@ impl Retries {
         let limit = self.patience.retry_for;
         match kind {
             // The endpoint is probably mistyped.
-            Kind::Unreachable if !self.has_answered.load(Relaxed) => Some(limit.min(Patience::BRIEF)),
-            Kind::Unreachable | Kind::Busy => Some(limit),
+            Kind::Unreachable | Kind::NotFound if !self.has_answered.load(Relaxed) => {
+                Some(limit.min(Patience::BRIEF))
+            }
+            Kind::Unreachable | Kind::NotFound | Kind::Busy => Some(limit),
             Kind::Conflict => Some(Duration::ZERO),
-            Kind::Missing | Kind::Exists | Kind::Unsupported | Kind::Unexpected | Kind::Refused => None,
+            Kind::Partial
+            | Kind::Missing
+            | Kind::Exists
+            | Kind::Unsupported
+            | Kind::Unexpected
+            | Kind::Refused => None,
         }
     }
 }

@@ -61,6 +61,22 @@ impl Environment {
             .fold(AmazonS3Builder::new(), |builder, (_, key, value)| builder.with_config(key, value))
     }
 
+    /// Says which value cannot be sent in a header, such as a key with a typographic quote. It shows no secret.
+    pub fn unsendable(&self) -> Option<String> {
+        let is_sent = |key: &Key| match key {
+            Key::AccessKeyId | Key::Token => self.has(&Key::AccessKeyId),
+            Key::DefaultRegion => !self.has(&Key::Region),
+            other => *other == Key::Region,
+        };
+        self.options().filter(|(_, key, _)| is_sent(key)).find_map(|(name, _, value)| {
+            let (position, odd) = (1..).zip(value.chars()).find(|(_, it)| !it.is_ascii())?;
+            Some(format!(
+                "{name}: only ASCII expected, found U+{:04X} as character {position}",
+                u32::from(odd)
+            ))
+        })
+    }
+
     fn in_home(&self, name: &str) -> Option<PathBuf> {
         self.get("HOME").map(|home| Path::new(home).join(name))
     }

@@ -84,6 +84,9 @@ impl Script {
                 return Ok(());
             }
             stream.write_all(answer.as_bytes())?;
+            if answer.contains("Connection: close") {
+                return Ok(());
+            }
         }
     }
 
@@ -186,7 +189,7 @@ fn a_conflict_is_no_proof_that_the_object_exists() {
     let create = |answers: &[String]| serve(answers).store(&[]).create("x", b"abc");
     assert!(create(&[conflict(), answer(200, "")]).unwrap());
     assert!(!create(&[conflict(), conflict(), answer(200, "abc")]).unwrap());
-    assert_fails(create(&[conflict(), conflict(), answer(404, "")]), "ConditionalRequestConflict");
+    assert_fails(create(&[conflict(), conflict(), refusal(404, "NoSuchKey")]), "ConditionalRequestConflict");
 }
 
 #[test]
@@ -249,10 +252,87 @@ fn plain_http_goes_only_through_its_own_proxy_and_without_a_tunnel() {
     }
 }
 
+#[test]
+fn only_the_store_can_say_that_an_object_is_missing() {
+    let read = |answers: &[String]| serve(answers).store(&[]).read("x", 9).unwrap();
+    let bare = || answer(404, "no route");
+    for listing in [bare(), page("x", None), page("", Some("1"))] {
+        assert_eq!(read(&[bare(), listing, answer(200, "abc")]).unwrap(), b"abc");
+    }
+    assert_eq!(read(&[bare(), page("xy", None)]), None);
+    let store = serve(&[bare()]);
+    let hasty = store.open("bucket", &[], Patience { retry_for: Duration::ZERO, ..PATIENT }).unwrap();
+    assert_fails(hasty.read("x", 9), "404");
+    assert_fails(hasty.delete(&["x".to_owned()]), "404");
+}
+
+#[test]
+fn a_pasted_character_fails_requests_by_the_name_of_its_variable() {
+    let server = serve(&[page("", None)]);
+    for name in ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"] {
+        let (store, expected) =
+            (server.store(&[(name, "ab\u{200b}")]), format!("{name}: only ASCII expected"));
+        assert_fails(store.create("x", b""), &expected);
+        assert_fails(store.read("x", 1), "found U+200B as character 3");
+    }
+    let unsent = [("AWS_SECRET_ACCESS_KEY", "é"), ("AWS_REGION", "r"), ("AWS_DEFAULT_REGION", "é")];
+    assert!(server.store(&unsent).list("").unwrap().is_empty());
+}
+
+#[test]
+fn a_download_goes_on_where_it_broke_however_often() {
+    let one_byte = |(at, byte)| {
+        let range = format!("Content-Range: bytes {at}-4/5\r\nContent-Length: {}", 5 - at);
+        format!("HTTP/1.1 206 X\r\nETag: x\r\nConnection: close\r\n{range}\r\n\r\n{byte}")
+    };
+    let server = serve(&"abcde".char_indices().map(one_byte).collect::<Vec<_>>());
+    let store = server.open("bucket", &[], Patience { retry_for: Duration::ZERO, ..PATIENT }).unwrap();
+    assert_eq!(store.read("x", 9).unwrap().unwrap(), b"abcde");
+    for (at, request) in server.requests().iter().enumerate() {
+        assert!(request.contains(&format!("range: bytes={at}-8")), "{request}");
+    }
+}
+
+#[test]
+fn the_other_proxy_is_used_with_a_warning_if_the_store_cannot_be_reached() {
+    static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let patience = Patience { warn: |text| WARNINGS.lock().unwrap().push(text.to_owned()), ..PATIENT };
+    for (tunnel, line) in [(200, "PUT /bucket/x"), (403, "PUT http://")] {
+        let (server, proxy) = (serve(&[CLOSE.to_owned()]), serve(&[answer(tunnel, ""), answer(200, "")]));
+        let store = server.open("bucket", &[("HTTPS_PROXY", &proxy.address)], patience).unwrap();
+        assert_eq!([(); 2].map(|()| store.create("x", b"").unwrap()), [true; 2]);
+        assert_eq!(server.requests().len(), 1);
+        assert_eq!(proxy.requests().iter().filter(|it| it.starts_with(line)).count(), 2);
+        let warnings = std::mem::take(&mut *WARNINGS.lock().unwrap());
+        assert!(warnings.len() == 1 && warnings[0].contains(&proxy.address), "{warnings:?}");
+    }
+}
+
+#[test]
+fn an_outage_does_not_move_a_direct_store_to_the_other_proxy() {
+    let (proxy, done) = (serve(&[answer(403, "")]), || answer(200, ""));
+    for (no_proxy, asked) in [("", 2), ("127.0.0.1", 0)] {
+        let server = serve(&[CLOSE.to_owned(), done(), CLOSE.to_owned(), done()]);
+        let store = server.store(&[("https_proxy", &proxy.address), ("no_proxy", no_proxy)]);
+        for asked in [asked, 0] {
+            assert!(store.create("x", b"").unwrap());
+            assert_eq!(proxy.requests().len(), asked);
+        }
+    }
+}
+
 fn authority(name: &str) -> CertificateParams {
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
+}
+
+/// Stands for a firewall: each connection is closed at once.
+fn closing_address() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    address
 }
 
 /// Writes directly and through a tunnel, to a server with this certificate.
@@ -271,8 +351,13 @@ fn write_with_tls(
     let (file, endpoint) = (folder.path().join("ca"), format!("https://{}", server.address));
     std::fs::write(&file, bundle)?;
     let path = if variable.ends_with("DIR") { folder.path() } else { &file }.to_str().unwrap();
-    for (proxy, first) in [("http_proxy", "PUT /bucket/x"), ("https_proxy", "CONNECT")] {
-        let variables = [("AWS_ENDPOINT_URL", &*endpoint), (variable, path), (proxy, &server.address)];
+    let closed = format!("https://{}", closing_address());
+    for (endpoint, proxy, first) in [
+        (&endpoint, "http_proxy", "PUT /bucket/x"),
+        (&endpoint, "https_proxy", "CONNECT"),
+        (&closed, "http_proxy", "CONNECT"),
+    ] {
+        let variables = [("AWS_ENDPOINT_URL", &**endpoint), (variable, path), (proxy, &server.address)];
         server.store(&variables).create("x", &vec![b'a'; 300_000])?;
         assert!(server.requests()[0].starts_with(first));
     }
