@@ -2,6 +2,7 @@
 //! option that one source lacks is taken from the next.
 
 pub mod addresses;
+mod durations;
 mod later;
 mod options;
 mod origins;

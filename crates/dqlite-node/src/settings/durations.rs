@@ -1,0 +1,45 @@
+//! The stored form of the archive's durations. Release 4 reads only a number, or what jiff parses, and stops on `1.5d`.
+
+use dqlite_settings::{ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, Setting, Unit};
+use jiff::Span;
+
+/// The duration in a form that release 4 reads, if this option's value is one that it does not.
+pub fn for_release_4(setting: &Setting, text: &str) -> Option<String> {
+    let is_duration = [ARCHIVE_INTERVAL.key(), ARCHIVE_KEEP_FOR.key()].contains(&setting.key());
+    if !is_duration || text.parse::<f64>().is_ok() || text.parse::<Span>().is_ok() {
+        return None;
+    }
+    // jiff's spans end at 19,998 years, which as a retention period is as good as any longer time.
+    const SECONDS_MAX: u64 = 631_107_417_600;
+    let duration = Unit::Seconds.duration(text).ok()?;
+    Some(match (duration.as_secs(), duration.subsec_nanos()) {
+        (SECONDS_MAX.., _) => format!("{SECONDS_MAX}s"),
+        (seconds, 0) => format!("{seconds}s"),
+        (seconds, nanoseconds) => format!("{seconds}.{nanoseconds:09}s"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::{Span, SpanRelativeTo};
+
+    use super::super::{Options, later::uncomment};
+
+    #[test]
+    fn the_parser_of_release_4_reads_every_stored_duration() {
+        for (given, milliseconds) in [
+            ("1.5d", 129_600_000),
+            ("0.0001w", 60_480),
+            ("7d", 604_800_000),
+            ("9999999d", 631_107_417_600_000),
+        ] {
+            for key in ["archive-interval", "archive-keep-for"] {
+                let options: Options = toml::from_str(&format!("{key} = '{given}'")).unwrap();
+                let stored: toml::Table = uncomment(&options.stored_lines().unwrap()).parse().unwrap();
+                let span: Span = stored[key].as_str().unwrap().parse().unwrap();
+                let found = span.to_duration(SpanRelativeTo::days_are_24_hours()).unwrap();
+                assert_eq!(found.as_millis(), milliseconds, "{given}");
+            }
+        }
+    }
+}
