@@ -15,6 +15,7 @@ mod network;
 mod notify;
 mod peers;
 mod policy;
+mod restore_source;
 mod running;
 mod signals;
 mod stopping;
@@ -27,7 +28,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use dqlite_settings::RESTORE_IF_EMPTY;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
@@ -94,7 +94,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     network::renewal::survive_hangups()?;
     let mut plan = Plan::new(options)?;
     let values = plan.settings.options.apply()?;
-    founding::check(&plan)?;
+    restore_source::check(&plan)?;
     signals::install()?;
     extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))?;
     // Before the node listens: its old address may lead to the same socket.
@@ -144,7 +144,7 @@ impl Plan {
         {
             bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
         }
-        if sources.given().options.is_on(&RESTORE_IF_EMPTY) {
+        if restore_source::option(&sources.given().options).is_some() {
             directory::restoration::discard_unfinished(&directory)?;
         }
         let content = Content::of(&directory)?;
@@ -204,12 +204,13 @@ fn start(
     directory: &Path,
     content: &Content,
 ) -> anyhow::Result<Start> {
-    let place = directory.display();
+    let (place, restores) = (directory.display(), restore_source::option(&settings.options));
     Ok(match content {
         Content::Nothing if new_cluster => Start::NewCluster,
-        Content::Nothing if settings.join.is_empty() && settings.options.is_on(&RESTORE_IF_EMPTY) => bail!(
-            "{place} has no node, and its cluster may still run: give --restore-if-empty with --peers (all nodes, or \
-             only this one), or with --new-cluster"
+        Content::Nothing if settings.join.is_empty() && restores.is_some() => bail!(
+            "{place} has no node, and its cluster may still run: give {} with --peers (all nodes, or \
+             only this one), or with --new-cluster",
+            restores.unwrap_or_default()
         ),
         Content::Nothing if settings.join.is_empty() => bail!(
             "{place} has no node: give --join HOST:PORT to join a cluster, or --new-cluster to create one"

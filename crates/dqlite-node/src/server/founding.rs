@@ -11,9 +11,9 @@ use anyhow::{Context, ensure};
 use dqlite::admin::{SettingValues, node_id};
 use dqlite_archive::{Target, succession};
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
-use dqlite_settings::{ARCHIVE, ARCHIVE_RECIPIENT, RESTORE_IDENTITY, RESTORE_IF_EMPTY};
+use dqlite_settings::RESTORE_IDENTITY;
 
-use super::{Plan, Start};
+use super::{Plan, Start, restore_source};
 use crate::archive::{Location, optional};
 use crate::directory::restoration::Restoration;
 use crate::directory::{self, Content};
@@ -24,24 +24,6 @@ use crate::terminal::progress::Progress;
 
 /// The least and the longest time between two attempts. It doubles, since each may download the whole archive.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
-
-/// Checks the options at each start, so that a mistake shows before the disks are lost.
-pub fn check(plan: &Plan) -> anyhow::Result<()> {
-    let options = &plan.settings.options;
-    // It would be saved in the data directory, and logged.
-    let is_secret = options.text(&RESTORE_IDENTITY).is_some_and(|it| it.contains("AGE-SECRET-KEY-"));
-    ensure!(!is_secret, "--restore-identity: the name of a file expected, found a secret key");
-    if !options.is_on(&RESTORE_IF_EMPTY) {
-        return Ok(());
-    }
-    let is_empty = matches!(plan.start, Start::NewCluster | Start::Join);
-    ensure!(plan.archive.is_some() || !is_empty, "--restore-if-empty: --archive LOCATION expected");
-    let is_encrypted = options.text(&ARCHIVE_RECIPIENT).is_some_and(|it| it != "off");
-    if is_encrypted && options.text(&RESTORE_IDENTITY).is_none() {
-        log::warn("--restore-if-empty cannot read the encrypted archive without --restore-identity FILE");
-    }
-    Ok(())
-}
 
 /// Founds a cluster without peers, however long that takes.
 pub fn found(plan: &Plan, values: &SettingValues) -> anyhow::Result<Start> {
@@ -64,7 +46,7 @@ enum State {
 
 impl Founding {
     pub fn new(plan: &Plan) -> Self {
-        let restores = plan.settings.options.is_on(&RESTORE_IF_EMPTY);
+        let restores = restore_source::option(&plan.settings.options).is_some();
         Self(if restores { State::Unknown(Instant::now(), PAUSES.0) } else { State::Empty })
     }
 
@@ -77,7 +59,11 @@ impl Founding {
         let State::Unknown(due, pause) = self.0 else { return Duration::ZERO };
         if Instant::now() >= due {
             self.0 = restore(plan, values).unwrap_or_else(|error| {
-                log::warn(format_args!("--restore-if-empty will try again: {error:#}"));
+                if restore_source::is_foreign(&plan.settings.options) {
+                    log::warn(format_args!("--restore-from will try again: {error:#}"));
+                } else {
+                    log::warn(format_args!("--restore-if-empty will try again: {error:#}"));
+                }
                 State::Unknown(Instant::now() + pause, PAUSES.1.min(pause * 2))
             });
         }
@@ -94,7 +80,21 @@ impl Founding {
 
 fn restore(plan: &Plan, values: &SettingValues) -> anyhow::Result<State> {
     let options = &plan.settings.options;
-    let place = options.text(&ARCHIVE).unwrap_or_default();
+    let mut last = "";
+    for place in restore_source::places(options) {
+        if let restored @ State::Restored(_) = restore_from(place, plan, values)? {
+            return Ok(restored);
+        }
+        last = place;
+    }
+    // The location is probably mistyped.
+    ensure!(!restore_source::is_foreign(options), "an archive with data expected, found none in {last}");
+    log::info(format_args!("{last} has nothing to restore: the cluster begins empty"));
+    Ok(State::Empty)
+}
+
+fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Result<State> {
+    let options = &plan.settings.options;
     let location = Location::parse(place.as_ref())?;
     if let Location::Directory(path) = location {
         // A missing directory would pass for an empty one.
@@ -105,7 +105,6 @@ fn restore(plan: &Plan, values: &SettingValues) -> anyhow::Result<State> {
     discard_first_start(&plan.directory)?;
     let (store, restoration) = (location.patient_store()?, Restoration::begin(&plan.directory)?);
     let Some(archive) = succession::to_continue(&store, keys.as_ref(), restoration.unfinished())? else {
-        log::info(format_args!("{place} has nothing to restore: the cluster begins empty"));
         return Ok(State::Empty);
     };
     log::info(format_args!("restoring the cluster from {place}"));

@@ -1,0 +1,85 @@
+//! Which archive a new cluster is restored from: `--restore-from`, or with `--restore-if-empty` the node's own.
+
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use dqlite_settings::{
+    ARCHIVE, ARCHIVE_RECIPIENT, RESTORE_FROM, RESTORE_IDENTITY, RESTORE_IF_EMPTY, Setting,
+};
+
+use super::{Plan, Start};
+use crate::archive::{Location, optional};
+use crate::settings::Options;
+use crate::terminal::log;
+
+/// The name of the option that asks for a restore, if one does.
+pub fn option(options: &Options) -> Option<&'static str> {
+    let from = is_foreign(options).then_some("--restore-from");
+    from.or(options.is_on(&RESTORE_IF_EMPTY).then_some("--restore-if-empty"))
+}
+
+/// Whether another cluster's archive is named.
+pub fn is_foreign(options: &Options) -> bool {
+    unless_off(options, &RESTORE_FROM).is_some()
+}
+
+/// The locations to restore from, of which the first with data counts. A cluster's own archive has its later commits.
+pub fn places(options: &Options) -> impl Iterator<Item = &str> {
+    let own = unless_off(options, &ARCHIVE).filter(|_| options.is_on(&RESTORE_IF_EMPTY));
+    own.into_iter().chain(unless_off(options, &RESTORE_FROM))
+}
+
+/// Checks the options at each start, so that a mistake shows before the disks are lost.
+pub fn check(plan: &Plan) -> anyhow::Result<()> {
+    let options = &plan.settings.options;
+    let is_empty = matches!(plan.start, Start::NewCluster | Start::Join);
+    let identity = options.text(&RESTORE_IDENTITY);
+    // It would be saved in the data directory, and logged.
+    let is_secret = identity.is_some_and(|it| it.contains("AGE-SECRET-KEY-"));
+    ensure!(!is_secret, "--restore-identity: the name of a file expected, found a secret key");
+    if let Some(from) = unless_off(options, &RESTORE_FROM) {
+        ensure!(
+            !unless_off(options, &ARCHIVE).is_some_and(|own| is_same(from, own)),
+            "--restore-from: another location than --archive expected, found {from}: give this cluster an archive \
+             of its own, or use --restore-if-empty to continue that one"
+        );
+        // A node with data needs neither that archive nor its credentials.
+        if is_empty {
+            Location::parse(from.as_ref()).context("--restore-from")?;
+        }
+    }
+    if options.is_on(&RESTORE_IF_EMPTY) {
+        ensure!(
+            plan.archive.is_some() || is_foreign(options) || !is_empty,
+            "--restore-if-empty: --archive LOCATION expected"
+        );
+        if unless_off(options, &ARCHIVE_RECIPIENT).is_some() && identity.is_none() {
+            log::warn("--restore-if-empty cannot read the encrypted archive without --restore-identity FILE");
+        }
+    }
+    if let Some(Err(error)) = identity.map(Path::new).map(optional::read_identities) {
+        log::warn(format_args!("--restore-identity would not work in a restore: {error:#}"));
+    }
+    Ok(())
+}
+
+fn unless_off<'a>(options: &'a Options, setting: &Setting) -> Option<&'a str> {
+    options.text(setting).filter(|it| *it != "off")
+}
+
+/// Whether both name one location. Paths compare by their components, which suits the prefixes of S3 too.
+fn is_same(first: &str, second: &str) -> bool {
+    let resolve = |text| std::fs::canonicalize(text).or_else(|_| std::path::absolute(text)).ok();
+    resolve(first) == resolve(second)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_same;
+
+    #[test]
+    fn a_location_is_recognised_in_another_spelling() {
+        assert!(is_same("s3://bucket/app", "s3://bucket/app/") && is_same("src/..", "./"));
+        assert!(!is_same("s3://bucket/app", "s3://bucket/app-staging"));
+    }
+}
