@@ -31,8 +31,8 @@ VARYING = re.compile(
     r"\d{4}-\d\d-\d\dT[\d:.+]+|[0-9a-f]{16}-\d+-\d+-[0-9a-f]{8}|\b\d+ B\b|\b\d{12}\b|\b\d+\.\ds\b|"
     r"\d{4}-\d\d-\d\d( +\d+$)?|[\d.]+ [KMGT]iB|(?<=\s)\d+\.\d+\.\d+(?=\s)|(leader|running) +\d+|(entry|term|id|at position) \d+|\b[0-9a-f]{16}\b"
 )
-# What a reader copies from output into later commands: positions, and IDs of connections.
-COPIED = re.compile(r"[0-9a-f]{16}-\d+-\d+-[0-9a-f]{8}|\b\d{12}\b")
+# What a reader copies from output into later commands: times of commits, positions, and IDs of connections.
+COPIED = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+\+00:00|[0-9a-f]{16}-\d+-\d+-[0-9a-f]{8}|\b\d{12}\b")
 # The exit status that goes with a line of the output shown. Any other command must succeed.
 STATUSES = {r"^(down|incomplete): ": 2, r"^degraded: |\Adqlite-node: (?!warning)": 1}
 # Commands that are repeated until the cluster or the archive has settled.
@@ -55,14 +55,14 @@ def commands(*lines, on=MACHINES[0]):
 def history_examples():
     """The pages on backups and changes."""
     backups = sections("docs/backups.md")
-    start, undo = backups["Continuous backup"].split("### Undo a mistake")
     feed = sections("docs/changes.md")["The feed"]
     # The update follows the feed's first line. The feed never ends by itself.
     update = """{ read -r line; echo "$line"; dqlite-node sql app "UPDATE users SET name = 'Alan' WHERE id = 1" </dev/null; head -n 2; }"""
     return [
-        start,
-        commands("archiver=$!", "moment=$(date -u +%FT%T.%6NZ)"),
-        undo.replace('--at "10 minutes ago"', "--at $moment").replace("/var/lib/dqlite", "new-site"),
+        backups["Start archiving"],
+        commands("archiver=$!"),
+        *sections("docs/undo.md").values(),
+        backups["Lose the whole site"].replace("/var/lib/dqlite", "new-site"),
         commands("kill $archiver; wait $archiver", "dqlite-node archive --forget"),
         re.sub(r"^\$ (.*)", lambda command: f"$ {update} < <(exec {command[1]}); kill $!", feed, flags=re.M),
     ]
@@ -96,7 +96,7 @@ def first_cluster(with_downloads):
     tutorial = (ROOT / "docs/first-cluster.md").read_text()
     if not shutil.which("sqlite3"):
         return tutorial
-    backups, shell, trouble = (sections(f"docs/{page}.md") for page in ("backups", "sql-shell", "troubleshooting"))
+    backups, shell, trouble = (sections(f"docs/{page}.md") for page in ("backup-files", "sql-shell", "troubleshooting"))
     settled = commands("until [ $(dqlite-node status | grep -cE ' voter |^healthy') = 4 ]; do sleep 0.2; done")
     return "\n".join([
         tutorial,
@@ -130,7 +130,7 @@ def export_tutorial():
         f'for n in $(seq 14); do echo "INSERT INTO t VALUES($n);"; done | {sql}',
         "kill $!; wait $!",
     )
-    return node + sections("docs/backups.md")["export"].replace("/var/lib/dqlite", "old")
+    return node + sections("docs/backup-files.md")["export"].replace("/var/lib/dqlite", "old")
 
 
 def tutorials(with_downloads):
