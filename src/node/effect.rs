@@ -195,8 +195,8 @@ pub enum Effect {
     MeasureSpace { conn: ConnectionId, checks: u64 },
     /// The pending moves have ended: delete their record.
     EndMoves,
-    /// Store whether an archive is expected.
-    ExpectArchive(bool),
+    /// Store which archives are expected, if any.
+    ExpectArchive(Option<String>),
     /// Write this warning to standard error if the log is off: only an operator can help.
     Alert(String),
     /// Drop these values where that delays no client.

@@ -33,7 +33,7 @@ use crate::format::verdict::StoredVerdict;
 /// The file that names the history of the records. No release of the C library reads or deletes it.
 const LAST_RECOVERY: &str = "last-recovery";
 
-/// The empty file that says that an archiver should report to this node. A recovery does not change that.
+/// The file with the locations whose archivers should report to this node. A recovery does not change that.
 const ARCHIVE_EXPECTED: &str = "archive-expected";
 
 /// The file with the findings of verifications. They describe the data, so a recovery does not void them.
@@ -233,24 +233,20 @@ pub fn end_moves<D: Disk>(disk: &mut D) -> io::Result<()> {
     disk.sync_dir()
 }
 
-/// Stores whether an archive is expected.
+/// Stores which archives are expected, if any.
 ///
 /// # Errors
 /// When the disk fails.
-pub fn expect_archive<D: Disk>(disk: &mut D, is_expected: bool) -> io::Result<()> {
-    if is_expected {
-        write(disk, ARCHIVE_EXPECTED, "")
-    } else {
-        delete(disk, |name| name == ARCHIVE_EXPECTED).map(drop)
+pub fn expect_archive<D: Disk>(disk: &mut D, expected: Option<&str>) -> io::Result<()> {
+    match expected {
+        Some(text) => write(disk, ARCHIVE_EXPECTED, text),
+        None => delete(disk, |name| name == ARCHIVE_EXPECTED).map(drop),
     }
 }
 
-/// Whether an archive is expected.
-///
-/// # Errors
-/// When the disk fails.
-pub fn is_archive_expected<D: Disk>(disk: &mut D) -> io::Result<bool> {
-    Ok(disk.list()?.iter().any(|(name, _)| name == ARCHIVE_EXPECTED))
+/// That text. A file that cannot be read still says that some archive is expected.
+pub fn expected_archives<D: Disk>(disk: &mut D) -> Option<String> {
+    read(disk, ARCHIVE_EXPECTED).transpose().map(Result::unwrap_or_default)
 }
 
 /// Stores why the log's history has diverged from the cluster's.

@@ -4,6 +4,7 @@
 //! `payload` has what a body holds.
 
 pub mod body;
+pub mod claim;
 pub mod header;
 pub mod payload;
 
@@ -76,6 +77,7 @@ pub fn decode_any(bytes: &[u8]) -> usize {
     let mut payload = Reader::new(bytes);
     let layers = [
         header::RecordHeader::decode(&checked).is_ok(),
+        claim::Claim::decode(&checked).is_ok(),
         body::open(&checked, 0, None).is_ok(),
         payload::decode_ends(&mut payload, 0).and_then(|_| items(payload)).is_ok(),
     ];

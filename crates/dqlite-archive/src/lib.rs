@@ -7,22 +7,25 @@
 #![forbid(unsafe_code)]
 
 mod archiver;
+mod decisions;
 mod format;
 #[cfg(feature = "encryption")]
 pub mod keys;
 mod log;
+pub mod ownership;
 mod read;
+mod seeded;
 pub mod store;
-pub mod succession;
 #[cfg(test)]
 mod tests;
 pub mod time;
 mod write;
 
-pub use archiver::{Archiver, ArchiverOptions, Host, Notice, forget_archive};
+pub use archiver::{Archiver, ArchiverOptions, Host, forget_archive};
+pub use decisions::health::Notice;
 pub use format::{Decrypt, Encrypt, Moment};
 pub use log::{Damage, is_archive};
-pub use read::{Archive, NotKept, Place, Replay, Span, Target, Timeline};
+pub use read::{Archive, DamagedReplay, NotKept, Place, Replay, Span, Target, Timeline};
 pub use store::Store;
 
 /// For the fuzz target: decodes any bytes as each kind of object and of payload.

@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{anyhow, ensure};
+use anyhow::anyhow;
 
 use crate::Store;
+use crate::decisions::resume::ArchiverFault;
 use crate::format::body::{self, Decrypt, OBJECT_BYTES_MAX};
 use crate::format::header::{RecordHeader, UploadId, check_part_header, part_header};
 use crate::format::{Flaw, Moment};
+use crate::store::Unconditional;
 
 /// An empty object that tells an archive from other directories.
 const MARKER: &str = "dqlite-archive";
@@ -44,23 +46,18 @@ pub fn is_archive(store: &dyn Store) -> anyhow::Result<bool> {
     Ok(store.list("")?.iter().any(|name| name == MARKER) || !timelines(store)?.is_empty())
 }
 
-/// The error for a store without conditional writes.
-#[derive(Debug)]
-pub struct Overwrites(String);
-
-impl fmt::Display for Overwrites {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: a store with conditional writes (If-None-Match) expected, found one that overwrites",
-            self.0
-        )
-    }
-}
-
 /// Marks the store as an archive, and checks that it refuses to overwrite.
-pub fn mark(store: &dyn Store) -> anyhow::Result<()> {
-    ensure!(!store.create(MARKER, &[])? || !store.create(MARKER, &[])?, Overwrites(store.describe("")));
+pub fn mark(store: &dyn Store) -> Result<(), ArchiverFault> {
+    let create = || match store.create(MARKER, &[]) {
+        Err(error) if error.is::<Unconditional>() => Err(ArchiverFault::NoFence(error)),
+        created => Ok(created?),
+    };
+    if create()? && create()? {
+        return Err(ArchiverFault::NoFence(anyhow!(
+            "{}: a store with conditional writes (If-None-Match) expected, found one that overwrites",
+            store.describe("")
+        )));
+    }
     Ok(())
 }
 
@@ -111,11 +108,37 @@ impl Log {
         }
     }
 
-    /// As [`Self::header`], but it checks the whole object.
-    pub fn checked_header(&self, number: u64) -> anyhow::Result<RecordHeader> {
+    /// As [`Self::header`], but it checks the whole object, and adds its length.
+    pub fn check_record(&self, number: u64) -> anyhow::Result<(RecordHeader, usize)> {
         self.decode(&self.record_name(number), OBJECT_BYTES_MAX, |object| {
-            self.header_of(number, object).and_then(|header| body::check(object).map(|_| header))
+            self.header_of(number, object)
+                .and_then(|header| body::check(object).map(|_| (header, object.len())))
         })
+    }
+
+    /// Checks a whole part, and returns its length.
+    pub fn check_part(&self, upload: UploadId, index: u64) -> anyhow::Result<usize> {
+        self.decode(&self.part_name(upload, index), OBJECT_BYTES_MAX, |object| {
+            check_part_header(object, &part_header(self.timeline, upload, index))?;
+            body::check(object).map(|_| object.len())
+        })
+    }
+
+    pub fn has_record(&self, number: u64) -> anyhow::Result<bool> {
+        Ok(self.store.read(&self.record_name(number), 1)?.is_some())
+    }
+
+    /// Notes that entries after this base may be encrypted for other keys than it. Their headers do not tell.
+    pub fn mark_mixed_keys(&self, base: u64) -> anyhow::Result<()> {
+        self.store.create(&self.mixed_keys_name(base), &[]).map(drop)
+    }
+
+    pub fn has_mixed_keys(&self, base: u64) -> anyhow::Result<bool> {
+        Ok(self.store.read(&self.mixed_keys_name(base), OBJECT_BYTES_MAX)?.is_some())
+    }
+
+    fn mixed_keys_name(&self, base: u64) -> String {
+        format!("{:016x}/keys/{base:012}", self.timeline)
     }
 
     /// The header and the payload of a record.
@@ -259,7 +282,7 @@ impl Log {
 }
 
 /// The names that are numbers of so many digits, ascending.
-fn numbered(names: &[String], digits: usize) -> Vec<u64> {
+pub fn numbered(names: &[String], digits: usize) -> Vec<u64> {
     let is_number = move |name: &&String| name.len() == digits && name.bytes().all(|it| it.is_ascii_digit());
     let mut numbers: Vec<u64> = names.iter().filter(is_number).filter_map(|name| name.parse().ok()).collect();
     numbers.sort_unstable();

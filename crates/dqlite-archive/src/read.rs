@@ -12,6 +12,6 @@ mod select;
 mod timeline;
 
 pub use inventory::Inventory;
-pub use replay::Replay;
+pub use replay::{DamagedReplay, Replay};
 pub use select::{Archive, NotKept, Place, Target};
 pub use timeline::{Span, Timeline};

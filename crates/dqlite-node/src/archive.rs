@@ -6,8 +6,8 @@ pub mod optional;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
-use dqlite_archive::{Archiver, Encrypt, Notice};
+use anyhow::{Context, ensure};
+use dqlite_archive::{Encrypt, Notice};
 use dqlite_settings::Unit;
 use jiff::{Span, SpanRelativeTo};
 
@@ -20,12 +20,6 @@ pub const CACHE_MIB: u64 = 256;
 
 /// Keeps the archiver's arithmetic on times from overflowing.
 const KEEP_FOR_MAX: Duration = Duration::from_secs(100_000 * 366 * 86_400);
-
-pub fn stop(archiver: &Archiver, limit: Duration) -> anyhow::Result<()> {
-    archiver.stop();
-    let outcome = archiver.wait(limit).unwrap_or_else(|| Err(anyhow!("no answer in {} s", limit.as_secs())));
-    outcome.context("the last commits may not be in the archive yet")
-}
 
 pub fn write_log(notice: Notice) {
     match notice {

@@ -41,7 +41,7 @@ enum Command {
     Archive(archive::Options),
     /// List what an archive can restore; exit status 1 if objects are missing or, with --verify, corrupt
     History(history::Options),
-    /// Accept a cluster that began empty although its archive had data, so that it is no longer degraded
+    /// Make a cluster the one that restores take from an archive, so that it is no longer degraded
     Confirm(confirm::Options),
     /// Create a new cluster from a backup, an archive, or SQLite files
     Restore(restore::Options),

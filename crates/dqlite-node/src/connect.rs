@@ -68,6 +68,16 @@ impl Options {
         Ok(identity.is_some_and(|identity| identity.current().is_limited))
     }
 
+    /// The same options for another command, each after a space.
+    pub fn arguments(&self) -> String {
+        let Self { servers, config, data, tls, .. } = self;
+        let paths = [("config", config), ("data", data)].into_iter().chain(tls.paths());
+        let paths = paths.filter_map(|(name, path)| Some((name, path.as_ref()?.display().to_string())));
+        let all = (!servers.is_empty()).then(|| ("servers", servers.join(","))).into_iter().chain(paths);
+        all.map(|(name, value)| format!(" --{name} {}", dqlite_archive::ownership::shell_word(&value)))
+            .collect()
+    }
+
     /// How long to look for the leader.
     pub fn patience(&self) -> Duration {
         self.timeout

@@ -78,8 +78,8 @@ struct Plan {
     settings: Settings,
     identity: Option<Arc<Identity>>,
     archive: Option<ArchivePlan>,
-    /// This start has `--archive off`, and the last one had a location.
-    ends_archive: bool,
+    /// The location of the last start, if this one has another or `--archive off`.
+    ended_archive: Option<String>,
     /// Lines for the log, about kept options.
     notes: Vec<String>,
 }
@@ -153,7 +153,7 @@ impl Plan {
         }
         let kept = Settings::read(&directory.join(KEPT), true)?;
         let (mut settings, mut notes) = sources.merge(&kept)?;
-        let ends_archive = archiver::is_turned_off(&settings, &kept);
+        let ended_archive = archiver::ended_location(&settings, &kept);
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
         }
@@ -192,7 +192,7 @@ impl Plan {
             settings,
             identity,
             archive,
-            ends_archive,
+            ended_archive,
             notes,
         })
     }

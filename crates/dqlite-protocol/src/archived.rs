@@ -1,16 +1,23 @@
 //! The request ARCHIVED, by which an archiver tells a node how current the archive is.
 
+mod expected;
+mod summary;
+
+use std::fmt;
+
+pub use self::expected::ExpectedArchives;
+pub use self::summary::ArchiveSummary;
 use crate::bytes::Writer;
 use crate::{DecodeError, Reader};
 
 /// The item of a node's report with the seconds since it was told an [`ArchiveHealth`].
-pub const AGE_ITEM: &str = "archive_report_age";
+const AGE_ITEM: &str = "archive_report_age";
 
 /// The item with the seconds until the archive is stuck.
-pub const SECONDS_LEFT_ITEM: &str = "archive_seconds_left";
+const SECONDS_LEFT_ITEM: &str = "archive_seconds_left";
 
 /// The item with [`ArchiveHealth::problem`].
-pub const PROBLEM_ITEM: &str = "archive_problem";
+const PROBLEM_ITEM: &str = "archive_problem";
 
 /// The items with the numbers of an [`ArchiveHealth`], in their order in the request.
 const NUMBER_ITEMS: [&str; 8] = [
@@ -24,8 +31,8 @@ const NUMBER_ITEMS: [&str; 8] = [
     "archive_upload",
 ];
 
-/// A longer problem is cut.
-const PROBLEM_BYTES_MAX: usize = 1024;
+/// A longer problem or location is cut.
+const TEXT_BYTES_MAX: usize = 1024;
 
 /// Its body: times in seconds since 1970, or 0 if they are not known. A node only repeats them in reports and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,13 +41,51 @@ pub struct Archived {
     pub commit: u64,
     /// The archive has every commit up to this time.
     pub complete: u64,
-    /// Without another request by this time, the archive is stuck. With 0, no archive is expected any more.
+    /// Without another request by this time, the archive is stuck. With 0, it is not expected any more.
     pub due: u64,
 }
 
 impl Archived {
     pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { commit: r.u64("commit")?, complete: r.u64("complete")?, due: r.u64("due")? })
+    }
+}
+
+/// A line of commits of one cluster identity. Clusters that run on copies of the same disks share the identity, so the one
+/// that finds commits of the other in its archive continues there as the next branch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Branch {
+    pub history: u64,
+    pub number: u64,
+}
+
+impl Branch {
+    #[must_use]
+    pub fn first(history: u64) -> Self {
+        Self { history, number: 0 }
+    }
+
+    /// The name of its timeline in an archive. The step is large because provisional identities may be close to each other.
+    #[must_use]
+    pub fn timeline(self) -> u64 {
+        self.history.wrapping_add(self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+
+    /// `other` if that is a later branch of the same history, else this one.
+    #[must_use]
+    pub fn or_later(self, other: Option<Self>) -> Self {
+        other.filter(|other| other.history == self.history && other.number > self.number).unwrap_or(self)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (history, number) = text.split_once('/')?;
+        Some(Self { history: u64::from_str_radix(history, 16).ok()?, number: number.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Branch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}/{}", self.history, self.number)
     }
 }
 
@@ -63,14 +108,21 @@ pub struct ArchiveHealth {
     pub upload: u64,
     /// What needs an operator, or nothing.
     pub problem: String,
+    /// The archive's URL or absolute path. Release 5 sends neither this nor the branch.
+    pub location: String,
+    /// What is archived there, once the archiver has read the location's claims.
+    pub branch: Option<Branch>,
 }
 
 impl ArchiveHealth {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
-        w.bytes(self.numbers().map(u64::to_le_bytes).as_flattened())
-            .text(self.problem.replace('\0', " ").as_bytes());
+        w.bytes(self.numbers().map(u64::to_le_bytes).as_flattened());
+        for text in [&self.problem, &self.location, &self.branch.map(|it| it.to_string()).unwrap_or_default()]
+        {
+            w.text(Self::clean(text).as_bytes());
+        }
         w.into_bytes()
     }
 
@@ -79,10 +131,16 @@ impl ArchiveHealth {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut r = Reader::new(bytes);
         let health = Self::from_numbers(NUMBER_ITEMS.map(|name| r.u64(name).ok()))?;
-        let problem = r.text("problem").ok()?;
-        let problem =
-            String::from_utf8_lossy(problem.get(..PROBLEM_BYTES_MAX).unwrap_or(problem)).into_owned();
-        Some(Self { problem, ..health })
+        let mut text = |name| r.text(name).ok().map(|text| Self::clean(&String::from_utf8_lossy(text)));
+        let (problem, location) = (text("problem")?, text("location").unwrap_or_default());
+        Some(Self { problem, location, branch: text("branch").and_then(|it| Branch::parse(&it)), ..health })
+    }
+
+    /// A text as a node keeps it: one line of limited length.
+    #[must_use]
+    pub fn clean(text: &str) -> String {
+        let kept = text.char_indices().take_while(|(at, it)| at + it.len_utf8() <= TEXT_BYTES_MAX);
+        kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect()
     }
 
     /// Its items in a node's report.
@@ -115,14 +173,14 @@ impl ArchiveHealth {
             since_index: since_index?,
             record: record?,
             upload: upload?,
-            problem: String::new(),
+            ..Self::default()
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ArchiveHealth, PROBLEM_BYTES_MAX};
+    use super::{ArchiveHealth, Branch, TEXT_BYTES_MAX};
 
     #[test]
     fn health_survives_the_request_and_the_report_and_is_optional() {
@@ -133,7 +191,11 @@ mod tests {
         let item = |name: &str| items.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
         assert_eq!(ArchiveHealth::from_report(item).as_ref(), Some(&health));
         assert!((0..=64).all(|length| ArchiveHealth::decode(&bytes[..length]).is_none()));
+        assert_eq!(ArchiveHealth::decode(&bytes[..72]).as_ref(), Some(&health), "as release 5 sends it");
+        let named =
+            ArchiveHealth { location: "/a".to_owned(), branch: Some(Branch::first(7)), ..health.clone() };
+        assert_eq!(ArchiveHealth::decode(&named.encode()), Some(named));
         let long = ArchiveHealth { problem: "x".repeat(5000), ..health }.encode();
-        assert_eq!(ArchiveHealth::decode(&long).unwrap().problem.len(), PROBLEM_BYTES_MAX);
+        assert_eq!(ArchiveHealth::decode(&long).unwrap().problem.len(), TEXT_BYTES_MAX);
     }
 }

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use dqlite_cluster::ClusterIdentity;
 
-use crate::archived::ArchiveHealth;
+use crate::archived::ArchiveSummary;
 use crate::extension::encode_report;
 use crate::health::{Health, Problem, ProblemKind};
 
@@ -20,7 +20,6 @@ pub mod check {
 /// The items of a report, which the manual's page on the protocol explains.
 pub mod item {
     use super::{ClusterIdentity, Item, Problem};
-    use crate::archived::{AGE_ITEM, SECONDS_LEFT_ITEM};
     use crate::verify::Check;
 
     pub const VERSION: Item<String> = Item::new("version");
@@ -51,15 +50,10 @@ pub mod item {
     pub const CERTIFICATE_EXPIRES: Item<u64> = Item::new("certificate_expires");
     pub const CA_EXPIRES: Item<u64> = Item::new("ca_expires");
     pub const RENEW_BY: Item<u64> = Item::new("renew_by");
-    pub const ARCHIVE_COMMIT: Item<u64> = Item::new("archive_commit");
-    pub const ARCHIVE_COMPLETE: Item<u64> = Item::new("archive_complete");
-    pub const ARCHIVE_DUE: Item<u64> = Item::new("archive_due");
     pub const VERIFY_TIME: Item<u64> = Item::new("verify_time");
     pub const INSTANCE: Item<u64> = Item::new("instance");
     pub const ELECTION_TIMEOUT_MS: Item<u64> = Item::new("election_timeout_ms");
     pub const CLUSTER_RECORD: Item<ClusterIdentity> = Item::new(dqlite_cluster::REPORT_ITEM);
-    pub const ARCHIVE_REPORT_AGE: Item<u64> = Item::new(AGE_ITEM);
-    pub const ARCHIVE_SECONDS_LEFT: Item<u64> = Item::new(SECONDS_LEFT_ITEM);
     pub(super) const PROBLEMS: Item<Vec<Problem>> = Item::new("problems");
     pub(super) const MEMBER_PROBLEMS: Item<Vec<(u64, Problem)>> = Item::new("member_problems");
     pub(super) const CHECKING: Item<bool> = Item::new("checking");
@@ -211,10 +205,10 @@ impl Report {
         Health { own, members, is_checking: self.get(item::CHECKING) == Some(true) }
     }
 
-    /// What an archiver has last told the node.
+    /// The archives that the node expects.
     #[must_use]
-    pub fn archive_health(&self) -> Option<ArchiveHealth> {
-        ArchiveHealth::from_report(|name| self.text(name))
+    pub fn archives(&self) -> Vec<ArchiveSummary> {
+        ArchiveSummary::from_report(|name| self.text(name))
     }
 
     fn derived_health(&self) -> Health {

@@ -137,8 +137,8 @@ impl Clients {
         &self.told
     }
 
-    pub fn expect_archive(&mut self, now: Time) {
-        self.told.expect_archive(now);
+    pub fn expect_archives(&mut self, stored: &str, now: Time) {
+        self.told.expect_archives(stored, now);
     }
 
     /// The session of a client that has not left.

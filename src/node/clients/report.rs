@@ -2,7 +2,7 @@
 
 use crate::base::Role;
 use crate::base::health::{Health, Problem};
-use crate::codec::client::archived::PROBLEM_ITEM;
+use crate::codec::client::archived::ArchiveSummary;
 use crate::codec::client::front_end::Expiry;
 use crate::codec::client::report::{Report, item};
 use crate::codec::client::verify::Check;
@@ -35,7 +35,7 @@ pub(in crate::node) struct NodeReport<'a> {
     pub targets: Option<Targets>,
     pub identity: Option<&'a ClusterIdentity>,
     pub space: DirectorySpace,
-    pub archive: Vec<(&'static str, String)>,
+    pub archive: Vec<(String, String)>,
 }
 
 impl NodeReport<'_> {
@@ -47,7 +47,7 @@ impl NodeReport<'_> {
         health.own.extend(self.space.free.and_then(|free| Problem::of_disk_space(free, self.snapshot_bytes)));
         if session.access() != Access::Full {
             // Sizes tell of the databases of others.
-            report.retain(|name| !name.contains("bytes") && name != PROBLEM_ITEM);
+            report.retain(|name| !name.contains("bytes") && !ArchiveSummary::is_confidential(name));
             health.hide_details();
         }
         report.add_health(health);
@@ -116,15 +116,9 @@ impl NodeReport<'_> {
         report.add(item::DIRECTORY_BYTES, space.used);
         report.add(item::FREE_BYTES, space.free);
         let Expiry { certificate, ca, renew_by } = stats.dates.expiry;
-        let archive = stats.dates.archive;
-        for (item, at) in [
-            (item::CERTIFICATE_EXPIRES, certificate),
-            (item::CA_EXPIRES, ca),
-            (item::RENEW_BY, renew_by),
-            (item::ARCHIVE_COMMIT, archive.commit),
-            (item::ARCHIVE_COMPLETE, archive.complete),
-            (item::ARCHIVE_DUE, archive.due),
-        ] {
+        for (item, at) in
+            [(item::CERTIFICATE_EXPIRES, certificate), (item::CA_EXPIRES, ca), (item::RENEW_BY, renew_by)]
+        {
             report.add(item, (at > 0).then_some(at));
         }
         report

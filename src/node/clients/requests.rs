@@ -57,8 +57,8 @@ impl Clients {
                 self.reply(conn, Reply::Empty, node);
             }
             SessionEvent::Archived(times, health) => {
-                if let Some(is_expected) = self.told.handle_archived(times, health.map(|it| *it), node.now) {
-                    node.outbox.push(Effect::ExpectArchive(is_expected));
+                if let Some(effect) = self.told.handle_archived(times, health.map(|it| *it), node.now) {
+                    node.outbox.push(effect);
                 }
                 self.reply(conn, Reply::Empty, node);
             }

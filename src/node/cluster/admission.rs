@@ -37,7 +37,7 @@ const ASKED_MAX: usize = 8;
 pub struct ClusterFiles {
     pub identity: Option<ClusterIdentity>,
     pub moves: Moves,
-    pub expects_archive: bool,
+    pub expected_archives: Option<String>,
 }
 
 /// What other threads find out for admission.

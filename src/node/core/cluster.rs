@@ -30,8 +30,8 @@ impl Core {
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
         self.with_peers(now, |peers, node, _| peers.set_cluster_files(&files, founds, node));
         self.consensus.set_moves(files.moves);
-        if files.expects_archive {
-            self.clients.expect_archive(now);
+        if let Some(stored) = &files.expected_archives {
+            self.clients.expect_archives(stored, now);
         }
         self.run_until_idle(now);
     }

@@ -85,9 +85,9 @@ impl EventLoop {
         });
     }
 
-    pub(super) fn expect_archive(&self, is_expected: bool) {
+    pub(super) fn expect_archive(&self, expected: Option<String>) {
         self.change_record(
-            move |disk| records::expect_archive(disk, is_expected),
+            move |disk| records::expect_archive(disk, expected.as_deref()),
             |error| log::info!("the next start will not know whether an archive is expected: {error}"),
         );
     }

@@ -438,7 +438,7 @@ impl EventLoop {
             Effect::SendPeer { to, address, message } => self.send_peer(to, &address, &message, now),
             Effect::Identity(effect) => self.execute_identity(effect),
             Effect::EndMoves => self.end_moves(),
-            Effect::ExpectArchive(is_expected) => self.expect_archive(is_expected),
+            Effect::ExpectArchive(expected) => self.expect_archive(expected),
             Effect::Alert(text) => crate::runtime::logging::alert(&text),
             Effect::ConnectPeer { to, address } => self.peers.connect(to, &address),
             Effect::ProbeLeader { probe, id, address, timeout } => {

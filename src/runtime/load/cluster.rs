@@ -24,7 +24,7 @@ pub fn load<D: Disk>(disk: &mut D, log: &Restored) -> Result<ClusterFiles, Strin
         LoadedLog { entries: &log.entries, configuration: (&log.configuration, log.configuration_index) };
     let identity = identity::settle(disk, found).map_err(failed)?;
     let moves = moves(disk).map_err(|text| format!("io: {MOVED_MEMBERS}: {text}"))?;
-    Ok(ClusterFiles { identity, moves, expects_archive: records::is_archive_expected(disk).map_err(failed)? })
+    Ok(ClusterFiles { identity, moves, expected_archives: records::expected_archives(disk) })
 }
 
 fn moves<D: Disk>(disk: &mut D) -> Result<Moves, String> {

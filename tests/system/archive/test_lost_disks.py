@@ -36,6 +36,10 @@ class Site:
             self.nodes[address].kill()
             shutil.rmtree(self.disk(address), ignore_errors=True)
 
+    def lose_claims(self):
+        """Leaves what release 5 would have written."""
+        shutil.rmtree(Path(self.store.location) / "claims")
+
     def output(self, *words):
         time.sleep(0.1)
         done = self.program.run(*words)
@@ -60,8 +64,11 @@ class Site:
         assert all("serves at" not in node.output() for node in self.nodes.values()), f"a node serves despite: {reason}"
 
     def expect_unconfirmed(self):
-        until("the problem", lambda: BEGAN_EMPTY in self.output("status", "--servers", self.addresses[0]))
+        """Returns the cluster's timeline."""
+        pattern = BEGAN_EMPTY + r".* confirm --timeline (\w+)"
+        found = until("the problem", lambda: re.search(pattern, self.output("status", "--servers", self.addresses[0])) or False)
         assert self.program.status(self.addresses)["code"] == 1, "the cluster is not degraded"
+        return found[1]
 
     def timelines(self):
         return re.findall(r"^timeline (\w+)", self.output("history", self.store.location), re.MULTILINE)
@@ -131,12 +138,13 @@ def test_an_empty_cluster_is_degraded_until_it_is_confirmed(site):
     site.commit("old")
     site.lose_disks()
     node = site.start()
+    site.commit("new", "--timeline", site.expect_unconfirmed())
     node.wait_for(BEGAN_EMPTY)
-    site.commit("new")
     node.kill()
     site.start()
     site.expect_unconfirmed()
-    assert BEGAN_EMPTY in site.output("export", "--from", site.store.location, "app", "out.db"), "export does not warn"
+    assert "has 2 clusters" in site.output("export", "--from", site.store.location, "app", "out.db"), "export does not warn"
+    assert b"row-old" in (site.folder / "out.db").read_bytes(), "export takes the empty cluster"
     site.program.require("confirm", site.store.location)
     site.expect("new")
     disk = site.disk(site.addresses[0])
@@ -150,7 +158,7 @@ def test_an_empty_cluster_is_degraded_until_it_is_confirmed(site):
     site.expect("new")
 
 
-def test_an_unconfirmed_cluster_is_passed_over_only_without_tables(site):
+def test_without_claims_an_unconfirmed_cluster_is_passed_over_only_without_tables(site):
     site.start()
     site.commit("old")
     site.lose_disks()
@@ -158,12 +166,14 @@ def test_an_unconfirmed_cluster_is_passed_over_only_without_tables(site):
     site.sql("SELECT * FROM sqlite_master")
     until("its timeline", lambda: len(site.timelines()) == 2)
     site.lose_disks()
+    site.lose_claims()
     site.start(RESTORE, "--new-cluster")
     site.expect("old")
     site.lose_disks()
     site.start()
-    site.commit("new")
+    site.commit("new", "--timeline", site.expect_unconfirmed())
     site.lose_disks()
+    site.lose_claims()
     site.start(RESTORE)
     site.expect_no_cluster("has tables of its own")
     assert "several unconfirmed" in site.output("confirm", site.store.location), "one of two was confirmed"

@@ -2,6 +2,7 @@
 
 import math
 import re
+import shutil
 import time
 from pathlib import Path
 
@@ -61,7 +62,9 @@ def test_a_backdated_commit_does_not_bring_a_replaced_cluster_back(cluster, arch
         node.wait_for("archiving to")
         timeline = store_row(archive, node, "new").split("-")[0]
         (cluster.folder / "offset").symlink_to("-7200")
-        store_row(archive, node, "newest", "--timeline", timeline)
+        store_row(archive, node, "newest")
+    # Release 5 made no claims.
+    shutil.rmtree(Path(archive.store.location) / "claims")
     expect_restore(cluster, archive, "third", "at the same time")
     archive.refused(timeline, "export", "--from", archive.store.location, "app", "out.db")
 
@@ -73,6 +76,7 @@ def test_an_empty_cluster_of_release_4_does_not_hide_the_data(cluster, archive) 
         wait_for_timelines(archive, 2)
     [mark] = Path(archive.store.location).glob("*/unconfirmed")
     mark.unlink()
+    shutil.rmtree(Path(archive.store.location) / "claims")
     expect_restore(cluster, archive, "third", "has no tables, but")
     mark.touch()
     archive.run("confirm", archive.store.location)
@@ -95,8 +99,9 @@ def test_an_embedded_cluster_that_began_empty_is_degraded(cluster, archive, c_ho
         assert "began empty" not in archiver.output(), "a warning about the first cluster"
     cluster.empty(node)
     with cluster.start(node), archive.archiver(node.address) as archiver:
-        store_row(archive, node, "new")
-        assert "began empty" in archiver.output(), "the archiver does not warn"
+        until("a commit", lambda: node.open("app").execute("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a)"))
+        archiver.wait_for("began empty")
+        store_row(archive, node, "new", "--timeline", re.findall(r"confirm --timeline (\w+)", archiver.output())[-1])
         until("a degraded cluster", lambda: "archive" in str(cluster.status(node)["problems"]))
 
 

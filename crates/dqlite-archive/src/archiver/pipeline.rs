@@ -1,7 +1,7 @@
 //! The batcher between the threads of a session: one adds events, one stores chunks, and one adds bases.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dqlite_wire::follow::FollowEvent;
 
@@ -35,7 +35,6 @@ impl Pipeline {
         Self { state: Mutex::new(State { batcher, last, ..State::default() }), changed: Condvar::new() }
     }
 
-    /// Adds an event, and waits while too many chunks do.
     pub fn push(&self, event: &FollowEvent) {
         let mut state = self.state();
         let work = |state: &State| (state.batcher.chunks(), state.batcher.has_entries());
@@ -44,9 +43,19 @@ impl Pipeline {
         if work(&state) != before {
             self.changed.notify_all();
         }
+    }
+
+    /// Waits while too many chunks do.
+    pub fn wait_for_space(&self) {
         drop(
-            self.changed.wait_while(state, |state| state.batcher.chunks() >= CHUNKS_MAX && !state.is_closed),
+            self.changed
+                .wait_while(self.state(), |state| state.batcher.chunks() >= CHUNKS_MAX && !state.is_closed),
         );
+    }
+
+    /// The index up to which all entries were pushed.
+    pub fn received(&self) -> u64 {
+        self.state().batcher.index()
     }
 
     /// Whether every complete entry is in the archive.
@@ -65,27 +74,26 @@ impl Pipeline {
         self.state().is_closed
     }
 
-    /// Waits for a full chunk, or for entries from `due` on. With it comes the first record to keep.
-    pub fn take(&self, due: Instant) -> Option<(Chunk, u64)> {
+    /// A full chunk, or any entries if they are due. With it comes the first record to keep.
+    pub fn take(&self, are_entries_due: bool) -> Option<(Chunk, u64)> {
         let mut state = self.state();
-        loop {
-            let left = due.saturating_duration_since(Instant::now());
-            if state.batcher.chunks() == 0 && (left.is_zero() || state.is_closed) {
-                state.batcher.flush();
-            }
-            if let Some(chunk) = state.batcher.poll_chunk() {
-                state.is_storing = true;
-                self.changed.notify_all();
-                return Some((chunk, state.keep_from));
-            }
-            if state.is_closed {
-                return None;
-            }
-            state = if state.batcher.has_entries() {
-                self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
-            } else {
-                self.changed.wait(state).unwrap_or_else(PoisonError::into_inner)
-            };
+        if state.batcher.chunks() == 0 && are_entries_due {
+            state.batcher.flush();
+        }
+        let chunk = state.batcher.poll_chunk()?;
+        state.is_storing = true;
+        self.changed.notify_all();
+        Some((chunk, state.keep_from))
+    }
+
+    /// Waits for a full chunk or the first entry. If there are entries, it waits at most until they are due.
+    pub fn wait_for_chunk(&self, due_in: Duration) {
+        let (state, waits) =
+            (self.state(), |state: &mut State| !state.is_closed && state.batcher.chunks() == 0);
+        if state.batcher.has_entries() {
+            drop(self.changed.wait_timeout_while(state, due_in, waits));
+        } else {
+            drop(self.changed.wait_while(state, |state| waits(state) && !state.batcher.has_entries()));
         }
     }
 
@@ -98,23 +106,19 @@ impl Pipeline {
         self.changed.notify_all();
     }
 
-    /// Waits until the session's newest record is `wanted`. `None` if the session ends first.
-    pub fn wait_for_record(&self, wanted: impl Fn(&RecordHeader) -> bool) -> Option<RecordHeader> {
-        let waits = |state: &mut State| !state.is_closed && !state.last.as_ref().is_some_and(&wanted);
-        let state = self.changed.wait_while(self.state(), waits).unwrap_or_else(PoisonError::into_inner);
-        state.last.filter(|_| !state.is_closed)
+    /// The session's newest record.
+    pub fn last(&self) -> Option<RecordHeader> {
+        self.state().last
     }
 
-    /// The session's newest record, once that is a later one than `number` or the time has passed.
-    pub fn wait_for_news(&self, number: u64, time: Duration) -> Option<RecordHeader> {
-        let waits =
-            |state: &mut State| !state.is_closed && state.last.is_none_or(|last| last.number <= number);
-        let state = self
-            .changed
-            .wait_timeout_while(self.state(), time, waits)
-            .unwrap_or_else(PoisonError::into_inner)
-            .0;
-        state.last.filter(|_| !state.is_closed)
+    /// Waits so long for another record than the `known` one.
+    pub fn wait_for_news(&self, known: Option<RecordHeader>, time: Duration) {
+        if !time.is_zero() {
+            drop(
+                self.changed
+                    .wait_timeout_while(self.state(), time, |state| !state.is_closed && state.last == known),
+            );
+        }
     }
 
     /// Whether this session has written the record.
@@ -126,11 +130,6 @@ impl Pipeline {
         std::mem::take(&mut self.state().uploads)
     }
 
-    /// Waits so long, or until the session ends.
-    pub fn pause(&self, time: Duration) {
-        drop(self.changed.wait_timeout_while(self.state(), time, |state| !state.is_closed));
-    }
-
     pub fn keep_from(&self, number: u64) {
         self.state().keep_from = number;
     }
@@ -138,7 +137,9 @@ impl Pipeline {
     /// Returns the number of the next record, and the index that the base must have at least.
     pub fn begin_base(&self) -> (u64, u64) {
         let mut state = self.state();
-        (state.last.map_or(0, |last| last.number + 1), state.batcher.begin_base())
+        // The stream may not have named a position yet.
+        let (next, stored) = state.last.map_or((0, 0), |last| (last.number + 1, last.to.position.index));
+        (next, state.batcher.begin_base().max(stored))
     }
 
     pub fn push_base(&self, base: UploadedBase) {

@@ -6,9 +6,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::archived::{ArchiveHealth, Archived};
+use dqlite_protocol::report::item;
+use dqlite_protocol::verify::Check;
 use dqlite_wire::{Cluster, Connection, Error, Role, Server};
 
-use super::{Context, POLL};
+use super::context::{Context, LastVerification};
+use crate::decisions::POLL;
 
 /// The time between two reports, unless there is news.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -23,6 +26,7 @@ const MEMBERS_MAX: usize = 64;
 struct Answer {
     members: Vec<Server>,
     applied_index: Option<u64>,
+    verification: LastVerification,
     leader: Option<String>,
     /// The addresses of the voters and stand-bys that it does not hear, if it leads others.
     absent: Option<BTreeSet<String>>,
@@ -51,38 +55,48 @@ impl Link {
 }
 
 /// Reports until the archiver is stopped. Each member is told on a thread of its own, since any may be slow.
-pub fn run(context: &Context) {
-    let (status, given) = (&context.status, context.cluster.servers());
+pub fn run(context: &Context, cluster: &Cluster) {
+    let (given, mut verification) = (cluster.servers(), LastVerification::default());
     let (mut members, mut absent, mut links) =
         (BTreeSet::new(), BTreeSet::new(), BTreeMap::<String, Link>::new());
-    let (mut told, mut told_at, mut applied_index) = (None, Instant::now(), None);
+    let (mut told, mut told_at, mut applied_index) = (None, Duration::ZERO, None);
     // The lists of members since the last report. That of a spare alone is old or empty.
     let mut listed = BTreeSet::new();
-    while !status.is_stopped() {
+    while !context.is_finishing() {
         let mut answers = Vec::new();
         links = links.into_iter().map(|(address, link)| (address, link.collect(&mut answers))).collect();
         for answer in answers {
             applied_index = applied_index.max(answer.applied_index);
+            verification = verification.max(answer.verification);
             absent = answer.absent.unwrap_or(absent);
             absent.retain(|address| Some(address) != answer.leader.as_ref());
             listed.extend(answer.members.into_iter().map(|server| (server.role, server.address)));
         }
+        context.note_verification(verification);
         if !listed.is_empty() {
             members = listed.iter().take(MEMBERS_MAX).map(|(_, address)| address.clone()).collect();
         }
-        if let Some((times, health)) = status.health() {
-            let news =
-                Some((health.seconds_left == 0, health.upload == 0, health.since_index, members.is_empty()));
-            if news != told || told_at.elapsed() >= INTERVAL {
-                applied_index.take().into_iter().for_each(|index| status.note_committed(index, told_at));
-                (told, told_at, listed) = (news, Instant::now(), BTreeSet::new());
+        if let Some((times, health)) = context.report() {
+            let news = Some((
+                health.seconds_left == 0,
+                health.upload == 0,
+                health.since_index,
+                health.branch,
+                members.is_empty(),
+            ));
+            if news != told || context.world.now() >= told_at + INTERVAL {
+                applied_index
+                    .take()
+                    .into_iter()
+                    .for_each(|index| context.health(|it| it.handle_committed(index, told_at)));
+                (told, told_at, listed) = (news, context.world.now(), BTreeSet::new());
                 links.retain(|address, _| members.contains(address) || given.contains(address));
                 // Without a working connection, nobody would tell that a member is back.
                 if links.values().all(|link| matches!(link, Link::Failed(_))) {
                     absent.clear();
                 }
                 for address in given.iter().chain(&members) {
-                    let start = |kept| start(&context.cluster, address, kept, (times, health.clone()));
+                    let start = |kept| start(cluster, address, kept, (times, health.clone()));
                     let link = match links.remove(address) {
                         Some(Link::Failed(at))
                             if absent.contains(address) && at.elapsed() < ABSENT_INTERVAL =>
@@ -97,7 +111,7 @@ pub fn run(context: &Context) {
                 }
             }
         }
-        status.pause(POLL);
+        context.pause(POLL);
     }
 }
 
@@ -120,15 +134,16 @@ fn start(
     call.map_or_else(|_| Link::Failed(Instant::now()), Link::Busy)
 }
 
-/// Tells all members that no archive is expected any more. Returns the errors of those that could not be told.
+/// Tells all members to expect this location no more, or none at all. Returns the errors of those that could not be told.
 #[must_use]
-pub fn forget_archive(cluster: &Cluster) -> Vec<Error> {
+pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error> {
+    let only = location.map(|location| ArchiveHealth { location, ..ArchiveHealth::default() });
     let (mut waiting, mut told, mut errors) = (cluster.servers().to_vec(), BTreeSet::new(), Vec::new());
     while !waiting.is_empty() {
         let mut round = std::mem::take(&mut waiting);
         round.retain(|address| told.len() < MEMBERS_MAX && told.insert(address.clone()));
         for outcome in dqlite_wire::together(round, |address| {
-            tell(cluster.connect(&address)?, Archived::default(), None)
+            tell(cluster.connect(&address)?, Archived::default(), only.as_ref())
         }) {
             match outcome {
                 Ok((_, answer)) => waiting.extend(answer.members.into_iter().map(|server| server.address)),
@@ -150,12 +165,15 @@ fn tell(
         Ok(()) | Err(Error::Refused { code: dqlite_protocol::code::PARSE, .. }) => {}
         Err(error) => return Err(error),
     }
-    let report = BTreeMap::from_iter(connection.report_if_offered()?);
-    let applied_index = report.get("applied_index").and_then(|index| index.parse().ok());
-    let heard = report.get("in_contact").into_iter().flat_map(|ids| ids.split(','));
-    let heard: Vec<u64> = heard.filter_map(|id| id.parse().ok()).collect();
+    let report = connection.node_report()?;
+    let (applied_index, heard) =
+        (report.get(item::APPLIED_INDEX), report.get(item::IN_CONTACT).unwrap_or_default());
+    let verification = LastVerification {
+        time: report.get(item::VERIFY_TIME).unwrap_or(0),
+        has_findings: report.get(item::findings(Check::Archive)).is_some(),
+    };
     let absent = members.iter().filter(|it| it.role != Role::Spare && !heard.contains(&it.id));
     // A follower lists only itself.
     let absent = (heard.len() > 1).then(|| absent.map(|it| it.address.clone()).collect());
-    Ok((connection, Answer { members, applied_index, leader, absent }))
+    Ok((connection, Answer { members, applied_index, verification, leader, absent }))
 }

@@ -1,121 +1,177 @@
-//! A session: one unbroken stream of entries that this archiver stores. A slow store does not hold up the stream.
+//! A session: one unbroken stream of entries that this archiver stores.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::Instant;
+use std::time::Duration;
 
-use anyhow::anyhow;
-use dqlite_wire::follow::{FollowEvent, Follower};
+use dqlite_protocol::archived::Branch;
+use dqlite_wire::follow::FollowEvent;
 
+use super::context::{CommitStream, Context, history_of};
 use super::pipeline::Pipeline;
-use super::status::{Activity, Duty};
-use super::{Context, POLL, RETRY, history_of, upkeep};
-use crate::log::Log;
-use crate::write::{Appender, Batcher, Chunk, EndLost, Overtaken, PageCache};
+use super::upkeep::Upkeep;
+use crate::decisions::RETRY;
+use crate::decisions::health::{Activity, Phase};
+use crate::decisions::resume::ArchiverFault;
+use crate::write::{Appender, Batcher, Chunk, PageCache};
 
-/// Stores the stream, of which the first event has come. Returns the timeline of the next session.
-pub fn run(
-    context: &Arc<Context>,
-    log: Log,
-    appender: Appender,
-    (mut follower, first): (Follower, FollowEvent),
-) -> anyhow::Result<u64> {
-    let cache = context.temporary_file().map(|file| PageCache::new(file, context.options.cache_bytes));
-    let continued = appender.last().filter(|_| !matches!(first, FollowEvent::CopyBegin { .. }));
-    let batcher = Batcher::new(cache.unwrap_or_default(), continued.map_or(0, |last| last.to.time_us));
-    let (timeline, pipeline) = (log.timeline, Arc::new(Pipeline::new(batcher, continued)));
-    context.status.set_duty(if continued.is_some() { Duty::Writing } else { Duty::Copying });
-    pipeline.push(&first);
-    thread::scope(|scope| {
-        let storing = thread::Builder::new().name("archive-store".to_owned()).spawn_scoped(scope, || {
-            let _closing = Closing(&pipeline);
-            store(context, &log, appender, &pipeline)
-        })?;
-        let closing = Closing(&pipeline);
-        // It is not joined: it may be in the middle of a long deletion, which is safe at any time.
-        let shared = (Arc::clone(context), log.clone(), Arc::clone(&pipeline));
-        thread::Builder::new()
-            .name("archive-upkeep".to_owned())
-            .spawn(move || upkeep::run(&shared.0, &shared.1, &shared.2))?;
-        let next = receive(context, timeline, &mut follower, &pipeline);
-        drop((closing, follower));
-        storing.join().map_err(|_| anyhow!("the thread that stores has failed"))?.and(next)
-    })
+/// Its three parts advance independently. When the receiver or the uploader ends, the caller closes the pipeline, and runs
+/// the other to its end.
+pub struct WriterSession {
+    pub pipeline: Arc<Pipeline>,
+    pub receiver: EventReceiver,
+    pub uploader: Uploader,
+    pub upkeep: Upkeep,
 }
 
-/// Ends the session when a thread leaves it, for whatever reason.
-struct Closing<'a>(&'a Pipeline);
-
-impl Drop for Closing<'_> {
-    fn drop(&mut self) {
-        self.0.close();
+impl WriterSession {
+    /// The first event of the stream has come.
+    pub fn new(
+        context: &Arc<Context>,
+        branch: Branch,
+        appender: Appender,
+        (stream, first): (Box<dyn CommitStream>, &FollowEvent),
+    ) -> Self {
+        let cache = context.temporary_file().map(|file| PageCache::new(file, context.options.cache_bytes));
+        let continued = appender.last().filter(|_| !matches!(first, FollowEvent::CopyBegin { .. }));
+        let batcher = Batcher::new(cache.unwrap_or_default(), continued.map_or(0, |last| last.to.time_us));
+        let pipeline = Arc::new(Pipeline::new(batcher, continued));
+        context.enter(if continued.is_some() { Phase::Writing } else { Phase::Copying });
+        pipeline.push(first);
+        let (context, pipeline) = (|| Arc::clone(context), || Arc::clone(&pipeline));
+        Self {
+            receiver: EventReceiver {
+                context: context(),
+                pipeline: pipeline(),
+                history: branch.history,
+                stream,
+            },
+            uploader: Uploader {
+                context: context(),
+                pipeline: pipeline(),
+                appender,
+                failed: None,
+                due: Duration::ZERO,
+                check_due: Duration::ZERO,
+                is_first: true,
+            },
+            upkeep: Upkeep::new(context(), pipeline(), branch),
+            pipeline: pipeline(),
+        }
     }
 }
 
-/// Passes events on until the stream breaks or the session ends. Returns the timeline that the cluster has then.
-fn receive(
-    context: &Context,
-    timeline: u64,
-    follower: &mut Follower,
-    pipeline: &Pipeline,
-) -> anyhow::Result<u64> {
-    // What was committed just before a stop is still on its way.
-    let mut stopped: Option<Instant> = None;
-    while !pipeline.is_closed() && stopped.is_none_or(|since| since.elapsed() < POLL) {
-        stopped = stopped.or_else(|| context.status.is_stopped().then(Instant::now));
-        let Some(event) = context.poll(follower)? else { continue };
-        match (history_of(&event), &event) {
-            (Some(other), _) if other != timeline => return Ok(other),
-            (_, FollowEvent::CopyBegin { .. } | FollowEvent::Abandoned) => break,
-            (_, FollowEvent::Heartbeat { is_newest: true, .. }) if pipeline.is_stored() => {
-                context.status.note_complete();
-            }
-            _ => {}
+/// Why the receiver has ended.
+#[derive(Clone, Copy, Debug)]
+pub enum SessionEnd {
+    /// It has all that the archiver must store before it ends.
+    Finished,
+    Interrupted,
+    /// The node cannot read a page.
+    NodeDamaged,
+}
+
+/// Passes events on until the stream breaks or the session ends.
+pub struct EventReceiver {
+    context: Arc<Context>,
+    pipeline: Arc<Pipeline>,
+    history: u64,
+    stream: Box<dyn CommitStream>,
+}
+
+impl EventReceiver {
+    pub fn step(&mut self) -> Result<Option<SessionEnd>, ArchiverFault> {
+        let (context, pipeline) = (&self.context, &self.pipeline);
+        if pipeline.is_closed() {
+            return Ok(Some(SessionEnd::Interrupted));
+        }
+        if context.is_finished_at(pipeline.received()) {
+            return Ok(Some(SessionEnd::Finished));
+        }
+        let event = match context.poll(self.stream.as_mut()) {
+            Ok(Some(event)) => event,
+            Err(fault) if !context.is_finished_at(pipeline.received()) => return Err(fault),
+            Ok(None) | Err(_) => return Ok(None),
+        };
+        let is_replaced = history_of(&event).is_some_and(|history| history != self.history);
+        if is_replaced || matches!(event, FollowEvent::CopyBegin { .. } | FollowEvent::Abandoned) {
+            let Some(server) = self.stream.damaged_server() else { return Ok(Some(SessionEnd::Interrupted)) };
+            context.fail(Activity::Follow, format_args!("{server} cannot read a page from its disk"));
+            return Ok(Some(SessionEnd::NodeDamaged));
+        }
+        if matches!(event, FollowEvent::Heartbeat { is_newest: true, .. }) && pipeline.is_stored() {
+            context.health(|it| it.handle_complete(context.world.now()));
         }
         pipeline.push(&event);
+        Ok(None)
     }
-    // The next session has a new follower, which would ask for the same copy at once.
-    if let Some(server) = follower.damaged_server() {
-        context.status.fail(Activity::Follow, format_args!("{server} cannot read a page from its disk"));
-        context.status.pause(RETRY * 10);
-    }
-    Ok(timeline)
+}
+
+pub enum StoreStep {
+    Stored,
+    /// There is no full chunk, and entries are not stored before this time has passed.
+    Idle(Duration),
+    /// The next step tries again.
+    Failed,
+    Done,
 }
 
 /// Stores all chunks, however long the store is down.
-fn store(context: &Context, log: &Log, mut appender: Appender, pipeline: &Pipeline) -> anyhow::Result<()> {
-    let (options, status) = (&context.options, &context.status);
-    let (mut due, mut checked, mut is_first) = (Instant::now(), None::<Instant>, true);
-    while let Some((chunk, keep_from)) = pipeline.take(due) {
-        // The rest of the interval is for the way here and to the store.
-        due = Instant::now() + options.interval * 4 / 5;
-        appender.keep_from(keep_from);
-        let mut attempt = || {
-            // Before each record, unless they follow each other without a pause.
-            if checked.is_none_or(|checked| checked.elapsed() >= options.interval.min(RETRY) / 2) {
-                appender.check_end()?;
-                checked = Some(Instant::now());
+pub struct Uploader {
+    context: Arc<Context>,
+    pipeline: Arc<Pipeline>,
+    appender: Appender,
+    failed: Option<Chunk>,
+    /// When entries are stored next, and when the end of the archive is checked.
+    due: Duration,
+    check_due: Duration,
+    is_first: bool,
+}
+
+impl Uploader {
+    pub fn step(&mut self) -> Result<StoreStep, ArchiverFault> {
+        let (now, was_closed) = (self.context.world.now(), self.pipeline.is_closed());
+        let Some(chunk) = self.failed.take().or_else(|| self.take(was_closed, now)) else {
+            if !was_closed {
+                return Ok(StoreStep::Idle(self.due.saturating_sub(now)));
             }
-            appender.write(&chunk)
+            self.appender.discard_parts();
+            return Ok(StoreStep::Done);
         };
-        while let Err(error) = attempt() {
-            if error.is::<Overtaken>() || error.is::<EndLost>() || status.is_stopped() {
-                return Err(error);
+        match self.write(&chunk, now) {
+            Err(ArchiverFault::Request(error)) if !self.context.is_finishing() => {
+                self.context.fail(Activity::Store, error);
+                self.failed = Some(chunk);
+                return Ok(StoreStep::Failed);
             }
-            status.fail(Activity::Store, format_args!("{error:#}"));
-            status.pause(RETRY);
+            written => written?,
         }
-        status.succeed(Activity::Store);
-        let record = appender.last().filter(|_| !matches!(chunk, Chunk::Part(_)));
+        self.context.succeed(Activity::Store);
+        let record = self.appender.last().filter(|_| !matches!(chunk, Chunk::Part(_)));
         if let Some(record) = record {
-            status.note_stored(record);
-            if std::mem::take(&mut is_first) {
-                let place = log.store.describe("");
-                status.inform(format_args!("archiving to {place}, which has reached {}", record.to));
+            self.context.health(|it| it.handle_stored(record));
+            if std::mem::take(&mut self.is_first) {
+                let place = self.context.store.describe("");
+                self.context.inform(format_args!("archiving to {place}, which has reached {}", record.to));
             }
         }
-        pipeline.note_stored(record);
+        self.pipeline.note_stored(record);
+        Ok(StoreStep::Stored)
     }
-    appender.discard_parts();
-    Ok(())
+
+    fn take(&mut self, is_closed: bool, now: Duration) -> Option<Chunk> {
+        let (chunk, keep_from) = self.pipeline.take(is_closed || now >= self.due)?;
+        // The rest of the interval is for the way here and to the store.
+        self.due = now + self.context.options.interval * 4 / 5;
+        self.appender.keep_from(keep_from);
+        Some(chunk)
+    }
+
+    fn write(&mut self, chunk: &Chunk, now: Duration) -> Result<(), ArchiverFault> {
+        // Before each record, unless they follow each other without a pause.
+        if now >= self.check_due {
+            self.appender.check_end()?;
+            self.check_due = self.context.world.now() + self.context.options.interval.min(RETRY) / 2;
+        }
+        self.appender.write(chunk)
+    }
 }

@@ -1,137 +1,120 @@
-//! When an archiver that does not write takes over: at once if its node leads, else when no other does the work.
-//!
-//! It learns of the writer from the nodes, which costs the store nothing. Without good news from there, it checks whether
-//! the archive grows: nodes and archivers of release 4 name no writer.
+//! An archiver that does not write: it finds out for `decisions::takeover` whether another one does.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use dqlite_protocol::archived::ArchiveHealth;
-use dqlite_protocol::report::item;
-use dqlite_wire::Connection;
+use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary, Branch};
+use dqlite_wire::follow::{CopyReason, FollowEvent};
 
-use super::status::{Activity, Duty};
-use super::{Context, Host, POLL, TAKEOVER};
+use super::Host;
+use super::context::Context;
+use crate::decisions::POLL;
+use crate::decisions::health::{Activity, Phase};
+use crate::decisions::resume::ArchiverFault;
+use crate::decisions::takeover::{Takeover, TakeoverStep, active_writer};
 use crate::log::Log;
-
-/// The time between two questions about the writer.
-const ASK_INTERVAL: Duration = Duration::from_secs(1);
-
-const CLAIM_DELAY_MAX: Duration = Duration::from_secs(3600);
-
-/// How long the leader's archiver leaves the work to another. It doubles with each attempt: a busy writer wins every race
-/// against one that needs longer than the interval to find the end of the archive.
-#[derive(Default)]
-pub struct ClaimDelay(Duration);
-
-impl ClaimDelay {
-    /// Whether to make an attempt, after standing by for so long.
-    fn is_over(&mut self, leads: bool, waited: Duration) -> bool {
-        let is_over = leads && waited >= self.0;
-        if is_over {
-            self.0 = (self.0 * 2).clamp(POLL, CLAIM_DELAY_MAX);
-        } else if !leads {
-            self.0 = Duration::ZERO;
-        }
-        is_over
-    }
-}
 
 /// Whether a new archiver writes without standing by first. A command may replace one that was just killed, so it waits
 /// only for a copy that is under way.
 pub fn starts_at_once(context: &Context) -> bool {
-    let mut observer = Observer { context, connection: None };
+    let is_copied = |archive: &ArchiveSummary| {
+        has_own_name(context, archive)
+            && active_writer(archive, context.writer).is_some_and(|(it, _)| it.upload == 0)
+    };
     match context.host {
-        Host::Node(id) => observer.leader() == Some(id),
-        Host::Command => observer.writer().is_none_or(|(health, _)| !health.is_storing || health.upload != 0),
+        Host::Node(_) => context.leads(),
+        Host::Command => !context.world.report().unwrap_or_default().archives().iter().any(is_copied),
     }
 }
 
-/// Returns when this archiver is to write, or is stopped.
-pub fn wait(context: &Context, log: &Log, delay: &mut ClaimDelay) -> anyhow::Result<()> {
-    let (status, mut observer) = (&context.status, Observer { context, connection: None });
-    let (mut heard, mut asked, mut trusted) = (Instant::now(), Instant::now(), None);
-    let mut next = log.newest_below(u64::MAX)?.map_or(0, |newest| newest + 1);
-    status.succeed(Activity::Store);
-    status.set_duty(Duty::StandingBy);
-    let begun = Instant::now();
-    while !status.is_stopped() {
-        let leads = matches!(context.host, Host::Node(id) if observer.leader() == Some(id));
-        if delay.is_over(leads, begun.elapsed()) {
-            break;
+pub struct StandBy {
+    context: Arc<Context>,
+    takeover: Takeover,
+    /// The first record that is not known to exist. `None` unless it stands by.
+    next: Option<u64>,
+}
+
+impl StandBy {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { takeover: Takeover::new(context.options.interval), context, next: None }
+    }
+
+    /// Returns the time until the next step, or `None` if this archiver is to write.
+    pub fn step(&mut self, branch: &mut Branch) -> Result<Option<Duration>, ArchiverFault> {
+        let mut next = self.next.take().map_or_else(|| self.begin(*branch), Ok)?;
+        let step = self.takeover.poll_step(self.context.leads(), self.context.world.now());
+        match step {
+            TakeoverStep::Wait => {}
+            TakeoverStep::AskNodes => self.ask_nodes(branch, &mut next)?,
+            TakeoverStep::CheckGrowth if self.has_grown(&self.context.log(*branch), &mut next)? => {
+                self.takeover.handle_growth(self.context.world.now());
+            }
+            TakeoverStep::CheckGrowth | TakeoverStep::Write => return Ok(None),
         }
-        if asked.elapsed() >= ASK_INTERVAL {
-            asked = Instant::now();
-            if let Some((health, told)) = observer.writer() {
-                if !health.is_storing {
-                    trusted = None;
-                } else if health.upload == 0 {
-                    heard = heard.max(told);
-                } else if trusted == Some(health.writer) || shares_store(log, &health)? {
-                    (heard, trusted, next) =
-                        (heard.max(told), Some(health.writer), health.record.saturating_add(1));
+        self.next = Some(next);
+        Ok(Some(if step == TakeoverStep::Wait { POLL } else { Duration::ZERO }))
+    }
+
+    fn begin(&mut self, branch: Branch) -> anyhow::Result<u64> {
+        let newest = self.context.log(branch).newest_below(u64::MAX)?;
+        self.context.succeed(Activity::Store);
+        self.context.enter(Phase::StandingBy(None));
+        self.takeover.handle_start(self.context.world.now());
+        Ok(newest.map_or(0, |newest| newest + 1))
+    }
+
+    /// Looks for a writer whose last record is in this store. One path may be another directory on each machine, and one
+    /// volume may have several paths.
+    fn ask_nodes(&mut self, branch: &mut Branch, next: &mut u64) -> anyhow::Result<()> {
+        let (context, trusted) = (&self.context, self.takeover.trusted());
+        let archives = context.world.report().unwrap_or_default().archives();
+        let mut writers: Vec<_> =
+            archives.iter().filter_map(|it| Some((it, active_writer(it, context.writer)?))).collect();
+        writers.sort_by_key(|(archive, (health, _))| {
+            (Some(health.writer) != trusted, !has_own_name(context, archive))
+        });
+        for (archive, (health, age)) in writers {
+            let (theirs, has_name) = (branch.or_later(archive.branch), has_own_name(context, archive));
+            let shares_store = match health.upload {
+                0 => has_name,
+                _ if Some(health.writer) == trusted => true,
+                upload => {
+                    context.log(theirs).intact_header(health.record)?.is_some_and(|it| it.upload == upload)
                 }
+            };
+            if shares_store {
+                self.takeover.handle_writer(health, context.world.now().saturating_sub(age));
+                *branch = theirs;
+                *next = if health.upload == 0 { *next } else { health.record.saturating_add(1) };
+                let repeated =
+                    || Box::new((archive.times, ArchiveHealth { branch: archive.branch, ..health.clone() }));
+                context.enter(Phase::StandingBy((!has_name).then(repeated)));
+                return Ok(());
             }
         }
-        if heard.elapsed() >= context.options.interval + TAKEOVER {
-            // A writer that has reported until now is gone, whatever it stored after its last report.
-            if trusted.is_some() || !skip_records(log, &mut next)? {
-                break;
+        context.enter(Phase::StandingBy(None));
+        Ok(())
+    }
+
+    /// Moves `next` past the newest record, and returns whether that is a new one with commits of this cluster. S3 bills a
+    /// listing like twelve reads.
+    fn has_grown(&self, log: &Log, next: &mut u64) -> Result<bool, ArchiverFault> {
+        let (mut newest, mut step) = (None, 1);
+        while step > 0 {
+            match log.intact_header(*next + step - 1)? {
+                Some(header) => (newest, *next, step) = (Some(header.to.position), *next + step, step * 2),
+                None => step = u64::from(step > 1),
             }
-            heard = Instant::now();
         }
-        status.pause(POLL);
-    }
-    Ok(())
-}
-
-/// Whether the writer's last record is here. The same path may be another directory on each machine.
-fn shares_store(log: &Log, health: &ArchiveHealth) -> anyhow::Result<bool> {
-    Ok(log.intact_header(health.record)?.is_some_and(|header| header.upload == health.upload))
-}
-
-/// Moves `next` past the newest record, and returns whether it has moved. S3 bills a listing like twelve reads.
-fn skip_records(log: &Log, next: &mut u64) -> anyhow::Result<bool> {
-    let (first, mut step) = (*next, 1);
-    while step > 0 {
-        if log.intact_header(*next + step - 1)?.is_some() {
-            (*next, step) = (*next + step, step * 2);
-        } else {
-            step = u64::from(step > 1);
+        if newest.is_none() {
+            return Ok(false);
         }
+        let first = self.context.first_event(self.context.world.follow(newest).as_mut(), u64::MAX)?;
+        Ok(!matches!(first, Some(FollowEvent::CopyBegin { reason: CopyReason::OtherHistory, .. })))
     }
-    Ok(*next > first)
 }
 
-/// A connection to the first of the given servers that answers.
-struct Observer<'a> {
-    context: &'a Context,
-    connection: Option<Connection>,
-}
-
-impl Observer<'_> {
-    fn leader(&mut self) -> Option<u64> {
-        self.ask(Connection::leader)?.map(|(id, _)| id)
-    }
-
-    /// What another archiver has reported just now, and when.
-    fn writer(&mut self) -> Option<(ArchiveHealth, Instant)> {
-        let report = self.ask(Connection::node_report)?;
-        let (health, age) =
-            (report.archive_health()?, Duration::from_secs(report.get(item::ARCHIVE_REPORT_AGE)?));
-        let is_news = age < TAKEOVER && health.writer != self.context.status.writer();
-        is_news.then_some((health, Instant::now().checked_sub(age)?))
-    }
-
-    fn ask<T>(&mut self, request: fn(&mut Connection) -> Result<T, dqlite_wire::Error>) -> Option<T> {
-        let cluster = &self.context.cluster;
-        let others = cluster.servers().iter().filter_map(|address| cluster.connect(address).ok());
-        let (answer, connection) = self
-            .connection
-            .take()
-            .into_iter()
-            .chain(others)
-            .find_map(|mut it| Some((request(&mut it).ok()?, it)))?;
-        self.connection = Some(connection);
-        Some(answer)
-    }
+/// Archivers and nodes of release 5 name no location.
+fn has_own_name(context: &Context, archive: &ArchiveSummary) -> bool {
+    archive.location.is_empty() || archive.location == ArchiveHealth::clean(&context.options.location)
 }

@@ -1,187 +1,266 @@
-//! Audits, bases and retention, on a thread of their own so that commits are stored meanwhile.
+//! Checks, bases and retention beside the stream of entries, as `decisions::schedule` makes them due.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::base::{self, RETRY_MAX};
+use dqlite_protocol::archived::Branch;
+
+use super::base::BaseCopy;
+use super::context::{Context, LastVerification};
 use super::pipeline::Pipeline;
-use super::status::{Activity, microseconds};
-use super::{Context, RETRY};
 use crate::Damage;
+use crate::decisions::RETRY;
+use crate::decisions::health::{Activity, ArchiverHealth};
+use crate::decisions::resume::ArchiverFault;
+use crate::decisions::schedule::{Schedule, UpkeepTask};
 use crate::format::header::RecordHeader;
 use crate::log::Log;
-use crate::write::{Audit, Auditor, Depth, EndLost, Retention, is_base_due};
+use crate::ownership::{self, Ownership};
+use crate::seeded::{self, ArchiveBug};
+use crate::write::{Auditor, Depth, ReadBack, ReadOutcome, Retention, check_end, is_base_due};
 
-/// After an audit, the next one of its depth waits so many intervals for each request that it took. That bounds their
-/// share of the store's bill.
-const NEWEST_INTERVALS: u32 = 10;
-const RETENTION_INTERVALS: u32 = 50;
-
-/// The least number of intervals between two audits while nothing is written.
-const IDLE_INTERVALS: u32 = 600;
-
-/// Limit for all these pauses.
-const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
-
-const CONFIRMATION_PAUSE: Duration = Duration::from_secs(5);
-
-pub fn run(context: &Context, log: &Log, pipeline: &Pipeline) {
-    let mut upkeep = Upkeep {
-        context,
-        log,
-        pipeline,
-        auditor: Auditor::new(log.clone()),
-        schedule: AuditSchedule::at_once(),
-        hole: None,
-        retention: None,
-        retries: Vec::new(),
-    };
-    let mut newest = pipeline.wait_for_record(|_| true);
-    while let Some(last) = newest {
-        upkeep.auditor.handle_stored(&last, pipeline.take_uploads());
-        upkeep.attempt(Activity::Audit, |it| it.audit(&last));
-        upkeep.attempt(Activity::Confirm, Upkeep::await_confirmation);
-        upkeep.attempt(Activity::Expire, |it| it.expire(&last));
-        upkeep.attempt(Activity::Base, |it| it.add_base(&last));
-        newest = pipeline.wait_for_news(last.number, RETRY);
-    }
+/// A base that is under way.
+enum NewBase {
+    Copying(Box<BaseCopy>),
+    /// It waits for its record, which has at least this number.
+    Uploaded(u64),
 }
 
-/// When the next audits are due.
-struct AuditSchedule {
-    newest: Instant,
-    retention: Instant,
-    idle: Instant,
-    /// The newest record at the last audit.
-    audited: Option<u64>,
-}
-
-impl AuditSchedule {
-    fn at_once() -> Self {
-        let now = Instant::now();
-        Self { newest: now, retention: now, idle: now, audited: None }
-    }
-
-    fn due(&self, last: &RecordHeader) -> Option<Depth> {
-        let now = Instant::now();
-        let is_due = now >= self.newest && (self.audited != Some(last.number) || now >= self.idle);
-        is_due.then_some(if now >= self.retention { Depth::Retention } else { Depth::Newest })
-    }
-
-    fn note(&mut self, last: &RecordHeader, depth: Depth, audit: &Audit, interval: Duration) {
-        let after = |intervals: u32| Instant::now() + interval.saturating_mul(intervals).min(AUDIT_PAUSE_MAX);
-        self.newest = after(audit.newest_requests.saturating_mul(NEWEST_INTERVALS));
-        if depth == Depth::Retention {
-            self.retention = after(audit.requests.saturating_mul(RETENTION_INTERVALS));
-        }
-        (self.idle, self.audited) = (after(IDLE_INTERVALS), Some(last.number));
-    }
-}
-
-struct Upkeep<'a> {
-    context: &'a Context,
-    log: &'a Log,
-    pipeline: &'a Pipeline,
+pub struct Upkeep {
+    context: Arc<Context>,
+    pipeline: Arc<Pipeline>,
+    branch: Branch,
+    log: Log,
+    schedule: Schedule,
+    ownership: Option<Ownership>,
+    verification: LastVerification,
     auditor: Auditor,
-    schedule: AuditSchedule,
     /// The last hole that was logged.
     hole: Option<Damage>,
+    read_back: Option<ReadBack>,
     retention: Option<Retention>,
-    /// What pauses, mostly after a failure: since when, and for how long. The other work goes on meanwhile.
-    retries: Vec<(Activity, Instant, Duration)>,
+    base: Option<NewBase>,
 }
 
-impl Upkeep<'_> {
-    fn attempt(&mut self, activity: Activity, work: impl FnOnce(&mut Self) -> anyhow::Result<()>) {
-        let retry = self.retries.iter().find(|it| it.0 == activity).copied();
-        if self.pipeline.is_closed() || retry.is_some_and(|(_, failed, pause)| failed.elapsed() < pause) {
-            return;
+impl Upkeep {
+    pub fn new(context: Arc<Context>, pipeline: Arc<Pipeline>, branch: Branch) -> Self {
+        let mut auditor = Auditor::new(context.log(branch));
+        if let Some((base, damage)) = context.health(|it| it.known_damage()) {
+            auditor.handle_damage(base, damage);
         }
-        self.retries.retain(|it| it.0 != activity);
-        let status = &self.context.status;
-        match work(self) {
-            _ if self.pipeline.is_closed() => {}
-            Ok(()) => status.succeed(activity),
-            Err(error) if error.is::<EndLost>() => {
-                status.fail(Activity::Repair, error);
+        Self {
+            log: context.log(branch),
+            schedule: Schedule::new(
+                context.options.interval,
+                context.options.reads_back,
+                context.world.now(),
+            ),
+            ownership: None,
+            verification: LastVerification::default(),
+            auditor,
+            hole: None,
+            read_back: None,
+            retention: None,
+            base: None,
+            context,
+            pipeline,
+            branch,
+        }
+    }
+
+    /// Does what is due. Returns the time until the next step, unless a record comes first; `None` after the session.
+    pub fn step(&mut self) -> Option<Duration> {
+        if self.pipeline.is_closed() {
+            if let Some(NewBase::Copying(copy)) = self.base.take() {
+                copy.discard();
+            }
+            return None;
+        }
+        let Some(last) = self.pipeline.last().filter(|_| !self.context.is_finishing()) else {
+            return Some(RETRY);
+        };
+        self.auditor.handle_stored(&last, self.pipeline.take_uploads());
+        let verification = self.context.verification();
+        if std::mem::replace(&mut self.verification, verification) != verification {
+            self.schedule.handle_verification(verification.has_findings, self.now());
+        }
+        if matches!(self.base, Some(NewBase::Uploaded(begun)) if last.base.number >= begun) {
+            self.base = None;
+            self.context.succeed(Activity::Base);
+            if self.needs_repair() {
+                self.schedule.handle_repair(self.now());
+            }
+        }
+        for task in self.schedule.due(last.number, self.now()) {
+            if !self.pipeline.is_closed() {
+                self.attempt(task, &last);
+            }
+        }
+        let is_busy = matches!(&self.base, Some(NewBase::Copying(copy)) if !copy.is_paused());
+        Some(if is_busy { Duration::ZERO } else { self.schedule.poll_timeout(self.now()) })
+    }
+
+    fn attempt(&mut self, task: UpkeepTask, last: &RecordHeader) {
+        let outcome = match task {
+            UpkeepTask::Survey | UpkeepTask::Watch => self.watch(last, task),
+            UpkeepTask::Audit(depth) => self.audit(last, depth),
+            UpkeepTask::ReadBack => self.read_back(last),
+            // A sweep would take the parts of a base for abandoned. The archiver that wrote `last` may be uploading one.
+            UpkeepTask::Expire if self.base.is_some() || !self.pipeline.is_own(last) => return,
+            UpkeepTask::Expire => self.expire(last),
+            UpkeepTask::Base => self.advance_base(last),
+        };
+        let (now, whole_since) = (self.now(), self.auditor.whole_since());
+        match outcome {
+            Ok(()) if task == UpkeepTask::Base && self.base.is_some() => {}
+            Ok(()) => {
+                self.schedule.handle_success(task, now);
+                self.tell(|health| {
+                    health.handle_success(task.activity());
+                    health.handle_whole_since(whole_since);
+                });
+            }
+            // The next session finds out whose record it is.
+            Err(ArchiverFault::Overtaken) => self.pipeline.close(),
+            Err(fault @ ArchiverFault::EndLost(_)) => {
+                self.fail(Activity::Repair, &fault);
                 self.pipeline.close();
             }
-            Err(error) => {
-                status.fail(activity, format_args!("{error:#}"));
-                self.retries.push((
-                    activity,
-                    Instant::now(),
-                    retry.map_or(RETRY, |it| RETRY_MAX.min(it.2 * 2)),
-                ));
+            Err(fault) => {
+                self.fail(task.activity(), &fault);
+                self.schedule.handle_failure(task, now);
             }
         }
     }
 
-    fn audit(&mut self, last: &RecordHeader) -> anyhow::Result<()> {
-        let status = &self.context.status;
-        if let Some(depth) = self.schedule.due(last) {
-            let audit = self.auditor.check(last, depth)?;
-            // The result would overwrite that of the next session.
-            if self.pipeline.is_closed() {
+    fn watch(&mut self, last: &RecordHeader, task: UpkeepTask) -> Result<(), ArchiverFault> {
+        // A writer that is not idle finds both out with its next record.
+        let is_idle = || self.pipeline.is_stored() && self.pipeline.last() == Some(*last);
+        if is_idle() {
+            check_end(&self.log, last)?;
+            if self.log.has_record(last.number + 1)? && is_idle() {
+                return Err(ArchiverFault::Overtaken);
+            }
+        }
+        let (store, timeline) = (&self.log.store, self.log.timeline);
+        let ownership = match self.ownership.take().filter(|_| task == UpkeepTask::Watch) {
+            Some(known) if !ownership::has_changed(store, &known, timeline)? => known,
+            _ => {
+                let found = self.context.settle_ownership(self.branch)?;
+                self.schedule.handle_survey(found.timelines().len(), self.now());
+                found
+            }
+        };
+        let dispute = self.ownership.insert(ownership).dispute(timeline, self.branch.history);
+        self.schedule.handle_watch(dispute.is_some(), self.now());
+        self.tell(|health| health.handle_ownership(self.branch, dispute));
+        Ok(())
+    }
+
+    fn audit(&mut self, last: &RecordHeader, depth: Depth) -> Result<(), ArchiverFault> {
+        let audit = self.auditor.check(last, depth)?;
+        self.schedule.handle_audit(last.number, depth, &audit, self.now());
+        match (&audit.hole, self.auditor.whole_since()) {
+            (Some(hole), None) => self.tell(|health| health.handle_damage(last.base, hole, self.now())),
+            (Some(hole), Some(since)) if audit.hole != self.hole => {
+                self.context.warn(format_args!("{hole}: some commits before {since} cannot be restored"));
+            }
+            _ => {}
+        }
+        self.hole = audit.hole.or(self.hole.take());
+        if !self.needs_repair() {
+            self.tell(ArchiverHealth::handle_restorable);
+        }
+        Ok(())
+    }
+
+    fn read_back(&mut self, last: &RecordHeader) -> Result<(), ArchiverFault> {
+        let pass = self.read_back.get_or_insert_with(|| ReadBack::new(last));
+        let (outcome, (objects, bytes)) = (pass.advance(&self.log, last)?, pass.cost());
+        match outcome {
+            ReadOutcome::More => {
+                self.schedule.handle_read(self.now());
                 return Ok(());
             }
-            self.schedule.note(last, depth, &audit, self.context.options.interval);
-            match (&audit.hole, self.auditor.whole_since()) {
-                (Some(hole), None) => status.fail(Activity::Repair, hole),
-                (Some(hole), Some(since)) if audit.hole != self.hole => {
-                    status.warn(format_args!("{hole}: some commits before {since} cannot be restored"));
-                }
-                _ => {}
+            ReadOutcome::Damaged(damage) if !seeded::has(ArchiveBug::CorruptionIsIgnored) => {
+                self.tell(|health| health.handle_damage(last.base, &damage, self.now()));
+                self.auditor.handle_damage(last.base.number, damage);
             }
-            self.hole = audit.hole.or(self.hole.take());
+            ReadOutcome::Damaged(_) | ReadOutcome::Done => {}
         }
-        status.note_whole_since(self.auditor.whole_since());
-        if self.auditor.whole_since().is_some() {
-            status.succeed(Activity::Repair);
-        }
+        self.read_back = None;
+        self.schedule.handle_pass(objects, bytes, self.now());
         Ok(())
     }
 
-    fn await_confirmation(&mut self) -> anyhow::Result<()> {
-        if self.context.status.is_unconfirmed() {
-            self.context.check_succession(self.log.timeline)?;
-            self.retries.push((Activity::Confirm, Instant::now(), CONFIRMATION_PAUSE));
-        }
-        Ok(())
-    }
-
-    fn expire(&mut self, last: &RecordHeader) -> anyhow::Result<()> {
-        // The archiver that wrote it may be uploading a base.
-        if !self.pipeline.is_own(last) {
-            return Ok(());
-        }
+    fn expire(&mut self, last: &RecordHeader) -> Result<(), ArchiverFault> {
         let retention = match &mut self.retention {
             Some(retention) => retention,
             unloaded => unloaded.insert(Retention::load(self.log.clone())?),
         };
-        if let Some(now_us) = self.context.status.trusted_time_us() {
-            self.pipeline.keep_from(retention.keep_from(
-                last,
-                now_us,
-                microseconds(self.context.options.keep_for),
-            )?);
+        if let Some(wall) = self.context.trusted_wall() {
+            let keep_us = microseconds(self.context.options.keep_for);
+            self.pipeline.keep_from(retention.keep_from(last, microseconds(wall), keep_us)?);
         }
-        retention.sweep(last)
+        Ok(retention.sweep(last)?)
     }
 
-    fn add_base(&mut self, last: &RecordHeader) -> anyhow::Result<()> {
-        let options = &self.context.options;
-        let keys = options.keys.as_ref().map_or(0, |keys| keys.fingerprint());
-        let repairs = self.schedule.audited.is_some() && self.auditor.whole_since().is_none();
-        if repairs || (self.pipeline.is_own(last) && is_base_due(last, microseconds(options.keep_for), keys))
-        {
-            base::add(self.context, self.log, self.pipeline)?;
-        }
-        if repairs {
-            self.schedule = AuditSchedule::at_once();
-            // A store that loses every base must not be sent one after the other.
-            self.retries.push((Activity::Base, Instant::now(), RETRY_MAX.min(options.interval * 30)));
-        }
-        self.context.status.succeed(Activity::BasePart);
+    fn advance_base(&mut self, last: &RecordHeader) -> Result<(), ArchiverFault> {
+        self.base = match self.base.take() {
+            None if self.wants_base(last) => {
+                let (context, log) = (Arc::clone(&self.context), self.log.clone());
+                Some(NewBase::Copying(Box::new(BaseCopy::begin(
+                    context,
+                    log,
+                    self.branch.history,
+                    &self.pipeline,
+                )?)))
+            }
+            None => {
+                self.tell(|health| health.handle_success(Activity::BasePart));
+                None
+            }
+            Some(NewBase::Copying(mut copy)) => match copy.step().inspect_err(|_| copy.discard())? {
+                None => Some(NewBase::Copying(copy)),
+                Some(base) => {
+                    let begun = base.upload.id.begun;
+                    self.pipeline.push_base(base);
+                    Some(NewBase::Uploaded(begun))
+                }
+            },
+            uploaded @ Some(NewBase::Uploaded(_)) => uploaded,
+        };
         Ok(())
     }
+
+    fn wants_base(&self, last: &RecordHeader) -> bool {
+        let is_due =
+            self.pipeline.is_own(last) && is_base_due(last, microseconds(self.context.options.keep_for));
+        is_due || self.needs_repair() || self.context.health(|it| it.needs_new_keys())
+    }
+
+    fn needs_repair(&self) -> bool {
+        self.schedule.has_audited() && self.auditor.whole_since().is_none()
+    }
+
+    fn fail(&self, activity: Activity, error: &ArchiverFault) {
+        self.tell(|health| health.handle_failure(activity, &error.to_string(), self.now()));
+    }
+
+    /// A result that comes after the session would overwrite that of the next.
+    fn tell(&self, news: impl FnOnce(&mut ArchiverHealth)) {
+        self.context.health(|health| {
+            if !self.pipeline.is_closed() {
+                news(health);
+            }
+        });
+    }
+
+    fn now(&self) -> Duration {
+        self.context.world.now()
+    }
+}
+
+fn microseconds(time: Duration) -> u64 {
+    time.as_micros().try_into().unwrap_or(u64::MAX)
 }

@@ -144,11 +144,11 @@ pub fn check_part_header(object: &[u8], expected: &[u8]) -> Result<(), Flaw> {
 }
 
 /// The version comes twice, once inverted, so that damage is not taken for a later version.
-fn begin(magic: [u8; 8]) -> Vec<u8> {
+pub(super) fn begin(magic: [u8; 8]) -> Vec<u8> {
     [&magic[..], &VERSION.to_le_bytes(), &(!VERSION).to_le_bytes()].concat()
 }
 
-fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Reader<'_>, Flaw> {
+pub(super) fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Reader<'_>, Flaw> {
     let mut fields = Reader::new(object);
     let (found, version, inverted) =
         (fields.array::<8>("magic")?, fields.u32("version")?, fields.u32("inverted version")?);
@@ -163,6 +163,6 @@ fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Reader<'_>, Flaw> {
     Ok(fields)
 }
 
-fn words(out: &mut Vec<u8>, words: &[u64]) {
+pub(super) fn words(out: &mut Vec<u8>, words: &[u64]) {
     out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
 }

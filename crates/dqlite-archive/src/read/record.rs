@@ -46,7 +46,8 @@ impl RecordReader {
         (header, bytes): (RecordHeader, Vec<u8>),
     ) -> anyhow::Result<Self> {
         let (object, mut rest) = (log.record_name(header.number), Reader::new(&bytes));
-        let ends = decode_ends(&mut rest, header.timeline).map_err(|flaw| log.error(&object, flaw))?;
+        let ends =
+            decode_ends(&mut rest, header.to.position.history).map_err(|flaw| log.error(&object, flaw))?;
         let last = if header.is_base() { header.base.moment } else { header.to };
         if ends.last().is_none_or(|(position, _)| position.index != last.position.index)
             || !ends.is_sorted_by(|one, next| one.0.index < next.0.index)

@@ -87,6 +87,12 @@ impl Replay {
         self.moment
     }
 
+    /// The timeline that it reads.
+    #[must_use]
+    pub fn timeline(&self) -> u64 {
+        self.plan.log.timeline
+    }
+
     /// Damaged bases in whose place an older one was used.
     #[must_use]
     pub fn bypassed(&self) -> &[Damage] {
@@ -156,7 +162,7 @@ impl Replay {
                     let record = log.record(base.number, keys.as_deref())?;
                     self.check_place(&record.0, u64::MAX)?;
                     self.stage = Stage::Base(RecordReader::new(log, keys.clone(), record)?);
-                    let (history, bytes) = (log.timeline, base.bytes);
+                    let (history, bytes) = (base.moment.position.history, base.bytes);
                     return Ok(Some(FollowEvent::CopyBegin {
                         reason: CopyReason::NoPosition,
                         history,
@@ -279,21 +285,21 @@ impl Replay {
         let later = span.bases().map(|base| base.moment).find(|moment| moment.position.index > reached);
         let later = later.or(self.plan.after).map(|moment| format!(", and the next is {moment}"));
         let text = format!("{damage}; {before}{}", later.unwrap_or_default());
-        anyhow::Error::new(Explained(text))
+        anyhow::Error::new(DamagedReplay(text))
     }
 }
 
 /// The error of a replay that has met damage.
 #[derive(Debug)]
-pub(super) struct Explained(pub String);
+pub struct DamagedReplay(pub String);
 
-impl std::fmt::Display for Explained {
+impl std::fmt::Display for DamagedReplay {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Explained {}
+impl std::error::Error for DamagedReplay {}
 
 fn moment_of((position, time): EntryEnd) -> Moment {
     Moment { position, time_us: time.latest_us }

@@ -9,10 +9,12 @@ use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::Position;
 
 use super::dates::Dates;
-use super::replay::{Explained, Plan};
+use super::replay::{DamagedReplay, Plan};
 use super::{Replay, Span, Timeline};
 use crate::format::header::Base;
 use crate::log::{self, Log};
+use crate::ownership::{self, Ownership, unclaimed};
+use crate::seeded::{self, ArchiveBug};
 use crate::{Decrypt, Moment, Store, time};
 
 /// A position, or only its index.
@@ -137,6 +139,8 @@ pub struct Archive {
     place: String,
     keys: Option<Arc<dyn Decrypt>>,
     timelines: Vec<Timeline>,
+    /// Without claims if one timeline was chosen.
+    ownership: Ownership,
 }
 
 impl Archive {
@@ -146,6 +150,7 @@ impl Archive {
         keys: Option<Arc<dyn Decrypt>>,
         only: Option<u64>,
     ) -> anyhow::Result<Self> {
+        let ownership = if only.is_some() { Ownership::default() } else { ownership::survey(&store)? };
         let (place, mut ids) = (store.describe(""), log::timelines(store.as_ref())?);
         ensure!(
             !ids.is_empty() || log::is_archive(store.as_ref())?,
@@ -163,7 +168,19 @@ impl Archive {
         timelines.retain(|timeline| !timeline.spans().is_empty() || !timeline.damage().is_empty());
         ensure!(!timelines.is_empty(), "{place} has nothing to restore yet: the first copy is not complete");
         timelines.sort_by_key(|timeline| timeline.spans().last().map(|span| span.end().time_us));
-        Ok(Self { place, keys, timelines })
+        Ok(Self { place, keys, timelines, ownership })
+    }
+
+    /// Leaves only this timeline.
+    #[must_use]
+    pub fn only(mut self, timeline: u64) -> Self {
+        self.timelines.retain(|it| it.id() == timeline);
+        Self { ownership: Ownership::default(), ..self }
+    }
+
+    #[must_use]
+    pub fn ownership(&self) -> &Ownership {
+        &self.ownership
     }
 
     /// The one with the newest commit comes last.
@@ -172,12 +189,24 @@ impl Archive {
         &self.timelines
     }
 
-    /// A timeline that began after the last commit of this one, as that of a restored or recovered cluster does.
+    /// A timeline that has replaced this cluster, as that of a restored or recovered one does.
     #[must_use]
     pub fn successor(&self, timeline: u64) -> Option<&Timeline> {
-        let end = self.timelines.iter().find(|it| it.id() == timeline)?.spans().last()?.end();
-        let mut others = self.timelines.iter().filter(|it| it.id() != timeline);
-        others.find(|it| it.spans().first().is_some_and(|span| span.start().time_us >= end.time_us))
+        let owner = self
+            .ownership
+            .owner()
+            .ok()
+            .flatten()
+            .and_then(|id| self.timelines.iter().find(|it| it.id() == id));
+        let is_owner = owner.is_some_and(|owner| owner.history() == timeline);
+        let end = self.timelines.iter().find(|it| it.history() == timeline)?.spans().last()?.end();
+        let may_follow =
+            |it: &&Timeline| it.history() != timeline && !(is_owner && self.ownership.has_replaced(it.id()));
+        // A cluster that began empty has no claim, but ends a feed all the same.
+        let is_later =
+            |it: &&Timeline| it.spans().first().is_some_and(|span| span.start().time_us >= end.time_us);
+        let claimant = owner.filter(|_| !is_owner && self.ownership.has_replaced(timeline));
+        self.timelines.iter().filter(may_follow).find(is_later).or(claimant)
     }
 
     /// The replay that gives the target, for one database or for all.
@@ -228,7 +257,7 @@ impl Archive {
                             Ok(None) => break,
                             // It is being deleted.
                             Err(error) if error.is::<NotKept>() => break,
-                            Err(error) => found.push(error.downcast::<Explained>()?.0),
+                            Err(error) => found.push(error.downcast::<DamagedReplay>()?.0),
                         }
                         progress(done.saturating_add(replay.progress().0));
                     }
@@ -261,25 +290,29 @@ impl Archive {
     /// The timelines that may have the target.
     fn candidates(&self, target: Target) -> impl Iterator<Item = &Timeline> {
         let history = target.position().map(|position| position.history);
-        self.timelines.iter().filter(move |timeline| history.is_none_or(|history| history == timeline.id()))
+        let is_claimed = target == Target::Newest && !seeded::has(ArchiveBug::ClocksChooseTheTimeline);
+        let owner = self.ownership.owner().ok().flatten().filter(|_| is_claimed);
+        self.timelines.iter().filter(move |timeline| {
+            history.is_none_or(|it| it == timeline.history()) && owner.is_none_or(|it| it == timeline.id())
+        })
     }
 
     /// The timeline of the target, and the span with its number.
     fn select(&self, target: Target) -> anyhow::Result<(&Timeline, usize, &Span)> {
-        let newest = self.timelines.last().map(Timeline::spans).unwrap_or_default();
-        // Under a clock that was set back, a timeline ends before it begins.
-        let bounds = newest.first().zip(newest.last());
-        let began_us = bounds.map_or(0, |(first, last)| first.start().time_us.min(last.end().time_us));
+        if let (Target::Newest, Err(ambiguity)) = (target, self.ownership.owner()) {
+            bail!("{}: {ambiguity}: choose with --timeline", self.place);
+        }
+        let newest = self.candidates(target).last();
         let mut found = Vec::new();
         for timeline in self.candidates(target) {
             let mut spans =
                 timeline.spans().iter().enumerate().map(|(number, span)| (timeline, number, span));
             match target {
                 Target::Newest if timeline.damaged_end().is_some() => return Err(self.not_found(target)),
-                // A cluster that wrote while the newest one did is no predecessor of it.
-                Target::Newest => {
-                    found.extend(spans.next_back().filter(|_| !timeline.has_ended_before(began_us)))
-                }
+                // Only an archive without claims has several candidates.
+                Target::Newest => found.extend(
+                    spans.next_back().filter(|_| newest.is_none_or(|it| !unclaimed::precedes(timeline, it))),
+                ),
                 Target::Time(time_us) => {
                     found.extend(timeline.dates().anchor(time_us).and_then(|it| spans.nth(it.span)))
                 }
@@ -288,7 +321,9 @@ impl Archive {
         }
         // A copy after damage may have the very state with which the span before it ends.
         found.reverse();
-        found.dedup_by(|earlier, later| earlier.2.end().position == later.2.start().position);
+        found.dedup_by(|earlier, later| {
+            earlier.0.id() == later.0.id() && earlier.2.end().position == later.2.start().position
+        });
         found.reverse();
         match found.as_slice() {
             [] => Err(self.not_found(target)),

@@ -102,13 +102,13 @@ impl Timeline {
         self.spans.last().is_some_and(|span| base.replay_from < span.last.keep_from)
     }
 
-    /// Whether it is known to be over at this time. Its end alone may be dated by a clock that was set back.
-    pub(crate) fn has_ended_before(&self, time_us: u64) -> bool {
-        let bounds = self.spans.first().zip(self.spans.last());
-        bounds.is_some_and(|(first, last)| first.start().time_us.max(last.end().time_us) < time_us)
+    /// The identity of the cluster.
+    #[must_use]
+    pub fn history(&self) -> u64 {
+        self.spans.last().map_or(self.id(), |span| span.end().position.history)
     }
 
-    /// The identity of the cluster.
+    /// Its name in the archive: the cluster's identity, unless it has branched off from that.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.log.timeline
@@ -141,7 +141,8 @@ impl Timeline {
     }
 
     /// The damage that hides the newest entries.
-    pub(crate) fn damaged_end(&self) -> Option<&Damage> {
+    #[must_use]
+    pub fn damaged_end(&self) -> Option<&Damage> {
         self.damage.first().filter(|_| self.is_end_damaged)
     }
 }

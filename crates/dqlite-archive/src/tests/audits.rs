@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::model::{Memory, Model, Writer, assert_restores, restore};
 use super::writers::archive;
-use crate::write::{Auditor, Depth, EndLost};
+use crate::decisions::resume::ArchiverFault;
+use crate::write::{Auditor, Depth};
 use crate::{Place, Target};
 
 /// Three bases, each with entries.
@@ -34,7 +35,7 @@ fn whatever_is_lost_all_commits_since_the_reported_moment_are_restored() {
         store.objects.lock().unwrap().remove(&name);
         let audit = auditor.check(&last, Depth::Retention);
         if name == writer.log.record_name(last.number) {
-            assert!(audit.is_err_and(|error| error.is::<EndLost>()));
+            assert!(matches!(audit, Err(ArchiverFault::EndLost(_))));
             continue;
         }
         assert!(audit.unwrap().hole.expect(&name).object.ends_with(&name));

@@ -20,12 +20,13 @@ fn copy_through(spool_pages: u64, seed: u64, repeats: usize) -> usize {
     let (directory, mut pages) = (tempfile::tempdir().unwrap(), 0);
     let mut files = DatabaseFiles::open(&directory.path().join("files")).unwrap();
     let mut spool = Spool::new(tempfile::tempfile().unwrap(), spool_pages * 4096);
-    for event in events.iter().chain([&end]) {
-        let pass = |event: &FollowEvent| {
+    for event in events.into_iter().chain([end]) {
+        for event in
+            spool.handle_event(event).into_iter().chain(std::iter::from_fn(|| spool.poll_event().unwrap()))
+        {
             pages += usize::from(matches!(event, FollowEvent::Pages(_)));
-            Ok(files.apply(event)?)
-        };
-        spool.handle_event(event, pass).unwrap();
+            files.apply(&event).unwrap();
+        }
     }
     assert!(state_of(&files) == model.last().state, "seed {seed}, {spool_pages} pages");
     pages

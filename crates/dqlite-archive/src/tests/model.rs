@@ -7,10 +7,9 @@ use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::{CommitTime, CopyReason, FollowEvent, PageImages, Position};
 use fastrand::Rng;
 
+use crate::decisions::resume::ArchiverFault;
 use crate::log::Log;
-use crate::write::{
-    Appender, Batcher, Chunk, EndLost, Overtaken, PageCache, Retention, Upload, UploadedBase,
-};
+use crate::write::{Appender, Batcher, Chunk, PageCache, Retention, Upload, UploadedBase};
 use crate::{Archive, Decrypt, Encrypt, Moment, Store, Target};
 
 const SIZE: usize = 4096;
@@ -21,6 +20,8 @@ pub type State = BTreeMap<Vec<u8>, Vec<Arc<Vec<u8>>>>;
 #[derive(Default)]
 pub struct Memory {
     pub objects: Mutex<BTreeMap<String, Vec<u8>>>,
+    /// Their names in the order of the requests. Those of parts are random, and no seed may depend on them.
+    pub created: Mutex<Vec<String>>,
     /// Decides which writes fail, before or after they are made.
     pub faults: Mutex<Option<Rng>>,
 }
@@ -31,6 +32,7 @@ impl Store for Memory {
         anyhow::ensure!(fault != Some(0), "the store is full");
         let mut objects = self.objects.lock().unwrap();
         let is_new = !objects.contains_key(name);
+        self.created.lock().unwrap().extend(is_new.then(|| name.to_owned()));
         objects.entry(name.to_owned()).or_insert_with(|| bytes.to_vec());
         anyhow::ensure!(fault != Some(1), "the answer is lost");
         Ok(is_new)
@@ -42,7 +44,8 @@ impl Store for Memory {
 
     fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         let (objects, prefix) = (self.objects.lock().unwrap(), format!("{folder}/"));
-        let inside = objects.keys().filter_map(|name| name.strip_prefix(prefix.trim_start_matches('/')));
+        let prefix = prefix.trim_start_matches('/');
+        let inside = objects.range(prefix.to_owned()..).map_while(|(name, _)| name.strip_prefix(prefix));
         let mut names: Vec<String> = inside.map(|name| name.split('/').next().unwrap().to_owned()).collect();
         names.dedup();
         Ok(names)
@@ -58,6 +61,7 @@ impl Store for Memory {
     }
 }
 
+#[derive(Clone)]
 pub struct Commit {
     pub moment: Moment,
     pub events: Vec<FollowEvent>,
@@ -68,13 +72,15 @@ pub struct Commit {
 pub struct Model {
     pub random: Rng,
     pub commits: Vec<Commit>,
+    /// The fingerprint of its next commits.
+    pub check: u32,
 }
 
 impl Model {
     pub fn new(seed: u64, history: u64, time_us: u64) -> Self {
         let moment = Moment { position: Position { check: 9, ..Position::new(history, 1, 2) }, time_us };
         let first = Commit { moment, events: Vec::new(), state: State::new() };
-        Self { random: Rng::with_seed(seed), commits: vec![first] }
+        Self { random: Rng::with_seed(seed), commits: vec![first], check: 9 }
     }
 
     pub fn last(&self) -> &Commit {
@@ -88,6 +94,7 @@ impl Model {
     pub fn commit_at(&mut self, time_us: u64) {
         let (mut state, mut moment) = (self.last().state.clone(), self.last().moment);
         (moment.position.index, moment.time_us) = (moment.position.index + 2, time_us);
+        moment.position.check = self.check;
         let random = &mut self.random;
         let name = NAMES[random.usize(..NAMES.len())].to_vec();
         let mut events = Vec::new();
@@ -187,7 +194,7 @@ impl Writer {
         self.batcher.flush();
         for chunk in std::iter::from_fn(|| self.batcher.poll_chunk()).take(count) {
             while let Err(error) = self.appender.check_end().and_then(|()| self.appender.write(&chunk)) {
-                if error.is::<Overtaken>() || error.is::<EndLost>() {
+                if matches!(error, ArchiverFault::Overtaken | ArchiverFault::EndLost(_)) {
                     return false;
                 }
             }

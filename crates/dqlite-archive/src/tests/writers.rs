@@ -5,8 +5,9 @@ use std::sync::Arc;
 use fastrand::Rng;
 
 use super::model::{Memory, Model, Writer, assert_restores, open, restore, verify};
+use crate::decisions::resume::ArchiverFault;
 use crate::format::header::{Base, RecordHeader};
-use crate::log::{Log, Overwrites, mark};
+use crate::log::{Log, mark};
 use crate::write::{Auditor, Depth, Retention, is_base_due};
 use crate::{Moment, Place, Store, Target};
 
@@ -180,7 +181,7 @@ fn a_commit_under_a_clock_that_is_ahead_hides_no_later_ones() {
     let mut commit = |writer: &mut Writer, time_us, has_base| {
         model.commit_at(time_us);
         writer.catch_up(&model);
-        let is_due = is_base_due(&writer.appender.last().unwrap(), u64::MAX, 0);
+        let is_due = is_base_due(&writer.appender.last().unwrap(), u64::MAX);
         if has_base {
             assert!(is_due, "{time_us}");
             writer.add_base(&model);
@@ -218,12 +219,12 @@ fn a_store_that_overwrites_is_refused() {
             String::new()
         }
     }
-    assert!(mark(&Careless).unwrap_err().is::<Overwrites>());
+    assert!(matches!(mark(&Careless), Err(ArchiverFault::NoFence(_))));
     mark(&Memory::default()).unwrap();
 }
 
 #[test]
-fn a_base_is_due_by_size_by_age_and_for_new_keys() {
+fn a_base_is_due_by_size_and_by_age() {
     const DAY: u64 = 86_400_000_000;
     let last = RecordHeader {
         number: 1,
@@ -231,17 +232,16 @@ fn a_base_is_due_by_size_by_age_and_for_new_keys() {
         ..RecordHeader::default()
     };
     let aged = |time_us| RecordHeader { to: Moment { time_us, ..last.to }, ..last };
-    for (last, keep_us, keys, is_due) in [
-        (last, 7 * DAY, 0, false),
-        (last, 7 * DAY, 1, true),
-        (RecordHeader { entry_bytes: 1 << 29, ..last }, 7 * DAY, 0, false),
-        (RecordHeader { entry_bytes: 1 << 30, ..last }, 7 * DAY, 0, true),
-        (RecordHeader { number: 1 << 18, ..last }, 7 * DAY, 0, true),
-        (aged(DAY - 1), 7 * DAY, 0, false),
-        (aged(DAY), 7 * DAY, 0, true),
-        (aged(DAY / 2), DAY / 2, 0, true),
-        (RecordHeader { number: 0, ..aged(DAY) }, DAY, 1, false),
+    for (last, keep_us, is_due) in [
+        (last, 7 * DAY, false),
+        (RecordHeader { entry_bytes: 1 << 29, ..last }, 7 * DAY, false),
+        (RecordHeader { entry_bytes: 1 << 30, ..last }, 7 * DAY, true),
+        (RecordHeader { number: 1 << 18, ..last }, 7 * DAY, true),
+        (aged(DAY - 1), 7 * DAY, false),
+        (aged(DAY), 7 * DAY, true),
+        (aged(DAY / 2), DAY / 2, true),
+        (RecordHeader { number: 0, ..aged(DAY) }, DAY, false),
     ] {
-        assert_eq!(is_base_due(&last, keep_us, keys), is_due, "{last:?}");
+        assert_eq!(is_base_due(&last, keep_us), is_due, "{last:?}");
     }
 }

@@ -3,48 +3,24 @@
 //! Invariant: a record is appended only if all records since its upload began are this appender's. A call that fails
 //! changes nothing, and can be repeated.
 
-use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, ensure};
 
 use super::Chunk;
 use crate::Damage;
+use crate::decisions::resume::ArchiverFault;
 use crate::format::body::{self, Encrypt};
 use crate::format::header::{Base, RecordHeader, UploadId, part_header};
 use crate::format::{Moment, is_step_back};
 use crate::log::Log;
 
-/// The error after which an appender is of no use: another has written.
-#[derive(Debug)]
-pub struct Overtaken;
-
-impl fmt::Display for Overtaken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the archive was changed by others")
+/// Fails unless the store still has a writer's last record.
+pub fn check_end(log: &Log, last: &RecordHeader) -> Result<(), ArchiverFault> {
+    if log.intact_header(last.number)?.as_ref() == Some(last) {
+        return Ok(());
     }
-}
-
-impl std::error::Error for Overtaken {}
-
-/// The same when its last record is gone. It may have paused while retention freed that number, or the store was emptied
-/// or unmounted.
-#[derive(Debug)]
-pub struct EndLost(String);
-
-impl EndLost {
-    /// Fails with this error unless the store has that record.
-    pub(super) fn check(log: &Log, last: &RecordHeader) -> anyhow::Result<()> {
-        let is_there = log.intact_header(last.number)?.as_ref() == Some(last);
-        ensure!(is_there, Self(log.store.describe(&log.record_name(last.number))));
-        Ok(())
-    }
-}
-
-impl fmt::Display for EndLost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: the store no longer has this record", self.0)
-    }
+    Err(ArchiverFault::EndLost(log.store.describe(&log.record_name(last.number))))
 }
 
 /// The parts of one future record.
@@ -102,8 +78,9 @@ impl Appender {
     /// Finds the end of the log. If the newest record or its base is damaged, that is returned, and a copy must come next.
     pub fn open(log: Log, keys: Option<Arc<dyn Encrypt>>) -> anyhow::Result<(Self, Option<Damage>)> {
         let newest = log.newest_below(u64::MAX)?;
-        let with_base =
-            |number| log.checked_header(number).and_then(|last| log.header(last.base.number).map(|_| last));
+        let with_base = |number| {
+            log.check_record(number).and_then(|(last, _)| log.header(last.base.number).map(|_| last))
+        };
         let (last, damage) = match newest.map(with_base).transpose() {
             Ok(last) => (last, None),
             Err(error) => (None, Some(error.downcast()?)),
@@ -126,9 +103,9 @@ impl Appender {
         self.keep_from = self.keep_from.max(number);
     }
 
-    /// Fails with [`EndLost`] if the writer would append to nothing.
-    pub fn check_end(&self) -> anyhow::Result<()> {
-        self.last.map_or(Ok(()), |last| EndLost::check(&self.log, &last))
+    /// Fails if the writer would append to nothing.
+    pub fn check_end(&self) -> Result<(), ArchiverFault> {
+        self.last.map_or(Ok(()), |last| check_end(&self.log, &last))
     }
 
     /// Whether no record was added since [`Self::open`].
@@ -137,13 +114,15 @@ impl Appender {
     }
 
     /// Deletes the parts of an entry or a copy that was abandoned.
-    pub fn discard_parts(self) {
+    pub fn discard_parts(&self) {
         self.upload.discard(&self.log);
     }
 
-    pub fn write(&mut self, chunk: &Chunk) -> anyhow::Result<()> {
+    pub fn write(&mut self, chunk: &Chunk) -> Result<(), ArchiverFault> {
         let (upload, payload, moment) = match chunk {
-            Chunk::Part(payload) => return self.upload.add_part(&self.log, self.keys.as_deref(), payload),
+            Chunk::Part(payload) => {
+                return Ok(self.upload.add_part(&self.log, self.keys.as_deref(), payload)?);
+            }
             Chunk::Entries(payload, moment) | Chunk::Copy(payload, moment) => (self.upload, payload, *moment),
             Chunk::Base(base) => (base.upload, &base.payload, base.moment),
         };
@@ -160,7 +139,7 @@ impl Appender {
                 (last.to.position, to, base(last.base.span), 0)
             }
             (_, Some(last)) => (last.to.position, moment, last.base, last.entry_bytes.saturating_add(bytes)),
-            (_, None) => bail!("a copy expected at the start of an archive"),
+            (_, None) => return Err(anyhow!("a copy expected at the start of an archive").into()),
         };
         let (timeline, keep_from, parts) = (self.log.timeline, self.keep_from, upload.parts);
         let header = RecordHeader {
@@ -181,7 +160,7 @@ impl Appender {
         match self.append(header, &packed) {
             Ok(stored) => (self.last, self.upload) = (Some(stored), next),
             Err(error) => {
-                if error.is::<Overtaken>() {
+                if matches!(error, ArchiverFault::Overtaken) {
                     upload.discard(&self.log);
                 }
                 return Err(error);
@@ -191,15 +170,18 @@ impl Appender {
     }
 
     /// Returns the header as it is stored: an attempt that seemed to fail may have been the one that counts.
-    fn append(&self, header: RecordHeader, packed: &[u8]) -> anyhow::Result<RecordHeader> {
+    fn append(&self, header: RecordHeader, packed: &[u8]) -> Result<RecordHeader, ArchiverFault> {
         let name = self.log.record_name(header.number);
         if self.log.store.create(&name, &body::seal(header.encode(), packed))? {
             return Ok(header);
         }
         match self.log.store.read(&name, RecordHeader::BYTES)?.map(|object| RecordHeader::decode(&object)) {
             Some(Ok(stored)) if stored.upload == header.upload => Ok(stored),
-            Some(_) => Err(Overtaken.into()),
-            None => bail!("cannot write {}: the store reports a conflict", self.log.store.describe(&name)),
+            Some(_) => Err(ArchiverFault::Overtaken),
+            None => {
+                Err(anyhow!("cannot write {}: the store reports a conflict", self.log.store.describe(&name))
+                    .into())
+            }
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Checks that what was stored still exists, from the newest record back to the first gap or hole.
 
-use super::EndLost;
+use super::check_end;
+use crate::decisions::resume::ArchiverFault;
 use crate::format::header::{Base, RecordHeader, UploadId};
 use crate::log::Log;
 use crate::read::Inventory;
 use crate::{Damage, Moment};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// What a restore of the newest state needs.
     Newest,
@@ -28,11 +29,13 @@ pub struct Auditor {
     uploads: Vec<UploadId>,
     /// The bases from which on nothing is missing, oldest first.
     whole: Vec<Base>,
+    /// The newest base for which the read-back has found damage, which no listing shows.
+    corrupt: Option<(u64, Damage)>,
 }
 
 impl Auditor {
     pub fn new(log: Log) -> Self {
-        Self { log, uploads: Vec::new(), whole: Vec::new() }
+        Self { log, uploads: Vec::new(), whole: Vec::new(), corrupt: None }
     }
 
     /// Takes the writer's newest record, and its uploads since the last call.
@@ -45,19 +48,25 @@ impl Auditor {
         self.whole.retain(|base| base.replay_from >= last.keep_from);
     }
 
+    /// An object that the newest base or its entries need is damaged.
+    pub fn handle_damage(&mut self, base: u64, damage: Damage) {
+        self.corrupt = Some((base, damage));
+        self.whole.clear();
+    }
+
     /// The moment from which on every commit can be restored. `None` before the first check, or if the newest cannot.
     pub fn whole_since(&self) -> Option<Moment> {
         self.whole.first().map(|base| base.moment)
     }
 
-    /// Fails with [`EndLost`] if `last` itself is gone.
-    pub fn check(&mut self, last: &RecordHeader, depth: Depth) -> anyhow::Result<Audit> {
-        EndLost::check(&self.log, last)?;
+    /// Fails if `last` itself is gone.
+    pub fn check(&mut self, last: &RecordHeader, depth: Depth) -> Result<Audit, ArchiverFault> {
+        check_end(&self.log, last)?;
         let mut inventory = Inventory::new(&self.log)?;
         inventory.expect(&self.uploads);
         self.uploads = inventory.uploads().to_vec();
         let (mut header, mut whole) = (*last, Vec::new());
-        let mut hole = inventory.find_hole(last)?;
+        let mut hole = self.find_hole(&mut inventory, last)?;
         let newest_requests = inventory.requests() + 1;
         while hole.is_none() {
             let base = header.base;
@@ -66,7 +75,7 @@ impl Auditor {
                 break;
             }
             match self.log.header(base.number - 1) {
-                Ok(before) => (header, hole) = (before, inventory.find_hole(&before)?),
+                Ok(before) => (header, hole) = (before, self.find_hole(&mut inventory, &before)?),
                 Err(error) => hole = Some(error.downcast()?),
             }
         }
@@ -74,5 +83,16 @@ impl Auditor {
             self.whole = whole.into_iter().rev().collect();
         }
         Ok(Audit { hole, requests: inventory.requests() + 1, newest_requests })
+    }
+
+    fn find_hole(
+        &self,
+        inventory: &mut Inventory<'_>,
+        last: &RecordHeader,
+    ) -> anyhow::Result<Option<Damage>> {
+        match &self.corrupt {
+            Some((base, damage)) if *base == last.base.number => Ok(Some(damage.clone())),
+            _ => inventory.find_hole(last),
+        }
     }
 }

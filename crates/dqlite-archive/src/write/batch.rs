@@ -133,6 +133,11 @@ impl Batcher {
         self.chunks.pop_front()
     }
 
+    /// The index up to which it has had all entries.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
     /// How many chunks wait to be polled.
     pub fn chunks(&self) -> usize {
         self.chunks.len()

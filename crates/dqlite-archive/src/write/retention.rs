@@ -18,15 +18,14 @@ const ENTRY_BYTES_MIN: u64 = 64 << 20;
 /// The request for a record takes about as long as so many more bytes.
 const REQUEST_BYTES: u64 = 4096;
 
-/// Whether to make a base: the entries since the last one are as large as it, or span a day or the time to keep, or it was
-/// encrypted for other keys, or a wrong clock has dated it.
-pub fn is_base_due(last: &RecordHeader, keep_us: u64, keys: u64) -> bool {
+/// Whether to make a base: the entries since the last one are as large as it, or span a day or the time to keep, or a
+/// wrong clock has dated it.
+pub fn is_base_due(last: &RecordHeader, keep_us: u64) -> bool {
     let replay_bytes = last.entry_bytes.saturating_add((last.number - last.base.number) * REQUEST_BYTES);
     let age_us = last.to.time_us.saturating_sub(last.base.moment.time_us);
     !last.is_base()
         && (replay_bytes >= last.base.bytes.max(ENTRY_BYTES_MIN)
             || age_us >= keep_us.min(DAY_US)
-            || keys != last.base.keys
             || last.base.moment.is_misdated(last.to))
 }
 

@@ -31,6 +31,10 @@ pub struct Spool {
     databases: BTreeMap<Vec<u8>, SpooledDatabase>,
     /// The database of the next pages.
     selected: Vec<u8>,
+    /// The end of the copy, which follows the pages that are held back.
+    end: Option<FollowEvent>,
+    /// An event has named the first of the databases that are left after the end.
+    is_named: bool,
 }
 
 impl Spool {
@@ -39,13 +43,9 @@ impl Spool {
         Self { file: Some(file), bytes_max, ..Self::default() }
     }
 
-    /// Takes the next event of a copy. `pass` gets the events of an equal copy.
-    pub fn handle_event(
-        &mut self,
-        event: &FollowEvent,
-        mut pass: impl FnMut(&FollowEvent) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        match event {
+    /// Takes the next event of a copy. What this and then [`Self::poll_event`] return is an equal copy.
+    pub fn handle_event(&mut self, event: FollowEvent) -> Option<FollowEvent> {
+        match &event {
             FollowEvent::Database { name, page_size, page_count } => {
                 let database = self.databases.entry(name.clone()).or_default();
                 (database.page_size, database.page_count) = (*page_size, database.page_count.or(*page_count));
@@ -61,15 +61,44 @@ impl Spool {
                     rest.numbers.push(page);
                     rest.images.extend_from_slice(image);
                 }
-                return if rest.numbers.is_empty() { Ok(()) } else { pass(&FollowEvent::Pages(rest)) };
+                return (!rest.numbers.is_empty()).then_some(FollowEvent::Pages(rest));
             }
-            FollowEvent::CopyEnd { .. } => self.release(&mut pass)?,
+            FollowEvent::CopyEnd { .. } => {
+                self.databases.retain(|_, database| !database.held.is_empty());
+                self.end = Some(event);
+                return None;
+            }
             FollowEvent::CopyBegin { .. }
             | FollowEvent::EntryEnd { .. }
             | FollowEvent::Heartbeat { .. }
             | FollowEvent::Abandoned => {}
         }
-        pass(event)
+        Some(event)
+    }
+
+    /// Once the copy has ended: the pages that were held back, and then that end.
+    pub fn poll_event(&mut self) -> anyhow::Result<Option<FollowEvent>> {
+        let (Some(file), Some(mut first), Some(_)) = (&self.file, self.databases.first_entry(), &self.end)
+        else {
+            return Ok(self.end.take());
+        };
+        let page_size = first.get().page_size;
+        if !std::mem::replace(&mut self.is_named, true) {
+            return Ok(Some(FollowEvent::Database {
+                name: first.key().clone(),
+                page_size,
+                page_count: None,
+            }));
+        }
+        let Some((page, (offset, expected))) = first.get_mut().held.pop_first() else {
+            first.remove();
+            self.is_named = false;
+            return self.poll_event();
+        };
+        let mut images = vec![0; page_size as usize];
+        file.read_exact_at(&mut images, offset).context("cannot read a temporary file")?;
+        ensure!(checksum(&images) == expected, "page {page} in a temporary file has the wrong checksum");
+        Ok(Some(FollowEvent::Pages(PageImages { numbers: vec![page], images })))
     }
 
     /// Returns whether the image is held back. An older one is dropped in either case.
@@ -88,26 +117,5 @@ impl Spool {
             self.bytes = self.bytes.max(end);
         }
         is_held
-    }
-
-    fn release(&mut self, pass: &mut impl FnMut(&FollowEvent) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let Some(file) = self.file.take() else { return Ok(()) };
-        for (name, database) in self.databases.iter().filter(|(_, database)| !database.held.is_empty()) {
-            pass(&FollowEvent::Database {
-                name: name.clone(),
-                page_size: database.page_size,
-                page_count: None,
-            })?;
-            for (&page, &(offset, expected)) in &database.held {
-                let mut images = vec![0; database.page_size as usize];
-                file.read_exact_at(&mut images, offset).context("cannot read a temporary file")?;
-                ensure!(
-                    checksum(&images) == expected,
-                    "page {page} in a temporary file has the wrong checksum"
-                );
-                pass(&FollowEvent::Pages(PageImages { numbers: vec![page], images }))?;
-            }
-        }
-        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Where an archive is. A mistyped remote place must not become a folder on the node's own disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
@@ -28,6 +28,17 @@ impl<'a> Location<'a> {
             }
             (None, _) if !text.as_os_str().is_empty() => Ok(Self::Directory(text)),
             _ => bail!(refusal),
+        }
+    }
+
+    /// The name by which nodes know a location, even a mistyped one: its URL or absolute path.
+    pub fn name(text: impl AsRef<Path>) -> String {
+        let path = text.as_ref();
+        match (path.to_string_lossy(), std::path::absolute(path)) {
+            (text, Ok(path)) if !text.contains("://") => {
+                PathBuf::from_iter(path.components()).display().to_string()
+            }
+            (text, _) => text.trim_end_matches('/').to_owned(),
         }
     }
 

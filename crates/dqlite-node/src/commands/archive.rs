@@ -5,20 +5,24 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::Args;
+use clap::{ArgAction, Args};
 use dqlite_archive::{Archiver, ArchiverOptions, Host, forget_archive};
+use dqlite_protocol::report::item;
 use dqlite_settings::Unit;
+use dqlite_wire::Cluster;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::archive::{
-    CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients, stop,
-    write_log,
+    CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients, write_log,
 };
 use crate::connect;
 use crate::terminal::print;
 
 /// How long the last commits may take to be stored after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the leader may take to name them.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often the command checks whether the archiver has failed.
 const CHECK: Duration = Duration::from_millis(500);
@@ -31,8 +35,9 @@ pub struct Options {
     /// A directory, or s3://BUCKET/PREFIX with the usual AWS_* variables
     #[arg(long, value_name = "LOCATION", required_unless_present = "forget")]
     to: Option<PathBuf>,
-    /// Only tell the nodes that the cluster is no longer archived, so that status stops expecting it
-    #[arg(long, conflicts_with = "to")]
+    /// Only tell the nodes that the cluster is no longer archived, or not to the location of --to, so that status stops
+    /// expecting it
+    #[arg(long)]
     forget: bool,
     /// The time within which a commit is stored
     #[arg(long, value_name = "DURATION", default_value = INTERVAL, value_parser = parse_interval)]
@@ -43,13 +48,17 @@ pub struct Options {
     /// Encrypt for these public keys, which age-keygen makes
     #[arg(long, value_name = "KEY,...")]
     recipient: Vec<String>,
+    /// Read what the newest state needs from time to time, and replace a corrupt object with a new base
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    read_back: bool,
     /// Disk space in TMPDIR for recent pages (MiB, or as in 1G). A change to one of them is stored as a difference
     #[arg(long, value_name = "SIZE", default_value_t = CACHE_MIB, value_parser = |text: &str| Unit::Mib.parse_within(text, 0..=4096_u64))]
     cache: u64,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let Some(to) = &options.to else { return forget(options) };
+    let Some(to) = options.to.as_ref().filter(|_| !options.forget) else { return forget(options) };
     let (location, cluster) = (Location::parse(to)?, options.cluster.cluster()?);
     // The other databases would be missing, and with a second archiver they would lack some of their commits.
     ensure!(
@@ -58,6 +67,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     );
     let recipients = (!options.recipient.is_empty()).then(|| options.recipient.join(","));
     let archiving = ArchiverOptions {
+        location: Location::name(to),
+        reads_back: options.read_back,
         interval: options.interval,
         keep_for: options.keep_for,
         keys: parse_recipients(recipients.as_deref()).context("--recipient")?,
@@ -71,7 +82,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         let _context = runtime.enter();
         [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]
     };
-    let archiver = Archiver::start(store, cluster, archiving, Host::Command, write_log)?;
+    let archiver = Archiver::start(store, cluster.clone(), archiving, Host::Command, write_log)?;
     // Only the wait is asynchronous: an S3 store has a runtime of its own, which must not end within another.
     runtime.block_on(async {
         loop {
@@ -83,14 +94,24 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         }
         anyhow::Ok(())
     })?;
-    stop(&archiver, STOP_TIMEOUT)?;
+    let finished = archiver.finish(applied_index(&cluster).unwrap_or(0), STOP_TIMEOUT);
+    finished.context("the last commits may not be in the archive yet")?;
     Ok(ExitCode::SUCCESS)
 }
 
+/// `None` if the cluster has stopped first, or runs the C library where it is asked.
+fn applied_index(cluster: &Cluster) -> Option<u64> {
+    let ask = |mut node: dqlite_wire::Connection| node.node_report().ok()?.get(item::APPLIED_INDEX);
+    let of_given = || cluster.servers().iter().find_map(|address| ask(cluster.connect(address).ok()?));
+    cluster.leader(LEADER_TIMEOUT).ok().and_then(ask).or_else(of_given)
+}
+
 fn forget(options: &Options) -> anyhow::Result<ExitCode> {
+    let location = options.to.as_ref().map(Location::name);
+    let which = location.as_ref().map(|it| format!(" in {it}")).unwrap_or_default();
     let errors: Vec<String> =
-        forget_archive(&options.cluster.cluster()?).iter().map(ToString::to_string).collect();
+        forget_archive(&options.cluster.cluster()?, location).iter().map(ToString::to_string).collect();
     ensure!(errors.is_empty(), "some nodes may still expect an archive: {}", errors.join("; "));
-    print("the nodes expect no archive, until an archiver runs again")?;
+    print(format_args!("the nodes expect no archive{which}, until an archiver runs again"))?;
     Ok(ExitCode::SUCCESS)
 }

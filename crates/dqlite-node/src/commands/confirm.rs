@@ -1,19 +1,19 @@
-//! `confirm`: accepts a cluster that began empty beside an archive with data.
+//! `confirm`: makes a cluster the owner of an archive.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use dqlite_archive::succession;
+use dqlite_archive::ownership;
 
 use crate::archive::Location;
 use crate::sources::archive::parse_timeline;
-use crate::terminal::print;
+use crate::terminal::{print, warn};
 
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
-    /// The cluster to confirm, if several are unconfirmed; dqlite-node history lists them
+    /// The cluster to confirm, as dqlite-node status names it [default: the one that began empty]
     #[arg(long, value_name = "ID", value_parser = parse_timeline)]
     timeline: Option<u64>,
     /// The archive: a directory, or s3://BUCKET/PREFIX
@@ -22,9 +22,16 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let store = Location::parse(&options.location)?.patient_store()?;
-    match succession::confirm(store.as_ref(), options.timeline)? {
+    match ownership::confirm(&store, options.timeline)? {
         Some(id) => print(format_args!("cluster {id:016x} is confirmed; the older timelines are kept"))?,
-        None => print("nothing to confirm")?,
+        None => {
+            print("nothing to confirm")?;
+            if ownership::survey(&store)?.claim_number() > 1 {
+                warn(
+                    "to give the archive back to an earlier cluster, add the --timeline that dqlite-node status names",
+                );
+            }
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -29,7 +29,15 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let archive = options.access.open(&options.location)?;
     archive.timelines().iter().try_for_each(list)?;
-    let damage = if options.verify {
+    let (ownership, has_choice) = (archive.ownership().clone(), archive.timelines().len() > 1);
+    match ownership.owner() {
+        Ok(Some(id)) if has_choice => {
+            print(format_args!("owner: {id:016x} (claim {})", ownership.claim_number()))?
+        }
+        Ok(_) => {}
+        Err(ambiguity) => print(format_args!("owner: unclear, since {ambiguity}"))?,
+    }
+    let mut damage = if options.verify {
         verify(archive)?
     } else {
         let mut found = BTreeSet::new();
@@ -38,6 +46,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         }
         Vec::from_iter(found)
     };
+    damage.extend(ownership.damage().map(ToString::to_string));
     damage.iter().try_for_each(|text| print(format_args!("damage: {text}")))?;
     if options.verify && damage.is_empty() {
         print("verified: all of it can be restored")?;

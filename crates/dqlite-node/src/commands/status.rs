@@ -55,7 +55,7 @@ struct Status {
     cluster: Option<String>,
     leader: Option<String>,
     members: Vec<Member>,
-    archive: Option<ArchiveState>,
+    archives: Vec<ArchiveState>,
     problems: Vec<String>,
     /// All problems may be gone in a moment.
     may_pass: bool,
@@ -65,7 +65,7 @@ struct Status {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let status = match options.cluster.cluster() {
-        Ok(cluster) => Status::ask(&cluster, options.cluster.patience()),
+        Ok(cluster) => Status::ask(&cluster, &options.cluster),
         // An expired certificate for example. As an error its exit status would say that the cluster serves.
         Err(error) => Status::unasked(&error),
     };
@@ -78,10 +78,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 impl Status {
-    fn ask(cluster: &Cluster, patience: Duration) -> Self {
+    fn ask(cluster: &Cluster, options: &connect::Options) -> Self {
         let mut end = None;
         loop {
-            let status = Self::ask_once(cluster, patience);
+            let status = Self::ask_once(cluster, options);
             if !status.may_pass
                 || Instant::now() >= *end.get_or_insert_with(|| Instant::now() + AGREEMENT_TIMEOUT)
             {
@@ -97,19 +97,19 @@ impl Status {
             cluster: None,
             leader: None,
             members: Vec::new(),
-            archive: None,
+            archives: Vec::new(),
             problems: vec![format!("{error:#}")],
             may_pass: false,
             was_asked: false,
         }
     }
 
-    fn ask_once(cluster: &Cluster, patience: Duration) -> Self {
-        let begun = Instant::now();
+    fn ask_once(cluster: &Cluster, options: &connect::Options) -> Self {
+        let (begun, patience) = (Instant::now(), options.patience());
         match cluster.find_leader(patience).and_then(|mut leader| Ok((leader.connection.servers()?, leader)))
         {
             Ok((servers, leader)) => {
-                let mut survey = Survey::ask(cluster, Some(leader), &servers);
+                let mut survey = Survey::ask(cluster, options, Some(leader), &servers);
                 // Only then: a dial to a machine that is off can delay a node's other dials.
                 if survey.problems().is_empty() && survey.passing_problems().is_empty() {
                     survey.check_links();
@@ -124,7 +124,7 @@ impl Status {
                     .servers()
                     .iter()
                     .find_map(|address| cluster.connect(address).ok()?.servers().ok());
-                let mut survey = Survey::ask(cluster, None, &known.unwrap_or_default());
+                let mut survey = Survey::ask(cluster, options, None, &known.unwrap_or_default());
                 let Some(leader) = witness::hidden_leader(&mut survey.members, begun) else {
                     return Self::of(survey, Some(format!("{:#}", connect::explain_search(error, patience))));
                 };
@@ -137,7 +137,7 @@ impl Status {
 
     /// `outage` says why the cluster is down, if it is.
     fn of(survey: Survey, outage: Option<String>) -> Self {
-        let (lasting, passing, archive) = (survey.problems(), survey.passing_problems(), survey.archive());
+        let (lasting, passing, archives) = (survey.problems(), survey.passing_problems(), survey.archives());
         let state = match (&outage, lasting.is_empty() && passing.is_empty()) {
             (Some(_), _) => State::Down,
             (None, false) => State::Degraded,
@@ -148,7 +148,7 @@ impl Status {
         let cluster = members.iter().find_map(Member::cluster).map(|cluster| cluster.id.to_string());
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
         let problems = outage.into_iter().chain(lasting).chain(passing).collect();
-        Self { state, cluster, leader, members, archive, problems, may_pass, was_asked: true }
+        Self { state, cluster, leader, members, archives, problems, may_pass, was_asked: true }
     }
 
     fn print(&self) -> io::Result<()> {
@@ -170,7 +170,7 @@ impl Status {
             print(cells.collect::<Vec<_>>().join("  ").trim_end())?;
         }
         print("")?;
-        self.archive.iter().flat_map(ArchiveState::lines).try_for_each(print)?;
+        self.archives.iter().flat_map(|it| it.lines(self.archives.len() > 1)).try_for_each(print)?;
         statements::slow(&self.members).into_iter().try_for_each(print)?;
         let problems: Vec<String> = self.problems.iter().map(visible).collect();
         match self.state {
@@ -190,8 +190,8 @@ impl Status {
             State::Down => "down",
         };
         let members: Vec<_> = self.members.iter().map(Member::json).collect();
-        let archive = self.archive.as_ref().map(ArchiveState::json);
-        let status = json!({ "archive": archive, "asked": self.was_asked, "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "slow_statements": statements::slow(&self.members), "members": members });
+        let archives: Vec<_> = self.archives.iter().map(ArchiveState::json).collect();
+        let status = json!({ "archive": archives.first(), "archives": archives, "asked": self.was_asked, "state": state, "cluster": self.cluster, "leader": self.leader, "problems": self.problems, "slow_statements": statements::slow(&self.members), "members": members });
         print_lines(format_args!("{status:#}"))
     }
 }

@@ -5,6 +5,7 @@ mod archive;
 mod compare;
 mod nodes;
 mod outcome;
+mod owner;
 mod rendezvous;
 
 use std::path::PathBuf;
@@ -15,12 +16,14 @@ use clap::Args;
 use dqlite_protocol::verify::Check;
 use dqlite_wire::Role;
 
+use crate::archive::Location;
 use crate::connect;
 use crate::sources::archive::Access;
 use crate::terminal::progress::Progress;
 use compare::Comparison;
 use nodes::Nodes;
 use outcome::Outcome;
+use owner::OwnerCheck;
 
 #[derive(Args)]
 #[group(skip)]
@@ -53,8 +56,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyhow::Result<()> {
     ensure!(options.from.is_some() || !options.access.is_given(), "--identity and --timeline need --from");
     ensure!(!options.cluster.is_limited()?, "a certificate without limits expected, such as that of a node");
-    let patience = options.cluster.patience();
-    let mut nodes = Nodes::connect(&options.cluster.cluster()?, patience, outcome)?;
+    let (cluster, patience) = (options.cluster.cluster()?, options.cluster.patience());
+    let mut nodes = Nodes::connect(&cluster, patience, outcome)?;
     nodes.scrub(outcome, progress);
     // This record dates the run in the metrics, so a clean one waits until the run is known to be complete.
     let is_damaged = outcome.has_findings();
@@ -70,14 +73,23 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
     nodes.record(Check::Replicas, outcome);
 
     if let Some(location) = &options.from {
-        let source =
-            archive::Source { location, access: &options.access, timeline: nodes.timeline(), patience };
+        let owner = OwnerCheck {
+            cluster: &cluster,
+            history: nodes.timeline(),
+            location: Location::name(location),
+            patience,
+        };
+        let (source, mut dispute) = (archive::Source { location, access: &options.access, owner }, None);
         let compared = comparison.context("no replica to compare it with");
-        match compared.and_then(|expected| source.compare(&expected, progress)) {
-            Ok(findings) => outcome.add(Check::Archive, None, findings),
+        match compared.and_then(|expected| source.compare(&expected, &mut dispute, progress)) {
+            Ok(findings) => {
+                findings.into_iter().for_each(|findings| outcome.add(Check::Archive, None, findings))
+            }
             Err(error) => outcome.fail(None, format!("the archive: {error:#}")),
         }
         nodes.record(Check::Archive, outcome);
+        // The nodes do not keep it: the archiver reports it, and only for as long as it lasts.
+        dispute.into_iter().for_each(|finding| outcome.add_about_archive(finding));
     } else if options.clear_archive_findings {
         nodes.clear(Check::Archive, outcome);
     }

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use dqlite_archive::{Archiver, ArchiverOptions, Host, Store, forget_archive};
-use dqlite_settings::{ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_RECIPIENT};
+use dqlite_settings::{ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT};
 use dqlite_wire::Cluster;
 
 use super::Start;
@@ -19,13 +19,11 @@ use crate::terminal::log;
 /// The value that takes a kept option back.
 const OFF: &str = "off";
 
-/// How long the archiver may delay the end of its node. Another node, or the next start, stores the rest.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// An archiver whose options are checked.
 #[derive(Clone)]
 pub struct ArchivePlan {
-    location: String,
+    /// `None` if it is mistyped.
+    location: Option<String>,
     store: Arc<dyn Store>,
     options: ArchiverOptions,
 }
@@ -40,6 +38,8 @@ impl ArchivePlan {
     ) -> anyhow::Result<Option<Self>> {
         let text = |setting| settings.options.text(setting).map(str::to_owned);
         let options = ArchiverOptions {
+            location: text(&ARCHIVE).map(Location::name).unwrap_or_default(),
+            reads_back: settings.options.is_on(&ARCHIVE_READ_BACK),
             interval: parse_interval(text(&ARCHIVE_INTERVAL).as_deref().unwrap_or(INTERVAL))
                 .context("--archive-interval")?,
             keep_for: parse_keep_for(text(&ARCHIVE_KEEP_FOR).as_deref().unwrap_or(KEEP_FOR))
@@ -56,7 +56,11 @@ impl ArchivePlan {
                 "--archive: this node archives nothing, since '{location}' does not exist and {mistake}: give \
                  s3://BUCKET/PREFIX or an existing directory"
             ));
-            return Ok(None);
+            return Ok(Some(Self {
+                location: None,
+                store: Arc::new(Mistyped { location, mistake }),
+                options,
+            }));
         }
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
             let path = std::path::absolute(path)?;
@@ -71,13 +75,15 @@ impl ArchivePlan {
         let store = Location::parse(location.as_ref())?
             .store()
             .context("--archive, which `--archive off` takes back")?;
-        Ok(Some(Self { location, store, options }))
+        Ok(Some(Self { location: Some(location), store, options }))
     }
 
     /// Starts the archiver. `own` is the cluster with this node as its only known server.
     pub fn start(&self, own: Cluster, id: u64) -> anyhow::Result<HostedArchiver> {
         // A store that is down must not keep the node from serving.
-        if let Err(error) = Location::parse(self.location.as_ref())?.prepare() {
+        if let Some(location) = &self.location
+            && let Err(error) = Location::parse(location.as_ref())?.prepare()
+        {
             log::warn(format_args!("--archive: {error:#}"));
         }
         let archiver = Archiver::start(
@@ -91,15 +97,54 @@ impl ArchivePlan {
     }
 }
 
-/// Whether this start takes a kept `--archive` back.
-pub fn is_turned_off(settings: &Settings, kept: &Settings) -> bool {
-    settings.options.text(&ARCHIVE) == Some(OFF) && kept.options.text(&ARCHIVE).is_some_and(|it| it != OFF)
+/// The store of a location that must not be created. The archiver reports it like any that does not work.
+struct Mistyped {
+    location: String,
+    mistake: &'static str,
 }
 
-/// Tells the members that no archive is expected. An archiver that still runs tells them otherwise within seconds.
-pub fn forget(own: Cluster) -> std::io::Result<()> {
+impl Mistyped {
+    fn refuse<T>(&self) -> anyhow::Result<T> {
+        let Self { location, mistake } = self;
+        bail!(
+            "'{location}' does not exist and {mistake}: restart the node with another --archive, or with --archive off"
+        )
+    }
+}
+
+impl Store for Mistyped {
+    fn create(&self, _: &str, _: &[u8]) -> anyhow::Result<bool> {
+        self.refuse()
+    }
+
+    fn read(&self, _: &str, _: usize) -> anyhow::Result<Option<Vec<u8>>> {
+        self.refuse()
+    }
+
+    fn list(&self, _: &str) -> anyhow::Result<Vec<String>> {
+        self.refuse()
+    }
+
+    fn delete(&self, _: &[String]) -> anyhow::Result<()> {
+        self.refuse()
+    }
+
+    fn describe(&self, _: &str) -> String {
+        self.location.clone()
+    }
+}
+
+/// The kept `--archive`, if this start replaces it or takes it back.
+pub fn ended_location(settings: &Settings, kept: &Settings) -> Option<String> {
+    let name =
+        |settings: &Settings| settings.options.text(&ARCHIVE).filter(|it| *it != OFF).map(Location::name);
+    name(kept).filter(|old| settings.options.text(&ARCHIVE).is_some() && name(settings).as_ref() != Some(old))
+}
+
+/// Tells the members to expect this location no more. An archiver that still uses it tells them otherwise within seconds.
+pub fn forget(own: Cluster, location: String) -> std::io::Result<()> {
     let tell = move || {
-        for error in forget_archive(&own) {
+        for error in forget_archive(&own, Some(location)) {
             log::info(format_args!("a member may still expect an archive: {error}"));
         }
     };
@@ -111,10 +156,8 @@ pub struct HostedArchiver {
 }
 
 impl HostedArchiver {
-    /// Stores what has been committed so far.
-    pub fn stop(self) {
-        if let Err(error) = archive::stop(&self.archiver, STOP_TIMEOUT) {
-            log::warn(format_args!("{error:#}"));
-        }
+    /// Succeeds once the archive has all entries up to this index.
+    pub fn finish(self, index: u64, limit: Duration) -> anyhow::Result<()> {
+        self.archiver.finish(index, limit)
     }
 }

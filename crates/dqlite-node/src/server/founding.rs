@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::{SettingValues, node_id};
-use dqlite_archive::{Target, succession};
+use dqlite_archive::{Target, ownership};
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_settings::RESTORE_IDENTITY;
 
@@ -104,7 +104,7 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     let keys = options.text(&RESTORE_IDENTITY).map(Path::new).map(optional::read_identities).transpose()?;
     discard_first_start(&plan.directory)?;
     let (store, restoration) = (location.patient_store()?, Restoration::begin(&plan.directory)?);
-    let Some(archive) = succession::to_continue(&store, keys.as_ref(), restoration.unfinished())? else {
+    let Some(archive) = ownership::to_continue(&store, keys.as_ref(), restoration.unfinished())? else {
         return Ok(State::Empty);
     };
     log::info(format_args!("restoring the cluster from {place}"));

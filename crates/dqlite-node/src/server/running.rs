@@ -107,8 +107,8 @@ pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> any
     super::network::renewal::watch(&network)?;
     let own = || cluster::through_own_network(&network, &plan.address);
     let archiver = plan.archive.as_ref().map(|archive| archive.start(own(), server.id().0)).transpose()?;
-    if plan.ends_archive {
-        super::archiver::forget(own())?;
+    if let Some(location) = plan.ended_archive.clone() {
+        super::archiver::forget(own(), location)?;
     }
     let signals = super::signals::forward();
     // Not before: whoever waits for this may send a signal at once.

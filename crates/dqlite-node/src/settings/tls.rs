@@ -32,6 +32,12 @@ pub struct Options {
 }
 
 impl Options {
+    /// Each option with its name.
+    #[must_use]
+    pub fn paths(&self) -> [(&'static str, &Option<PathBuf>); 3] {
+        [("cert", &self.cert), ("key", &self.key), ("ca", &self.ca)]
+    }
+
     /// Whether no file is named.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -27,6 +27,10 @@ impl Access {
         Archive::open(Location::parse(location.as_ref())?.patient_store()?, keys, self.timeline)
     }
 
+    pub fn has_timeline(&self) -> bool {
+        self.timeline.is_some()
+    }
+
     /// Whether any of the options is given.
     pub fn is_given(&self) -> bool {
         self.identity.is_some() || self.timeline.is_some()
@@ -109,10 +113,7 @@ pub fn replay(
         }
     }
     files.verify()?;
-    if let [_, .., newest] = archive.timelines()
-        && replay.moment().is_some_and(|moment| moment.position.history == newest.id())
-        && dqlite_archive::succession::is_unconfirmed(newest)?
-    {
+    if archive.timelines().len() > 1 && archive.ownership().is_unconfirmed(replay.timeline()) {
         progress.note("warning: this cluster began empty beside older data, which --timeline takes");
     }
     replay
@@ -121,11 +122,15 @@ pub fn replay(
         .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
     replay.doubts().iter().for_each(|doubt| progress.note(format_args!("warning: {doubt}")));
     let moment = replay.moment().context("the archive has no copy")?;
-    let (count, id) = (archive.timelines().len(), moment.position.history);
+    let (count, id) = (archive.timelines().len(), replay.timeline());
     let others: Vec<String> =
         archive.alternatives(target, id).iter().map(|id| format!("{id:016x}")).collect();
     if !others.is_empty() {
-        let reason = if target == Target::Newest { "is the newest" } else { "has commits around that time" };
+        let reason = match target {
+            Target::Newest if archive.ownership().claim_number() > 0 => "owns it",
+            Target::Newest => "is the newest",
+            Target::Time(_) | Target::At(_) | Target::Before(_) => "has commits around that time",
+        };
         progress.note(format_args!(
             "warning: the archive has {count} clusters, and {id:016x} {reason}; --timeline takes another: {}",
             others.join(", ")

@@ -68,7 +68,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
     let restored = RestoredNode { consensus: log, snapshot: (Index(0), Term(0)), databases: Vec::new() };
     let mut core = Core::new(config, restored, NOW).unwrap();
     core.set_cluster_files(
-        ClusterFiles { identity, moves: Moves::default(), expects_archive: false },
+        ClusterFiles { identity, moves: Moves::default(), expected_archives: None },
         false,
         NOW,
     );

@@ -1,10 +1,11 @@
-//! How current the archive is, as its archiver has told the members. The latest report counts: a member may have missed it.
+//! How current each archive is, as its archivers have told the members. The latest report counts: a member may have missed it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dqlite_archive::ownership::shell_word;
 use dqlite_archive::time::{show, spell};
-use dqlite_protocol::archived::ArchiveHealth;
-use dqlite_protocol::report::{Item, item};
+use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary};
 use serde_json::{Value, json};
 
 use super::member::Member;
@@ -14,6 +15,8 @@ const REPORT_AGE_MAX: u64 = 10;
 
 /// Times are seconds since 1970, or 0 if they are not known.
 pub struct ArchiveState {
+    /// Empty if only release 4 or 5 reports it.
+    location: String,
     commit: u64,
     complete: u64,
     now: u64,
@@ -23,27 +26,43 @@ pub struct ArchiveState {
 }
 
 impl ArchiveState {
-    /// `None` if no member expects an archive.
-    pub fn of(members: &[Member], now: u64) -> Option<Self> {
-        let age = |member: &Member| member.get(item::ARCHIVE_REPORT_AGE).filter(|age| *age <= REPORT_AGE_MAX);
-        let informed = members.iter().filter(|it| age(it).is_some()).min_by_key(|it| age(it));
-        let sources = informed.map_or(members, std::slice::from_ref);
-        let latest = |name: Item<u64>| sources.iter().filter_map(|member| member.get(name)).max();
-        latest(item::ARCHIVE_DUE)?;
-        let is_in_time = |member: &Member| match member.get(item::ARCHIVE_SECONDS_LEFT) {
-            Some(seconds) => seconds > 0,
-            None => member.get(item::ARCHIVE_DUE).is_some_and(|due| now <= due),
-        };
-        Some(Self {
-            commit: latest(item::ARCHIVE_COMMIT).unwrap_or(0),
-            complete: latest(item::ARCHIVE_COMPLETE).unwrap_or(0),
-            now,
-            is_stuck: !sources.iter().any(is_in_time),
-            health: informed.and_then(|member| member.answer.as_ref().ok()?.archive_health()),
-        })
+    /// The archives that any member expects. Those that are stuck come first.
+    pub fn of(members: &[Member], now: u64) -> Vec<Self> {
+        let mut reports: Vec<_> =
+            members.iter().filter_map(|it| Some(it.answer.as_ref().ok()?.archives())).collect();
+        // A node of release 4 or 5 repeats the same reports without their locations.
+        let has_names = |archives: &Vec<ArchiveSummary>| archives.iter().any(|it| !it.location.is_empty());
+        if reports.iter().any(has_names) {
+            reports.retain(has_names);
+        }
+        let mut locations = BTreeMap::<_, Vec<_>>::new();
+        reports
+            .into_iter()
+            .flatten()
+            .for_each(|it| locations.entry(it.location.clone()).or_default().push(it));
+        let mut states: Vec<_> =
+            locations.into_iter().map(|(name, all)| Self::merge(name, &all, now)).collect();
+        states.sort_by_key(|state| !state.is_stuck);
+        states
     }
 
-    pub fn lines(&self) -> Vec<String> {
+    fn merge(location: String, all: &[ArchiveSummary], now: u64) -> Self {
+        let age = |it: &ArchiveSummary| {
+            it.reported.as_ref().map(|(_, age)| *age).filter(|age| *age <= REPORT_AGE_MAX)
+        };
+        let informed = all.iter().filter(|it| age(it).is_some()).min_by_key(|it| (age(it), it.seconds_left));
+        let sources = informed.map_or(all, std::slice::from_ref);
+        Self {
+            location,
+            commit: sources.iter().map(|it| it.times.commit).max().unwrap_or(0),
+            complete: sources.iter().map(|it| it.times.complete).max().unwrap_or(0),
+            now,
+            is_stuck: !sources.iter().any(|it| it.seconds_left.map_or(now <= it.times.due, |left| left > 0)),
+            health: informed.and_then(|it| Some(it.reported.clone()?.0)),
+        }
+    }
+
+    pub fn lines(&self, with_location: bool) -> Vec<String> {
         let mut lines = vec![match (self.commit, &self.health) {
             (0, Some(_)) => "archive: nothing is stored yet".to_owned(),
             (0, None) => "archive: no stored commit is reported yet".to_owned(),
@@ -60,27 +79,43 @@ impl ArchiveState {
                 since.unwrap_or_default()
             )
         }));
+        if with_location {
+            lines.iter_mut().for_each(|line| line.push_str(&self.label()));
+        }
         lines
     }
 
-    pub fn problem(&self) -> Option<String> {
-        let advice = match &self.health {
-            Some(health) if !health.problem.is_empty() => return Some(health.problem.clone()),
-            Some(_) => "see the archiver's log",
-            None => {
-                "see the archiver's log, or start one; if archiving has ended on purpose, run dqlite-node archive --forget"
-            }
+    pub fn problems(&self, arguments: &str) -> Vec<String> {
+        let which = if self.location.is_empty() {
+            String::new()
+        } else {
+            format!(" --to {}", shell_word(&self.location))
         };
-        self.is_stuck.then(|| match self.complete {
-            0 => format!("the archive is stuck, or its first copy is not complete: {advice}"),
-            time => format!("the archive is stuck since {}: {advice}", date(time)),
-        })
+        let advice = match &self.health {
+            Some(health) if !health.problem.is_empty() => {
+                return health.problem.lines().map(str::to_owned).collect();
+            }
+            Some(_) => "see the archiver's log".to_owned(),
+            None => format!(
+                "see the archiver's log, or start one; if archiving has ended on purpose, run dqlite-node archive --forget{which}{arguments}"
+            ),
+        };
+        let label = self.label();
+        Vec::from_iter(self.is_stuck.then(|| match self.complete {
+            0 => format!("the archive is stuck, or its first copy is not complete{label}: {advice}"),
+            time => format!("the archive is stuck since {}{label}: {advice}", date(time)),
+        }))
+    }
+
+    fn label(&self) -> String {
+        if self.location.is_empty() { String::new() } else { format!(" (archive {})", self.location) }
     }
 
     pub fn json(&self) -> Value {
         let (known, health) =
             (|number: u64| (number > 0).then_some(number), self.health.clone().unwrap_or_default());
         json!({
+            "location": (!self.location.is_empty()).then_some(&self.location),
             "commit": known(self.commit),
             "complete": known(self.complete),
             "stuck": self.is_stuck,

@@ -1,5 +1,6 @@
 //! One round of questions to all servers, and the problems that their answers show.
 
+use std::collections::BTreeSet;
 use std::thread;
 
 use dqlite_protocol::report::check;
@@ -18,11 +19,18 @@ pub struct Survey {
     unlisted: Vec<Unlisted>,
     /// The error that names a given server of another cluster.
     stranger: Option<String>,
+    /// The options with which a remedy reaches the cluster.
+    arguments: String,
 }
 
 impl Survey {
     /// The leader is asked first: a member that is asked later and has as many entries does not lag.
-    pub fn ask(cluster: &Cluster, leader: Option<FoundLeader>, servers: &[Server]) -> Self {
+    pub fn ask(
+        cluster: &Cluster,
+        options: &connect::Options,
+        leader: Option<FoundLeader>,
+        servers: &[Server],
+    ) -> Self {
         let (leader, stranger) = leader.map_or((None, None), |it| (Some(it.connection), it.foreign));
         let address = leader.as_ref().map(|leader| leader.member_address().to_owned());
         let is_leader = |server: &Server| Some(&server.address) == address.as_ref();
@@ -44,7 +52,13 @@ impl Survey {
         });
         agreement::mark_foreign(&mut members);
         members.iter_mut().for_each(|member| member.compare(&report));
-        Self { leader: address, members, unlisted, stranger: stranger.map(|it| it.to_string()) }
+        Self {
+            leader: address,
+            members,
+            unlisted,
+            stranger: stranger.map(|it| it.to_string()),
+            arguments: options.arguments(),
+        }
     }
 
     /// Has the voters that do not lead connect to each other, as they must when the leader stops.
@@ -53,7 +67,7 @@ impl Survey {
         together(followers, |member| member.ask_again(check::LINKS));
     }
 
-    pub fn archive(&self) -> Option<ArchiveState> {
+    pub fn archives(&self) -> Vec<ArchiveState> {
         ArchiveState::of(&self.members, dqlite_wire::tls::now().try_into().unwrap_or(0))
     }
 
@@ -67,7 +81,9 @@ impl Survey {
         problems.extend(statements::problems(members));
         problems.extend(expiry::problems(members));
         problems.extend(extensions::problems(members, self.leader.as_deref()));
-        problems.extend(self.archive().as_ref().and_then(ArchiveState::problem));
+        problems.extend(
+            self.archives().iter().flat_map(|it| it.problems(&self.arguments)).collect::<BTreeSet<_>>(),
+        );
         if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::digest::file_digest;
-use dqlite_archive::{Archive, Place, Target};
+use dqlite_archive::{Archive, DamagedReplay, Place, Target, Timeline};
 use dqlite_protocol::Position;
 use dqlite_protocol::verify::Finding;
 use dqlite_replica::DatabaseFiles;
 
 use super::compare::{Comparison, difference};
+use super::owner::{OwnerCheck, end_of};
 use crate::sources::archive::Access;
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
@@ -21,13 +22,13 @@ use crate::terminal::progress::Progress;
 const POLL: Duration = Duration::from_millis(500);
 
 const ACTION: &str = "take a backup, archive to a new location, and verify that with --from";
+const DAMAGE_ACTION: &str = "a running archiver now makes a new base: then run this verification again";
 
 pub struct Source<'a> {
     pub location: &'a Path,
     pub access: &'a Access,
-    pub timeline: u64,
-    /// How long the archive may stand still before the entry.
-    pub patience: Duration,
+    /// Its patience is also how long the archive may stand still before the entry.
+    pub owner: OwnerCheck<'a>,
 }
 
 struct Replayed {
@@ -37,20 +38,46 @@ struct Replayed {
 }
 
 impl Source<'_> {
-    /// Returns the findings. An error means that the archive could not be checked.
-    pub fn compare(&self, expected: &Comparison, progress: &Progress) -> anyhow::Result<Vec<Finding>> {
+    /// Returns the findings about the content, unless no timeline has this cluster's. An error means that it could not be
+    /// checked. `dispute` gets the reason why a plain restore may take another cluster.
+    pub fn compare(
+        &self,
+        expected: &Comparison,
+        dispute: &mut Option<Finding>,
+        progress: &Progress,
+    ) -> anyhow::Result<Option<Vec<Finding>>> {
         progress.stage("waiting for the archive", None);
-        let (archive, end) = self.wait_for(expected.changed)?;
-        let wanted = Position::new(self.timeline, expected.term, expected.index);
+        let archive = self.open()?;
+        let own = self.owner.own_timeline(&archive)?;
+        if own.is_none() || !self.access.has_timeline() {
+            *dispute = self.owner.finding(&archive, own)?;
+        }
+        let Some(own) = own else { return Ok(None) };
+        let (archive, end) = self.wait_for(archive, own, expected.changed)?;
+        self.compare_content(archive, end, expected, progress).map(Some)
+    }
+
+    fn compare_content(
+        &self,
+        archive: Archive,
+        end: Option<Position>,
+        expected: &Comparison,
+        progress: &Progress,
+    ) -> anyhow::Result<Vec<Finding>> {
+        let wanted = Position::new(self.owner.history, expected.term, expected.index);
         let position = end.filter(|end| end.index < wanted.index).unwrap_or(wanted);
         let scratch = tempfile::Builder::new().prefix("dqlite-verify.").tempdir()?;
         let (directory, progress) = (scratch.path().join("databases"), progress.clone());
         let Replayed { damage, digests } =
             until_signal(move || read(&archive, position, &directory, &progress))?;
 
-        let finding =
-            |database: &[u8], text| Finding { database: database.to_vec(), text, action: ACTION.to_owned() };
-        let mut findings: Vec<Finding> = damage.into_iter().map(|text| finding(b"", text)).collect();
+        let finding = |database: &[u8], text, action: &str| Finding {
+            database: database.to_vec(),
+            text,
+            action: action.to_owned(),
+        };
+        let mut findings: Vec<Finding> =
+            damage.into_iter().map(|text| finding(b"", text, DAMAGE_ACTION)).collect();
         let Some(digests) = digests else { return Ok(findings) };
         for name in digests.keys().chain(expected.accepted.keys()).collect::<BTreeSet<_>>() {
             let own = digests.get(name).copied();
@@ -66,7 +93,7 @@ impl Source<'_> {
                 );
                 break;
             }
-            findings.push(finding(name, difference(own, "the nodes", expected.index)));
+            findings.push(finding(name, difference(own, "the nodes", expected.index), ACTION));
         }
         Ok(findings)
     }
@@ -78,22 +105,25 @@ impl Source<'_> {
         if is_whole { Ok(archive) } else { self.access.open(self.location) }
     }
 
-    /// Opens the archive once it has this entry or stands still. Returns it with its last position.
-    fn wait_for(&self, index: u64) -> anyhow::Result<(Archive, Option<Position>)> {
+    /// Opens the archive again until the timeline has this entry or stands still. Returns only that, with its last position.
+    fn wait_for(
+        &self,
+        mut archive: Archive,
+        timeline: u64,
+        index: u64,
+    ) -> anyhow::Result<(Archive, Option<Position>)> {
         let (mut reached, mut advanced) = (None, Instant::now());
         loop {
-            let archive = self.open()?;
-            let own = archive.timelines().iter().find(|it| it.id() == self.timeline).with_context(|| {
-                format!("{} has nothing of this cluster, {:016x}", self.location.display(), self.timeline)
-            })?;
-            let end = own.spans().last().map(|span| span.end().position);
+            archive = archive.only(timeline);
+            let end = archive.timelines().first().and_then(end_of);
             if end != reached {
                 (reached, advanced) = (end, Instant::now());
             }
-            if end.is_some_and(|end| end.index >= index) || advanced.elapsed() >= self.patience {
+            if end.is_some_and(|end| end.index >= index) || advanced.elapsed() >= self.owner.patience {
                 return Ok((archive, end));
             }
             dqlite_wire::pause(POLL);
+            archive = self.open()?;
         }
     }
 }
@@ -108,8 +138,8 @@ fn read(
         .with_context(|| format!("{}: cannot write there", directory.display()))?;
     replay(archive, position, &mut files, progress).or_else(|error| {
         // This tells damage from a store that is down, a missing key or a full disk here.
-        progress.stage("looking for damage", None);
-        let damage = archive.verify(&mut files, |_| {})?;
+        let met = error.downcast_ref::<DamagedReplay>().map(ToString::to_string);
+        let damage = Vec::from_iter(met.or_else(|| damaged_end(archive)));
         if damage.is_empty() { Err(error) } else { Ok(Replayed { damage, digests: None }) }
     })
 }
@@ -133,7 +163,11 @@ fn replay(
     for (name, path) in files.paths() {
         digests.extend(file_digest(&File::open(path)?)?.map(|digest| (name.to_vec(), digest)));
     }
-    let own = archive.timelines().iter().filter(|timeline| timeline.id() == position.history);
-    let damage = own.flat_map(|timeline| timeline.damage()).chain(replay.bypassed()).map(ToString::to_string);
+    // Older damage does not keep the newest state from being restored: `history --verify` is for that.
+    let damage = damaged_end(archive).into_iter().chain(replay.bypassed().iter().map(ToString::to_string));
     Ok(Replayed { damage: Vec::from_iter(damage.collect::<BTreeSet<_>>()), digests: Some(digests) })
+}
+
+fn damaged_end(archive: &Archive) -> Option<String> {
+    archive.timelines().iter().find_map(Timeline::damaged_end).map(ToString::to_string)
 }

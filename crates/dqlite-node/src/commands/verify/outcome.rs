@@ -30,6 +30,10 @@ impl Outcome {
         self.checks.insert((check, node.map(str::to_owned)), findings);
     }
 
+    pub fn add_about_archive(&mut self, finding: Finding) {
+        self.checks.entry((Check::Archive, None)).or_default().push(finding);
+    }
+
     /// Something cannot be checked by its nature.
     pub fn skip(&mut self, node: Option<&str>, reason: impl Into<String>) {
         self.unchecked.push((node.map(str::to_owned), reason.into()));

@@ -1,0 +1,220 @@
+//! An archiver between its sessions: it finds the cluster's timeline, stands by, or begins to write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dqlite_protocol::archived::Branch;
+use dqlite_protocol::report::item;
+use dqlite_wire::follow::{CopyReason, FollowEvent};
+
+use super::Host;
+use super::context::{Context, history_of};
+use super::session::{SessionEnd, WriterSession};
+use super::stand_by::{self, StandBy};
+use crate::decisions::health::{Activity, Phase};
+use crate::decisions::resume::{ArchiverFault, Divergence, Reaction};
+use crate::decisions::{POLL, RETRY};
+use crate::format::header::RecordHeader;
+use crate::log::{self, Log};
+use crate::seeded::{self, ArchiveBug};
+use crate::write::Appender;
+use crate::{Moment, ownership};
+
+/// For nodes that do not report theirs.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+const AT_ONCE: DriverStep = DriverStep::Wait(Duration::ZERO);
+
+/// What the caller does next.
+pub enum DriverStep {
+    /// Call [`Driver::step`] after this time.
+    Wait(Duration),
+    /// Run this, and call [`Driver::end_session`].
+    Run(Box<WriterSession>),
+    End(Result<(), ArchiverFault>),
+}
+
+#[derive(Clone, Copy)]
+enum Role {
+    /// Checks the store, and finds out the cluster's identity.
+    Start,
+    Write,
+    StandBy,
+}
+
+pub struct Driver {
+    context: Arc<Context>,
+    role: Role,
+    branch: Branch,
+    stand_by: StandBy,
+    divergence: Divergence,
+}
+
+impl Driver {
+    pub fn new(context: Arc<Context>) -> Self {
+        let (place, keep_for) = (context.store.describe(""), crate::time::spell(context.options.keep_for));
+        context.inform(format_args!("the archive in {place} keeps every moment for {keep_for}"));
+        let stand_by = StandBy::new(Arc::clone(&context));
+        Self {
+            context,
+            role: Role::Start,
+            branch: Branch::default(),
+            stand_by,
+            divergence: Divergence::default(),
+        }
+    }
+
+    pub fn step(&mut self) -> DriverStep {
+        let step = match self.role {
+            _ if self.context.is_finished_at(0) => Ok(self.finished()),
+            Role::Start => self.start(),
+            Role::StandBy if !self.context.is_finishing() => self.wait(),
+            Role::StandBy | Role::Write => self.write(),
+        };
+        step.unwrap_or_else(|fault| self.react(fault))
+    }
+
+    pub fn end_session(&mut self, end: Result<SessionEnd, ArchiverFault>) -> DriverStep {
+        self.context.enter(Phase::Preparing);
+        match end {
+            Ok(SessionEnd::Finished) => self.finished(),
+            Ok(SessionEnd::Interrupted) => AT_ONCE,
+            // The next session would ask for the same copy at once.
+            Ok(SessionEnd::NodeDamaged) => DriverStep::Wait(RETRY * 10),
+            Err(fault) => self.react(fault),
+        }
+    }
+
+    /// The archive has the index at which the archiver was to end.
+    fn finished(&self) -> DriverStep {
+        let loss = self.context.health(|it| it.loss()).filter(|_| !self.context.is_finished_at(0));
+        match loss {
+            // Scripts empty a location and archive to it again, and rely on the exit status 0.
+            Some(reason) if self.context.host == Host::Command => {
+                self.context.warn(format_args!("the last commits may not be in the archive yet: {reason}"));
+            }
+            Some(reason) => return DriverStep::End(Err(ArchiverFault::Unrestorable(reason))),
+            None => {}
+        }
+        DriverStep::End(Ok(()))
+    }
+
+    fn react(&mut self, fault: ArchiverFault) -> DriverStep {
+        let context = &self.context;
+        match fault.reaction(context.host == Host::Command, context.is_finishing()) {
+            Reaction::StandBy => {
+                context.inform("another archiver writes the archive, so this one stands by");
+                context.enter(Phase::StandingBy(None));
+                self.role = Role::StandBy;
+                // The leader's archiver tries again, and two nodes may take themselves for the leader.
+                DriverStep::Wait(POLL)
+            }
+            Reaction::Retry(activity, pause) => {
+                context.enter(Phase::Preparing);
+                activity.into_iter().for_each(|activity| context.fail(activity, &fault));
+                DriverStep::Wait(pause)
+            }
+            Reaction::GiveUp => DriverStep::End(Err(fault)),
+        }
+    }
+
+    fn start(&mut self) -> Result<DriverStep, ArchiverFault> {
+        let context = &self.context;
+        log::mark(context.store.as_ref())?;
+        context.succeed(Activity::Store);
+        if context.is_finishing() {
+            // A node without a leader sends no copy, and the archive may need none.
+            let identity = context.world.report().and_then(|report| report.get(item::CLUSTER_RECORD));
+            (self.branch, self.role) = (Branch::first(identity.map_or(0, |it| it.id.0)), Role::Write);
+            return Ok(AT_ONCE);
+        }
+        let first = context.first_event(context.world.follow(None).as_mut(), u64::MAX)?;
+        if let Some(history) = first.as_ref().and_then(history_of) {
+            self.branch = Branch::first(history);
+            self.role = if stand_by::starts_at_once(context) { Role::Write } else { Role::StandBy };
+        }
+        Ok(AT_ONCE)
+    }
+
+    fn wait(&mut self) -> Result<DriverStep, ArchiverFault> {
+        let pause = self.stand_by.step(&mut self.branch)?;
+        if pause.is_none() {
+            self.role = Role::Write;
+        }
+        Ok(DriverStep::Wait(pause.unwrap_or_default()))
+    }
+
+    /// Begins a session at the end of the timeline.
+    fn write(&mut self) -> Result<DriverStep, ArchiverFault> {
+        let context = Arc::clone(&self.context);
+        context.enter(Phase::Preparing);
+        let report = context.world.report().unwrap_or_default();
+        self.branch = self.branch.or_later(context.remembered_in(&report));
+        let (branch, log) = (self.branch, context.log(self.branch));
+        let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
+        let last = appender.last();
+        let mut stream = context.world.follow(last.map(|last| last.to.position));
+        let stored = last.map_or(0, |last| last.to.position.index);
+        let Some(first) = context.first_event(stream.as_mut(), stored)? else {
+            return Ok(self.finished());
+        };
+        if let Some(other) = history_of(&first).filter(|history| *history != branch.history) {
+            self.branch = Branch::first(other);
+            return Ok(AT_ONCE);
+        }
+        if context.options.keys.is_none() && last.is_some_and(|last| last.base.keys != 0) {
+            return Err(ArchiverFault::NoKeys);
+        }
+        let copy = if let FollowEvent::CopyBegin { reason, .. } = first { Some(reason) } else { None };
+        match (copy, last, damage) {
+            (None, ..) if context.is_finished_at(stored) => return Ok(self.finished()),
+            (Some(CopyReason::OtherHistory), Some(last), _) => {
+                let timeout = report.get(item::ELECTION_TIMEOUT_MS).map(Duration::from_millis);
+                return self.fork(last.to, timeout.unwrap_or(ELECTION_TIMEOUT));
+            }
+            (Some(_), ..) if !appender.is_at_end()? => return Ok(AT_ONCE),
+            (_, _, Some(damage)) => context.fail(Activity::Repair, damage),
+            (Some(_), Some(RecordHeader { to: last, .. }), _) => {
+                context.warn(format_args!(
+                    "the archive gets a gap after {last}: no node's log reaches back that far"
+                ));
+            }
+            _ => {}
+        }
+        let continued = last.filter(|_| copy.is_none());
+        let has_foreign_keys = continued.map_or(Ok(false), |last| self.mixes_keys(&log, &last))?;
+        context.health(|it| it.handle_end(last, has_foreign_keys));
+        // A claim precedes the first record. Otherwise upkeep reads the claims, which would delay a takeover here.
+        if copy.is_some() {
+            let dispute = context.settle_ownership(branch)?.dispute(log.timeline, branch.history);
+            context.health(|it| it.handle_ownership(branch, dispute));
+        }
+        context.succeed(Activity::Store);
+        context.succeed(Activity::Resume);
+        self.divergence.handle_agreement(branch);
+        Ok(DriverStep::Run(Box::new(WriterSession::new(&context, branch, appender, (stream, &first)))))
+    }
+
+    /// Leaves a timeline whose `last` commit the cluster denies.
+    fn fork(&mut self, last: Moment, election_timeout: Duration) -> Result<DriverStep, ArchiverFault> {
+        let fork = self.divergence.handle_denial(self.branch, election_timeout, self.context.world.now());
+        let fork = fork.ok_or(ArchiverFault::Foreign(last))?;
+        let log = self.context.log(fork.branch);
+        if !fork.were_both_alive && log.newest_below(u64::MAX)?.is_none() {
+            ownership::mark_unconfirmed(log.store.as_ref(), log.timeline)?;
+        }
+        self.branch = fork.branch;
+        Ok(AT_ONCE)
+    }
+
+    /// Whether the newest state needs other keys than this archiver's. Later writers are told if it will need several.
+    fn mixes_keys(&self, log: &Log, last: &RecordHeader) -> anyhow::Result<bool> {
+        if seeded::has(ArchiveBug::NewKeyGetsNoBase) {
+            Ok(false)
+        } else if last.base.keys == self.context.keys() {
+            log.has_mixed_keys(last.base.number)
+        } else {
+            log.mark_mixed_keys(last.base.number).map(|()| true)
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The environment of an archiver that runs against real nodes.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use dqlite_cluster::Origin;
+use dqlite_protocol::report::Report;
+use dqlite_wire::follow::{FollowError, FollowEvent, FollowOptions, Follower, Position};
+use dqlite_wire::{Cluster, Connection, NodeView};
+
+use super::context::{CommitStream, Environment};
+use crate::Notice;
+use crate::decisions::POLL;
+
+/// The least time between two batches of entries. Fewer batches cost the node less.
+const PACE: Duration = Duration::from_millis(50);
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct Live {
+    cluster: Cluster,
+    pace: Duration,
+    started: Instant,
+    /// To the first of the given servers that answers.
+    connection: Mutex<Option<Connection>>,
+    output: fn(Notice),
+}
+
+impl Live {
+    pub fn new(cluster: Cluster, interval: Duration, output: fn(Notice)) -> Self {
+        Self {
+            cluster,
+            pace: PACE.min(interval / 10),
+            started: Instant::now(),
+            connection: Mutex::default(),
+            output,
+        }
+    }
+
+    fn ask<T>(&self, request: fn(&mut Connection) -> Result<T, dqlite_wire::Error>) -> Option<T> {
+        let kept = || self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = kept().take();
+        let others = self.cluster.servers().iter().filter_map(|address| self.cluster.connect(address).ok());
+        let (answer, connection) =
+            first.into_iter().chain(others).find_map(|mut it| Some((request(&mut it).ok()?, it)))?;
+        *kept() = Some(connection);
+        Some(answer)
+    }
+}
+
+impl Environment for Live {
+    fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    fn wall(&self) -> Duration {
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    }
+
+    fn follow(&self, after: Option<Position>) -> Box<dyn CommitStream> {
+        let options = FollowOptions { after, databases: Vec::new(), copy_after_gap: true, pace: self.pace };
+        Box::new(Follower::new(self.cluster.clone(), options))
+    }
+
+    fn leader(&self) -> Option<u64> {
+        self.ask(Connection::leader)?.map(|(id, _)| id)
+    }
+
+    fn report(&self) -> Option<Report> {
+        self.ask(Connection::node_report)
+    }
+
+    fn leader_report(&self) -> Option<Report> {
+        self.cluster.leader(LEADER_TIMEOUT).ok()?.node_report().ok()
+    }
+
+    fn began_empty(&self) -> anyhow::Result<bool> {
+        let identity =
+            NodeView::ask(&mut self.cluster.leader(LEADER_TIMEOUT)?)?.and_then(|it| it.view.identity);
+        Ok(identity.is_some_and(|it| matches!(it.origin, Origin::Founded | Origin::Bootstrapped)))
+    }
+
+    fn notify(&self, notice: Notice) {
+        (self.output)(notice);
+    }
+}
+
+impl CommitStream for Follower {
+    fn next_event(&mut self) -> Result<Option<FollowEvent>, FollowError> {
+        Follower::next_event(self, POLL)
+    }
+
+    fn damaged_server(&self) -> Option<&str> {
+        Follower::damaged_server(self)
+    }
+}

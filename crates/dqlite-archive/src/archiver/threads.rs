@@ -1,0 +1,128 @@
+//! The threads of an archiver. They repeat the steps of the other modules, and decide nothing.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread::{self, Builder};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dqlite_wire::Cluster;
+
+use super::context::Context;
+use super::driver::{Driver, DriverStep};
+use super::live::Live;
+use super::pipeline::Pipeline;
+use super::session::{SessionEnd, StoreStep, WriterSession};
+use super::{ArchiverOptions, Host, report};
+use crate::decisions::RETRY;
+use crate::decisions::resume::ArchiverFault;
+use crate::{Notice, Store};
+
+/// A handle to an archiver's threads.
+pub struct Archiver {
+    context: Arc<Context>,
+    outcome: Receiver<Result<(), ArchiverFault>>,
+}
+
+impl Archiver {
+    /// Starts the archiver. `log` gets the lines for the operator.
+    pub fn start(
+        store: Arc<dyn Store>,
+        cluster: Cluster,
+        options: ArchiverOptions,
+        host: Host,
+        log: fn(Notice),
+    ) -> io::Result<Self> {
+        let writer = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+        let name = match host {
+            Host::Node(_) => format!("node {}", cluster.servers().concat()),
+            Host::Command => format!("archiver process {}", std::process::id()),
+        };
+        let world = Box::new(Live::new(cluster.clone(), options.interval, log));
+        let context = Arc::new(Context::new(store, world, options, (host, name), writer));
+        let (shared, (sender, outcome)) = (Arc::clone(&context), channel());
+        Builder::new().name("archive-follow".to_owned()).spawn(move || sender.send(run(&shared)))?;
+        let shared = Arc::clone(&context);
+        Builder::new().name("archive-report".to_owned()).spawn(move || report::run(&shared, &cluster))?;
+        Ok(Self { context, outcome })
+    }
+
+    /// Ends the archiver. Succeeds once the store has all entries up to this index, by whichever writer.
+    pub fn finish(&self, index: u64, limit: Duration) -> anyhow::Result<()> {
+        self.context.finish(index);
+        self.wait(limit).unwrap_or_else(|| Err(anyhow!("no answer in {} s", limit.as_secs())))
+    }
+
+    /// The outcome, if the archiver ends within `limit`. Without [`Self::finish`], that is an error which time does not cure.
+    #[must_use]
+    pub fn wait(&self, limit: Duration) -> Option<anyhow::Result<()>> {
+        match self.outcome.recv_timeout(limit) {
+            Ok(outcome) => Some(outcome.map_err(Into::into)),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => Some(Err(anyhow!("the archiver has ended"))),
+        }
+    }
+}
+
+fn run(context: &Arc<Context>) -> Result<(), ArchiverFault> {
+    let mut driver = Driver::new(Arc::clone(context));
+    let mut step = driver.step();
+    loop {
+        step = match step {
+            DriverStep::Wait(time) => {
+                context.pause(time);
+                driver.step()
+            }
+            DriverStep::Run(session) => driver.end_session(run_session(context, *session)),
+            DriverStep::End(outcome) => return outcome,
+        };
+    }
+}
+
+/// A slow store does not hold up the stream, and upkeep holds up neither.
+fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, ArchiverFault> {
+    let WriterSession { pipeline, mut receiver, mut uploader, mut upkeep } = session;
+    let store = || {
+        let _closing = Closing(&pipeline);
+        loop {
+            match uploader.step()? {
+                StoreStep::Stored => {}
+                StoreStep::Idle(due_in) => pipeline.wait_for_chunk(due_in),
+                StoreStep::Failed => context.pause(RETRY),
+                StoreStep::Done => return Ok(()),
+            }
+        }
+    };
+    let shared = Arc::clone(&pipeline);
+    let keep_up = move || {
+        loop {
+            let last = shared.last();
+            let Some(pause) = upkeep.step() else { return };
+            shared.wait_for_news(last, pause);
+        }
+    };
+    thread::scope(|scope| {
+        let (closing, named) = (Closing(&pipeline), |name: &str| Builder::new().name(name.to_owned()));
+        let storing = named("archive-store").spawn_scoped(scope, store).map_err(anyhow::Error::from)?;
+        // It is not joined: it may be in the middle of a long deletion, which is safe at any time.
+        named("archive-upkeep").spawn(keep_up).map_err(anyhow::Error::from)?;
+        let end = loop {
+            pipeline.wait_for_space();
+            if let Some(end) = receiver.step().transpose() {
+                break end;
+            }
+        };
+        drop((closing, receiver));
+        storing.join().map_err(|_| anyhow!("the thread that stores has failed"))?.and(end)
+    })
+}
+
+/// Ends the session when a thread leaves it, for whatever reason.
+struct Closing<'a>(&'a Pipeline);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}

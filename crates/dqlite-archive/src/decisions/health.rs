@@ -1,0 +1,357 @@
+//! What an archiver tells the nodes and its log: would a plain restore, with the current key, give the newest state?
+//!
+//! The lag is measured with log indexes and the monotonic clock, so no wall clock can hide or fake it.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::time::Duration;
+
+use dqlite_protocol::archived::{ArchiveHealth, Archived, Branch};
+
+use super::TAKEOVER;
+use super::claims::Dispute;
+use crate::format::header::{Base, RecordHeader};
+use crate::seeded::{self, ArchiveBug};
+use crate::{Damage, Moment};
+
+/// How far the archive may lag, beside two intervals, before it counts as stuck. It allows for an election and a takeover.
+const LAG_MAX: Duration = Duration::from_secs(30);
+
+/// The least time between two lines about a failure that goes on.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Limit for samples of the cluster's progress. Older ones are far beyond the allowed lag.
+const SAMPLES_MAX: usize = 4096;
+
+/// A line for the operator.
+pub enum Notice {
+    Info(String),
+    Warning(String),
+}
+
+/// What can fail for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Follow,
+    Store,
+    /// Continuing what the archive has.
+    Resume,
+    /// Making the newest state restorable again.
+    Repair,
+    /// Finding out who owns the location.
+    Watch,
+    Audit,
+    ReadBack,
+    Base,
+    /// Storing one part of a base.
+    BasePart,
+    Expire,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub enum Phase {
+    /// It does not know the state of the archive yet, and reports only bad news.
+    Preparing,
+    /// It makes a copy, before which it can store no commit.
+    Copying,
+    Writing,
+    /// Another archiver reports. If that knows the same store by another name, this one repeats its report.
+    StandingBy(Option<Box<(Archived, ArchiveHealth)>>),
+}
+
+/// What does not change while an archiver runs.
+pub struct HealthConfig {
+    /// A random number that tells this archiver from others.
+    pub writer: u64,
+    /// Where it runs, for the operator.
+    pub host: String,
+    pub location: String,
+    pub interval: Duration,
+    pub keep_for: Duration,
+}
+
+struct Failure {
+    activity: Activity,
+    text: String,
+    since: Duration,
+    logged: Duration,
+}
+
+impl Failure {
+    /// What `status` says about it, if anything. It `lasts` if it is more than a hiccup of the store.
+    fn problem(&self, lasts: bool) -> Option<String> {
+        let (counts, effect) = match self.activity {
+            // The first shows as lag. The second loses nothing, and stores forbid it on purpose.
+            Activity::Follow | Activity::Expire => return None,
+            Activity::Store => (lasts, "is stuck"),
+            Activity::Resume => (true, "is stuck"),
+            Activity::Repair => (true, "cannot restore the newest state"),
+            Activity::Watch | Activity::Audit | Activity::ReadBack => (lasts, "cannot be checked"),
+            Activity::Base | Activity::BasePart => (lasts, "gets no new base"),
+        };
+        counts.then(|| format!("the archive {effect}: {}", self.text))
+    }
+}
+
+/// What one session has found in the store.
+#[derive(Default)]
+struct Findings {
+    last: Option<RecordHeader>,
+    whole_since: Option<Moment>,
+    /// While this base is the newest, a restore needs other keys than the current ones.
+    foreign_keys: Option<u64>,
+    /// `None` until the claims are read.
+    ownership: Option<Result<(), Dispute>>,
+}
+
+pub struct ArchiverHealth {
+    config: HealthConfig,
+    phase: Phase,
+    /// When it started, or last stood by.
+    active_since: Duration,
+    found: Findings,
+    /// The branch for which the claims were last read, and the result.
+    archived: Option<(Branch, Option<Dispute>)>,
+    /// The last base that could not be restored with its entries. The next session may not find that out soon.
+    damaged: Option<(Base, Damage)>,
+    /// The archive has every commit up to then.
+    complete_at: Option<Duration>,
+    /// Indexes that the archive has not reached, and when the cluster had no later ones.
+    samples: VecDeque<(u64, Duration)>,
+    failing: Vec<Failure>,
+    notices: VecDeque<Notice>,
+}
+
+impl ArchiverHealth {
+    pub fn new(config: HealthConfig) -> Self {
+        Self {
+            config,
+            phase: Phase::Preparing,
+            active_since: Duration::ZERO,
+            found: Findings::default(),
+            archived: None,
+            damaged: None,
+            complete_at: None,
+            samples: VecDeque::new(),
+            failing: Vec::new(),
+            notices: VecDeque::new(),
+        }
+    }
+
+    /// What to tell the nodes, if anything. `wall` is the time since 1970.
+    pub fn report(&self, now: Duration, wall: Duration) -> Option<(Archived, ArchiveHealth)> {
+        let (HealthConfig { writer, interval, keep_for, .. }, found) = (&self.config, &self.found);
+        let location = if seeded::has(ArchiveBug::LocationIsNotNamed) { "" } else { &self.config.location };
+        let (writer, location) = (*writer, location.to_owned());
+        let lag = now.saturating_sub(self.complete_at.unwrap_or_default().max(self.active_since));
+        let (in_time, problem) = ((*interval * 2 + LAG_MAX).saturating_sub(lag).as_secs(), self.problem(now));
+        let seconds_left = if problem.is_some() { 0 } else { in_time };
+        let is_working = match &self.phase {
+            Phase::StandingBy(repeated) => {
+                let (times, other) = repeated.as_deref()?.clone();
+                return Some((times, ArchiveHealth { writer, location, is_storing: false, ..other }));
+            }
+            Phase::Preparing if seconds_left > 0 || seeded::has(ArchiveBug::FailedStartIsSilent) => {
+                return None;
+            }
+            Phase::Copying | Phase::Writing if seconds_left > 0 && found.ownership.is_none() => return None,
+            Phase::Preparing => false,
+            Phase::Copying => true,
+            Phase::Writing => in_time > 0,
+        };
+        let times = Archived {
+            commit: found.last.map_or(0, |last| last.to.time_us / 1_000_000),
+            complete: self.complete_at.map_or(0, |at| wall.saturating_sub(now.saturating_sub(at)).as_secs()),
+            due: if seconds_left > 0 {
+                wall.as_secs() + seconds_left
+            } else {
+                wall.saturating_sub(LAG_MAX).as_secs().max(1)
+            },
+        };
+        let (since, last) =
+            (found.whole_since.unwrap_or_default(), found.last.filter(|_| self.phase == Phase::Writing));
+        let health = ArchiveHealth {
+            writer,
+            is_storing: is_working && self.failing_since(Activity::Store).is_none(),
+            seconds_left,
+            keep_for: keep_for.as_secs(),
+            since: since.time_us.div_ceil(1_000_000),
+            since_index: since.position.index,
+            record: last.map_or(0, |last| last.number),
+            upload: last.map_or(0, |last| last.upload),
+            problem: problem.or_else(|| (in_time == 0).then(|| self.lag_problem(lag))).unwrap_or_default(),
+            location,
+            branch: self.branch(),
+        };
+        Some((times, health))
+    }
+
+    pub fn poll_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    /// What this archiver has archived in its location.
+    pub fn branch(&self) -> Option<Branch> {
+        self.archived.as_ref().map(|(branch, _)| *branch)
+    }
+
+    /// Whether only a new base lets the current keys restore the newest state.
+    pub fn needs_new_keys(&self) -> bool {
+        self.found.last.is_some_and(|last| Some(last.base.number) == self.found.foreign_keys)
+    }
+
+    /// The newest base by its number, if it or its entries are known to be damaged.
+    pub fn known_damage(&self) -> Option<(u64, Damage)> {
+        let (base, damage) = self.damaged.as_ref()?;
+        (self.found.last?.base == *base).then(|| (base.number, damage.clone()))
+    }
+
+    /// Why the commits that were stored last may be lost all the same.
+    pub fn loss(&self) -> Option<String> {
+        let dispute = self.archived.as_ref().and_then(|(_, dispute)| dispute.as_ref());
+        let elsewhere = dispute.filter(|it| **it == Dispute::ClaimMissing).map(ToString::to_string);
+        let foreign =
+            || self.failing.iter().find(|it| it.activity == Activity::Resume).map(|it| it.text.clone());
+        elsewhere.or_else(foreign).or_else(|| Some(self.known_damage()?.1.to_string()))
+    }
+
+    pub fn failing_since(&self, activity: Activity) -> Option<Duration> {
+        self.failing.iter().find(|it| it.activity == activity).map(|it| it.since)
+    }
+
+    pub fn handle_phase(&mut self, phase: Phase, now: Duration) {
+        if matches!(self.phase, Phase::StandingBy(_)) && !matches!(phase, Phase::StandingBy(_)) {
+            self.active_since = now;
+            self.failing.clear();
+        }
+        self.phase = phase;
+    }
+
+    /// Takes the end of the archive, as a new session finds it.
+    pub fn handle_end(&mut self, last: Option<RecordHeader>, has_foreign_keys: bool) {
+        let foreign_keys = last.filter(|_| has_foreign_keys).map(|last| last.base.number);
+        self.found = Findings { last, foreign_keys, ..Findings::default() };
+        // The session may have no reason to repeat this work.
+        let upkeep =
+            [Activity::Watch, Activity::ReadBack, Activity::Base, Activity::BasePart, Activity::Expire];
+        self.failing.retain(|it| !upkeep.contains(&it.activity));
+    }
+
+    pub fn handle_stored(&mut self, record: RecordHeader) {
+        (self.found.last, self.phase) = (Some(record), Phase::Writing);
+        self.settle_samples();
+    }
+
+    /// The cluster had committed nothing after this index at that time.
+    pub fn handle_committed(&mut self, index: u64, at: Duration) {
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((index, at));
+        self.settle_samples();
+    }
+
+    /// The archive has all that the cluster has committed.
+    pub fn handle_complete(&mut self, now: Duration) {
+        self.complete_at = Some(now);
+    }
+
+    pub fn handle_ownership(&mut self, branch: Branch, dispute: Option<Dispute>) {
+        self.found.ownership = Some(dispute.clone().map_or(Ok(()), Err));
+        let before = self.archived.replace((branch, dispute));
+        if let Some(problem) = self.dispute().filter(|_| before != self.archived) {
+            self.warn(problem);
+        }
+    }
+
+    /// An object that this base or its entries need is missing or corrupt.
+    pub fn handle_damage(&mut self, base: Base, damage: &Damage, now: Duration) {
+        self.damaged = Some((base, damage.clone()));
+        self.handle_failure(Activity::Repair, &damage.to_string(), now);
+    }
+
+    /// An audit has found all that the newest state needs.
+    pub fn handle_restorable(&mut self) {
+        self.damaged = None;
+        self.handle_success(Activity::Repair);
+    }
+
+    pub fn handle_whole_since(&mut self, moment: Option<Moment>) {
+        self.found.whole_since = moment;
+    }
+
+    /// Notes a failure, and logs it unless that was done just now.
+    pub fn handle_failure(&mut self, activity: Activity, error: &str, now: Duration) {
+        let text = error.to_owned();
+        match self.failing.iter_mut().find(|known| known.activity == activity) {
+            Some(known) if now.saturating_sub(known.logged) < LOG_INTERVAL => return,
+            Some(known) => (known.text, known.logged) = (text, now),
+            None => self.failing.push(Failure { activity, text, since: now, logged: now }),
+        }
+        if activity == Activity::Repair {
+            self.warn(format_args!("{error}: the archiver stores the newest state again"));
+        } else {
+            self.warn(format_args!("the archiver will try again: {error}"));
+        }
+    }
+
+    pub fn handle_success(&mut self, activity: Activity) {
+        let failures = self.failing.len();
+        self.failing.retain(|known| known.activity != activity);
+        if failures > 0 && self.failing.is_empty() {
+            self.notices.push_back(Notice::Info("the archiver works again".to_owned()));
+        }
+    }
+
+    fn problem(&self, now: Duration) -> Option<String> {
+        let lasts = |it: &Failure| now.saturating_sub(it.since) >= self.config.interval + TAKEOVER;
+        // A store that takes no commits explains all else.
+        let stuck = self.failing.iter().filter(|it| it.activity == Activity::Store);
+        let failure = stuck.chain(&self.failing).find_map(|it| it.problem(lasts(it)));
+        let keys = "the archive needs the previous key until a new base is complete";
+        let own = failure.or_else(|| self.needs_new_keys().then(|| keys.to_owned()));
+        // `confirm` refuses a timeline without objects.
+        let early = match (&self.found.ownership, self.found.last) {
+            (Some(Err(dispute @ (Dispute::ClaimMissing | Dispute::Diverged))), None) => {
+                Some(format!("{dispute}, and the first copy is not complete"))
+            }
+            _ => None,
+        };
+        own.or(early).map(|text| self.located(text)).or_else(|| self.dispute())
+    }
+
+    fn dispute(&self) -> Option<String> {
+        let dispute = self.found.ownership.as_ref()?.as_ref().err()?;
+        Some(format!(
+            "{}: {}",
+            self.located(dispute),
+            dispute.remedy(self.branch()?.timeline(), &self.config.location)
+        ))
+    }
+
+    fn lag_problem(&self, lag: Duration) -> String {
+        let cause = match self.failing.first() {
+            Some(failure) => &failure.text,
+            None if self.phase == Phase::Copying => "its first copy is not complete",
+            None => "the store or the node is slow",
+        };
+        self.located(format_args!("the archive is stuck for {} s: {cause}", lag.as_secs()))
+    }
+
+    fn located(&self, problem: impl Display) -> String {
+        let host = if seeded::has(ArchiveBug::NodeIsNotNamed) { "" } else { &self.config.host };
+        format!("{problem} ({host}, archive {})", self.config.location)
+    }
+
+    fn settle_samples(&mut self) {
+        // Before a session, the end may be that of a copy of this cluster, or lack its base.
+        let Some(last) = self.found.last.filter(|_| self.phase == Phase::Writing) else { return };
+        let reached = self.samples.iter().filter(|(index, _)| *index <= last.to.position.index);
+        self.complete_at = self.complete_at.max(reached.map(|(_, at)| *at).max());
+        self.samples.retain(|(_, at)| Some(*at) > self.complete_at);
+    }
+
+    fn warn(&mut self, text: impl Display) {
+        self.notices.push_back(Notice::Warning(text.to_string()));
+    }
+}

@@ -1,0 +1,92 @@
+//! When an archiver that stands by takes over: at once if its node leads, else when no other does the work.
+//!
+//! It learns of the writer from the nodes, which costs the store nothing. Without good news from there, it checks whether
+//! the archive grows: nodes and archivers of release 4 name no writer.
+
+use std::time::Duration;
+
+use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary};
+
+use super::{POLL, TAKEOVER};
+
+/// The time between two questions about the writer.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+
+/// What a stand-by does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TakeoverStep {
+    Wait,
+    /// Call [`Takeover::handle_writer`] with what the nodes know.
+    AskNodes,
+    /// Call [`Takeover::handle_growth`] if the archive has grown, else write.
+    CheckGrowth,
+    Write,
+}
+
+/// The report of another archiver that stores, if it is news, and its age.
+pub fn active_writer(archive: &ArchiveSummary, own: u64) -> Option<(&ArchiveHealth, Duration)> {
+    let (health, age) = archive.reported.as_ref().map(|(health, age)| (health, Duration::from_secs(*age)))?;
+    (age < TAKEOVER && health.writer != own && health.is_storing).then_some((health, age))
+}
+
+#[derive(Default)]
+pub struct Takeover {
+    interval: Duration,
+    begun: Duration,
+    asked: Duration,
+    heard: Duration,
+    /// The writer whose last record was found in this store.
+    trusted: Option<u64>,
+    /// How long the leader's archiver leaves the work to another. It doubles with each attempt: a busy writer wins every
+    /// race against one that needs longer than the interval to find the end of the archive.
+    backoff: Duration,
+}
+
+impl Takeover {
+    pub fn new(interval: Duration) -> Self {
+        Self { interval, ..Self::default() }
+    }
+
+    pub fn trusted(&self) -> Option<u64> {
+        self.trusted
+    }
+
+    /// The archiver begins to stand by.
+    pub fn handle_start(&mut self, now: Duration) {
+        (self.begun, self.asked, self.heard, self.trusted) = (now, now, now, None);
+    }
+
+    /// Another archiver wrote to this store at that time, or made its first copy.
+    pub fn handle_writer(&mut self, health: &ArchiveHealth, at: Duration) {
+        self.heard = self.heard.max(at);
+        self.trusted = (health.upload != 0).then_some(health.writer);
+    }
+
+    pub fn handle_growth(&mut self, now: Duration) {
+        self.heard = now;
+    }
+
+    pub fn poll_step(&mut self, leads: bool, now: Duration) -> TakeoverStep {
+        if !leads {
+            self.backoff = Duration::ZERO;
+        } else if now.saturating_sub(self.begun) >= self.backoff {
+            self.backoff = (self.backoff * 2).clamp(POLL, BACKOFF_MAX);
+            return TakeoverStep::Write;
+        }
+        let is_silent = self.asked.saturating_sub(self.heard) >= self.interval + TAKEOVER;
+        match self.trusted {
+            // A writer that has reported until now is gone, whatever it stored after its last report.
+            Some(_) if is_silent => TakeoverStep::Write,
+            None if is_silent => TakeoverStep::CheckGrowth,
+            _ if now < (self.asked + ASK_INTERVAL).min(self.heard + self.interval + TAKEOVER) => {
+                TakeoverStep::Wait
+            }
+            _ => {
+                self.asked = now;
+                TakeoverStep::AskNodes
+            }
+        }
+    }
+}

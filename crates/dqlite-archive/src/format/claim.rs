@@ -1,0 +1,47 @@
+//! A claim: which timeline owns a location, and how far the others had come by then.
+
+use std::collections::BTreeMap;
+
+use super::header::{after_version, begin, words};
+use super::{Flaw, body};
+
+const MAGIC: [u8; 8] = *b"dqlite-c";
+
+/// Stands for the end of an unconfirmed timeline.
+const UNCONFIRMED: u64 = u64::MAX;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub timeline: u64,
+    /// An operator has made it.
+    pub is_confirmed: bool,
+    /// What a restore took until then, and still takes while this timeline has never had a record.
+    pub previous: Option<u64>,
+    /// The number of each timeline's next record, or `None` if it was unconfirmed.
+    pub ends: BTreeMap<u64, Option<u64>>,
+}
+
+impl Claim {
+    /// `None` if the timeline was unconfirmed, or did not exist.
+    pub fn end_of(&self, timeline: u64) -> Option<u64> {
+        self.ends.get(&timeline).copied().flatten()
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = begin(MAGIC);
+        words(&mut out, &[self.timeline, self.is_confirmed.into(), self.previous.unwrap_or(self.timeline)]);
+        self.ends.iter().for_each(|(id, end)| words(&mut out, &[*id, end.unwrap_or(UNCONFIRMED)]));
+        body::seal(out, &[])
+    }
+
+    pub fn decode(object: &[u8]) -> Result<Self, Flaw> {
+        let mut fields = after_version(body::check(object)?, MAGIC)?;
+        let (timeline, is_confirmed) = (fields.u64("timeline")?, fields.u64("confirmed")? != 0);
+        let (previous, mut ends) =
+            (Some(fields.u64("previous")?).filter(|id| *id != timeline), BTreeMap::new());
+        while !fields.is_empty() {
+            ends.insert(fields.u64("timeline")?, Some(fields.u64("end")?).filter(|end| *end != UNCONFIRMED));
+        }
+        Ok(Self { timeline, is_confirmed, previous, ends })
+    }
+}

@@ -1,0 +1,32 @@
+//! Bugs that the simulation must find. Outside this crate's tests none exists.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ArchiveBug {
+    ClocksChooseTheTimeline,
+    EmptyClusterClaims,
+    IdleWriterDoesNotWatch,
+    DivergedClusterStops,
+    GrowthIsIgnored,
+    ClaimIsForgotten,
+    LocationIsNotNamed,
+    FailedStartIsSilent,
+    NewKeyGetsNoBase,
+    NodeIsNotNamed,
+    CorruptionIsIgnored,
+    StopDoesNotWait,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub static SEEDED: std::cell::Cell<Option<ArchiveBug>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(test)]
+pub fn has(bug: ArchiveBug) -> bool {
+    SEEDED.get() == Some(bug)
+}
+
+#[cfg(not(test))]
+pub const fn has(_: ArchiveBug) -> bool {
+    false
+}
