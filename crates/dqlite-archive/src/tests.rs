@@ -4,9 +4,11 @@
 
 mod audits;
 mod bases;
+mod claims;
 mod clocks;
 mod damage;
 mod model;
+mod simulation;
 #[cfg(feature = "encryption")]
 mod stored;
 mod writers;

@@ -1,0 +1,128 @@
+//! Claims beside what releases 4 and 5 write, and in states that the simulation rarely reaches.
+
+use std::sync::Arc;
+
+use dqlite_protocol::archived::Branch;
+
+use super::model::{Memory, Model, restore};
+use super::writers::archive;
+use crate::format::claim::Claim;
+use crate::ownership::{self, Ambiguity, Dispute, shell_word};
+use crate::{Store, Target};
+
+#[derive(Default)]
+struct Location(Arc<Memory>);
+
+impl Location {
+    fn store(&self) -> Arc<dyn Store> {
+        self.0.clone()
+    }
+
+    /// Writes a timeline, and no claim.
+    fn write(&self, id: u64, time_us: u64, commits: usize) {
+        archive(&self.0, &mut Model::new(1, id, time_us), commits).store(usize::MAX);
+    }
+
+    fn start(&self, id: u64, began_empty: bool) -> Option<Dispute> {
+        ownership::settle(&self.store(), Branch::first(id), || Ok(None), || Ok(began_empty))
+            .unwrap()
+            .dispute(id, id)
+    }
+
+    fn restored(&self) -> Result<u64, String> {
+        restore(&self.0, Target::Newest).map(|(moment, _)| moment.position.history)
+    }
+
+    fn waits(&self) -> bool {
+        ownership::to_continue(&self.store(), None, &std::env::temp_dir()).is_err()
+    }
+}
+
+#[test]
+fn an_archive_of_release_5_is_claimed_for_its_newest_cluster_whichever_runs() {
+    for (running, dispute) in
+        [(2, None), (1, Some(Dispute::ClaimedBy(2))), (3, Some(Dispute::BeganEmpty(Some(2))))]
+    {
+        let location = Location::default();
+        location.write(1, 1000, 5);
+        location.write(2, 10_000, 5);
+        assert_eq!((location.start(running, true), location.restored()), (dispute, Ok(2)));
+    }
+}
+
+#[test]
+fn an_empty_cluster_of_release_4_gets_no_claim() {
+    let location = Location::default();
+    location.write(1, 1000, 5);
+    location.write(2, 10_000, 0);
+    assert_eq!((location.start(2, true), location.waits()), (Some(Dispute::ClaimMissing), true));
+}
+
+#[test]
+fn a_cluster_that_release_5_restores_or_confirms_is_never_passed_over() {
+    let location = Location::default();
+    location.start(1, true);
+    location.write(1, 10_000, 5);
+    location.write(2, 1000, 5);
+    assert_eq!(
+        location.start(1, true),
+        Some(Dispute::Ambiguous(Ambiguity::BothAlive { owner: 1, other: 2 }))
+    );
+    assert_eq!((location.start(2, false), location.restored()), (None, Ok(2)));
+    location.start(3, true);
+    location.write(3, 1000, 5);
+    location.0.create("0000000000000003/confirmed", &[]).unwrap();
+    assert!(location.waits());
+    assert_eq!((location.start(3, true), location.restored()), (None, Ok(3)));
+}
+
+#[test]
+fn a_claim_counts_from_its_first_record_and_a_cluster_that_was_given_up_needs_its_name() {
+    let location = Location::default();
+    for (id, began_empty, before, after) in
+        [(1, true, None, 1), (2, true, Some(1), 1), (3, false, Some(1), 3)]
+    {
+        location.start(id, began_empty);
+        assert_eq!(location.restored().ok(), before);
+        location.write(id, 1000, 5);
+        assert_eq!(location.restored(), Ok(after));
+    }
+    assert_eq!(ownership::confirm(&location.store(), None).unwrap(), None);
+    ownership::confirm(&location.store(), Some(2)).unwrap();
+    location.write(3, 1000, 8);
+    assert_eq!(location.restored(), Ok(2), "a confirmation stands although the other cluster writes");
+    location.0.objects.lock().unwrap().retain(|name, _| !name.starts_with("0000000000000002"));
+    assert!(location.restored().unwrap_err().contains("has no records") && location.waits());
+}
+
+#[test]
+fn no_cluster_begins_empty_while_an_unconfirmed_one_has_the_only_tables() {
+    let location = Location::default();
+    location.start(1, true);
+    location.write(1, 1000, 0);
+    assert!(!location.waits());
+    ownership::mark_unconfirmed(location.0.as_ref(), 2).unwrap();
+    location.write(2, 2000, 5);
+    assert!(location.waits());
+}
+
+#[test]
+fn a_claim_is_read_as_it_was_written_or_not_at_all() {
+    let claim =
+        Claim { timeline: 2, is_confirmed: true, previous: Some(0), ends: [(0, Some(4)), (1, None)].into() };
+    let bytes = claim.encode();
+    assert_eq!(Claim::decode(&bytes), Ok(claim));
+    for at in 0..bytes.len() {
+        let mut flipped = bytes.clone();
+        flipped[at] ^= 1;
+        assert!(Claim::decode(&flipped).is_err() && Claim::decode(&bytes[..at]).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn a_location_stays_one_word_in_a_pasted_command() {
+    assert_eq!(
+        ["s3://a/b-c", "/a b", "/it's $(x)"].map(shell_word),
+        ["s3://a/b-c", "'/a b'", r"'/it'\''s $(x)'"]
+    );
+}

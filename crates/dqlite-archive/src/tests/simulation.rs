@@ -1,0 +1,268 @@
+//! The real archiver, the nodes' record of its reports, `confirm` and restores, through weeks of faults.
+//!
+//! An episode has one to three faults, a day in which they must be noticed, and a recovery. `site` has the two promises.
+
+mod process;
+mod site;
+mod world;
+
+use std::sync::Arc;
+
+use anyhow::ensure;
+use dqlite_protocol::archived::ExpectedArchives;
+
+use self::site::{COMMAND, DAY, EPOCH, NOTICE_TICKS, Site};
+use self::world::Nodes;
+use super::model::Model;
+use crate::ownership;
+use crate::seeded::{ArchiveBug, SEEDED};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    EmptyCluster,
+    RestoredCluster,
+    ClonedDisks,
+    Unmounted,
+    KilledCommand,
+    UnusableLocation,
+    RefusedNode,
+    NewKey,
+    LostObject,
+    CorruptObject,
+    CleanStop,
+    KilledLeader,
+    WrongClock,
+    FailingStore,
+    SlowStore,
+    ShortLog,
+}
+
+const FAULTS: [Fault; 16] = {
+    use Fault::*;
+    [
+        EmptyCluster,
+        RestoredCluster,
+        ClonedDisks,
+        Unmounted,
+        KilledCommand,
+        UnusableLocation,
+        RefusedNode,
+        NewKey,
+        LostObject,
+        CorruptObject,
+        CleanStop,
+        KilledLeader,
+        WrongClock,
+        FailingStore,
+        SlowStore,
+        ShortLog,
+    ]
+};
+
+/// Each bug with the fault that shows it, and words of the check that then fails.
+const BUGS: [(ArchiveBug, Fault, &str); 12] = [
+    (ArchiveBug::ClocksChooseTheTimeline, Fault::RestoredCluster, "is healthy"),
+    (ArchiveBug::EmptyClusterClaims, Fault::EmptyCluster, "an empty cluster"),
+    (ArchiveBug::IdleWriterDoesNotWatch, Fault::RestoredCluster, "a restore gives"),
+    (ArchiveBug::DivergedClusterStops, Fault::ClonedDisks, "stays degraded"),
+    (ArchiveBug::GrowthIsIgnored, Fault::RestoredCluster, "does not wait"),
+    (ArchiveBug::ClaimIsForgotten, Fault::Unmounted, "a restore gives"),
+    (ArchiveBug::LocationIsNotNamed, Fault::KilledCommand, "a restore gives"),
+    (ArchiveBug::FailedStartIsSilent, Fault::UnusableLocation, "a restore gives"),
+    (ArchiveBug::NewKeyGetsNoBase, Fault::NewKey, "does not decrypt"),
+    (ArchiveBug::NodeIsNotNamed, Fault::RefusedNode, "does not name"),
+    (ArchiveBug::CorruptionIsIgnored, Fault::CorruptObject, "checksum"),
+    (ArchiveBug::StopDoesNotWait, Fault::CleanStop, "after a clean stop"),
+];
+
+fn simulate(seed: u64, faults: &[Fault], episodes: usize) -> anyhow::Result<()> {
+    let mut site = Site::new(seed);
+    site.run(10);
+    for _ in 0..episodes {
+        let (count, mut is_silent) = (site.random.usize(..4).max(1).min(faults.len()), false);
+        work(&mut site);
+        for number in 0..count {
+            let fault = faults[site.random.usize(..faults.len())];
+            is_silent |= matches!(fault, Fault::LostObject | Fault::CorruptObject);
+            inject(&mut site, fault, number == 0)?;
+            if count == 1 {
+                check_alone(&mut site, fault)?;
+            }
+            work(&mut site);
+        }
+        site.run(NOTICE_TICKS);
+        if !is_silent {
+            site.check_health(true)?;
+        }
+        // The day counts from the last effect of the faults, such as the first record of a branch.
+        site.run(NOTICE_TICKS);
+        site.wait_a_day();
+        site.check_health(false)?;
+        site.recover()?;
+    }
+    Ok(())
+}
+
+/// A few seconds in which each cluster is busy or idle.
+fn work(site: &mut Site) {
+    let busy: Vec<usize> = (0..site.clusters.len()).filter(|_| site.random.bool()).collect();
+    for _ in 0..site.random.usize(..5) {
+        busy.iter().for_each(|cluster| site.clusters[*cluster].nodes.get().commit());
+        site.run(1);
+    }
+}
+
+fn inject(site: &mut Site, fault: Fault, is_first: bool) -> anyhow::Result<()> {
+    let (cluster, location) = (site.random.usize(..site.clusters.len()), site.random.usize(..2));
+    let (nodes, volume) = (site.clusters[cluster].nodes.share(), site.volumes[location].share());
+    // A cluster that has never seen a volume cannot miss it, nor expect an archiver that has never run.
+    let is_mounted = site.volumes.iter().all(|it| it.get().mount_point.is_none());
+    println!("{:?}: {fault:?} in cluster {cluster}, location {location}", site.now);
+    match fault {
+        Fault::EmptyCluster if is_mounted => site.found(None),
+        Fault::RestoredCluster if is_mounted => {
+            site.restore(location).into_iter().for_each(|it| site.found(Some(it.1)))
+        }
+        Fault::ClonedDisks => {
+            let original = nodes.get();
+            let (random, check) = (site.random.fork(), site.random.u32(1..));
+            let model = Model { random, commits: original.model.commits.clone(), check };
+            site.add(Nodes { model, expected: original.remembered(), ..*original });
+        }
+        Fault::Unmounted if is_first => {
+            volume.get().mount_point = Some(Arc::default());
+            if site.random.bool() {
+                site.reboot(cluster);
+            }
+        }
+        Fault::KilledCommand if is_first => site.clusters[cluster].archivers[COMMAND] = None,
+        Fault::UnusableLocation if is_first => {
+            (volume.get().refused, nodes.get().expected) =
+                (vec![0, 1, 2, COMMAND], ExpectedArchives::default());
+            site.reboot(cluster);
+        }
+        Fault::RefusedNode => {
+            site.volumes[0].get().refused.push(1);
+            site.start(cluster, 1);
+        }
+        Fault::NewKey => {
+            site.key = site.key % 2 + 1;
+            (0..site.clusters.len()).for_each(|cluster| site.reboot(cluster));
+        }
+        Fault::LostObject | Fault::CorruptObject => damage(site, location, fault == Fault::LostObject),
+        Fault::CleanStop if is_first => stop(site)?,
+        Fault::KilledLeader => {
+            let leader = nodes.get().leader;
+            nodes.get().leader = site.random.u64(..3);
+            site.start(cluster, leader as usize);
+        }
+        Fault::WrongClock => nodes.get().epoch = EPOCH + DAY * site.random.u32(..800) - DAY * 400,
+        Fault::FailingStore => *volume.get().store.faults.lock().unwrap() = Some(site.random.fork()),
+        Fault::SlowStore => volume.get().delayed = Some(Vec::new()),
+        Fault::ShortLog => {
+            let mut nodes = nodes.get();
+            nodes.commit();
+            nodes.first_index = nodes.position().index;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Mostly among the newest objects, which the newest state needs.
+fn damage(site: &mut Site, location: usize, is_lost: bool) {
+    let store = Arc::clone(&site.volumes[location].get().store);
+    let (mut objects, mut names) = (store.objects.lock().unwrap(), store.created.lock().unwrap().clone());
+    names.retain(|name| objects.get(name).is_some_and(|bytes| is_lost || !bytes.is_empty()));
+    let reach = if site.random.u8(..4) == 0 { names.len() } else { names.len().min(6) };
+    let Some(name) = site.random.choice(&names[names.len() - reach..]) else { return };
+    println!("the object is {name}");
+    if is_lost {
+        objects.remove(name);
+    } else if let Some(bytes) = objects.get_mut(name) {
+        let at = site.random.usize(..bytes.len());
+        bytes[at] ^= 1;
+    }
+}
+
+/// All archivers get SIGTERM just after some commits, and any of them may be the one that must store these.
+fn stop(site: &mut Site) -> anyhow::Result<()> {
+    let (cluster, leader) = (&mut site.clusters[0], site.random.usize(..3));
+    (0..3).for_each(|_| cluster.nodes.get().commit());
+    let index = cluster.nodes.get().position().index;
+    for (number, archiver) in cluster.archivers.iter_mut().flatten().enumerate() {
+        archiver.finish(if number == leader || number == COMMAND { index } else { 0 });
+    }
+    site.run(NOTICE_TICKS);
+    ensure!(site.clusters[0].archivers.iter().flatten().all(|it| it.has_succeeded()), "a stop has failed");
+    (0..2)
+        .try_for_each(|location| site.check_restore(0, location))
+        .map_err(|it| it.context("after a clean stop"))?;
+    site.reboot(0);
+    Ok(())
+}
+
+/// What is promised for a fault that comes alone.
+fn check_alone(site: &mut Site, fault: Fault) -> anyhow::Result<()> {
+    let unattended = |site: &Site| {
+        ownership::to_continue(&site.store(0), site.secret_key().as_ref(), &std::env::temp_dir())
+    };
+    match fault {
+        Fault::EmptyCluster => {
+            site.run(NOTICE_TICKS);
+            let taken = unattended(site).ok().flatten().map(|archive| archive.timelines()[0].history());
+            ensure!(
+                taken == Some(site.clusters[0].nodes.get().position().history),
+                "an empty cluster hides the data"
+            );
+        }
+        Fault::RestoredCluster if site.random.bool() => {
+            site.run(NOTICE_TICKS);
+            site.clusters[0].nodes.get().commit();
+            site.run(NOTICE_TICKS);
+            ensure!(unattended(site).is_err(), "a restore does not wait, although both clusters were alive");
+        }
+        Fault::Unmounted if site.volumes[0].get().mount_point.is_some() && site.random.bool() => {
+            site.clusters[0].nodes.get().commit();
+            let index = site.clusters[0].nodes.get().position().index;
+            site.clusters[0].archivers[0].iter_mut().for_each(|it| it.finish(index));
+            site.run(NOTICE_TICKS);
+            let archiver = site.clusters[0].archivers[0].take();
+            ensure!(!archiver.is_some_and(|it| it.has_succeeded()), "a stop succeeds without the volume");
+        }
+        Fault::RefusedNode => {
+            site.run(NOTICE_TICKS);
+            let problem = site.problem(0, 0).unwrap_or_default();
+            let is_named = problem.contains("node 1") && problem.lines().count() == 1;
+            ensure!(is_named, "status does not name the node: {problem}");
+            site.check_restore(0, 0)?;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+#[test]
+fn healthy_implies_restorable_and_remedies_work() {
+    let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
+    let first = number("DQLITE_TEST_ARCHIVE_FROM", 0);
+    for seed in first..first + number("DQLITE_TEST_ARCHIVE_SEEDS", 6) {
+        println!("seed {seed}");
+        simulate(seed, &FAULTS, 14)
+            .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
+    }
+}
+
+#[test]
+fn each_seeded_bug_is_found() {
+    for (bug, fault, words) in BUGS {
+        SEEDED.set(Some(bug));
+        let shows = |seed: &u64| {
+            simulate(*seed, &[fault], 2).is_err_and(|error| format!("{error:#}").contains(words))
+        };
+        let seed = (0..40).find(shows).unwrap_or_else(|| panic!("{bug:?} is not found"));
+        SEEDED.set(None);
+        simulate(seed, &[fault], 2)
+            .unwrap_or_else(|error| panic!("seed {seed} fails without {bug:?}: {error:#}"));
+    }
+}

@@ -1,0 +1,221 @@
+//! Clusters, volumes and keys, as archivers see them.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use dqlite_protocol::archived::{ArchiveSummary, ExpectedArchives};
+use dqlite_protocol::report::Report;
+use dqlite_wire::follow::{CopyReason, FollowError, FollowEvent, Position};
+
+use crate::archiver::context::{CommitStream, Environment};
+use crate::tests::model::{Memory, Model};
+use crate::{Decrypt, Encrypt, Notice, Store};
+
+#[derive(Default)]
+pub struct Shared<T>(Arc<Mutex<T>>);
+
+impl<T> Shared<T> {
+    pub fn new(value: T) -> Self {
+        Self(Arc::new(Mutex::new(value)))
+    }
+
+    pub fn get(&self) -> MutexGuard<'_, T> {
+        self.0.try_lock().unwrap()
+    }
+
+    pub fn share(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+/// The nodes of one cluster. All have the same log, and hear all reports.
+pub struct Nodes {
+    pub model: Model,
+    pub began_empty: bool,
+    pub leader: u64,
+    /// The log no longer reaches back before this index.
+    pub first_index: u64,
+    pub expected: ExpectedArchives,
+    pub now: Duration,
+    /// The time since 1970 at which `now` was zero, by the clocks here.
+    pub epoch: Duration,
+}
+
+impl Nodes {
+    pub fn commit(&mut self) {
+        self.model.commit_at((self.epoch + self.now).as_micros() as u64);
+    }
+
+    pub fn position(&self) -> Position {
+        self.model.last().moment.position
+    }
+
+    pub fn report(&self) -> Report {
+        Report::from_iter(ArchiveSummary::report_items(&self.expected.summaries(self.now)))
+    }
+
+    /// What the nodes expect after a restart.
+    pub fn remembered(&self) -> ExpectedArchives {
+        self.expected.stored().map(|text| ExpectedArchives::load(&text, self.now)).unwrap_or_default()
+    }
+}
+
+/// The world of one archiver.
+pub struct Machine {
+    pub nodes: Shared<Nodes>,
+    pub started: Duration,
+    pub name: String,
+}
+
+impl Environment for Machine {
+    fn now(&self) -> Duration {
+        self.nodes.get().now - self.started
+    }
+
+    fn wall(&self) -> Duration {
+        let nodes = self.nodes.get();
+        nodes.epoch + nodes.now
+    }
+
+    fn follow(&self, after: Option<Position>) -> Box<dyn CommitStream> {
+        Box::new(Stream { nodes: self.nodes.share(), after, events: VecDeque::new() })
+    }
+
+    fn leader(&self) -> Option<u64> {
+        Some(self.nodes.get().leader)
+    }
+
+    fn report(&self) -> Option<Report> {
+        Some(self.nodes.get().report())
+    }
+
+    fn leader_report(&self) -> Option<Report> {
+        self.report()
+    }
+
+    fn began_empty(&self) -> anyhow::Result<bool> {
+        Ok(self.nodes.get().began_empty)
+    }
+
+    fn notify(&self, notice: Notice) {
+        let (Notice::Info(text) | Notice::Warning(text)) = notice;
+        println!("  {:?} {}: {text}", self.nodes.get().now, self.name);
+    }
+}
+
+struct Stream {
+    nodes: Shared<Nodes>,
+    after: Option<Position>,
+    events: VecDeque<FollowEvent>,
+}
+
+impl Stream {
+    fn refill(&mut self) {
+        let nodes = self.nodes.get();
+        let (commits, position) = (&nodes.model.commits, nodes.position());
+        let is_at = |it: Position| self.after.is_some_and(|after| after == it && after.check == it.check);
+        let reason = match (self.after, commits.iter().rposition(|it| is_at(it.moment.position))) {
+            (None, _) => CopyReason::NoPosition,
+            (Some(after), _) if after.index < nodes.first_index => CopyReason::TooOld,
+            (Some(_), None) => CopyReason::OtherHistory,
+            (Some(_), Some(at)) => {
+                match commits.get(at + 1) {
+                    Some(next) => {
+                        (self.events, self.after) = (next.events.clone().into(), Some(next.moment.position))
+                    }
+                    None => {
+                        self.events.push_back(FollowEvent::Heartbeat { position, now_us: 0, is_newest: true })
+                    }
+                }
+                return;
+            }
+        };
+        (self.events, self.after) = (nodes.model.copy().into(), Some(position));
+        self.events[0] = FollowEvent::CopyBegin { reason, history: position.history, bytes: 0 };
+    }
+}
+
+impl CommitStream for Stream {
+    fn next_event(&mut self) -> Result<Option<FollowEvent>, FollowError> {
+        if self.events.is_empty() {
+            self.refill();
+        }
+        Ok(self.events.pop_front())
+    }
+
+    fn damaged_server(&self) -> Option<&str> {
+        None
+    }
+}
+
+/// One location.
+#[derive(Default)]
+pub struct Volume {
+    pub store: Arc<Memory>,
+    /// What the nodes see while it is not mounted.
+    pub mount_point: Option<Arc<Memory>>,
+    /// The archivers whose requests it refuses.
+    pub refused: Vec<usize>,
+    /// While it is slow: the writes that have timed out, and arrive later.
+    pub delayed: Option<Vec<(String, Vec<u8>)>>,
+}
+
+/// The volume as the archiver with this number reaches it.
+pub struct Mount(pub Shared<Volume>, pub usize);
+
+impl Mount {
+    fn reach(&self) -> anyhow::Result<Arc<Memory>> {
+        let volume = self.0.get();
+        ensure!(!volume.refused.contains(&self.1), "access is denied");
+        Ok(Arc::clone(volume.mount_point.as_ref().unwrap_or(&volume.store)))
+    }
+}
+
+impl Store for Mount {
+    fn create(&self, name: &str, bytes: &[u8]) -> anyhow::Result<bool> {
+        let store = self.reach()?;
+        if let Some(delayed) = self.0.get().delayed.as_mut().filter(|it| it.len() < 4) {
+            delayed.push((name.to_owned(), bytes.to_vec()));
+            bail!("the request has timed out");
+        }
+        store.create(name, bytes)
+    }
+
+    fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
+        self.reach()?.read(name, limit)
+    }
+
+    fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        self.reach()?.list(folder)
+    }
+
+    fn delete(&self, names: &[String]) -> anyhow::Result<()> {
+        self.reach()?.delete(names)
+    }
+
+    fn describe(&self, name: &str) -> String {
+        format!("store/{name}")
+    }
+}
+
+/// A key that only labels what it encrypts.
+pub struct Key(pub u8);
+
+impl Encrypt for Key {
+    fn encrypt(&self, plain: &[u8]) -> anyhow::Result<Vec<u8>> {
+        Ok([&[self.0], plain].concat())
+    }
+
+    fn fingerprint(&self) -> u64 {
+        self.0.into()
+    }
+}
+
+impl Decrypt for Key {
+    fn decrypt(&self, encrypted: &[u8]) -> anyhow::Result<Vec<u8>> {
+        ensure!(encrypted[0] == self.0, "it has key {}", encrypted[0]);
+        Ok(encrypted[1..].to_vec())
+    }
+}
