@@ -1,3 +1,5 @@
+import fcntl
+
 import pytest
 from archive.commands import Archive
 from archive.stores import DirectoryStore, S3Store, install_seaweedfs
@@ -14,9 +16,12 @@ def store(request, folder, server, online):
     request.getfixturevalue("private_network")
     with online():
         weed = install_seaweedfs()
-    with S3Store(weed, folder) as bucket:
-        server.environment.update(bucket.variables)
-        yield bucket
+    # It also has sockets with fixed names in /tmp, so only one may run.
+    with open(weed, "rb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with S3Store(weed, folder) as bucket:
+            server.environment.update(bucket.variables)
+            yield bucket
 
 
 @pytest.fixture
