@@ -1,12 +1,22 @@
 //! The stored form of the archive's durations. Release 4 reads only a number, or what jiff parses, and stops on `1.5d`.
 
-use dqlite_settings::{ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, Setting, Unit};
+use dqlite_settings::{ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, Unit};
 use jiff::Span;
 
-/// The duration in a form that release 4 reads, if this option's value is one that it does not.
-pub fn for_release_4(setting: &Setting, text: &str) -> Option<String> {
-    let is_duration = [ARCHIVE_INTERVAL.key(), ARCHIVE_KEEP_FOR.key()].contains(&setting.key());
-    if !is_duration || text.parse::<f64>().is_ok() || text.parse::<Span>().is_ok() {
+use super::Options;
+
+/// Rewrites the durations that a start is given. Those that an earlier release has stored stay as they are.
+pub fn make_portable(given: &mut Options) {
+    for setting in [&ARCHIVE_INTERVAL, &ARCHIVE_KEEP_FOR] {
+        if let Some(text) = given.text(setting).and_then(for_release_4) {
+            given.set(setting, text);
+        }
+    }
+}
+
+/// The duration in a form that release 4 reads, if it does not read this one.
+fn for_release_4(text: &str) -> Option<String> {
+    if text.parse::<f64>().is_ok() || text.parse::<Span>().is_ok() {
         return None;
     }
     // jiff's spans end at 19,998 years, which as a retention period is as good as any longer time.
@@ -34,7 +44,8 @@ mod tests {
             ("9999999d", 631_107_417_600_000),
         ] {
             for key in ["archive-interval", "archive-keep-for"] {
-                let options: Options = toml::from_str(&format!("{key} = '{given}'")).unwrap();
+                let mut options: Options = toml::from_str(&format!("{key} = '{given}'")).unwrap();
+                super::make_portable(&mut options);
                 let stored: toml::Table = uncomment(&options.stored_lines().unwrap()).parse().unwrap();
                 let span: Span = stored[key].as_str().unwrap().parse().unwrap();
                 let found = span.to_duration(SpanRelativeTo::days_are_24_hours()).unwrap();

@@ -91,9 +91,7 @@ impl Options {
         for (setting, flag) in rows() {
             let is_stored = flag.stored == Stored::Always || self.given(setting) != Some(setting.default);
             let Some(value) = self.0.get(flag.name).filter(|_| is_stored) else { continue };
-            let duration = value.as_str().and_then(|text| super::durations::for_release_4(setting, text));
-            let value = duration.map_or_else(|| value.clone(), Value::from);
-            let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value)]))?;
+            let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
             lines.extend(entry.lines().flat_map(|line| [flag.stored.prefix(), line, "\n"]));
         }
         Ok(lines)

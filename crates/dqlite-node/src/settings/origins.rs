@@ -95,7 +95,9 @@ impl Sources<'_> {
                 _ => drop(inherited.insert(key, value)),
             }
         }
-        let mut settings = self.given().or(inherited.try_into()?);
+        let mut settings = self.given();
+        super::durations::make_portable(&mut settings.options);
+        let mut settings = settings.or(inherited.try_into()?);
         if self.given().options.is_on(&dqlite_settings::INSECURE) && self.given().tls.is_empty() {
             settings.tls = crate::settings::tls::Options::default();
         }
