@@ -49,7 +49,12 @@ def refused_start(cluster, node):
 
 
 def insert(number, value="randomblob(600)"):
-    return f"INSERT OR REPLACE INTO t VALUES({number}, {value})"
+    """Its repetition fails if a write was refused, and stored all the same."""
+    return f"INSERT INTO t VALUES({number}, {value})"
+
+
+def replace(number):
+    return f"INSERT OR REPLACE INTO t VALUES({number}, randomblob(100000))"
 
 
 def refusal(client, sql):
@@ -141,7 +146,7 @@ def test_a_log_that_would_fill_the_disk_is_cut_in_time(cluster, node):
     cluster.mount_disk(node, 36)
     client = start_with_rows(cluster, count=0)
     for _ in range(900):
-        insist(client, insert(1, "randomblob(100000)"))
+        insist(client, replace(1))
     node.stop()
 
 
@@ -223,7 +228,7 @@ def test_a_directory_without_permission_is_refused_untouched(cluster, node, fold
 def test_a_start_on_a_long_log_needs_no_more_memory_than_the_run(cluster, node):
     client = start_with_rows(cluster, count=0)
     for number in range(1000):
-        client.execute(insert(number % 300, "randomblob(100000)"))
+        client.execute(replace(number % 300))
     before = peak_mib(node)
     node.kill()
     assert rows(start(cluster)) == list(range(300))
