@@ -76,6 +76,7 @@ def test_row_03_transfers(tapped, often):
                 slowest = max(slowest, r["came"] - waiting[r["source"]]["went"])
             del waiting[r["source"]]
     print(f"{taken} of {given} timeout_now obeyed, slowest {slowest * 1000:.0f} ms")
+    assert given, "the capture has no timeout_now"
     assert taken >= given, f"{given - taken} of {given} timeout_now were not followed by a vote request that may disrupt the leader"
     assert slowest <= cluster.heartbeat * SLACK, (
         f"the vote request came {slowest * 1000:.0f} ms after timeout_now, a heartbeat is {cluster.heartbeat * 1000:.0f} ms"
