@@ -186,9 +186,12 @@ pub fn may_commit(sql: &str) -> bool {
     matches!(tokens(sql).next().as_deref(), Some("COMMIT" | "END" | "RELEASE"))
 }
 
-/// Whether the text is one SELECT for certain: a semicolon within a string makes it none.
+/// Whether the text is a single SELECT.
 pub fn is_one_select(sql: &str) -> bool {
-    sql.split_once(';').is_none_or(|(_, rest)| tokens(rest).next().is_none())
+    let mut all = Tokens::new(sql.as_bytes());
+    let lexemes = std::iter::from_fn(|| all.next_lexeme()).map(|(lexeme, _)| lexeme);
+    let mut rest = lexemes.skip_while(|it| !matches!(it, Lexeme::Symbol(b';')));
+    rest.all(|it| matches!(it, Lexeme::Blank | Lexeme::Symbol(b';')))
         && tokens(sql).next().as_deref() == Some("SELECT")
 }
 
@@ -218,7 +221,13 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
-    use super::ConnectionState;
+    use super::{ConnectionState, is_one_select};
+
+    #[test]
+    fn a_quoted_semicolon_hides_no_statement() {
+        assert!(!is_one_select("SELECT ';--'; INSERT INTO t VALUES(1)"));
+        assert!(is_one_select("SELECT ';'; -- a comment"));
+    }
 
     #[test]
     fn a_transaction_is_open_when_sqlite_says_so() {
