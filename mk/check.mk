@@ -225,7 +225,7 @@ go-test: shared
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
 # (soak-identity has more cases). Each run has another seed.
 PAUSES ?= 6
-crash-test: SEED = $$(date +%s)
+crash-test interop-test soak-cluster soak-sessions soak-programs: SEED = $$(date +%s)
 crash-test: shared
 	$(SCENARIOS) tests/system/crash -m shipped -k 'not small_cache' --size=pauses=$(PAUSES)
 	@$(SUBMAKE) history-test
