@@ -182,6 +182,20 @@ def test_a_page_that_only_the_majority_shows_wrong_is_corrected_in_the_snapshots
     assert (row_at(cluster, leader), verify(cluster)["result"]) == ([[RIGHT]], "verified")
 
 
+def test_verify_reports_a_node_that_replication_keeps_out(cluster, grow):
+    node, *_ = grow(3)
+    node.stop()
+    change_files(node, new=SAME_CHECKSUM)
+    cluster.start(node)
+    until("the conflict", lambda: "history" in cluster.run("status").stdout)
+    done = cluster.run("verify", "--json")
+    result = json.loads(done.stdout)
+    [finding] = result["findings"]
+    assert (done.returncode, finding["check"], finding["node"]) == (1, "replicas", node.address)
+    assert "history" in finding["problem"]
+    assert node.address not in result["checked"]["replicas"]
+
+
 def test_a_node_whose_log_is_wrong_stays_quarantined_across_restarts(cluster, grow):
     node, *others = grow(3, is_padded=True)
     node.stop()

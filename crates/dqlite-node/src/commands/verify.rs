@@ -3,6 +3,7 @@
 
 mod archive;
 mod compare;
+mod histories;
 mod nodes;
 mod outcome;
 mod owner;
@@ -71,6 +72,10 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
         Comparison::of(index, &replicas, expected, outcome)
     });
     nodes.record(Check::Replicas, outcome);
+    // The nodes do not keep these findings: their health has the conflict for as long as it lasts.
+    for (node, conflict) in nodes.conflicts() {
+        outcome.add_about_uncompared(node, histories::finding(conflict, comparison.as_ref()));
+    }
 
     if let Some(location) = &options.from {
         let owner = OwnerCheck {

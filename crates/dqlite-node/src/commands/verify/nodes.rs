@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use dqlite_cluster::{ClusterIdentity, NodeId, Relation};
+use dqlite_protocol::health::Problem;
 use dqlite_protocol::report::{Report, item};
 use dqlite_protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
 use dqlite_wire::{Cluster, Connection, Error, Role, Server, together};
 
+use super::histories;
 use super::outcome::Outcome;
 use crate::connect;
 use crate::terminal::progress::Progress;
@@ -27,6 +29,8 @@ pub struct Node {
     /// `None` once it has broken.
     connection: Option<Connection>,
     last: VerifyResponse,
+    /// Its conflict with the leader's history when the run began.
+    conflict: Option<Problem>,
 }
 
 impl Node {
@@ -105,7 +109,8 @@ impl Nodes {
             return Ok(Some("an earlier release"));
         }
         let last = connection.verify(&VerifyRequest::Poll)?;
-        self.nodes.push(Node { server: server.clone(), connection: Some(connection), last });
+        let conflict = histories::conflict(&report);
+        self.nodes.push(Node { server: server.clone(), connection: Some(connection), last, conflict });
         Ok(None)
     }
 
@@ -117,6 +122,11 @@ impl Nodes {
     /// The cluster's name in an archive.
     pub fn timeline(&self) -> u64 {
         self.identity.as_ref().map_or(0, |(identity, _)| identity.id.0)
+    }
+
+    /// The nodes whose history is not the leader's.
+    pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Problem)> {
+        self.nodes.iter().filter_map(|node| Some((node.address(), node.conflict.as_ref()?)))
     }
 
     /// The voters and stand-bys that still answer.

@@ -13,6 +13,8 @@ use crate::terminal::{print, print_lines, visible};
 pub struct Outcome {
     /// The checks that have run, each with the node's address unless it is the archive's.
     checks: BTreeMap<(Check, Option<String>), Vec<Finding>>,
+    /// Findings about replicas that took no part in the comparison.
+    uncompared: Vec<(String, Finding)>,
     /// The node, if it concerns one, and the reason.
     unchecked: Vec<(Option<String>, String)>,
     /// Something was left out that another run may be able to check.
@@ -32,6 +34,13 @@ impl Outcome {
 
     pub fn add_about_archive(&mut self, finding: Finding) {
         self.checks.entry((Check::Archive, None)).or_default().push(finding);
+    }
+
+    /// Has no effect if the replica was compared after all.
+    pub fn add_about_uncompared(&mut self, node: &str, finding: Finding) {
+        if !self.nodes(Check::Replicas).contains(&node) {
+            self.uncompared.push((node.to_owned(), finding));
+        }
     }
 
     /// Something cannot be checked by its nature.
@@ -136,7 +145,11 @@ impl Outcome {
     }
 
     fn findings(&self) -> impl Iterator<Item = (Check, Option<&str>, &Finding)> {
-        self.checks.iter().flat_map(|((check, node), all)| all.iter().map(|it| (*check, node.as_deref(), it)))
+        let uncompared = self.uncompared.iter().map(|(node, it)| (Check::Replicas, Some(node.as_str()), it));
+        let checks = self.checks.iter();
+        checks
+            .flat_map(|((check, node), all)| all.iter().map(|it| (*check, node.as_deref(), it)))
+            .chain(uncompared)
     }
 
     fn nodes(&self, check: Check) -> Vec<&str> {
