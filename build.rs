@@ -22,6 +22,10 @@ fn main() {
             return;
         }
     };
+    // Cargo passes these options to the shared libraries of dependants too.
+    if env::var_os("CARGO_FEATURE_C_API").is_none() {
+        return;
+    }
     // `cargo cinstall` passes its own name; of two the build script's would win silently.
     let name = env::var_os("CARGO_FEATURE_CAPI").is_none().then_some(name);
     for option in name.iter().chain(others) {

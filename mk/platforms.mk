@@ -124,4 +124,5 @@ portable-run: all
 	DQLITE_TEST_VALGRIND= DQLITE_TEST_ONLY=bind ffi-tests/run
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib -- platform:: transport::
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --test tls
+	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib -- link:: file::
 	$(VFS_CARGO) $(TEST)

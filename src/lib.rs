@@ -37,6 +37,7 @@ pub mod consensus;
 pub mod disk;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod engine;
+#[cfg(feature = "c-api")]
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod ffi;
 #[cfg_attr(not(internal_docs), doc(hidden))]

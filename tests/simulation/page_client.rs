@@ -312,7 +312,7 @@ impl PageClient {
     }
 }
 
-/// Whether the next leader's version has the content of the last one's, by the log entries of `Version::is_same_as` in dqlite-vfs.
+/// Whether the next leader's version has the content of the last one's, by the log entries of `Version::is_same_as` in dqlite-vfs-core.
 fn has_same_content(last: &PageSet, next: &PageSet) -> bool {
     next.entry != 0 && last.entry != 0 && next.entry <= last.applied && last.applied <= next.applied
 }

@@ -1,37 +1,10 @@
-//! SQLite in a program, its databases in a dqlite cluster.
+//! `libdqlitevfs.so`: adds the VFS of `dqlite-vfs-core` to the SQLite of a program that was built without it.
 //!
-//! The library adds a VFS to the program's own SQLite. A file that is a stub, one line with servers and a name, stands
-//! for a database of the cluster: SQLite runs here, over pages that the leader serves, and a commit sends the changed
-//! pages to it. All other files go to the VFS that was there before.
-//!
-//! From the bottom up: `certificate` is for clusters with TLS, `stub` and `target` read stubs, `marker` remembers where
-//! they were, `cache` keeps pages of one `version`, `read_ahead` chooses those to fetch, `link` is a connection to the
-//! leader with its cache, `file` the main file of one SQLite connection, `cookie` the number of its schema, `journal` a
-//! rollback journal in memory, `names` tells to which files such journals belong. They are safe code.
-//! `process`, `sqlite`, `vfs`, `extension` and `preload` are the C side.
+//! The program loads it as an `extension`, or gets it by `preload`.
 
-mod cache;
-mod certificate;
-mod cookie;
 #[cfg(feature = "divert")]
 mod divert;
 mod extension;
-mod file;
-mod journal;
-mod link;
-mod marker;
-mod names;
-#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
-#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
-mod platform;
 // macOS binds each function to one library, so none can be replaced.
 #[cfg(not(target_vendor = "apple"))]
 mod preload;
-mod process;
-mod read_ahead;
-mod sqlite;
-mod stub;
-mod target;
-mod trouble;
-mod version;
-mod vfs;

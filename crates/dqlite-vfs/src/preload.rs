@@ -13,9 +13,8 @@ use std::mem::{MaybeUninit, transmute};
 use std::path::Path;
 use std::sync::Once;
 
+use dqlite_vfs_core::{self as vfs, Functions};
 use libsqlite3_sys as ffi;
-
-use crate::{sqlite, vfs};
 
 const LIBRARY: &CStr = c"libsqlite3.so.0";
 
@@ -109,9 +108,9 @@ fn register() {
     ONCE.call_once(|| {
         // SQLite gives its own table only to an extension, and opening a connection for that would run the program's.
         // SAFETY: these are SQLite's functions, and its library is never closed.
-        let Some(table) = (unsafe { sqlite::table_of(of_system) }) else { return };
-        // SAFETY: the table is never freed.
-        let _is_first = unsafe { sqlite::set_table(Box::into_raw(table)) };
+        let Some(table) = (unsafe { Functions::by_name(of_system) }) else { return };
+        // SAFETY: as above.
+        let _is_first = unsafe { vfs::set_table(table) };
         // In here, so that no other thread opens a stub before the VFS is known.
         vfs::register();
     });

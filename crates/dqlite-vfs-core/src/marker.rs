@@ -88,8 +88,8 @@ fn is_unreadable(marker: &Path) -> bool {
         && fs::File::open(marker).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 
-/// Returns whether the stub is new to this process.
-fn record(path: &Path, content: &[u8]) -> bool {
+/// Writes the marker. Returns whether the stub is new to this process.
+pub fn record(path: &Path, content: &[u8]) -> bool {
     let marker = marker_of(path);
     if stub::read(&marker).as_deref() != Some(content) {
         // A program that cannot write the directory cannot replace the stub either.

@@ -322,8 +322,12 @@ unsafe extern "C" fn file_control(
             _ => ffi::SQLITE_NOTFOUND,
         }
     };
+    // A panic may come after the commit was sent, and `Outcome` takes the plain code for a safe retry.
+    let commits = [ffi::SQLITE_FCNTL_SYNC, ffi::SQLITE_FCNTL_COMMIT_PHASETWO].contains(&operation);
+    let failure =
+        if commits && crate::host::get().is_some() { trouble::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
     // SAFETY: SQLite passes an open file.
-    unsafe { with_file(file, ffi::SQLITE_IOERR, body) }
+    unsafe { with_file(file, failure, body) }
 }
 
 /// Answers a PRAGMA, or leaves it to SQLite.

@@ -14,7 +14,7 @@ use crate::journal::Journal;
 use crate::link::Link;
 use crate::target::Target;
 use crate::trouble;
-use crate::{marker, names, sqlite, stub};
+use crate::{host, marker, names, sqlite, stub};
 
 mod below;
 mod methods;
@@ -22,8 +22,10 @@ mod pragma;
 
 use methods::{Busy, File, METHODS, RawFile};
 
-/// The name under which the VFS can be asked for.
-const NAME: &CStr = c"dqlite";
+/// The name under which the VFS can be asked for. A program with a host may have loaded `libdqlitevfs.so` too.
+fn own_name() -> &'static CStr {
+    if host::get().is_some() { c"dqlite-embed" } else { c"dqlite" }
+}
 
 /// How much of a file that is too long for a stub is searched for a URL.
 const START_BYTES: usize = 4096;
@@ -35,7 +37,7 @@ pub fn register() -> c_int {
     else {
         return ffi::SQLITE_ERROR;
     };
-    let known = sqlite::find_vfs(Some(NAME));
+    let known = sqlite::find_vfs(Some(own_name()));
     if !known.is_null() {
         // After `sqlite3_shutdown`, SQLite makes its own VFS the default one again.
         // SAFETY: a VFS that SQLite knows.
@@ -45,7 +47,7 @@ pub fn register() -> c_int {
     let Some(wrapper) = (unsafe { below::wrap(default) }) else { return ffi::SQLITE_OK };
     let size = c_int::try_from(size_of::<RawFile>()).unwrap_or(c_int::MAX);
     let vfs = Box::new(ffi::sqlite3_vfs {
-        zName: NAME.as_ptr(),
+        zName: own_name().as_ptr(),
         szOsFile: wrapper.szOsFile.max(size),
         xOpen: Some(open),
         xDelete: Some(delete),
@@ -163,10 +165,19 @@ unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
 /// What a main file stands for; `None` if it is an ordinary one.
 fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
     let path = path_of(name);
-    if stub::is_url(name) {
+    if host::get().is_some() {
+        // The program has not asked for other stubs: a file of its users must not make it dial.
+        if let Some(content) = stub::read(path)
+            && let Ok(target) = Target::parse(&stub::decode(&content), path.parent().unwrap_or(path))
+            && target.directory.is_some()
+        {
+            // Equal stubs of two nodes are no copies.
+            marker::record(path, &content);
+            return Ok(Some(target));
+        }
+    } else if stub::is_url(name) {
         return Target::parse(&String::from_utf8_lossy(name), Path::new("")).map(Some);
-    }
-    if let Some(content) = stub::read(path) {
+    } else if let Some(content) = stub::read(path) {
         // Before the cluster is asked: programs take its absence for a damaged file.
         marker::note_stub(path, &content);
         return Target::parse(&stub::decode(&content), path.parent().unwrap_or(path)).map(Some);

@@ -114,13 +114,11 @@ impl Link {
         let kib = std::env::var("DQLITE_CACHE_KIB")
             .ok()
             .and_then(|kib| Unit::Kib.parse_within(&kib, 0..=usize::MAX).ok());
-        let certificate = target.certificate.clone().or_environment();
-        let (connector, only_reads) =
-            certificate.connector().map_err(|text| Trouble::new(code::CANTOPEN, text))?;
+        let (cluster, only_reads) = target.cluster().map_err(|text| Trouble::new(code::CANTOPEN, text))?;
         Ok(Self {
             // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
             target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
-            cluster: Cluster::new(connector, &target.servers).with_brief_check(),
+            cluster: cluster.with_brief_check(),
             database: target.database.clone(),
             line: Line::new(pid),
             waits: None,

@@ -5,6 +5,8 @@ use std::io::Write;
 
 use dqlite_wire::Error;
 
+use crate::host;
+
 /// Codes of SQLite.
 pub mod code {
     pub const ERROR: i32 = 1;
@@ -17,10 +19,18 @@ pub mod code {
     pub const ABORT_ROLLBACK: i32 = 516;
     /// Another program has written since the transaction began: it can be run again.
     pub const BUSY_SNAPSHOT: i32 = 517;
+    /// `SQLITE_IOERR_COMMIT_ATOMIC`: the transaction may have been committed. Only for embedded nodes.
+    pub const IN_DOUBT: i32 = 7690;
 }
 
 /// Prints a line for people. `eprintln!` would panic where nothing can be printed.
 pub fn print(text: impl Display) {
+    if let Some(host) = host::get() {
+        // Callers are methods of the VFS, and the logger is the program's.
+        let text = text.to_string();
+        let _must_not_reach_c = std::panic::catch_unwind(|| (host.print)(&text));
+        return;
+    }
     let _nowhere_else_to_say_it = writeln!(std::io::stderr(), "dqlite: {text}");
 }
 

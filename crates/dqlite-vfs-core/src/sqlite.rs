@@ -1,16 +1,17 @@
-//! The program's SQLite, through the table of functions that extensions get.
+//! The program's SQLite, through the table of its functions.
 #![expect(unsafe_code, reason = "SQLite is called through pointers")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr;
-use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::OnceLock;
 
 use libsqlite3_sys as ffi;
 
 use crate::file::Intent;
+use crate::functions::Functions;
 use crate::link::Probe;
 
-static TABLE: AtomicPtr<ffi::sqlite3_api_routines> = AtomicPtr::new(ptr::null_mut());
+static TABLE: OnceLock<Functions> = OnceLock::new();
 
 /// Statements that change rows, and may commit without showing one.
 const CHANGES: [&[u8]; 4] = [b"INSERT", b"UPDATE", b"DELETE", b"REPLACE"];
@@ -28,34 +29,14 @@ fn makes_temporary(text: &[u8]) -> bool {
 /// wrong.
 ///
 /// # Safety
-/// `table` is the one that SQLite gave: it stays as long as the process.
-pub unsafe fn set_table(table: *mut ffi::sqlite3_api_routines) -> bool {
-    if TABLE.compare_exchange(ptr::null_mut(), table, Ordering::AcqRel, Ordering::Acquire).is_ok() {
+/// `table` has the functions of one SQLite, which stays as long as the process.
+pub unsafe fn set_table(table: Functions) -> bool {
+    if TABLE.set(table).is_ok() {
         return true;
     }
     // One SQLite may have two tables, but has one default VFS.
     // SAFETY: by the contract above; a null name asks for that VFS.
-    unsafe { (*table).vfs_find.is_some_and(|find| find(ptr::null()) == find_vfs(None)) }
-}
-
-/// A table with the functions that this library calls. `None` if there is no SQLite.
-///
-/// # Safety
-/// `find` gives SQLite's function of a name, or null.
-#[cfg(not(target_vendor = "apple"))]
-pub unsafe fn table_of(find: fn(&CStr) -> *mut c_void) -> Option<Box<ffi::sqlite3_api_routines>> {
-    // SAFETY: each field is an optional function.
-    let mut table: Box<ffi::sqlite3_api_routines> = Box::new(unsafe { std::mem::zeroed() });
-    macro_rules! fill {
-        ($($field:ident)*) => {$(
-            let name = CStr::from_bytes_with_nul(concat!("sqlite3_", stringify!($field), "\0").as_bytes()).ok()?;
-            // SAFETY: the field has the type of the function of its name, and null is none.
-            unsafe { (&raw mut table.$field).cast::<*mut c_void>().write(find(name)) };
-        )*};
-    }
-    fill!(vfs_find vfs_register malloc exec errmsg file_control uri_boolean db_mutex mutex_try mutex_leave);
-    fill!(next_stmt stmt_busy stmt_readonly sql get_autocommit column_count);
-    table.vfs_find.is_some().then_some(table)
+    table.vfs_find.is_some_and(|find| unsafe { find(ptr::null()) } == find_vfs(None))
 }
 
 /// The VFS of this name, or the default one; null if there is none.
@@ -76,9 +57,8 @@ pub unsafe fn has_parameter(name: ffi::sqlite3_filename, parameter: &CStr) -> bo
 }
 
 /// The table, once SQLite gave it.
-pub fn table() -> Option<&'static ffi::sqlite3_api_routines> {
-    // SAFETY: null, or by the contract of `set_table` a table that is never freed or changed.
-    unsafe { TABLE.load(Ordering::Acquire).as_ref() }
+pub fn table() -> Option<&'static Functions> {
+    TABLE.get()
 }
 
 /// What the running statement of a connection is going to do. Unknown is a read: SQLite asks for the write lock then.
@@ -86,7 +66,7 @@ pub fn table() -> Option<&'static ffi::sqlite3_api_routines> {
 /// # Safety
 /// `db` is null or the connection on which the calling VFS method runs.
 pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
-    let Some(ffi::sqlite3_api_routines {
+    let Some(Functions {
         next_stmt: Some(next),
         stmt_busy: Some(is_busy),
         stmt_readonly: Some(only_reads),
@@ -127,7 +107,7 @@ pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
 /// # Safety
 /// As for [`intent`], and the probe is dropped before the connection is closed.
 pub unsafe fn probe(db: *mut ffi::sqlite3) -> Probe {
-    if let Some(&ffi::sqlite3_api_routines {
+    if let Some(&Functions {
         db_mutex: Some(of), mutex_try: Some(enter), mutex_leave: Some(leave), ..
     }) = table().filter(|_| !db.is_null())
         // SAFETY: by the contract above.
@@ -156,7 +136,7 @@ pub unsafe fn probe(db: *mut ffi::sqlite3) -> Probe {
 /// # Safety
 /// As for [`intent`].
 unsafe fn writes_alone(db: *mut ffi::sqlite3) -> bool {
-    let Some(ffi::sqlite3_api_routines {
+    let Some(Functions {
         next_stmt: Some(next),
         stmt_busy: Some(is_busy),
         sql: Some(sql),
@@ -231,7 +211,7 @@ pub unsafe fn has_file(db: *mut ffi::sqlite3, schema: &CStr, file: *mut ffi::sql
 /// # Safety
 /// As for [`schemas`], and `db` is not null.
 pub unsafe fn run_pragma(db: *mut ffi::sqlite3, schema: &CStr, pragma: &str) -> Result<(), (c_int, String)> {
-    let Some(ffi::sqlite3_api_routines { exec: Some(exec), errmsg: Some(message), .. }) = table() else {
+    let Some(Functions { exec: Some(exec), errmsg: Some(message), .. }) = table() else {
         return Ok(());
     };
     let quoted = schema.to_bytes().split(|byte| *byte == b'"').collect::<Vec<_>>().join(&b"\"\""[..]);
@@ -247,7 +227,7 @@ pub unsafe fn run_pragma(db: *mut ffi::sqlite3, schema: &CStr, pragma: &str) -> 
 
 /// A copy of the text in memory of SQLite's, which frees it; null without memory.
 pub fn text(text: &str) -> *mut c_char {
-    let Some(ffi::sqlite3_api_routines { malloc: Some(malloc), .. }) = table() else {
+    let Some(Functions { malloc: Some(malloc), .. }) = table() else {
         return ptr::null_mut();
     };
     let Ok(bytes) = c_int::try_from(text.len() + 1) else { return ptr::null_mut() };

@@ -55,7 +55,7 @@ impl Link {
         if error.is_in_doubt() {
             let outcome = self.is_committed(id, base).map_err(|unknown| {
                 let text = format!("commit in doubt, {error}: {}", unknown.text);
-                self.failed(Trouble::new(code::IOERR, text))
+                self.failed(Trouble::new(self.target.code_in_doubt(), text))
             });
             if outcome? {
                 self.note_commit(asked);

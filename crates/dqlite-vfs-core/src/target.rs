@@ -2,15 +2,22 @@
 //!
 //! `dqlite://SERVER[,SERVER...]/DATABASE`, as the name of a file or as its content. Options may follow, as in a query:
 //! `?stale=MS&wait=MS&connect=MS&mode=ro&cert=FILE&key=FILE&ca=FILE`.
+//!
+//! The server `@..` is the embedded node whose data directory contains the stub's folder.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dqlite_settings::Unit;
+use dqlite_wire::Cluster;
 use percent_encoding::percent_decode_str;
 
 use crate::certificate::Certificate;
+use crate::host;
 use crate::stub::{self, SCHEME};
+use crate::trouble::code;
+
+const EMBEDDED: &str = "@..";
 
 /// How long to look for a leader, unless the URL says otherwise: several elections.
 pub const CONNECT: Duration = Duration::from_secs(15);
@@ -22,6 +29,8 @@ const CONNECT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub servers: Vec<String>,
+    /// The data directory of an embedded node, which takes the place of servers and certificate.
+    pub directory: Option<PathBuf>,
     pub database: String,
     /// The name as earlier releases read it, without comments and escapes, if that is another one.
     pub literal: Option<String>,
@@ -51,9 +60,15 @@ impl Target {
         if database.is_empty() {
             return Err(expected("no database"));
         }
+        let directory = (servers == [EMBEDDED])
+            .then(|| folder.parent().map(Path::to_owned).ok_or_else(|| expected("no data directory")))
+            .transpose()?;
         let mut target = Self {
             servers,
-            literal: literal(text).filter(|literal| *literal != database).map(str::to_owned),
+            literal: literal(text)
+                .filter(|literal| directory.is_none() && *literal != database)
+                .map(str::to_owned),
+            directory,
             database,
             stale: Duration::ZERO,
             wait: Duration::from_secs(10),
@@ -65,6 +80,23 @@ impl Target {
             target.set(option, folder)?;
         }
         Ok(target)
+    }
+
+    /// The way to the cluster, and whether it allows only reads.
+    pub fn cluster(&self) -> Result<(Cluster, bool), String> {
+        if let Some(directory) = &self.directory {
+            let host = host::get().ok_or(
+                "only a program that embeds the node opens this stub: use dqlite-node sql --data, or a stub with addresses",
+            )?;
+            return Ok(((host.cluster_of)(directory)?, false));
+        }
+        let (connector, only_reads) = self.certificate.clone().or_environment().connector()?;
+        Ok((Cluster::new(connector, &self.servers), only_reads))
+    }
+
+    /// SQLite's code for a commit in doubt. Programs on other stubs may compare it with the documented 10.
+    pub fn code_in_doubt(&self) -> i32 {
+        if self.directory.is_some() { code::IN_DOUBT } else { code::IOERR }
     }
 
     fn set(&mut self, option: &str, folder: &Path) -> Result<(), String> {
@@ -175,6 +207,16 @@ mod tests {
             let target = parse(text).unwrap();
             assert_eq!((&*target.database, target.literal.as_deref()), (database, literal), "{text}");
         }
+    }
+
+    #[test]
+    fn the_stub_of_an_embedded_node_names_the_directory_above_its_folder() {
+        let parse = |folder| Target::parse("dqlite://@../my%20app", Path::new(folder));
+        let target = parse("/a/databases").unwrap();
+        assert_eq!((target.directory.as_deref(), &target.literal), (Some(Path::new("/a")), &None));
+        assert_ne!(target, parse("/b/databases").unwrap());
+        assert!(target.cluster().is_err_and(|error| error.contains("embeds the node")));
+        assert!(parse("").unwrap_err().contains("no data directory"));
     }
 
     #[test]

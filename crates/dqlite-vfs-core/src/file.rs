@@ -90,6 +90,8 @@ pub struct MainFile {
     unreported: Option<Trouble>,
     /// The last failure that SQLite was told, and whether it ended the open transaction: later ones follow from it.
     failure: (String, bool),
+    /// For `PRAGMA dqlite_last_code`: the code of that failure, until it is read or a commit succeeds.
+    last_code: i32,
     is_read_only: bool,
     /// SQLite takes no locks: `immutable=1` or `nolock=1`.
     is_lockless: bool,
@@ -121,6 +123,7 @@ impl MainFile {
             has_handler: false,
             unreported: None,
             failure: (String::new(), false),
+            last_code: 0,
             is_lockless: false,
             is_watched: false,
             journal_mode: Some("wal"),
@@ -144,6 +147,10 @@ impl MainFile {
 
     /// SQLite is told of a failure: `PRAGMA dqlite_status` has its reason.
     pub fn note_failure(&mut self, trouble: &Trouble) {
+        // No other failure may hide a commit in doubt.
+        if trouble.code == code::IN_DOUBT || (!self.failure.1 && self.last_code != code::IN_DOUBT) {
+            self.last_code = trouble.code;
+        }
         if !self.failure.1 {
             self.failure = (trouble.text.clone(), trouble.code & 0xff != code::BUSY);
         }
@@ -369,6 +376,7 @@ impl MainFile {
             let code = if repeats { code::ABORT_ROLLBACK } else { trouble.code };
             return Err(Trouble { code, ..trouble });
         }
+        self.last_code = 0;
         // A commit on the next leader was made on the same content.
         self.last = self.origin().or(self.last);
         self.seen = self.link()?.version().map(|version| version.id);

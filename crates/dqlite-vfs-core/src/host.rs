@@ -1,0 +1,41 @@
+//! Host: the code that embeds nodes in the program. It connects the VFS to them, and takes its messages.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use dqlite_wire::Cluster;
+
+/// What the VFS needs for the stubs of embedded nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct Host {
+    /// The cluster of the node in a data directory. It must not start a node: any file may be a stub.
+    pub cluster_of: fn(&Path) -> Result<Cluster, String>,
+    /// Gets the messages that would go to stderr.
+    pub print: fn(&str),
+}
+
+static HOST: OnceLock<Host> = OnceLock::new();
+
+/// `None` in `libdqlitevfs.so`.
+pub fn get() -> Option<&'static Host> {
+    HOST.get()
+}
+
+/// Makes the VFS the default one of the SQLite that the program links. It opens the stubs of embedded nodes, and no
+/// others. Further calls keep the first host.
+#[cfg(feature = "linked")]
+#[expect(unsafe_code, reason = "vouches for the linked functions")]
+pub fn register_linked(host: Host) -> Result<(), String> {
+    // A second caller must not return before the VFS is registered.
+    static REGISTERING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _held_even_if_poisoned = REGISTERING.lock();
+    HOST.get_or_init(|| host);
+    // SAFETY: the linker has bound these functions for the life of the process.
+    if !unsafe { crate::set_table(crate::Functions::linked()) } {
+        return Err("one SQLite in a process expected, found a second one".to_owned());
+    }
+    match crate::register() {
+        libsqlite3_sys::SQLITE_OK => Ok(()),
+        code => Err(format!("SQLite refuses the VFS with error {code}")),
+    }
+}

@@ -1,0 +1,46 @@
+//! SQLite in a program, its databases in a dqlite cluster.
+//!
+//! This crate adds a VFS to the program's own SQLite. A file that is a stub, one line with servers and a name, stands
+//! for a database of the cluster: SQLite runs here, over pages that the leader serves, and a commit sends the changed
+//! pages to it. All other files go to the VFS that was there before.
+//!
+//! From the bottom up: `certificate` is for clusters with TLS, `stub` and `target` read stubs, `marker` remembers where
+//! they were, `cache` keeps pages of one `version`, `read_ahead` chooses those to fetch, `link` is a connection to the
+//! leader with its cache, `file` the main file of one SQLite connection, `cookie` the number of its schema, `journal` a
+//! rollback journal in memory, `names` tells to which files such journals belong. They are safe code.
+//! `process`, `functions`, `sqlite` and `vfs` are the C side.
+//!
+//! `libdqlitevfs.so` loads this crate into any program. `dqlite-embed` links it, and is its `host`.
+#![deny(clippy::print_stderr)]
+
+mod cache;
+mod certificate;
+mod cookie;
+mod file;
+mod functions;
+mod host;
+mod journal;
+mod link;
+mod marker;
+mod names;
+mod outcome;
+#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
+#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
+mod platform;
+mod process;
+mod read_ahead;
+mod sqlite;
+mod stub;
+mod target;
+mod trouble;
+mod version;
+mod vfs;
+
+pub use functions::Functions;
+pub use host::Host;
+#[cfg(feature = "linked")]
+pub use host::register_linked;
+pub use outcome::Outcome;
+pub use sqlite::set_table;
+pub use trouble::print;
+pub use vfs::register;
