@@ -34,7 +34,7 @@ check: deps
 	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check all \
 		then 'fmt test' 'crate-test check-scenarios install-test' 'deny lint go-test ffi-test'
 
-PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster node protocol replica resolver vfs-core wire)
+PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster embed node protocol replica resolver vfs-core wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
 TEST := test --locked $(PLATFORM_FEATURES)
 

@@ -10,7 +10,7 @@ use crate::commands::{
     archive, backup, cancel, certificate, changes, check, confirm, export, history, load, manual, members,
     recover, renumber, restore, sql, status, top, verify,
 };
-use crate::{server, terminal};
+use crate::{server, service, terminal};
 
 /// A dqlite cluster without writing a program
 #[derive(Parser)]
@@ -83,7 +83,7 @@ fn version(library: &str) -> String {
 /// Runs what the command line asks for. An error is one sentence for the user.
 pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
-        None => server::run(&cli.serve),
+        None => service::run(&cli.serve),
         Some(command) => match command {
             Command::Sql(options) => sql::run(&options),
             Command::Status(options) => status::run(&options),

@@ -1,13 +1,12 @@
 //! How the subcommands reach a cluster.
 
-mod local;
-
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use dqlite_protocol::report::item;
+pub use dqlite_embed::connect::catching_up;
+use dqlite_embed::connect::local;
 use dqlite_settings::Unit;
 use dqlite_wire::{Cluster, Connection, Error, Server};
 
@@ -143,9 +142,4 @@ pub fn changed<T>(result: Result<T, Error>, what: &str) -> anyhow::Result<T> {
             if error.is_in_doubt() { " for certain; dqlite-node status shows the outcome" } else { "" };
         anyhow::Error::from(error).context(format!("cannot {what}{hint}"))
     })
-}
-
-/// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.
-pub fn catching_up(leader: &mut Connection) -> Result<Vec<u64>, Error> {
-    Ok(leader.node_report()?.get(item::CATCHING_UP).unwrap_or_default())
 }

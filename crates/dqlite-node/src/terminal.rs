@@ -10,11 +10,12 @@ pub mod log;
 pub mod progress;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::{LazyLock, Once};
 
 use dqlite::admin::{WhenFull, log_output};
+use dqlite_embed::terminal::{MessageKind, Sink, escape};
 
 /// Completed once messages go through the library's queue.
 static QUEUED: Once = Once::new();
@@ -109,22 +110,31 @@ pub fn visible(text: impl AsRef<[u8]>) -> String {
     escape(text.as_ref(), &[])
 }
 
-fn escape(text: &[u8], kept: &[char]) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for chunk in text.utf8_chunks() {
-        for found in chunk.valid().chars() {
-            if found.is_control() && !kept.contains(&found) {
-                shown.extend(found.escape_default());
-            } else {
-                shown.push(found);
-            }
-        }
-        for byte in chunk.invalid() {
-            // Writing to a string cannot fail.
-            let _ = write!(shown, "\\x{byte:02x}");
+/// From now on the messages of `dqlite_embed` go to the standard error.
+pub fn install() {
+    dqlite_embed::terminal::install(&Stderr);
+}
+
+struct Stderr;
+
+impl Sink for Stderr {
+    fn configure(&self, level: Option<u64>) {
+        log::configure(level);
+    }
+
+    fn write(&self, kind: MessageKind, text: &dyn Display) {
+        match kind {
+            MessageKind::LogInfo => log::info(text),
+            MessageKind::LogWarning => log::warn(text),
+            MessageKind::LogError => log::error(text),
+            MessageKind::Warning => warn(text),
+            MessageKind::Remark => print_error(format_args!("dqlite-node: {text}")),
         }
     }
-    shown
+
+    fn progress(&self, what: &'static str) -> Box<dyn dqlite_embed::terminal::progress::Progress> {
+        Box::new(progress::Progress::show(what))
+    }
 }
 
 #[cfg(test)]

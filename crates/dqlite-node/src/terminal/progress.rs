@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dqlite_embed::terminal::progress::Progress as Reported;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::terminal::print_error;
@@ -17,16 +18,19 @@ pub struct Progress(ProgressBar);
 impl Progress {
     /// Shows the bar while `work` runs, and erases it afterwards. `what` names the first stage.
     pub fn during<T>(what: &'static str, work: impl FnOnce(&Self) -> T) -> T {
+        let progress = Self::show(what);
+        let done = work(&progress);
+        progress.finish();
+        done
+    }
+
+    pub(super) fn show(what: &'static str) -> Self {
         let progress = Self(ProgressBar::no_length());
         progress.stage(what, None);
         if progress.is_shown() {
             progress.0.enable_steady_tick(REDRAW);
         }
-        let done = work(&progress);
-        progress.0.finish_and_clear();
-        // Work that was cancelled goes on until the process ends.
-        progress.0.set_draw_target(ProgressDrawTarget::hidden());
-        done
+        progress
     }
 
     pub fn is_shown(&self) -> bool {
@@ -72,5 +76,25 @@ impl Progress {
         if let Ok(style) = ProgressStyle::with_template(template) {
             self.0.set_style(style.progress_chars("=> ").tick_chars("-\\|/ "));
         }
+    }
+}
+
+impl Reported for Progress {
+    fn stage(&self, what: &'static str, bytes: Option<u64>) {
+        Self::stage(self, what, bytes);
+    }
+
+    fn add(&self, bytes: u64) {
+        Self::add(self, bytes);
+    }
+
+    fn note(&self, line: std::fmt::Arguments<'_>) {
+        Self::note(self, line);
+    }
+
+    fn finish(&self) {
+        self.0.finish_and_clear();
+        // Work that was cancelled goes on until the process ends.
+        self.0.set_draw_target(ProgressDrawTarget::hidden());
     }
 }

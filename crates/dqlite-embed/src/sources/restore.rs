@@ -21,7 +21,7 @@ pub fn write_node(
     target: &Path,
     (id, address): (NodeId, &str),
     values: &SettingValues,
-    progress: &Progress,
+    progress: &dyn Progress,
     prepare: impl FnOnce(&Path) -> anyhow::Result<Prepared>,
 ) -> anyhow::Result<String> {
     let mut node = offline::node(id, address, target, values)?;
@@ -42,7 +42,7 @@ pub fn replay(
     archive: &Archive,
     target: Target,
     copies: &Path,
-    progress: &Progress,
+    progress: &dyn Progress,
 ) -> anyhow::Result<Prepared> {
     let (files, moment) = archive::replay(archive, (target, None), &copies.join("replay"), progress)?;
     let databases: Vec<_> =

@@ -10,21 +10,33 @@ use std::fs;
 use std::path::Path;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::{Extensions, install_extensions};
-use rusqlite::auto_extension::{RawAutoExtension, cancel_auto_extension, register_auto_extension};
-use rusqlite::{Connection, ffi};
+use libsqlite3_sys as ffi;
 use twox_hash::XxHash3_64;
+
+type EntryPoint =
+    unsafe extern "C" fn(*mut ffi::sqlite3, *mut *mut c_char, *const ffi::sqlite3_api_routines) -> c_int;
+
+/// The files of the first node that had any. The library has one list for the process.
+static INSTALLED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// The table of SQLite's functions, which an entry point needs.
 static API: AtomicPtr<ffi::sqlite3_api_routines> = AtomicPtr::new(null_mut());
 
 /// Tries each file, and gives them to the library.
 pub fn install(paths: &[&str]) -> anyhow::Result<()> {
-    if paths.is_empty() {
+    let mut installed = INSTALLED.lock().unwrap_or_else(PoisonError::into_inner);
+    if paths.is_empty() || *installed == paths {
         return Ok(());
     }
+    ensure!(
+        installed.is_empty(),
+        "--extension: those of this process's other nodes expected, {}",
+        installed.join(",")
+    );
     let probe = open_probe()?;
     let open =
         |path: &&str| Extension::open(path).with_context(|| format!("--extension: cannot load {path}"));
@@ -33,13 +45,24 @@ pub fn install(paths: &[&str]) -> anyhow::Result<()> {
         |file: &Extension| format!("{}/{OS}-{ARCH}/{:016x}", file.name.replace(',', "_"), file.checksum);
     let list = ExtensionList { description: files.iter().map(describe).collect::<Vec<_>>().join(","), files };
     // SAFETY: the connection is open, and no other thread has it.
-    unsafe { list.load(probe.handle()) }.map_err(anyhow::Error::msg)?;
+    unsafe { list.load(probe.0) }.map_err(anyhow::Error::msg)?;
     install_extensions(Box::new(list));
+    installed.extend(paths.iter().copied().map(str::to_owned));
     Ok(())
 }
 
+/// A connection, or null.
+struct Probe(*mut ffi::sqlite3);
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        // SAFETY: nothing else closes it, and SQLite ignores null.
+        unsafe { ffi::sqlite3_close(self.0) };
+    }
+}
+
 /// Opens an empty database, and sets [`API`]: SQLite gives that only to entry points.
-fn open_probe() -> anyhow::Result<Connection> {
+fn open_probe() -> anyhow::Result<Probe> {
     extern "C" fn note_api(
         _: *mut ffi::sqlite3,
         _: *mut *mut c_char,
@@ -48,11 +71,19 @@ fn open_probe() -> anyhow::Result<Connection> {
         API.store(api.cast_mut(), Ordering::Release);
         ffi::SQLITE_OK
     }
-    let entry_point: RawAutoExtension = note_api;
-    // SAFETY: the function does not call SQLite.
-    unsafe { register_auto_extension(entry_point) }?;
-    let probe = Connection::open_in_memory()?;
-    cancel_auto_extension(entry_point);
+    let entry_point: EntryPoint = note_api;
+    let mut probe = Probe(null_mut());
+    // SAFETY: the entry point does not call SQLite, and the name is NUL-terminated.
+    let codes = unsafe {
+        let registered = ffi::sqlite3_auto_extension(Some(entry_point));
+        let opened = ffi::sqlite3_open(c":memory:".as_ptr(), &raw mut probe.0);
+        ffi::sqlite3_cancel_auto_extension(Some(entry_point));
+        [registered, opened]
+    };
+    ensure!(
+        codes == [ffi::SQLITE_OK; 2],
+        "--extension: SQLite cannot open an empty database, codes {codes:?}"
+    );
     ensure!(
         !API.load(Ordering::Acquire).is_null(),
         "--extension: this SQLite was built without loadable extensions"
@@ -94,7 +125,7 @@ struct Extension {
     /// The file's name up to its first dot.
     name: String,
     checksum: u64,
-    entry_point: RawAutoExtension,
+    entry_point: EntryPoint,
 }
 
 impl Extension {
@@ -112,7 +143,7 @@ impl Extension {
             ensure!(!library.is_null(), "{}", CStr::from_ptr(libc::dlerror()).to_string_lossy());
             symbols.iter().find_map(|symbol| {
                 let address = libc::dlsym(library, CString::new(symbol.as_str()).ok()?.as_ptr());
-                std::mem::transmute::<*mut c_void, Option<RawAutoExtension>>(address)
+                std::mem::transmute::<*mut c_void, Option<EntryPoint>>(address)
             })
         };
         let entry_point =

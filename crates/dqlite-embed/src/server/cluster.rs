@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Server, Socket, Stream, with_port};
 
-use super::Plan;
 use super::network::{Network, connect_tcp};
+use super::{Host, Plan};
 use crate::connect::catching_up;
 use crate::terminal::log;
 
@@ -58,19 +58,19 @@ fn may_be_starting(error: &Error) -> bool {
 }
 
 /// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
-pub fn wait_for_catch_up(plan: &Plan) -> bool {
+pub fn wait_for_catch_up(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
     let cluster = plan.cluster_to_join();
     let busy = || {
         let mut leader = cluster.find_leader(LEADER_TIMEOUT).ok()?.connection;
         let ids = catching_up(&mut leader).ok()?;
         leader.servers().ok()?.into_iter().find(|it| ids.contains(&it.id) && it.address != plan.address)
     };
-    let Some(other) = busy() else { return false };
+    let Some(other) = busy() else { return Ok(false) };
     log::info(format_args!("{} is getting the databases: this node joins after it", other.address));
     while busy().is_some() {
-        dqlite_wire::pause(CATCH_UP_POLL);
+        host.pause(CATCH_UP_POLL, "another node is getting the databases")?;
     }
-    true
+    Ok(true)
 }
 
 /// Whether the cluster has a member with this node's address; `None` if it does not answer.

@@ -3,6 +3,7 @@
 //! Invariant: the archive has every commit that this node has acknowledged, or an error is logged. The handover comes
 //! first, so that a cluster that goes on never waits for the store.
 
+use std::sync::OnceLock;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -27,24 +28,26 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 const POLL: Duration = Duration::from_millis(5);
 
-/// Blocks until the node has stopped, which with a disk that hangs is never.
+/// Blocks until the node has stopped, which with a disk that hangs is never. Returns the first error that it has logged.
 pub fn stop(
     mut server: ManagedServer,
     archiver: Option<HostedArchiver>,
     network: &Network,
     hands_over: bool,
-) {
+) -> anyhow::Result<()> {
     let (begun, gate, (handing_over, handed_over)) = (Instant::now(), server.write_gate(), channel::<()>());
+    let failure = OnceLock::new();
+    let fail = |error| drop(failure.set(report_unarchived(error)));
     thread::scope(|scope| {
         if let Some(archiver) = archiver {
             let finish = move || {
                 // Nothing is sent: this returns when the sender is dropped.
                 let _ = handed_over.recv_timeout(HANDOVER_TIMEOUT);
-                finish_archive(archiver, &gate, begun).unwrap_or_else(|error| report_unarchived(&error));
+                finish_archive(archiver, &gate, begun).unwrap_or_else(fail);
             };
             let thread = thread::Builder::new().name("archive-finish".to_owned());
             if let Err(error) = thread.spawn_scoped(scope, finish) {
-                report_unarchived(&error.into());
+                fail(error.into());
             }
         }
         // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
@@ -52,10 +55,12 @@ pub fn stop(
         drop(handing_over);
     });
     network.close();
-    match server.stop() {
+    let stopped = server.stop();
+    match &stopped {
         Ok(()) => log::info("the node has stopped"),
         Err(error) => log::error(error),
     }
+    failure.into_inner().map_or(stopped.map_err(anyhow::Error::msg), Err)
 }
 
 /// Says what is at risk when [`stop`] has not returned within [`TIMEOUT`].
@@ -80,6 +85,7 @@ fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) ->
     Ok(())
 }
 
-fn report_unarchived(error: &anyhow::Error) {
+fn report_unarchived(error: anyhow::Error) -> anyhow::Error {
     log::error(format_args!("the last commits may not be in the archive yet: {error:#}"));
+    error.context("the archive was not finished")
 }

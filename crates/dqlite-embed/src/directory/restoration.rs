@@ -15,7 +15,7 @@ use crate::directory::journal::JOURNAL;
 use crate::directory::{APP, REMOVED, check_owner, make, names, offline};
 use crate::files;
 use crate::settings::KEPT;
-use crate::terminal::print_error;
+use crate::terminal::remark;
 
 /// The subdirectory in which a restore makes its node.
 const UNFINISHED: &str = ".restore";
@@ -143,7 +143,7 @@ impl Restoration {
 impl Drop for Restoration {
     fn drop(&mut self) {
         if let Err(error) = self.remove() {
-            print_error(format_args!("dqlite-node: cannot delete {}: {error}", self.unfinished.display()));
+            remark(format_args!("cannot delete {}: {error}", self.unfinished.display()));
         }
         if self.made {
             // Fails where it has a node now.

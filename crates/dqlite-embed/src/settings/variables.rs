@@ -49,9 +49,7 @@ pub fn set_memory(values: &mut SettingValues, mib: u64) -> anyhow::Result<()> {
     MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
     let name = MEMORY_MIB.variable;
     if env::var(name).is_ok_and(|other| Unit::Mib.parse(&other) != Ok(mib)) {
-        crate::terminal::print_error(format_args!(
-            "dqlite-node: {name} is ignored, the node has --memory {mib}: change that"
-        ));
+        crate::terminal::remark(format_args!("{name} is ignored, the node has --memory {mib}: change that"));
     }
     values.set_number(&MEMORY_MIB, mib);
     Ok(())

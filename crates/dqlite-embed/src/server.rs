@@ -1,4 +1,4 @@
-//! Runs a node until a signal ends it.
+//! Runs a node until its [`Host`] stops it.
 //!
 //! `cluster` has the questions to other nodes, `network` the connections, `peers` the wait of an empty node with `--peers`,
 //! `founding` the data of a new cluster, `running` the time from the start to the end.
@@ -8,22 +8,20 @@ mod cluster;
 mod copies;
 mod extensions;
 mod founding;
+mod host;
 mod identity;
 mod memory;
 mod names;
 mod network;
-mod notify;
 mod peers;
 mod policy;
 mod restore_source;
 mod running;
-mod signals;
 mod stopping;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
@@ -31,16 +29,15 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
-use crate::directory::{self, Content, FirstStart, Removed};
+use crate::directory::{self, Content, FirstStart};
 use crate::settings::addresses::{self, check_address};
 use crate::settings::{KEPT, Settings, Sources, variables};
 use crate::terminal::log;
 use archiver::ArchivePlan;
 use copies::Relocation;
+pub use host::Host;
 use network::{Inside, Network};
-
-/// The exit status of a node that was removed: the service manager must not start it again.
-const NOT_AGAIN: u8 = 3;
+pub use stopping::TIMEOUT as STOP_TIMEOUT;
 
 #[derive(Args)]
 #[group(skip)]
@@ -84,18 +81,12 @@ struct Plan {
     notes: Vec<String>,
 }
 
-/// Says why the program fails, and returns its exit status.
-pub fn report(error: &anyhow::Error) -> u8 {
-    log::error(format_args!("{error:#}"));
-    if error.is::<Removed>() { NOT_AGAIN } else { 1 }
-}
-
-pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    network::renewal::survive_hangups()?;
+/// Returns when the node has stopped. An error means that it has not started.
+pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
     let mut plan = Plan::new(options)?;
     let values = plan.settings.options.apply()?;
     restore_source::check(&plan)?;
-    signals::install()?;
+    host.prepare(&plan.places())?;
     extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))?;
     // Before the node listens: its old address may lead to the same socket.
     copies::check_move(&plan)?;
@@ -104,7 +95,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         log::warn(note);
     }
     if !plan.settings.peers.is_empty() {
-        return peers::run(options, plan, &values, listener);
+        return peers::run(options, plan, &values, listener, host);
     }
     let join = plan.cluster_to_join();
     identity::check_join(&plan.directory, &join)?;
@@ -112,9 +103,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         cluster::check_join(&plan)?;
     }
     if matches!(plan.start, Start::NewCluster) {
-        plan.start = founding::found(&plan, &values)?;
+        plan.start = founding::found(&plan, &values, host)?;
     }
-    running::run(plan, &values, listener)
+    running::run(plan, &values, listener, host)
 }
 
 fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
@@ -123,6 +114,13 @@ fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
 }
 
 impl Plan {
+    /// The TCP addresses to listen on.
+    fn places(&self) -> Vec<&str> {
+        let all =
+            [self.bind.as_str()].into_iter().chain(self.settings.options.text(&dqlite_settings::METRICS));
+        all.filter(|it| !matches!(*it, "" | "off") && !it.starts_with('@')).collect()
+    }
+
     /// The servers of `--join`, reached with this node's certificate.
     fn cluster_to_join(&self) -> dqlite_wire::Cluster {
         dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), &self.settings.join)

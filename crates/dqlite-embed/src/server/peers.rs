@@ -12,7 +12,6 @@ use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,8 +24,8 @@ use dqlite_protocol::report::item;
 use dqlite_settings::METRICS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
-use super::founding::Founding;
-use super::{Options, Plan, Start, listen, running};
+use super::founding::{Founding, NOT_RESTORED};
+use super::{Host, Options, Plan, Start, listen, running};
 use crate::server::identity;
 use crate::settings::addresses::{self, canonical};
 use crate::settings::tls;
@@ -89,20 +88,24 @@ pub fn run(
     mut plan: Plan,
     values: &SettingValues,
     mut listener: TcpListener,
-) -> anyhow::Result<ExitCode> {
+    host: &dyn Host,
+) -> anyhow::Result<()> {
     loop {
         if matches!(plan.start, Start::Join) {
-            plan.start =
-                if is_half_founded(&plan) { Start::NewCluster } else { wait(&plan, values, &listener)? };
+            plan.start = if is_half_founded(&plan) {
+                Start::NewCluster
+            } else {
+                wait(&plan, values, &listener, host)?
+            };
         }
         // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
         let is_interrupted =
             matches!(plan.start, Start::Again) && directory::known_addresses(&plan.directory).is_empty();
         let joins = is_interrupted || matches!(plan.start, Start::Join);
-        match running::run(plan, values, listener) {
+        match running::run(plan, values, listener, host) {
             Err(error) if joins && error.is::<running::NotStarted>() => {
                 log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
-                dqlite_wire::pause(PAUSES.1);
+                host.pause(PAUSES.1, &error.root_cause().to_string())?;
             }
             ended => return ended,
         }
@@ -120,7 +123,12 @@ fn is_half_founded(plan: &Plan) -> bool {
 }
 
 /// Returns once this node may found or join the cluster. It has stopped answering as an empty node by then.
-fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::Result<Start> {
+fn wait(
+    plan: &Plan,
+    values: &SettingValues,
+    listener: &TcpListener,
+    host: &dyn Host,
+) -> anyhow::Result<Start> {
     let token = format!("{:016x}", RandomState::new().hash_one(std::process::id()));
     let mut survey = Survey::new(&plan.address, &plan.settings.peers, token);
     let metrics = values.text(&METRICS).map(str::to_owned).or_else(|| std::env::var(METRICS.variable).ok());
@@ -140,7 +148,7 @@ fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::
         let reason = match step {
             // A peer may get its data back during a restore, so another round follows.
             Step::Found if !founding.is_ready() => {
-                dqlite_wire::pause(founding.prepare(plan, values).min(PAUSES.1));
+                host.pause(founding.prepare(plan, values).min(PAUSES.1), NOT_RESTORED)?;
                 continue;
             }
             Step::Found => {
@@ -161,7 +169,7 @@ fn wait(plan: &Plan, values: &SettingValues, listener: &TcpListener) -> anyhow::
             log::info(format_args!("waiting: {reason}"));
             told = (reason, Instant::now());
         }
-        dqlite_wire::pause((begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1));
+        host.pause((begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1), &told.0)?;
     }
 }
 

@@ -98,7 +98,7 @@ pub fn replay(
     archive: &Archive,
     (target, database): (Target, Option<&[u8]>),
     directory: &Path,
-    progress: &Progress,
+    progress: &dyn Progress,
 ) -> anyhow::Result<(DatabaseFiles, Moment)> {
     let mut replay = archive.replay(target, database)?;
     let cannot_write = || format!("{}: cannot write there", directory.display());
@@ -114,7 +114,9 @@ pub fn replay(
     }
     files.verify()?;
     if archive.timelines().len() > 1 && archive.ownership().is_unconfirmed(replay.timeline()) {
-        progress.note("warning: this cluster began empty beside older data, which --timeline takes");
+        progress.note(format_args!(
+            "warning: this cluster began empty beside older data, which --timeline takes"
+        ));
     }
     replay
         .bypassed()

@@ -10,7 +10,7 @@ use dqlite_wire::tls::{Files, Identity, Secured};
 use dqlite_wire::{Connector, Tcp};
 use serde::{Deserialize, Serialize};
 
-use crate::terminal::print_error;
+use crate::terminal::remark;
 
 /// How the program proves itself to the cluster, and the cluster to it.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +75,7 @@ impl Options {
 
 /// Writes a line about certificates to the log.
 pub fn log(line: &str) {
-    print_error(format_args!("dqlite-node: {line}"));
+    remark(line);
 }
 
 /// Makes connections with the certificate, or without TLS where there is none.

@@ -25,7 +25,7 @@ use rustix::fs::{Access, access};
 
 use crate::files;
 use crate::settings::{KEPT, Settings};
-use crate::terminal::{print_error, warn};
+use crate::terminal::{remark, warn};
 
 /// The files of go-dqlite's `app` package: the node itself, and the members.
 pub const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];
@@ -281,10 +281,7 @@ impl Drop for FirstStart {
         let removed = files.iter().try_for_each(|name| fs::remove_file(self.directory.join(name)));
         let removed = removed.and_then(|()| if self.made { fs::remove_dir(&self.directory) } else { Ok(()) });
         if let Err(error) = removed {
-            print_error(format_args!(
-                "dqlite-node: {} could not be emptied again: {error}",
-                self.directory.display()
-            ));
+            remark(format_args!("{} could not be emptied again: {error}", self.directory.display()));
         }
     }
 }

@@ -3,9 +3,8 @@
 use std::fmt::{self, Display, Formatter};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::ffi::OsStrExt;
-use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -14,13 +13,12 @@ use dqlite::admin::{Connector, ManagedServer, NO_CONNECTION, NodeId, SettingValu
 use dqlite_wire::Role;
 use dqlite_wire::tls::now;
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use super::archiver::HostedArchiver;
 use super::network::accept;
-use super::notify::{READY, STOPPING, notify};
 use super::peers::PeerWatch;
-use super::signals::exit_now;
-use super::{FirstStart, Inside, Network, Plan, Start, cluster, report, stopping};
+use super::{FirstStart, Host, Inside, Network, Plan, Start, cluster, stopping};
 use crate::directory::{Member, REMOVED, Removed};
 use crate::files;
 use crate::platform;
@@ -28,9 +26,6 @@ use crate::terminal::log;
 
 /// How often the library is asked whether it still serves.
 const CHECK: Duration = Duration::from_secs(2);
-
-/// The exit status after a second signal, as of a program that it has killed.
-const AT_ONCE: i32 = 143;
 
 /// Certificates that expire within this time are reported, in seconds.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
@@ -67,8 +62,12 @@ impl ExpiryWatch {
     }
 }
 
-pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> anyhow::Result<ExitCode> {
-    allow_many_connections();
+pub fn run(
+    mut plan: Plan,
+    values: &SettingValues,
+    listener: TcpListener,
+    host: &dyn Host,
+) -> anyhow::Result<()> {
     adopt_targets(&mut plan);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -80,21 +79,23 @@ pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> any
     let own = plan.address.clone();
     let network =
         Arc::new(Network::new(runtime.handle().clone(), plan.identity.clone(), own, inside.clone()));
+    let mut accepting = JoinSet::new();
     match (&plan.identity, inside) {
         (Some(identity), Inside::Private(name)) => {
             let accept = accept(listener, Arc::clone(identity), name);
-            runtime.spawn(async move {
+            let accept = async move {
                 if let Err(error) = accept.await {
                     log::error(format_args!("no connections are accepted: {error}"));
                 }
-            });
+            };
+            accepting.spawn_on(accept, runtime.handle());
         }
         // The library takes the address itself.
         _ => drop(listener),
     }
     let mut server = loop {
         match start(&plan, values, &network) {
-            Err(error) if is_not_added(&error) && cluster::wait_for_catch_up(&plan) => {}
+            Err(error) if is_not_added(&error) && cluster::wait_for_catch_up(&plan, host)? => {}
             started => break started?,
         }
     };
@@ -104,31 +105,24 @@ pub fn run(mut plan: Plan, values: &SettingValues, listener: TcpListener) -> any
             "the options are not saved yet, so the next start needs them again: {error:#}"
         ));
     });
-    super::network::renewal::watch(&network)?;
+    super::network::renewal::watch(&network, host.reloads());
     let own = || cluster::through_own_network(&network, &plan.address);
     let archiver = plan.archive.as_ref().map(|archive| archive.start(own(), server.id().0)).transpose()?;
     if let Some(location) = plan.ended_archive.clone() {
         super::archiver::forget(own(), location)?;
     }
-    let signals = super::signals::forward();
-    // Not before: whoever waits for this may send a signal at once.
-    log::notice(format_args!("node {} serves at {}", server.id(), plan.address));
-    notify(READY);
-    let ended = serve(&plan, &network, &mut server, &signals, kept.is_ok());
-    notify(STOPPING);
+    host.handle_serving(server.id(), &plan.address);
+    let ended = serve(&plan, &network, &mut server, host, kept.is_ok());
+    host.handle_stopping();
     log::info("the node stops");
-    // Before the end, which may not come: the process then ends with this status, too.
-    let status = ended.as_ref().map_or_else(report, |()| 0);
-    end(&plan, server, archiver, &network, &runtime, &signals, status);
+    // Before the end, which may not come.
+    let hand_over = ended.map_err(|error| host.handle_failure(error)).is_ok();
+    end(&plan, server, archiver, &network, &runtime, host, hand_over);
+    // The next node may want the port at once.
+    runtime.block_on(accepting.shutdown());
     // A name that is being looked up would keep the process.
     runtime.shutdown_background();
-    Ok(ExitCode::from(status))
-}
-
-/// A client needs three descriptors with TLS, and the usual limit is 1,024.
-fn allow_many_connections() {
-    // If the system refuses, fewer clients can connect at a time.
-    let _ = platform::raise_descriptor_limit();
+    Ok(())
 }
 
 /// Gives a node that is new to this program its cluster's numbers of voters and stand-bys.
@@ -218,18 +212,18 @@ fn is_not_added(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ServerError>().is_some_and(|error| error.kind == ServerErrorKind::NotAdded)
 }
 
-/// Returns at the first signal, or fails when the node cannot go on. `kept`: whether the directory has the options.
+/// Returns when the host says so, or fails when the node cannot go on. `kept`: whether the directory has the options.
 fn serve(
     plan: &Plan,
     network: &Arc<Network>,
     server: &mut ManagedServer,
-    signals: &Receiver<()>,
+    host: &dyn Host,
     mut kept: bool,
 ) -> anyhow::Result<()> {
     let (mut expiry, mut peers) = (ExpiryWatch::default(), PeerWatch::default());
     loop {
         peers.check(plan, server, || cluster::own_view(network, &plan.address));
-        if signals.recv_timeout(CHECK) != Err(RecvTimeoutError::Timeout) {
+        if host.wait_for_stop(CHECK) {
             return Ok(());
         }
         if let Err(error) = server.check() {
@@ -263,40 +257,27 @@ fn removed(plan: &Plan) -> Removed {
     Removed(text)
 }
 
-/// Hands the node's duties over and stops it. A second signal, or the end of the time, ends the process at once: the node
-/// is safe from that as from a power cut. `status` is its exit status where it did not stop in time.
+/// Hands the node's duties over and stops it.
 fn end(
     plan: &Plan,
     server: ManagedServer,
     archiver: Option<HostedArchiver>,
     network: &Arc<Network>,
     runtime: &Runtime,
-    signals: &Receiver<()>,
-    status: u8,
+    host: &dyn Host,
+    hand_over: bool,
 ) {
-    let (hand_over, gate) = (status == 0, server.write_gate());
-    let (done, ended) = channel::<()>();
+    let gate = server.write_gate();
+    let (done, ended) = channel();
     let (closing, others) =
         (Arc::clone(network), hand_over && runtime.block_on(cluster::others_answer(network, &plan.address)));
     let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
-        stopping::stop(server, archiver, &closing, others);
-        drop(done);
+        // The host may have ceased to wait.
+        let _ = done.send(stopping::stop(server, archiver, &closing, others));
     });
-    if stopping.is_err() {
-        return;
-    }
-    let wait = Duration::from_millis(20);
-    for _ in 0..stopping::TIMEOUT.as_millis() / wait.as_millis() {
-        if ended.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
-            return;
-        }
-        if signals.try_recv().is_ok() {
-            exit_now(AT_ONCE);
-        }
-    }
-    stopping::report_timeout(&gate);
-    log::finish(status != 0);
-    exit_now(status.into());
+    // Without a thread, dropping the server has stopped it, and the host gets no result.
+    drop(stopping);
+    host.wait_for_end(&ended, &|| stopping::report_timeout(&gate));
 }
 
 #[cfg(test)]

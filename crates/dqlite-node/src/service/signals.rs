@@ -1,29 +1,47 @@
 //! SIGTERM and SIGINT. They end a node at once while it does not serve yet: as the first process of a container it would
 //! ignore both without a handler, and waiting for peers or loading databases may take long.
 //!
-//! One thread takes them before and after that, so none is lost in between.
+//! One thread takes them before and after that, so none is lost in between. It also takes SIGHUP.
 
-use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 /// Reports the signals to the node once it serves.
 static REPORT: OnceLock<Sender<()>> = OnceLock::new();
 
+/// Reports SIGHUP once the node can reload its certificate.
+static HANGUPS: OnceLock<Arc<Notify>> = OnceLock::new();
+
+/// Keeps SIGHUP from ending the process, also during a long start. It starts no thread.
+pub fn survive_hangups() -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let _context = runtime.enter();
+    // The handler stays for the life of the process.
+    signal(SignalKind::hangup()).map(drop)
+}
+
 /// From now on a signal ends the process at once, which is as safe as a power cut.
 pub fn install() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let (mut terminate, mut interrupt) = {
+    let (mut terminate, mut interrupt, mut hangup) = {
         let _context = runtime.enter();
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?)
     };
     let watch = async move {
         loop {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
+                _ = hangup.recv() => {
+                    if let Some(hangups) = HANGUPS.get() {
+                        hangups.notify_one();
+                    }
+                    continue;
+                }
             }
             match REPORT.get() {
                 // Without a receiver the node has stopped already.
@@ -41,6 +59,11 @@ pub fn forward() -> Receiver<()> {
     let (report, signals) = channel();
     REPORT.get_or_init(|| report);
     signals
+}
+
+/// From now on SIGHUP is reported.
+pub fn forward_hangups() -> Arc<Notify> {
+    Arc::clone(HANGUPS.get_or_init(Arc::default))
 }
 
 /// Ends the process without waiting for the threads of the library.

@@ -1,13 +1,11 @@
 //! Renewal of a running node's certificate: SIGHUP, and the dates of expiry that the library reports.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dqlite_wire::tls::Expiry;
 use dqlite_wire::tls::front_end::Exchange;
-use tokio::runtime::Builder;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::front_end::is_confirmed;
@@ -17,34 +15,20 @@ use crate::settings::tls::log;
 /// How often the files are checked for changes.
 pub(super) const CHECK: Duration = Duration::from_secs(2);
 
-/// Keeps SIGHUP from ending the process, also during a long start. It starts no thread.
-pub fn survive_hangups() -> io::Result<()> {
-    let runtime = Builder::new_current_thread().enable_io().build()?;
-    let _context = runtime.enter();
-    // The handler stays for the life of the process.
-    signal(SignalKind::hangup()).map(drop)
-}
-
-/// From now on SIGHUP reloads the certificate, and the library, which must run, knows its expiry.
-pub fn watch(network: &Arc<Network>) -> io::Result<()> {
-    let mut hangups = {
-        let _context = network.runtime.enter();
-        signal(SignalKind::hangup())?
-    };
+/// From now on each of `hangups` reloads the certificate, and the library, which must run, knows its expiry.
+pub fn watch(network: &Arc<Network>, hangups: Arc<Notify>) {
     let mut told = network.runtime.block_on(timeout_or_none(tell(network, None)));
     let watched = Arc::clone(network);
     network.runtime.spawn(async move {
         loop {
-            match (timeout(CHECK, hangups.recv()).await, &watched.identity) {
-                (Ok(None), _) => return,
-                (Ok(Some(())), Some(identity)) => identity.reload(),
-                (Ok(Some(())), None) => log("SIGHUP: there is no certificate to reload"),
+            match (timeout(CHECK, hangups.notified()).await, &watched.identity) {
+                (Ok(()), Some(identity)) => identity.reload(),
+                (Ok(()), None) => log("SIGHUP: there is no certificate to reload"),
                 (Err(_), _) => {}
             }
             told = timeout_or_none(tell(&watched, told)).await;
         }
     });
-    Ok(())
 }
 
 /// A busy library is told the next time.

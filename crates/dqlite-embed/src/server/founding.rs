@@ -13,23 +13,26 @@ use dqlite_archive::{Target, ownership};
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_settings::RESTORE_IDENTITY;
 
-use super::{Plan, Start, restore_source};
+use super::{Host, Plan, Start, restore_source};
 use crate::archive::{Location, optional};
 use crate::directory::restoration::Restoration;
 use crate::directory::{self, Content};
 use crate::settings::KEPT;
 use crate::sources::restore::{replay, write_node};
 use crate::terminal::log;
-use crate::terminal::progress::Progress;
+use crate::terminal::progress;
 
 /// The least and the longest time between two attempts. It doubles, since each may download the whole archive.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 
+/// Why the start waits meanwhile.
+pub const NOT_RESTORED: &str = "the archive is not restored yet: see the log";
+
 /// Founds a cluster without peers, however long that takes.
-pub fn found(plan: &Plan, values: &SettingValues) -> anyhow::Result<Start> {
+pub fn found(plan: &Plan, values: &SettingValues, host: &dyn Host) -> anyhow::Result<Start> {
     let mut founding = Founding::new(plan);
     while !founding.is_ready() {
-        dqlite_wire::pause(founding.prepare(plan, values));
+        host.pause(founding.prepare(plan, values), NOT_RESTORED)?;
     }
     founding.finish(plan)
 }
@@ -109,7 +112,7 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     };
     log::info(format_args!("restoring the cluster from {place}"));
     let node = (node_id::generate_now(plan.address.as_bytes()), plan.address.as_str());
-    let restored = Progress::during("restoring", |progress| {
+    let restored = progress::during("restoring", |progress| {
         let prepare = |copies: &Path| replay(&archive, Target::Newest, copies, progress);
         write_node(restoration.unfinished(), node, values, progress, prepare)
     })?;

@@ -1,0 +1,92 @@
+//! Messages for people. They go to the `log` crate, unless the program has installed a [`Sink`].
+
+pub mod log;
+pub mod progress;
+
+use std::fmt::{Display, Write as _};
+use std::sync::OnceLock;
+
+use ::log::Level;
+
+use progress::{Progress, Unshown};
+
+static SINK: OnceLock<&'static dyn Sink> = OnceLock::new();
+
+#[derive(Clone, Copy, Debug)]
+pub enum MessageKind {
+    LogInfo,
+    LogWarning,
+    LogError,
+    /// This and the next come from code that commands run too, so `--log-level` does not apply.
+    Warning,
+    Remark,
+}
+
+/// Takes the messages of all nodes in the process.
+pub trait Sink: Sync {
+    /// Applies `--log-level`.
+    fn configure(&self, level: Option<u64>);
+
+    fn write(&self, kind: MessageKind, text: &dyn Display);
+
+    /// Begins to show long work. `what` names the first stage.
+    fn progress(&self, what: &'static str) -> Box<dyn Progress>;
+}
+
+/// The first call decides.
+pub fn install(sink: &'static dyn Sink) {
+    SINK.get_or_init(|| sink);
+}
+
+/// Says that the work goes on, though not quite as the user may expect.
+pub fn warn(text: impl Display) {
+    sink().write(MessageKind::Warning, &text);
+}
+
+/// As [`warn`], for a text that needs no label.
+pub fn remark(text: impl Display) {
+    sink().write(MessageKind::Remark, &text);
+}
+
+fn sink() -> &'static dyn Sink {
+    SINK.get().copied().unwrap_or(&LogCrate)
+}
+
+struct LogCrate;
+
+impl Sink for LogCrate {
+    /// The program's logger has its own filter.
+    fn configure(&self, _level: Option<u64>) {}
+
+    fn write(&self, kind: MessageKind, text: &dyn Display) {
+        let level = match kind {
+            MessageKind::LogInfo => Level::Info,
+            MessageKind::LogWarning | MessageKind::Warning | MessageKind::Remark => Level::Warn,
+            MessageKind::LogError => Level::Error,
+        };
+        ::log::log!(target: "dqlite_embed", level, "{}", escape(text.to_string().as_bytes(), &[]));
+    }
+
+    fn progress(&self, _what: &'static str) -> Box<dyn Progress> {
+        Box::new(Unshown)
+    }
+}
+
+/// The text with escapes for bytes that are not UTF-8, and for control characters other than those `kept`.
+pub fn escape(text: &[u8], kept: &[char]) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        for found in chunk.valid().chars() {
+            if found.is_control() && !kept.contains(&found) {
+                shown.extend(found.escape_default());
+            } else {
+                shown.push(found);
+            }
+        }
+        for byte in chunk.invalid() {
+            // Writing to a string cannot fail.
+            let _ = write!(shown, "\\x{byte:02x}");
+        }
+    }
+    shown
+}

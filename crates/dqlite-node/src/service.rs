@@ -1,0 +1,106 @@
+//! The process around a node: its signals, its limits, the service manager and the exit status.
+
+mod notify;
+mod signals;
+
+use std::cell::{Cell, OnceCell};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+use dqlite::admin::NodeId;
+use tokio::sync::Notify;
+
+use crate::directory::Removed;
+use crate::platform;
+use crate::server::{self, Host, Options};
+use crate::terminal::log;
+use notify::{READY, STOPPING, notify};
+use signals::exit_now;
+
+/// The exit status of a node that was removed: the service manager must not start it again.
+const NOT_AGAIN: u8 = 3;
+
+/// The exit status after a second signal, as of a program that it has killed.
+const AT_ONCE: i32 = 143;
+
+/// Runs a node until a signal ends it.
+pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    signals::survive_hangups()?;
+    let service = Service::default();
+    server::run(options, &service)?;
+    Ok(service.status.get().into())
+}
+
+/// Says why the program fails, and returns its exit status.
+pub fn report(error: &anyhow::Error) -> u8 {
+    log::error(format_args!("{error:#}"));
+    if error.is::<Removed>() { NOT_AGAIN } else { 1 }
+}
+
+#[derive(Default)]
+struct Service {
+    signals: OnceCell<Receiver<()>>,
+    status: Cell<u8>,
+}
+
+impl Service {
+    /// From the first call on, a signal no longer ends the process at once.
+    fn signals(&self) -> &Receiver<()> {
+        self.signals.get_or_init(signals::forward)
+    }
+}
+
+impl Host for Service {
+    fn prepare(&self, _places: &[&str]) -> anyhow::Result<()> {
+        // A client needs three descriptors with TLS, and the usual limit is 1,024. If the system refuses, fewer clients
+        // can connect at a time.
+        let _ = platform::raise_descriptor_limit();
+        signals::install()
+    }
+
+    fn pause(&self, time: Duration, _reason: &str) -> anyhow::Result<()> {
+        dqlite_wire::pause(time);
+        Ok(())
+    }
+
+    fn reloads(&self) -> Arc<Notify> {
+        signals::forward_hangups()
+    }
+
+    fn handle_serving(&self, id: NodeId, address: &str) {
+        self.signals();
+        // Not before: whoever waits for this may send a signal at once.
+        log::notice(format_args!("node {id} serves at {address}"));
+        notify(READY);
+    }
+
+    fn wait_for_stop(&self, time: Duration) -> bool {
+        self.signals().recv_timeout(time) != Err(RecvTimeoutError::Timeout)
+    }
+
+    fn handle_stopping(&self) {
+        notify(STOPPING);
+    }
+
+    fn handle_failure(&self, error: anyhow::Error) {
+        self.status.set(report(&error));
+    }
+
+    /// A second signal, or the end of the time, ends the process at once.
+    fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, report_timeout: &dyn Fn()) {
+        let wait = Duration::from_millis(20);
+        for _ in 0..server::STOP_TIMEOUT.as_millis() / wait.as_millis() {
+            if !matches!(ended.recv_timeout(wait), Err(RecvTimeoutError::Timeout)) {
+                return;
+            }
+            if self.signals().try_recv().is_ok() {
+                exit_now(AT_ONCE);
+            }
+        }
+        report_timeout();
+        log::finish(self.status.get() != 0);
+        exit_now(self.status.get().into());
+    }
+}
