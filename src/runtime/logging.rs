@@ -22,6 +22,9 @@ const MESSAGE_BYTES_MAX: usize = 1023;
 /// The form of all lines, once tracing is on.
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
+/// Completed if the standard error and the choice of a logger belong to the program.
+static LEFT_TO_PROGRAM: Once = Once::new();
+
 /// The form of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
@@ -44,10 +47,17 @@ impl LogFormat {
     }
 }
 
+/// From now on the library only calls the `log` crate, whose logger the program may set at any time, or never.
+pub fn leave_to_program() {
+    LEFT_TO_PROGRAM.call_once(|| ());
+}
+
 /// Turns tracing on when one of the variables is set, even to an empty text. Called at start and recover, and
 /// when an earlier call fails.
 pub fn install_from_environment() {
-    install(None, LogFormat::Trace);
+    if !LEFT_TO_PROGRAM.is_completed() {
+        install(None, LogFormat::Trace);
+    }
 }
 
 /// Turns tracing on at the `given` level, numbered as in the variables, or else as they say. `format` applies unless
@@ -79,7 +89,7 @@ pub fn log_refusal(text: impl std::fmt::Display) {
 
 /// Writes a warning that was logged to stderr, if the log does not show it.
 pub fn alert(text: &str) {
-    if !log::log_enabled!(Level::Warn) {
+    if !log::log_enabled!(Level::Warn) && !LEFT_TO_PROGRAM.is_completed() {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut record = Record::builder();
         let message = format_args!("libdqlite: {text}");

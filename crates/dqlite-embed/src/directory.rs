@@ -36,6 +36,9 @@ const ROLES: [Role; 3] = [Role::Voter, Role::StandBy, Role::Spare];
 /// The file that the library locks.
 pub const LOCK: &str = "dqlite-lock";
 
+/// The subdirectory of programs that embed the node. It has no data, and may be there before the node.
+pub const EMBED: &str = "dqlite-embed";
+
 /// The file that says that the node was removed from its cluster.
 pub const REMOVED: &str = "removed";
 
@@ -232,7 +235,11 @@ pub fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
         entries => entries.with_context(place)?,
     };
     let names = entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<Vec<_>>>();
-    Ok(names.with_context(place)?.into_iter().filter(|name| !files::is_of_system(name)).collect())
+    Ok(names
+        .with_context(place)?
+        .into_iter()
+        .filter(|name| !files::is_of_system(name) && name != EMBED)
+        .collect())
 }
 
 /// Makes the directory if it is missing, and returns whether it was. Only the node's user may look into it.

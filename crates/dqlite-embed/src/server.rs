@@ -6,6 +6,7 @@
 mod archiver;
 mod cluster;
 mod copies;
+mod embedded;
 mod extensions;
 mod founding;
 mod host;
@@ -30,7 +31,8 @@ use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
 use crate::directory::{self, Content, FirstStart};
-use crate::settings::addresses::{self, check_address};
+use crate::error::{Classify, ErrorKind};
+use crate::settings::addresses::{self, NO_ADDRESS, check_address};
 use crate::settings::{KEPT, Settings, Sources, variables};
 use crate::terminal::log;
 use archiver::ArchivePlan;
@@ -51,6 +53,8 @@ pub struct Options {
     config: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
+    #[arg(skip)]
+    is_embedded: bool,
 }
 
 /// How the node comes to its cluster.
@@ -83,18 +87,26 @@ struct Plan {
 
 /// Returns when the node has stopped. An error means that it has not started.
 pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
-    let mut plan = Plan::new(options)?;
-    let values = plan.settings.options.apply()?;
-    restore_source::check(&plan)?;
+    let mut plan = Plan::new(options).classify(ErrorKind::InvalidOption)?;
+    let mut values = plan.settings.options.apply().classify(ErrorKind::InvalidOption)?;
+    if options.is_embedded {
+        // The program's own connections need it.
+        values.set_number(&dqlite_settings::LOCAL_ACCESS, 1);
+    }
+    restore_source::check(&plan).classify(ErrorKind::InvalidOption)?;
     host.prepare(&plan.places())?;
-    extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))?;
+    extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))
+        .classify(ErrorKind::InvalidOption)?;
     // Before the node listens: its old address may lead to the same socket.
-    copies::check_move(&plan)?;
-    let listener = listen(&plan)?;
-    for note in plan.notes.iter().chain(&names::loopback_warning(&plan.bind, listener.local_addr()?)) {
+    copies::check_move(&plan).classify(ErrorKind::Directory)?;
+    let listener = (plan.address != NO_ADDRESS).then(|| listen(&plan)).transpose()?;
+    let listens = listener.as_ref().map(TcpListener::local_addr).transpose()?;
+    for note in plan.notes.iter().chain(&listens.and_then(|it| names::loopback_warning(&plan.bind, it))) {
         log::warn(note);
     }
-    if !plan.settings.peers.is_empty() {
+    if !plan.settings.peers.is_empty()
+        && let Some(listener) = listener
+    {
         return peers::run(options, plan, &values, listener, host);
     }
     let join = plan.cluster_to_join();
@@ -111,6 +123,7 @@ pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
 fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
     TcpListener::bind(with_port(&plan.bind))
         .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))
+        .classify(ErrorKind::Listen)
 }
 
 impl Plan {
@@ -129,36 +142,22 @@ impl Plan {
     fn new(options: &Options) -> anyhow::Result<Self> {
         let file = options.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
         let command_line = &options.settings.clone().checked()?;
-        let sources = Sources { command_line, file: file.as_ref(), in_environment: &variables::sets };
-        let directory = sources.given().data;
-        if let (None, Some(config)) = (&directory, &options.config) {
-            bail!("{}: data = \"DIR\" expected, or --data DIR", config.display());
-        }
-        let directory = directory
-            .context("a directory for the node's data expected (--data DIR), or a subcommand: see --help")?;
-        if let Some(config) = &options.config
-            && fs::canonicalize(config)
-                .is_ok_and(|it| fs::canonicalize(directory.join(KEPT)).is_ok_and(|kept| kept == it))
-        {
-            bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
-        }
-        if restore_source::option(&sources.given().options).is_some() {
-            directory::restoration::discard_unfinished(&directory)?;
-        }
-        let content = Content::of(&directory)?;
-        if content != Content::Nothing && rustix::process::geteuid().is_root() {
-            directory::check_owner(&directory)?;
-        }
+        let in_environment = &|option: &str| !options.is_embedded && variables::sets(option);
+        let sources = Sources { command_line, file: file.as_ref(), in_environment };
+        let directory = data_directory(options, &sources)?;
+        let content = content(&directory, &sources).classify(ErrorKind::Directory)?;
         let kept = Settings::read(&directory.join(KEPT), true)?;
         let (mut settings, mut notes) = sources.merge(&kept)?;
         let ended_archive = archiver::ended_location(&settings, &kept);
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
         }
+        let new_cluster = options.complete(&mut settings, &content);
         let known = content.identity().map(|(_, address)| address.to_owned());
         let content = directory::renumbering::moved(&directory, content, settings.address.as_deref())?;
-        let start = start(options.new_cluster, &settings, &directory, &content)?;
+        let start = start(new_cluster, &settings, &directory, &content)?;
         let address = address(&settings, &directory, &content)?;
+        embedded::check_address(&settings, &address)?;
         let is_told_to_join = !sources.given().join.is_empty() || !sources.given().peers.is_empty();
         let relocation =
             known.filter(|known| *known != address).map(|from| Relocation { from, is_told_to_join });
@@ -173,7 +172,11 @@ impl Plan {
         }
         let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
         let identity = settings.tls.node_identity()?;
-        if identity.is_none() && !settings.options.is_on(&dqlite_settings::INSECURE) && !is_local(&bind) {
+        if identity.is_none()
+            && !settings.options.is_on(&dqlite_settings::INSECURE)
+            && address != NO_ADDRESS
+            && !is_local(&bind)
+        {
             bail!(
                 "{bind} can be reached from other machines: give --cert and --key (dqlite-node certificate makes \
                  them), or --insecure"
@@ -194,6 +197,33 @@ impl Plan {
             notes,
         })
     }
+}
+
+fn data_directory(options: &Options, sources: &Sources<'_>) -> anyhow::Result<PathBuf> {
+    let directory = sources.given().data;
+    if let (None, Some(config)) = (&directory, &options.config) {
+        bail!("{}: data = \"DIR\" expected, or --data DIR", config.display());
+    }
+    let directory = directory
+        .context("a directory for the node's data expected (--data DIR), or a subcommand: see --help")?;
+    if let Some(config) = &options.config
+        && fs::canonicalize(config)
+            .is_ok_and(|it| fs::canonicalize(directory.join(KEPT)).is_ok_and(|kept| kept == it))
+    {
+        bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
+    }
+    Ok(directory)
+}
+
+fn content(directory: &Path, sources: &Sources<'_>) -> anyhow::Result<Content> {
+    if restore_source::option(&sources.given().options).is_some() {
+        directory::restoration::discard_unfinished(directory)?;
+    }
+    let content = Content::of(directory)?;
+    if content != Content::Nothing && rustix::process::geteuid().is_root() {
+        directory::check_owner(directory)?;
+    }
+    Ok(content)
 }
 
 fn start(

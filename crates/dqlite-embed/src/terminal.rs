@@ -43,7 +43,7 @@ pub fn warn(text: impl Display) {
     sink().write(MessageKind::Warning, &text);
 }
 
-/// As [`warn`], for a text that needs no label.
+/// As [`warn()`], for a text that needs no label.
 pub fn remark(text: impl Display) {
     sink().write(MessageKind::Remark, &text);
 }

@@ -39,6 +39,12 @@ impl LocalNode {
         Ok(Self { directory: directory.to_owned(), address: file.address })
     }
 
+    /// The node in `directory`, which need not run now. `address` leads to it.
+    #[must_use]
+    pub fn at(directory: &Path, address: &str) -> Self {
+        Self { directory: directory.to_owned(), address: address.to_owned() }
+    }
+
     /// The address that the node had when it was found. It leads to this node even if that gets another one.
     #[must_use]
     pub fn address(&self) -> &str {

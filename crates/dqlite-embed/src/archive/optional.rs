@@ -40,5 +40,8 @@ pub fn read_identities(_: &Path) -> anyhow::Result<Arc<dyn Decrypt>> {
 
 #[cfg(not(all(feature = "s3", feature = "encryption")))]
 fn left_out(what: &str) -> anyhow::Error {
-    anyhow::anyhow!("this dqlite-node was built without {what}; `make programs` builds all of it")
+    anyhow::anyhow!(
+        "this program was built without {what}: enable the Cargo feature {}, as `make programs` does",
+        what.to_lowercase()
+    )
 }

@@ -6,11 +6,11 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, RawFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr as UnixAddress;
 
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, Mode, OFlags, RawDir, fadvise, open};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use cgroup::memory_limit;
@@ -23,6 +23,11 @@ pub fn private_name(public: SocketAddr) -> io::Result<String> {
     Ok(format!("dqlite-node-{public}"))
 }
 
+/// The same for a node without a port. It is random, so that no other user takes it first.
+pub fn random_private_name() -> io::Result<String> {
+    Ok(format!("dqlite-node-{:016x}", getrandom::u64().map_err(io::Error::other)?))
+}
+
 /// The path by which `tokio` connects to the library's `@NAME`.
 pub fn private_path(name: &str) -> String {
     format!("\0{name}")
@@ -30,6 +35,11 @@ pub fn private_path(name: &str) -> String {
 
 /// Gives a Unix socket buffers for a stream of any size. Linux's have that size already.
 pub fn enlarge_buffers(_socket: &impl AsFd) {}
+
+/// The NAME of a socket that the library has bound as `@NAME`.
+pub fn socket_name(address: &rustix::net::SocketAddrUnix) -> Option<&[u8]> {
+    address.abstract_name().or(address.path_bytes())
+}
 
 pub fn abstract_address(name: &[u8]) -> io::Result<UnixAddress> {
     UnixAddress::from_abstract_name(name)
@@ -49,4 +59,15 @@ pub fn write_back(file: &File, offset: u64, length: NonZeroU64) -> io::Result<()
 pub fn raise_descriptor_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
+}
+
+/// The highest open descriptor, if the system tells it. This allocates nothing, so a forked child may call it.
+pub fn highest_descriptor() -> Option<RawFd> {
+    let list = open(c"/proc/self/fd", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let mut buffer = [std::mem::MaybeUninit::uninit(); 2048];
+    let (mut entries, mut highest) = (RawDir::new(list, &mut buffer), None);
+    while let Some(entry) = entries.next() {
+        highest = highest.max(entry.ok()?.file_name().to_str().ok()?.parse().ok());
+    }
+    highest
 }

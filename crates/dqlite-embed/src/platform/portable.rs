@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, RawFd};
 use std::os::unix::net::SocketAddr as UnixAddress;
 use std::path::Path;
 
@@ -36,6 +36,11 @@ pub fn private_name(public: SocketAddr) -> io::Result<String> {
     Ok(socket_in(&std::env::temp_dir(), &format!("dqlite-node-{}-{random:016x}", public.port())))
 }
 
+/// The same for a node without a port.
+pub fn random_private_name() -> io::Result<String> {
+    private_name(([0; 4], 0).into())
+}
+
 /// The path of a socket file in `directory`, or in `/tmp` where that cannot hold one.
 fn socket_in(directory: &Path, file: &str) -> String {
     let path = directory.join(file).into_os_string().into_string().ok();
@@ -54,6 +59,11 @@ pub fn enlarge_buffers(socket: &impl AsFd) {
     // If the system refuses, the stream is only slower.
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+}
+
+/// The NAME of a socket that the library has bound as `@NAME`.
+pub fn socket_name(address: &rustix::net::SocketAddrUnix) -> Option<&[u8]> {
+    address.path_bytes()
 }
 
 pub fn abstract_address(_name: &[u8]) -> io::Result<UnixAddress> {
@@ -88,6 +98,11 @@ pub fn raise_descriptor_limit() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The highest open descriptor, if the system tells it. POSIX has no such call.
+pub fn highest_descriptor() -> Option<RawFd> {
+    None
 }
 
 #[cfg(test)]

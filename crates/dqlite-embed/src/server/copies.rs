@@ -11,6 +11,7 @@ use dqlite_wire::NodeView;
 
 use super::Plan;
 use super::identity::{ask_all, read_view};
+use crate::settings::addresses::NO_ADDRESS;
 use crate::terminal::log;
 
 /// How long a move waits for the old address and the named nodes.
@@ -31,7 +32,8 @@ pub fn check_move(plan: &Plan) -> anyhow::Result<()> {
     let (directory, address) = (plan.directory.display(), &plan.address);
     if let Some(own) = read_view(&plan.directory).filter(|_| *is_told_to_join) {
         let others = plan.settings.join.iter().filter(|other| *other != from);
-        let asked: Vec<String> = std::iter::once(from).chain(others).cloned().collect();
+        let asked: Vec<String> =
+            std::iter::once(from).chain(others).filter(|it| *it != NO_ADDRESS).cloned().collect();
         for other in ask_all(&plan.cluster_to_join(), &asked, ANSWER_TIMEOUT) {
             ensure!(
                 !is_same_node(&own, &other),
@@ -41,6 +43,10 @@ pub fn check_move(plan: &Plan) -> anyhow::Result<()> {
                 other.place
             );
         }
+    }
+    // This is how a node without an address becomes a cluster: its peers join it.
+    if from == NO_ADDRESS && !plan.settings.peers.is_empty() {
+        return Ok(());
     }
     log::warn(format_args!(
         "{option} is not used: {directory} has the only member of a cluster, which moves from {from} to {address}. If \

@@ -102,7 +102,7 @@ pub fn run(
         let is_interrupted =
             matches!(plan.start, Start::Again) && directory::known_addresses(&plan.directory).is_empty();
         let joins = is_interrupted || matches!(plan.start, Start::Join);
-        match running::run(plan, values, listener, host) {
+        match running::run(plan, values, Some(listener), host) {
             Err(error) if joins && error.is::<running::NotStarted>() => {
                 log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
                 host.pause(PAUSES.1, &error.root_cause().to_string())?;

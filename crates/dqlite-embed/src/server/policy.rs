@@ -14,6 +14,7 @@ use dqlite_settings::{
 use dqlite_wire::{Cluster, Error, Role, with_port};
 
 use super::memory;
+use crate::error::{Classify, ErrorKind};
 use crate::settings::Options;
 use crate::settings::variables::sets_for_library;
 use crate::terminal::log;
@@ -30,7 +31,8 @@ impl Options {
         // The library would start all the same, and only its log would tell.
         if let Some(address) = metrics.filter(|it| !matches!(*it, "" | "off") && !it.starts_with('@')) {
             TcpListener::bind(with_port(address))
-                .with_context(|| format!("--metrics: cannot listen on {address}"))?;
+                .with_context(|| format!("--metrics: cannot listen on {address}"))
+                .classify(ErrorKind::Listen)?;
         }
         let mut values = self.for_library();
         memory::apply(&mut values, self.given(&MEMORY_MIB))?;

@@ -65,7 +65,7 @@ impl ExpiryWatch {
 pub fn run(
     mut plan: Plan,
     values: &SettingValues,
-    listener: TcpListener,
+    listener: Option<TcpListener>,
     host: &dyn Host,
 ) -> anyhow::Result<()> {
     adopt_targets(&mut plan);
@@ -75,13 +75,13 @@ pub fn run(
         .enable_all()
         .build()
         .context("cannot start the network thread")?;
-    let inside = inside(&plan, &listener)?;
+    let inside = inside(&plan, listener.as_ref())?;
     let own = plan.address.clone();
     let network =
         Arc::new(Network::new(runtime.handle().clone(), plan.identity.clone(), own, inside.clone()));
     let mut accepting = JoinSet::new();
-    match (&plan.identity, inside) {
-        (Some(identity), Inside::Private(name)) => {
+    match (&plan.identity, inside, listener) {
+        (Some(identity), Inside::Private(name), Some(listener)) => {
             let accept = accept(listener, Arc::clone(identity), name);
             let accept = async move {
                 if let Err(error) = accept.await {
@@ -91,7 +91,7 @@ pub fn run(
             accepting.spawn_on(accept, runtime.handle());
         }
         // The library takes the address itself.
-        _ => drop(listener),
+        (.., listener) => drop(listener),
     }
     let mut server = loop {
         match start(&plan, values, &network) {
@@ -141,7 +141,8 @@ fn adopt_targets(plan: &mut Plan) {
 }
 
 /// Where the library is to listen: a socket of its own, or the address itself.
-fn inside(plan: &Plan, listener: &TcpListener) -> anyhow::Result<Inside> {
+fn inside(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result<Inside> {
+    let Some(listener) = listener else { return Ok(Inside::Private(platform::random_private_name()?)) };
     if plan.identity.is_some() {
         return Ok(Inside::Private(platform::private_name(listener.local_addr()?)?));
     }

@@ -9,6 +9,9 @@ use serde::de::{SeqAccess, Visitor};
 
 use crate::files::text_file::excerpt;
 
+/// Stands for the address of a node that listens on no port. It is stored in logs, so it never changes.
+pub const NO_ADDRESS: &str = "@embedded";
+
 /// Limit for a list: as many as a search for the leader asks.
 const ADDRESSES_MAX: usize = 64;
 

@@ -1,0 +1,121 @@
+//! The handle of an embedded node.
+//!
+//! Every handle is a client of the node in its directory, through local access (`route`), whichever process runs that.
+//! Its `supervisor` thread runs the node whenever no other does.
+
+mod builder;
+mod folder;
+mod fork;
+mod route;
+mod status;
+mod supervisor;
+
+use std::fmt::{self, Debug, Formatter};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, ErrorKind};
+use crate::server::Options;
+pub use builder::{Builder, Cancellation};
+pub use status::{Health, Member, Role};
+use supervisor::{Patience, Supervisor};
+
+/// How often a node that is not ready is asked again.
+const READY_POLL: Duration = Duration::from_millis(20);
+
+/// A node of a cluster, which runs until this is dropped. Threads share it by reference or in an `Arc`.
+#[must_use = "dropping the node stops it"]
+pub struct Node {
+    directory: PathBuf,
+    supervisor: Supervisor,
+}
+
+impl Node {
+    /// A node with its data in `directory`. That is created if it is missing, but its parent must exist.
+    pub fn builder(directory: impl Into<PathBuf>) -> Builder {
+        Builder::new(directory.into())
+    }
+
+    /// The path under which this process's SQLite opens a database of the cluster. Its first use creates the database.
+    ///
+    /// The file only names the database, so a copy of it is no backup. A name has at most 240 bytes, where each one
+    /// counts as three unless it is one of `a-z`, `0-9`, `_` and `-`. It must not end with `-wal` or `-journal`.
+    pub fn database(&self, name: &str) -> Result<PathBuf, Error> {
+        folder::stub(&self.directory, name)
+    }
+
+    /// Waits until the node has a leader, has caught up and has its role, as `/readyz` reports it.
+    pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
+        let begun = Instant::now();
+        loop {
+            let reason = match self.ask(|it| status::unready(it, timeout.saturating_sub(begun.elapsed()))) {
+                Ok(None) => return Ok(()),
+                Ok(Some(reason)) => reason,
+                Err(error) if error.kind() == ErrorKind::Removed => return Err(error),
+                Err(error) => error.to_string(),
+            };
+            if begun.elapsed() >= timeout {
+                let text = format!("the node is not ready after {timeout:?}: {reason}");
+                return Err(Error::new(ErrorKind::TimedOut, text));
+            }
+            dqlite_wire::pause(READY_POLL);
+        }
+    }
+
+    /// The problems that this node and its leader know. `dqlite-node status` asks all members, and may find more.
+    pub fn health(&self) -> Result<Health, Error> {
+        self.ask(status::health)
+    }
+
+    /// The leader, or `None` if none answers within two seconds.
+    pub fn leader(&self) -> Result<Option<Member>, Error> {
+        self.ask(status::leader)
+    }
+
+    /// The members as the leader lists them; without a leader, as this node last knew them.
+    pub fn members(&self) -> Result<Vec<Member>, Error> {
+        self.ask(status::members)
+    }
+
+    /// Whether this handle only uses a node that another process or handle runs. That ends when it takes over.
+    #[must_use]
+    pub fn is_attached(&self) -> bool {
+        !self.supervisor.runs_node()
+    }
+
+    /// Hands leadership over, finishes the archive and stops the node. Dropping does the same, and only logs errors.
+    /// An attached handle leaves the node running.
+    ///
+    /// This waits up to 30 seconds. Connections that outlive the node fail, unless another process has taken over.
+    pub fn stop(mut self) -> Result<(), Error> {
+        self.supervisor.stop()
+    }
+
+    fn start(directory: &Path, mut options: Options, patience: Patience<'_>) -> Result<Self, Error> {
+        patience("it had not begun")?;
+        dqlite::admin::leave_log_to_program();
+        let directory =
+            folder::prepare(directory).map_err(|error| Error::of(&error, ErrorKind::Directory))?;
+        options.set_directory(directory.clone());
+        let supervisor = Supervisor::start(&directory, options, patience)?;
+        // Not before: the library configures SQLite if nothing has used that yet.
+        route::register().map_err(|text| Error::new(ErrorKind::Failed, text))?;
+        Ok(Self { directory, supervisor })
+    }
+
+    /// If the node does not answer, the supervisor may know why.
+    fn ask<T>(
+        &self,
+        question: impl FnOnce(&route::Route) -> Result<T, dqlite_wire::Error>,
+    ) -> Result<T, Error> {
+        question(&route::Route::to(&self.directory)).map_err(|error| {
+            self.supervisor.failure().unwrap_or_else(|| Error::new(ErrorKind::Unavailable, error))
+        })
+    }
+}
+
+impl Debug for Node {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}

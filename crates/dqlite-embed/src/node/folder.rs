@@ -1,0 +1,129 @@
+//! The subdirectory of embedding programs: a stub for each database, and the lock for starts and stops.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use crate::directory::{self, Content, EMBED, LOCK};
+use crate::error::{Error, ErrorKind};
+use crate::{files, platform};
+
+/// Limit for an escaped name: file systems take 255 bytes, and the VFS adds a suffix for its marker.
+const NAME_BYTES_MAX: usize = 240;
+
+/// Creates what is missing, and returns the data directory as SQLite resolves it.
+pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
+    // A directory with other files stays untouched. Another process makes the subdirectory before any file of a node.
+    if let Err(error) = Content::of(given)
+        && !given.join(EMBED).exists()
+    {
+        return Err(error);
+    }
+    directory::make(given)?;
+    let place = || format!("cannot use the directory {}", given.display());
+    let data = given.canonicalize().with_context(place)?;
+    // Root may attach to another user's node, and must not lock that user out.
+    let owner = rustix::process::geteuid().is_root().then_some(data.metadata().with_context(place)?.uid());
+    if directory::make(&data.join(EMBED))? && owner.is_some() {
+        lchown(data.join(EMBED), owner, None).with_context(place)?;
+    }
+    match File::create_new(TransitionLock::path(&data)) {
+        Ok(lock) if owner.is_some() => fchown(lock, owner, None).with_context(place)?,
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error).with_context(place),
+        _ => {}
+    }
+    Ok(data)
+}
+
+/// The path of a database's stub, which is written if it is missing.
+pub fn stub(data: &Path, name: &str) -> Result<PathBuf, Error> {
+    // Capitals too: some file systems ignore case.
+    let escape = |byte: u8| match byte {
+        b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
+        _ => format!("%{byte:02x}"),
+    };
+    let escaped: String = name.bytes().map(escape).collect();
+    if escaped.len() > NAME_BYTES_MAX {
+        let text = format!(
+            "a database name of at most {NAME_BYTES_MAX} bytes expected, found {} with escapes",
+            escaped.len()
+        );
+        return Err(Error::new(ErrorKind::InvalidName, text));
+    }
+    if name.contains('\0') || !dqlite::admin::is_name_allowed(name.as_bytes()) {
+        let text = format!("a database name without a special meaning to SQLite expected, found {name:?}");
+        return Err(Error::new(ErrorKind::InvalidName, text));
+    }
+    // Bindings that take the path as a URL would decode a percent sign.
+    let path = data.join(EMBED).join(escaped.replace('%', "=") + ".db");
+    write_stub(&path, &format!("dqlite://@../{escaped}\n"))
+        .map_err(|error| Error::new(ErrorKind::Directory, format_args!("{}: {error}", path.display())))?;
+    Ok(path)
+}
+
+fn write_stub(path: &Path, text: &str) -> anyhow::Result<()> {
+    if let Some(bytes) = path.metadata().ok().map(|found| found.len()).filter(|bytes| *bytes > 0) {
+        ensure!(
+            bytes == text.len() as u64 && fs::read(path)? == text.as_bytes(),
+            "the database's stub expected, found another file: move it away; dqlite-node load imports SQLite files"
+        );
+        return Ok(());
+    }
+    // Several processes may do this at once.
+    let mut file = tempfile::NamedTempFile::new_in(files::parent(path))?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    // Before the rename: else a crash can leave the name with other bytes.
+    platform::sync(file.as_file())?;
+    file.persist(path)?;
+    Ok(())
+}
+
+/// Held while a node starts or stops, and to look whether one runs. The library's lock comes too late in a start to keep
+/// two apart, and is free before the ports are.
+pub struct TransitionLock {
+    _lock: FileLock,
+}
+
+impl TransitionLock {
+    pub fn path(data: &Path) -> PathBuf {
+        data.join(EMBED).join("lock")
+    }
+
+    /// `None` while another handle has it. The file is not created, so a deleted directory gets no new cluster.
+    pub fn try_take(data: &Path) -> io::Result<Option<Self>> {
+        Ok(FileLock::try_take(&Self::path(data))?.map(|lock| Self { _lock: lock }))
+    }
+
+    /// Whether a node or a command has the library's lock.
+    pub fn is_directory_in_use(&self, data: &Path) -> io::Result<bool> {
+        match FileLock::try_take(&data.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            lock => Ok(lock?.is_none()),
+        }
+    }
+}
+
+struct FileLock(File);
+
+impl FileLock {
+    fn try_take(path: &Path) -> io::Result<Option<Self>> {
+        // NFS locks only files that are open for writing.
+        let file = File::options().read(true).write(true).open(path)?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(Self(file))),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // A child that is being spawned has a copy of the descriptor. If this fails, the last close unlocks.
+        let _ = self.0.unlock();
+    }
+}

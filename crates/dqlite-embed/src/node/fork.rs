@@ -1,0 +1,154 @@
+//! The handles of this process, and what a forked child gives up of their nodes.
+//!
+//! A child has copies of all descriptors, but none of the threads. If it kept the locks and the listening sockets, no
+//! process could take over while it lives. If it kept accepted connections, clients would not see the node's end.
+#![expect(unsafe_code, reason = "the standard library has no fork handlers")]
+
+use std::cell::Cell;
+use std::ffi::CString;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use rustix::fs::{FileType, Mode, OFlags, fstat, open, stat};
+use rustix::net::{SocketAddrUnix, SocketType, getsockname, sockopt};
+use rustix::process::{Resource, getrlimit};
+
+use super::folder::TransitionLock;
+use crate::directory::LOCK;
+use crate::platform;
+
+/// One of these is in the name of each Unix socket that a node listens on.
+const SOCKET_NAMES: [&[u8]; 2] = [b"dqlite-node-", b"dqlite-access-"];
+
+/// Limit for the descriptors that are tried where the system does not list them.
+const DESCRIPTORS_MAX: RawFd = 1 << 16;
+
+static HANDLES: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
+
+thread_local! {
+    /// The forking thread has the list, so that the child's copy is whole and can be unlocked.
+    static FORKING: Cell<Option<MutexGuard<'static, Vec<Entry>>>> = const { Cell::new(None) };
+}
+
+struct Entry {
+    id: u64,
+    /// The data directory, then its lock files.
+    locked: [CString; 3],
+    listening: Vec<SocketAddr>,
+}
+
+/// A handle's entry in the list, until this is dropped.
+pub struct Registration(u64);
+
+impl Registration {
+    pub fn new(directory: &Path) -> io::Result<Self> {
+        static CODE: OnceLock<i32> = OnceLock::new();
+        // SAFETY: the handlers do not unwind, and the child's neither allocates nor waits.
+        let install = || unsafe { libc::pthread_atfork(Some(before), Some(in_parent), Some(in_child)) };
+        if let code @ 1.. = *CODE.get_or_init(install) {
+            return Err(io::Error::from_raw_os_error(code));
+        }
+        let name = |path: &Path| CString::new(path.as_os_str().as_bytes());
+        let locked =
+            [name(directory)?, name(&directory.join(LOCK))?, name(&TransitionLock::path(directory))?];
+        let mut handles = handles();
+        let id = handles.last().map_or(0, |last| last.id + 1);
+        handles.push(Entry { id, locked, listening: Vec::new() });
+        Ok(Self(id))
+    }
+
+    /// Sets the `HOST:PORT`s that the node listens on.
+    pub fn set_places(&self, places: &[&str]) {
+        let found = places.iter().filter_map(|it| dqlite_wire::with_port(it).to_socket_addrs().ok());
+        let listening = found.flatten().filter(|it| it.port() != 0).collect();
+        if let Some(entry) = handles().iter_mut().find(|it| it.id == self.0) {
+            entry.listening = listening;
+        }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        handles().retain(|it| it.id != self.0);
+    }
+}
+
+/// Whether this process has a handle for the directory, or has inherited one.
+pub fn has_handle(directory: &Path) -> bool {
+    handles().iter().any(|it| it.locked[0].as_bytes() == directory.as_os_str().as_bytes())
+}
+
+fn handles() -> MutexGuard<'static, Vec<Entry>> {
+    HANDLES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+extern "C" fn before() {
+    // This fails only on a thread that is ending.
+    let _ = FORKING.try_with(|it| it.set(Some(handles())));
+}
+
+extern "C" fn in_parent() {
+    drop(FORKING.try_with(Cell::take));
+}
+
+extern "C" fn in_child() {
+    let Ok(Some(mut handles)) = FORKING.try_with(Cell::take) else { return };
+    if handles.is_empty() {
+        return;
+    }
+    let limit = getrlimit(Resource::Nofile).current.and_then(|it| RawFd::try_from(it).ok());
+    let highest = platform::highest_descriptor().unwrap_or(limit.unwrap_or(RawFd::MAX).min(DESCRIPTORS_MAX));
+    for number in 0..=highest {
+        // SAFETY: this only asks whether it is open.
+        if unsafe { libc::fcntl(number, libc::F_GETFD) } >= 0 {
+            // SAFETY: the child has no other thread that could close it.
+            let fd = unsafe { BorrowedFd::borrow_raw(number) };
+            // A child has no way to report a failure.
+            let _ = give_up(fd, &handles);
+        }
+    }
+    handles.iter_mut().for_each(|it| it.listening.clear());
+}
+
+/// Replaces a descriptor of a node. Its number stays in use, since objects in the child's memory still own it.
+fn give_up(fd: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io::Result<()> {
+    let found = fstat(fd)?;
+    let substitute = if FileType::from_raw_mode(found.st_mode) == FileType::Socket {
+        is_of_node(fd, handles)?.then_some(c"/dev/null")
+    } else {
+        // The same file without the lock: the program may have opened the directory itself.
+        let mut locked = handles.iter().flat_map(|it| &it.locked).map(CString::as_c_str);
+        locked.find(|path| stat(*path).is_ok_and(|it| (it.st_dev, it.st_ino) == (found.st_dev, found.st_ino)))
+    };
+    let Some(path) = substitute else { return Ok(()) };
+    let (flags, new) = (rustix::io::fcntl_getfd(fd)?, open(path, OFlags::RDONLY, Mode::empty())?);
+    // SAFETY: both are open, and both numbers stay so.
+    unsafe { libc::dup2(new.as_raw_fd(), fd.as_raw_fd()) };
+    rustix::io::fcntl_setfd(fd, flags)
+}
+
+/// Whether a node listens on the socket, or has accepted it: those have the same local address.
+fn is_of_node(socket: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io::Result<bool> {
+    if sockopt::socket_type(socket)? != SocketType::STREAM {
+        return Ok(false);
+    }
+    let address = getsockname(socket)?;
+    if let Ok(own) = SocketAddr::try_from(address.clone()) {
+        let covers = |it: &SocketAddr| {
+            it.ip() == own.ip() || (it.ip().is_unspecified() && it.is_ipv4() == own.is_ipv4())
+        };
+        return Ok(handles
+            .iter()
+            .flat_map(|it| &it.listening)
+            .any(|it| it.port() == own.port() && covers(it)));
+    }
+    let address = SocketAddrUnix::try_from(address)?;
+    let name = platform::socket_name(&address)
+        .and_then(|it| it.rsplit(|byte| *byte == b'/').next())
+        .unwrap_or_default();
+    Ok(SOCKET_NAMES.iter().any(|part| name.windows(part.len()).any(|it| it == *part)))
+}

@@ -1,0 +1,76 @@
+//! How the VFS and a handle reach the cluster. Each dial goes through the directory's local access, so it needs no
+//! certificate, and works after a takeover and in a forked child.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dqlite::admin::LocalNode;
+use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Stream};
+
+use super::fork;
+use crate::connect::local::ThroughNode;
+use crate::directory::Content;
+use crate::settings::addresses::NO_ADDRESS;
+use crate::terminal::log;
+
+/// Makes the program's SQLite open stubs.
+pub fn register() -> Result<(), String> {
+    dqlite_vfs_core::register_linked(dqlite_vfs_core::Host {
+        cluster_of: |directory| Ok(Route::to(directory).cluster()),
+        print: |text| log::warn(text),
+    })
+}
+
+pub struct Route {
+    connector: Arc<dyn Connector>,
+    own: String,
+    /// Further members to ask for the leader.
+    others: Vec<String>,
+}
+
+impl Route {
+    pub fn to(directory: &Path) -> Self {
+        // If the directory cannot be read, each dial says so.
+        let content = Content::of(directory).unwrap_or(Content::Nothing);
+        let own = content.identity().map_or(NO_ADDRESS, |(_, address)| address).to_owned();
+        let mut members = content.members(directory);
+        // Only a spare cannot name the others itself.
+        if members.iter().any(|it| it.address == own && it.stored().role != Role::Spare) {
+            members.clear();
+        }
+        members.sort_by_key(|it| it.role);
+        let others = members.into_iter().map(|it| it.address).filter(|it| *it != own).collect();
+        let node = ThroughNode(LocalNode::at(directory, &own));
+        Self { connector: Arc::new(Dialer { node, directory: directory.to_owned() }), own, others }
+    }
+
+    pub fn cluster(&self) -> Cluster {
+        let servers = [std::slice::from_ref(&self.own), &self.others].concat();
+        Cluster::new(Arc::clone(&self.connector), &servers).with_brief_check()
+    }
+
+    /// A connection to the directory's node, which fails after `limit`.
+    pub fn own(&self, limit: Duration) -> Result<Connection, Error> {
+        Connection::connect(&self.connector, &self.own, Instant::now() + limit)
+    }
+}
+
+struct Dialer {
+    node: ThroughNode,
+    directory: PathBuf,
+}
+
+impl Connector for Dialer {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        self.node.connect(address, timeout).map_err(|error| {
+            // Without a handle this process starts no node again. This kind ends the search for a leader at once.
+            if fork::has_handle(&self.directory) {
+                error
+            } else {
+                io::Error::new(io::ErrorKind::InvalidData, error)
+            }
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! The options of a node that a program embeds: its defaults, and the comparison with a node that runs already.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use dqlite_settings::{ARCHIVE, PAGES};
+
+use super::Options;
+use crate::archive::Location;
+use crate::directory::Content;
+use crate::settings::addresses::{NO_ADDRESS, canonical};
+use crate::settings::{KEPT, Settings};
+
+impl Options {
+    /// Checks what needs no directory. The paths become absolute, since the node may start much later.
+    pub(crate) fn embedded(settings: Settings, config: Option<&Path>) -> anyhow::Result<Self> {
+        let (settings, config) =
+            (absolute(settings.checked()?)?, config.map(std::path::absolute).transpose()?);
+        let options = Self { new_cluster: false, config, settings, is_embedded: true };
+        options.given()?.options.check()?;
+        Ok(options)
+    }
+
+    pub(crate) fn set_directory(&mut self, directory: PathBuf) {
+        self.settings.data = Some(directory);
+    }
+
+    /// Adds the defaults of an embedded node to the merged options. Returns whether this start creates a cluster.
+    pub(super) fn complete(&self, settings: &mut Settings, content: &Content) -> bool {
+        if !self.is_embedded {
+            return self.new_cluster;
+        }
+        if settings.options.given(&PAGES).is_none() {
+            settings.options.set(&PAGES, "write");
+        }
+        let is_new = *content == Content::Nothing && settings.join.is_empty();
+        if is_new {
+            settings.address.get_or_insert_with(|| NO_ADDRESS.to_owned());
+        }
+        is_new
+    }
+
+    /// The names of the given options for which the node that runs in `directory` has other values.
+    pub(crate) fn differences(&self, directory: &Path) -> anyhow::Result<Vec<String>> {
+        let kept = Settings::read(&directory.join(KEPT), true)?;
+        let wanted = absolute(self.given()?)?.or(kept.clone());
+        let nodes = |of: &Settings| -> BTreeSet<String> {
+            of.join.iter().chain(&of.peers).chain(&kept.address).map(|it| canonical(it)).collect()
+        };
+        let located = [
+            ("address", wanted.address != kept.address),
+            ("bind", wanted.bind != kept.bind),
+            ("peers", nodes(&wanted) != nodes(&kept)),
+            ("tls", wanted.tls != kept.tls),
+        ];
+        // In the stored form, each value has one spelling.
+        let stored = [wanted.options.stored_lines()?, kept.options.stored_lines()?];
+        let [ours, theirs] = stored.each_ref().map(|text| text.lines().collect::<BTreeSet<_>>());
+        let keys = ours
+            .symmetric_difference(&theirs)
+            .filter_map(|line| line.split_once(" = ")?.0.rsplit(' ').next());
+        let names: BTreeSet<_> = located.iter().filter(|it| it.1).map(|it| it.0).chain(keys).collect();
+        Ok(names.into_iter().map(str::to_owned).collect())
+    }
+
+    fn given(&self) -> anyhow::Result<Settings> {
+        let file = self.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
+        Ok(self.settings.clone().or(file.unwrap_or_default()))
+    }
+}
+
+/// Refuses options that mean nothing without an address.
+pub fn check_address(settings: &Settings, address: &str) -> anyhow::Result<()> {
+    ensure!(
+        address != NO_ADDRESS || (settings.join.is_empty() && settings.bind.is_none()),
+        "--peers, --join and --bind need the address by which other nodes reach this one (--address HOST:PORT)"
+    );
+    Ok(())
+}
+
+fn absolute(mut settings: Settings) -> anyhow::Result<Settings> {
+    settings.tls.make_absolute()?;
+    if let Some(text) = settings.options.text(&ARCHIVE).filter(|it| *it != "off")
+        && let Ok(Location::Directory(path)) = Location::parse(text.as_ref())
+        && let Some(path) = std::path::absolute(path)?.to_str()
+    {
+        settings.options.set(&ARCHIVE, path);
+    }
+    Ok(settings)
+}

@@ -1,0 +1,8 @@
+//! The API of `dqlite-embed`, as a program uses it.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+
+mod alone;
+mod cluster;
+mod processes;
+mod support;
