@@ -174,23 +174,54 @@ const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
 
 const SERVER_SOURCES: &str = "crates/dqlite-node/src";
 
-/// The modules of the server, from the bottom up. Each may import those before it.
-const SERVER: &[&str] = &[
-    "platform",
-    "files",
-    "terminal",
-    "sqlite",
-    "settings",
-    "directory",
-    "archive",
-    "sources",
-    "connect",
-    "server",
-    "commands",
-    "cli",
-    "lib",
-    "main",
+const EMBED_SOURCES: &str = "crates/dqlite-embed/src";
+
+/// The modules of each crate of the server, from the bottom up. Each may import those before it.
+const SERVER: Layout = &[
+    (
+        EMBED_SOURCES,
+        &[
+            "platform",
+            "files",
+            "terminal",
+            "settings",
+            "directory",
+            "error",
+            "archive",
+            "sources",
+            "connect",
+            "server",
+            "node",
+            "lib",
+        ],
+    ),
+    // With those that it takes from `dqlite-embed`.
+    (
+        SERVER_SOURCES,
+        &[
+            "platform",
+            "files",
+            "terminal",
+            "sqlite",
+            "settings",
+            "directory",
+            "archive",
+            "sources",
+            "connect",
+            "server",
+            "service",
+            "commands",
+            "cli",
+            "lib",
+            "main",
+        ],
+    ),
 ];
+
+/// What belongs to the program, and so must not appear in `dqlite-embed`.
+const PROCESS_WORDS: &str = "\
+    exit _exit signal sigaction global_allocator set_hook set_logger install_log log_output set_var set_current_dir \
+    stdout stderr println eprintln disable_memory_statistics";
 
 /// The state machines, in which each type owns a piece of state that a reader can keep in mind.
 const STATE_MACHINES: &[&str] = &["consensus", "node"];
@@ -435,16 +466,17 @@ fn wrong_inner_imports(source: &Source) -> Vec<String> {
 
 /// Imports in the server that point upwards, from one command to another, or into the library past `admin`.
 fn wrong_server_imports(source: &Source) -> Vec<String> {
-    let (place, inside) = (source.path.display(), source.path.strip_prefix(SERVER_SOURCES).unwrap());
+    let (root, layers) = SERVER.iter().find(|(root, _)| source.path.starts_with(root)).unwrap();
+    let (place, inside) = (source.path.display(), source.path.strip_prefix(root).unwrap());
     let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
-    let Some(layer) = SERVER.iter().position(|name| *name == parts[0]) else {
+    let Some(layer) = layers.iter().position(|name| *name == parts[0]) else {
         return vec![format!("{place}: module '{}' is not in the layout", parts[0])];
     };
     let imports = |absolute: &str, levels: usize| {
         [absolute, &"super::".repeat(levels)].map(|prefix| imports_after(&source.code, prefix)).concat()
     };
     let mut wrong = imports("crate::", parts.len());
-    wrong.retain(|name| !SERVER[..=layer].contains(name));
+    wrong.retain(|name| !layers[..=layer].contains(name));
     wrong.extend(imports_after(&source.code, "dqlite::").into_iter().filter(|name| *name != "admin"));
     if let [module, own, ..] = &parts[..]
         && module == "commands"
@@ -729,8 +761,19 @@ fn the_server_imports_downwards_and_no_command_imports_another() {
     assert_eq!(sample("server.rs", "use dqlite::{admin::Node, runtime::RunningNode};"), 1);
     assert_eq!(sample("elsewhere.rs", ""), 1);
 
-    let sources = sources_in(Path::new(SERVER_SOURCES));
+    let sources: Vec<_> = SERVER.iter().flat_map(|(root, _)| sources_in(Path::new(root))).collect();
     assert_none(&sources.iter().flat_map(wrong_server_imports).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_embedded_node_leaves_the_process_to_the_program() {
+    let found = |source: &Source| -> Vec<String> {
+        let words = PROCESS_WORDS.split_whitespace().filter(|word| has_word(&source.code, word));
+        words.map(|word| format!("{}: '{word}' belongs in dqlite-node", source.path.display())).collect()
+    };
+    assert_eq!(found(&Source::new(Path::new("src/a.rs"), "use tokio::signal::unix; // exit")).len(), 1);
+
+    assert_none(&sources_in(Path::new(EMBED_SOURCES)).iter().flat_map(found).collect::<Vec<_>>());
 }
 
 #[test]

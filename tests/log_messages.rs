@@ -16,13 +16,18 @@ const GAP: &str = "...";
 const CALLS: &[&str] = &["warn!(", "error!(", ".warn(", "notes.push("];
 
 /// The code that writes to the log of `dqlite-node`, and its calls, which include those through function pointers.
-const SERVER: &[&str] =
-    &["crates/dqlite-node/src", "crates/dqlite-archive/src", "crates/dqlite-wire/src/tls"];
+const SERVER: &[&str] = &[
+    "crates/dqlite-node/src",
+    "crates/dqlite-embed/src",
+    "crates/dqlite-archive/src",
+    "crates/dqlite-wire/src/tls",
+];
 const SERVER_CALLS: &[&str] = &[
     "warn(",
     "warn)(",
     "log::error(",
     "print_error(",
+    "remark(",
     " log(",
     "\nlog(",
     "log)(",
@@ -34,6 +39,9 @@ const SERVER_CALLS: &[&str] = &[
 
 /// Modules of `dqlite-node` without log messages: commands answer their user, and `terminal` only writes.
 const NOT_LOGGING: &[&str] = &["commands", "connect", "terminal"];
+
+/// The module of `dqlite-embed` that only writes.
+const WRITER: &str = "crates/dqlite-embed/src/terminal";
 
 /// Fixed characters that an abbreviated message needs, so that it does not cover unrelated ones.
 const ABBREVIATION_MIN: usize = 20;
@@ -68,14 +76,15 @@ const INDIRECT: &[(&str, &[&str])] = &[
         ],
     ),
     ("crates/dqlite-archive/src/store/s3/tls.rs", &["REQUESTS_CA"]),
-    ("crates/dqlite-node/src/archive.rs", FORWARDED),
-    ("crates/dqlite-node/src/archive/location.rs", FORWARDED),
-    ("crates/dqlite-node/src/archive/location.rs", FORWARDED),
-    ("crates/dqlite-node/src/server.rs", EXIT),
-    ("crates/dqlite-node/src/server.rs", &["... is the loopback address"]),
-    ("crates/dqlite-node/src/server/stopping.rs", EXIT),
-    ("crates/dqlite-node/src/settings/origins.rs", &["... is no longer in"]),
-    ("crates/dqlite-node/src/settings/tls.rs", FORWARDED),
+    ("crates/dqlite-embed/src/archive.rs", FORWARDED),
+    ("crates/dqlite-embed/src/archive/location.rs", FORWARDED),
+    ("crates/dqlite-embed/src/archive/location.rs", FORWARDED),
+    ("crates/dqlite-embed/src/node/route.rs", OF_VFS),
+    ("crates/dqlite-embed/src/server.rs", &["... is the loopback address"]),
+    ("crates/dqlite-embed/src/server/stopping.rs", EXIT),
+    ("crates/dqlite-embed/src/settings/origins.rs", &["... is no longer in"]),
+    ("crates/dqlite-embed/src/settings/tls.rs", FORWARDED),
+    ("crates/dqlite-node/src/service.rs", EXIT),
     ("crates/dqlite-wire/src/tls/configs.rs", &["every certificate of the CA", "its extendedKeyUsage"]),
     ("crates/dqlite-wire/src/tls/identity.rs", &["the last certificate stays"]),
     ("crates/dqlite-wire/src/tls/identity.rs", FORWARDED),
@@ -87,6 +96,9 @@ const NOTES: &[&str] = &[];
 
 /// The call passes on the texts of other calls, which are checked.
 const FORWARDED: &[&str] = &[];
+
+/// The messages of the VFS, which answer a program's calls.
+const OF_VFS: &[&str] = &[];
 
 /// The error with which the server exits. The manual describes these as a group.
 const EXIT: &[&str] = &[];
@@ -119,6 +131,7 @@ fn logging_sources() -> Vec<(PathBuf, String)> {
     found.retain(|(path, _)| {
         !NOT_LOGGING.iter().any(|it| path.with_extension("").starts_with(Path::new(SERVER[0]).join(it)))
     });
+    found.retain(|(path, _)| !path.with_extension("").starts_with(WRITER));
     found.sort();
     found
 }

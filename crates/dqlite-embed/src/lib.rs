@@ -100,7 +100,7 @@
 //! | `bundled` | SQLite compiled into the program, as with the feature of rusqlite |
 
 // The process belongs to the program.
-#![deny(clippy::exit, clippy::print_stderr, clippy::print_stdout)]
+#![deny(clippy::print_stderr, clippy::print_stdout)]
 
 mod error;
 mod node;
