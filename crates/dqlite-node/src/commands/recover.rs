@@ -13,6 +13,7 @@ use crate::directory::app_files;
 use crate::directory::journal::Journal;
 use crate::directory::offline::{self, Subject, inspect};
 use crate::directory::{APP, Content, REMOVED, check_owner, keep_only_member, names, restoration};
+use crate::settings::addresses::NO_ADDRESS;
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
 
@@ -60,7 +61,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         lacks.push(format!("its role was {}, so it may have missed writes", role.name()));
     }
     if lacks.is_empty() {
-        print(if lists_members && options.id.is_none() {
+        print(if lists_members && options.id.is_none() && address != NO_ADDRESS {
             format!(
                 "{address} is the only member now. Start it and check its data, then let others join it with empty \
                  directories (--join {address})"
