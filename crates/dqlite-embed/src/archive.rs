@@ -2,6 +2,7 @@
 
 mod location;
 pub mod optional;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use dqlite_settings::Unit;
 use jiff::{Span, SpanRelativeTo};
 
 pub use self::location::Location;
+pub use self::state::ArchiveState;
 use crate::terminal::log;
 
 pub const INTERVAL: &str = "1s";

@@ -64,7 +64,7 @@ impl Node {
 
     /// The problems that this node and its leader know. `dqlite-node status` asks all members, and may find more.
     pub fn health(&self) -> Result<Health, Error> {
-        self.ask(status::health)
+        self.ask(|route| status::health(route, &self.directory))
     }
 
     /// The leader, or `None` if none answers within two seconds.

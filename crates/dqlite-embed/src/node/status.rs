@@ -1,12 +1,15 @@
 //! What a handle tells about its node and the cluster.
 
+use std::path::Path;
 use std::time::Duration;
 
+use dqlite_archive::ownership::shell_word;
 use dqlite_protocol::health::Problem;
 use dqlite_protocol::report::{Report, item};
 use dqlite_wire::{Connection, Error, Server};
 
 use super::route::Route;
+use crate::archive::ArchiveState;
 
 /// The least and the longest time for the answers of the own node.
 const ANSWER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -60,10 +63,10 @@ pub(super) fn unready(route: &Route, limit: Duration) -> Result<Option<String>, 
     Ok(unready_by(&route.own(limit.clamp(ANSWER_TIMEOUTS.0, ANSWER_TIMEOUTS.1))?.node_report()?))
 }
 
-pub(super) fn health(route: &Route) -> Result<Health, Error> {
+pub(super) fn health(route: &Route, directory: &Path) -> Result<Health, Error> {
     let own = route.own(ANSWER_TIMEOUTS.1)?.node_report()?;
     let mut problems: Vec<_> = own.health().own.iter().map(|it| format!("this node {it}")).collect();
-    match route.cluster().leader(LEADER_TIMEOUT).and_then(|it| findings_of_leader(it, &own)) {
+    match route.cluster().leader(LEADER_TIMEOUT).and_then(|it| findings_of_leader(it, &own, directory)) {
         Ok(found) => problems.extend(found),
         Err(error) => problems.push(error.to_string()),
     }
@@ -100,7 +103,7 @@ fn unready_by(report: &Report) -> Option<String> {
     report.health().unready(report.get(item::LEADER) == report.get(item::ID)).map(Problem::reason)
 }
 
-fn findings_of_leader(mut leader: Connection, own: &Report) -> Result<Vec<String>, Error> {
+fn findings_of_leader(mut leader: Connection, own: &Report, directory: &Path) -> Result<Vec<String>, Error> {
     let (report, members) = (leader.node_report()?, leader.servers()?);
     let (health, mut found) = (report.health(), Vec::new());
     if report.get(item::ID) != own.get(item::ID) {
@@ -109,9 +112,7 @@ fn findings_of_leader(mut leader: Connection, own: &Report) -> Result<Vec<String
     for (id, problem) in &health.members {
         found.extend(members.iter().find(|it| it.id == *id).map(|it| format!("{} {problem}", it.address)));
     }
-    found.extend(report.archive_health().map(|it| it.problem).filter(|it| !it.is_empty()));
-    found.extend(
-        (report.get(item::ARCHIVE_SECONDS_LEFT) == Some(0)).then(|| "the archive is stuck".to_owned()),
-    );
+    let arguments = format!(" --data {}", shell_word(&directory.to_string_lossy()));
+    found.extend(ArchiveState::of([own, &report]).iter().flat_map(|it| it.problems(&arguments)));
     Ok(found)
 }

@@ -1,7 +1,6 @@
 //! Shows how the cluster is: its members, who leads, who lags, and whose disk is nearly full.
 
 mod agreement;
-mod archive;
 mod expiry;
 mod extensions;
 mod member;
@@ -20,9 +19,9 @@ use dqlite_protocol::report::item;
 use dqlite_wire::Cluster;
 use serde_json::json;
 
+use crate::archive::ArchiveState;
 use crate::connect;
 use crate::terminal::{print, print_lines, visible};
-use archive::ArchiveState;
 use member::Member;
 use survey::Survey;
 

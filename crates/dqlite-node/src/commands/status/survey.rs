@@ -6,10 +6,10 @@ use std::thread;
 use dqlite_protocol::report::check;
 use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
-use super::archive::ArchiveState;
 use super::member::Member;
 use super::unlisted::{self, Unlisted};
 use super::{agreement, expiry, extensions, statements, verification};
+use crate::archive::ArchiveState;
 use crate::connect;
 
 pub struct Survey {
@@ -68,7 +68,7 @@ impl Survey {
     }
 
     pub fn archives(&self) -> Vec<ArchiveState> {
-        ArchiveState::of(&self.members, dqlite_wire::tls::now().try_into().unwrap_or(0))
+        ArchiveState::of(self.members.iter().filter_map(|member| member.answer.as_ref().ok()))
     }
 
     /// The problems that are not worth a second look.

@@ -6,9 +6,8 @@ use std::time::Duration;
 use dqlite_archive::ownership::shell_word;
 use dqlite_archive::time::{show, spell};
 use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary};
+use dqlite_protocol::report::Report;
 use serde_json::{Value, json};
-
-use super::member::Member;
 
 /// An archiver whose report is older, in seconds, has ended or stands by.
 const REPORT_AGE_MAX: u64 = 10;
@@ -27,9 +26,9 @@ pub struct ArchiveState {
 
 impl ArchiveState {
     /// The archives that any member expects. Those that are stuck come first.
-    pub fn of(members: &[Member], now: u64) -> Vec<Self> {
-        let mut reports: Vec<_> =
-            members.iter().filter_map(|it| Some(it.answer.as_ref().ok()?.archives())).collect();
+    pub fn of<'a>(members: impl IntoIterator<Item = &'a Report>) -> Vec<Self> {
+        let now = dqlite_wire::tls::now().try_into().unwrap_or(0);
+        let mut reports: Vec<_> = members.into_iter().map(Report::archives).collect();
         // A node of release 4 or 5 repeats the same reports without their locations.
         let has_names = |archives: &Vec<ArchiveSummary>| archives.iter().any(|it| !it.location.is_empty());
         if reports.iter().any(has_names) {
