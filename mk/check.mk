@@ -36,6 +36,8 @@ check: deps
 
 PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster embed node protocol replica resolver vfs-core wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
+# With the packages of their tests, so that both share a build.
+BUILD_EXAMPLES = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) $(PROGRAM_CRATES) --bins --examples
 TEST := test --locked $(PLATFORM_FEATURES)
 
 fmt:
@@ -140,7 +142,7 @@ scenarios:
 	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=dev) scenario-test
 
 scenario-test: all
-	$(BUILD_NODE)
+	$(BUILD_EXAMPLES)
 	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
 
 # The program dqlite-node and libdqlitevfs.so.
@@ -276,7 +278,7 @@ arm64-test:
 
 # Each part has a rule soak-NAME.
 SOAK_PARTS := programs incus hosts go race cluster histories sessions packages package-source package-upgrade arm64 vfs large \
-	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts machines
+	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts machines embedded
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
 UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))
@@ -295,6 +297,14 @@ soak-machines: shared vfs
 	@tools/deps file-systems
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/machines
+
+# dqlite-embed: crates outside the checkout, which share a build folder; more histories; more of the oracle.
+soak-embedded: shared
+	$(BUILD_EXAMPLES)
+	$(SCENARIOS) tests/system/embedded -m soak --numprocesses=1
+	$(SCENARIOS) tests/system/embedded/test_histories.py --seeds=20
+	for options in --variant=memory-budget --sqlite=$(ORACLE_OLDEST) --sqlite=$(ORACLE_NEWEST); do \
+		$(ORACLE) --embedded $(PROGRAMS_TARGET)/debug/examples/liboracle_host.so --seconds 200 $$options || exit; done
 
 # Prometheus scrapes a cluster whose majority is stopped.
 soak-alerts: shared

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 
 const VFS: &str = "crates/dqlite-vfs/Cargo.toml";
 
@@ -30,12 +31,36 @@ fn all_members_inherit_versions_and_lints() {
     for manifest in members.chain(["Cargo.toml".into()]) {
         let manifest = manifest.to_str().unwrap();
         assert!(table(manifest, "lints").contains("workspace = true"), "{manifest}");
+        for line in fs::read_to_string(manifest).unwrap().lines() {
+            let binds_sqlite = line.starts_with("libsqlite3-sys") || line.starts_with("rusqlite");
+            let is_pinned = !["workspace = true", ">=", "opt-level"].iter().any(|text| line.contains(text));
+            assert!(!(binds_sqlite && is_pinned), "{manifest}: the workspace's range expected, found {line}");
+        }
         for key in ["version", "edition", "rust-version", "license"] {
             assert!(
                 table(manifest, "package").contains(&format!("{key}.workspace = true")),
                 "{manifest}: {key}"
             );
         }
+    }
+}
+
+/// The features of the library in a build of this package alone.
+fn library_features(package: &str) -> String {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--locked", "--edges=normal", "--invert=dqlite", "--depth=0", "--format={f}"])
+        .args(["--package", package])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+#[test]
+fn the_allocator_and_the_c_api_do_not_reach_programs_that_embed_a_node() {
+    assert_eq!(library_features("dqlite-embed"), "");
+    for package in ["dqlite", "dqlite-node"] {
+        assert_eq!(library_features(package), "allocator,c-api,default", "{package}");
     }
 }
 

@@ -170,6 +170,7 @@ class Pair:
             if result.code:
                 break
         is_lost = is_older and not self.in_transaction() and result.code & 0xFF not in (0, CONSTRAINT)
+        is_lost &= self._remote.reports_lost_transactions
         return result._replace(message=result.message + ROLLED_BACK * is_lost), is_lost
 
     def _run_plain(self, step: Step, limit: int | None) -> Result:

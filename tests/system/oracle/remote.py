@@ -13,6 +13,8 @@ EMPTY = wire_client.RESPONSES.index("empty")
 
 
 class Remote:
+    reports_lost_transactions = True
+
     def __init__(self, address: str, database: str, timeout: float) -> None:
         self._wire = wire_client.Conn(address, timeout=timeout)
         self._wire.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -2,7 +2,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Intent, Link, Lock, MainFile, Probe, Program, Writes, code, field};
+use super::pragmas::Answer;
+use super::{Intent, Link, Lock, MainFile, Probe, Program, Trouble, Writes, code, field};
 use crate::link::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
 
 impl Program for Intent {
@@ -38,6 +39,22 @@ fn a_version_that_was_lost_with_its_leader_is_not_read_as_zeros() {
     file.unlock(Lock::None);
     file.lock(Lock::Shared, &mut Intent::Read).unwrap();
     assert!(file.read(0, &mut page).unwrap());
+}
+
+#[test]
+fn no_other_failure_hides_a_commit_in_doubt_until_its_code_is_read() {
+    let (target, _) = leader(|_| PLAN);
+    let mut file = MainFile::new(Link::open(&target).unwrap());
+    file.note_failure(&Trouble::new(code::IOERR, "earlier"));
+    file.note_failure(&Trouble::new(code::IN_DOUBT, "in doubt"));
+    file.lock(Lock::Shared, &mut Intent::Read).unwrap();
+    file.note_failure(&Trouble::new(code::BUSY, "later"));
+    for expected in ["7690", "0"] {
+        assert_eq!(
+            file.pragma("dqlite_last_code", None, &mut Intent::Read),
+            Ok(Answer::Text(expected.into()))
+        );
+    }
 }
 
 #[test]

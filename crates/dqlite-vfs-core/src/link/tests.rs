@@ -300,11 +300,15 @@ fn a_database_is_opened_with_its_first_page_at_hand() {
 
 #[test]
 fn a_commit_is_called_in_doubt_where_nobody_can_tell_its_outcome() {
-    let (target, _) = leader(|number| Plan { serves: number == 0, ..PLAN });
-    let mut link = Link::open(&target).unwrap();
-    link.begin(Access::Write { shows_no_row: false }, Duration::ZERO).unwrap();
-    let trouble = link.commit(1, BTreeMap::from([(1, vec![7; 4096].into())])).unwrap_err();
-    assert!(trouble.text.starts_with("commit in doubt"), "{trouble:?}");
+    for (directory, code) in [(None, 10), (Some("/data".into()), 7690)] {
+        let (target, _) = leader(|number| Plan { serves: number == 0, ..PLAN });
+        let mut link = Link::open(&target).unwrap();
+        link.target.directory = directory;
+        link.begin(Access::Write { shows_no_row: false }, Duration::ZERO).unwrap();
+        let trouble = link.commit(1, BTreeMap::from([(1, vec![7; 4096].into())])).unwrap_err();
+        assert!(trouble.text.starts_with("commit in doubt"), "{trouble:?}");
+        assert_eq!(trouble.code, code);
+    }
 }
 
 #[test]
