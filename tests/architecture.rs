@@ -183,7 +183,7 @@ const SERVER: Layout = &[
         &[
             "platform",
             "files",
-            "terminal",
+            "messages",
             "settings",
             "directory",
             "error",

@@ -41,7 +41,7 @@ const SERVER_CALLS: &[&str] = &[
 const NOT_LOGGING: &[&str] = &["commands", "connect", "terminal"];
 
 /// The module of `dqlite-embed` that only writes.
-const WRITER: &str = "crates/dqlite-embed/src/terminal";
+const WRITER: &str = "crates/dqlite-embed/src/messages";
 
 /// Fixed characters that an abbreviated message needs, so that it does not cover unrelated ones.
 const ABBREVIATION_MIN: usize = 20;

@@ -14,7 +14,7 @@ use jiff::{Span, SpanRelativeTo};
 
 pub use self::location::Location;
 pub use self::state::ArchiveState;
-use crate::terminal::log;
+use crate::messages::log;
 
 pub const INTERVAL: &str = "1s";
 pub const KEEP_FOR: &str = "7d";

@@ -24,8 +24,8 @@ use dqlite_cluster::{NodeId, Role};
 use rustix::fs::{Access, access};
 
 use crate::files;
+use crate::messages::{remark, warn};
 use crate::settings::{KEPT, Settings};
-use crate::terminal::{remark, warn};
 
 /// The files of go-dqlite's `app` package: the node itself, and the members.
 pub const APP: [&str; 2] = ["info.yaml", "cluster.yaml"];

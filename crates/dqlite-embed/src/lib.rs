@@ -119,6 +119,8 @@ pub mod directory;
 #[doc(hidden)]
 pub mod files;
 #[doc(hidden)]
+pub mod messages;
+#[doc(hidden)]
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
 #[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
 pub mod platform;
@@ -128,5 +130,3 @@ pub mod server;
 pub mod settings;
 #[doc(hidden)]
 pub mod sources;
-#[doc(hidden)]
-pub mod terminal;

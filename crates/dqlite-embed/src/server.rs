@@ -32,9 +32,9 @@ use dqlite_wire::with_port;
 
 use crate::directory::{self, Content, FirstStart};
 use crate::error::{Classify, ErrorKind};
+use crate::messages::log;
 use crate::settings::addresses::{self, NO_ADDRESS, check_address};
 use crate::settings::{KEPT, Settings, Sources, variables};
-use crate::terminal::log;
 use archiver::ArchivePlan;
 use copies::Relocation;
 pub use host::Host;

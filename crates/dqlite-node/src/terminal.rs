@@ -15,7 +15,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::{LazyLock, Once};
 
 use dqlite::admin::{WhenFull, log_output};
-use dqlite_embed::terminal::{MessageKind, Sink, escape};
+use dqlite_embed::messages::{MessageKind, Sink, escape};
 
 /// Completed once messages go through the library's queue.
 static QUEUED: Once = Once::new();
@@ -112,7 +112,7 @@ pub fn visible(text: impl AsRef<[u8]>) -> String {
 
 /// From now on the messages of `dqlite_embed` go to the standard error.
 pub fn install() {
-    dqlite_embed::terminal::install(&Stderr);
+    dqlite_embed::messages::install(&Stderr);
 }
 
 struct Stderr;
@@ -132,7 +132,7 @@ impl Sink for Stderr {
         }
     }
 
-    fn progress(&self, what: &'static str) -> Box<dyn dqlite_embed::terminal::progress::Progress> {
+    fn progress(&self, what: &'static str) -> Box<dyn dqlite_embed::messages::progress::Progress> {
         Box::new(progress::Progress::show(what))
     }
 }

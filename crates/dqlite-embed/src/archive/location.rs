@@ -8,7 +8,7 @@ use dqlite_archive::Store;
 use dqlite_archive::store::{Directory, Patience};
 
 use super::optional;
-use crate::terminal::{self, log};
+use crate::messages::{self, log};
 
 pub enum Location<'a> {
     Directory(&'a Path),
@@ -55,7 +55,7 @@ impl<'a> Location<'a> {
 
     /// The store for work that cannot resume.
     pub fn patient_store(&self) -> anyhow::Result<Arc<dyn Store>> {
-        self.open(Patience::of_reader(|text| terminal::warn(text)))
+        self.open(Patience::of_reader(|text| messages::warn(text)))
     }
 
     /// Creates a directory to write to.

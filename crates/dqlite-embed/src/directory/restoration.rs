@@ -14,8 +14,8 @@ use dqlite::admin::directory::is_node_file;
 use crate::directory::journal::JOURNAL;
 use crate::directory::{APP, REMOVED, check_owner, make, names, offline};
 use crate::files;
+use crate::messages::remark;
 use crate::settings::KEPT;
-use crate::terminal::remark;
 
 /// The subdirectory in which a restore makes its node.
 const UNFINISHED: &str = ".restore";

@@ -12,8 +12,8 @@ use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Stream};
 use super::fork;
 use crate::connect::local::ThroughNode;
 use crate::directory::Content;
+use crate::messages::log;
 use crate::settings::addresses::NO_ADDRESS;
-use crate::terminal::log;
 
 /// Makes the program's SQLite open stubs.
 pub fn register() -> Result<(), String> {

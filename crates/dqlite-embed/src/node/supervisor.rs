@@ -16,8 +16,8 @@ use dqlite::admin::{LocalNode, NodeId, with_signals_blocked};
 use super::folder::TransitionLock;
 use super::fork::Registration;
 use crate::error::{Classify, Error, ErrorKind};
+use crate::messages::log;
 use crate::server::{self, Host, Options};
-use crate::terminal::log;
 
 /// How often an attached handle looks whether the node still runs, and a start whether it is cancelled.
 const POLL: Duration = Duration::from_millis(50);

@@ -13,8 +13,8 @@ use super::Start;
 use crate::archive::{
     self, CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients,
 };
+use crate::messages::log;
 use crate::settings::Settings;
-use crate::terminal::log;
 
 /// The value that takes a kept option back.
 const OFF: &str = "off";

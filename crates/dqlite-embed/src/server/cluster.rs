@@ -11,7 +11,7 @@ use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Server, Socke
 use super::network::{Network, connect_tcp};
 use super::{Host, Plan};
 use crate::connect::catching_up;
-use crate::terminal::log;
+use crate::messages::log;
 
 /// How long a new node looks for the leader of the cluster that it is to join.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use dqlite_wire::NodeView;
 
 use super::Plan;
 use super::identity::{ask_all, read_view};
+use crate::messages::log;
 use crate::settings::addresses::NO_ADDRESS;
-use crate::terminal::log;
 
 /// How long a move waits for the old address and the named nodes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -17,10 +17,10 @@ use super::{Host, Plan, Start, restore_source};
 use crate::archive::{Location, optional};
 use crate::directory::restoration::Restoration;
 use crate::directory::{self, Content};
+use crate::messages::log;
+use crate::messages::progress;
 use crate::settings::KEPT;
 use crate::sources::restore::{replay, write_node};
-use crate::terminal::log;
-use crate::terminal::progress;
 
 /// The least and the longest time between two attempts. It doubles, since each may download the whole archive.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));

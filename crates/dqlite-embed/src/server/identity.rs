@@ -12,8 +12,8 @@ use dqlite_wire::{Cluster, NodeView};
 use super::copies;
 use crate::directory::{Content, Member};
 use crate::files::text_file;
+use crate::messages::log;
 use crate::settings::{KEPT, Settings};
-use crate::terminal::log;
 
 /// Limit for the servers of one check, each of which takes a thread.
 const ASKED_MAX: usize = 64;

@@ -4,9 +4,9 @@
 use dqlite::admin::SettingValues;
 use dqlite_settings::{MEMORY_MIB, MEMORY_MIB_MIN};
 
+use crate::messages::log;
 use crate::platform;
 use crate::settings::variables;
-use crate::terminal::log;
 
 /// What a node needs beside its budget, without transactions.
 const FIXED_MIB: u64 = 64;

@@ -30,8 +30,8 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::messages::log;
 use crate::platform;
-use crate::terminal::log;
 pub use front_end::Refusals;
 use revocation::Revocations;
 

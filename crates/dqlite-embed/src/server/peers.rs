@@ -26,10 +26,10 @@ use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};
 use super::{Host, Options, Plan, Start, listen, running};
+use crate::messages::log;
 use crate::server::identity;
 use crate::settings::addresses::{self, canonical};
 use crate::settings::tls;
-use crate::terminal::log;
 use crate::{directory, files};
 use decision::{Answer, Candidate, Leader, Step, Survey};
 use responder::Responder;

@@ -15,9 +15,9 @@ use dqlite_wire::{Cluster, Error, Role, with_port};
 
 use super::memory;
 use crate::error::{Classify, ErrorKind};
+use crate::messages::log;
 use crate::settings::Options;
 use crate::settings::variables::sets_for_library;
-use crate::terminal::log;
 
 /// How long a new node looks for the leader that tells it the numbers.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,8 +9,8 @@ use dqlite_settings::{
 
 use super::{Plan, Start};
 use crate::archive::{Location, optional};
+use crate::messages::log;
 use crate::settings::Options;
-use crate::terminal::log;
 
 /// The name of the option that asks for a restore, if one does.
 pub fn option(options: &Options) -> Option<&'static str> {

@@ -21,8 +21,8 @@ use super::peers::PeerWatch;
 use super::{FirstStart, Host, Inside, Network, Plan, Start, cluster, stopping};
 use crate::directory::{Member, REMOVED, Removed};
 use crate::files;
+use crate::messages::log;
 use crate::platform;
-use crate::terminal::log;
 
 /// How often the library is asked whether it still serves.
 const CHECK: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use dqlite::admin::{ManagedServer, WriteGate};
 
 use super::Network;
 use super::archiver::HostedArchiver;
-use crate::terminal::log;
+use crate::messages::log;
 
 /// How long the whole stop may take. The other limits count from the same moment.
 pub const TIMEOUT: Duration = Duration::from_secs(9);

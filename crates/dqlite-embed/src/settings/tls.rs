@@ -10,7 +10,7 @@ use dqlite_wire::tls::{Files, Identity, Secured};
 use dqlite_wire::{Connector, Tcp};
 use serde::{Deserialize, Serialize};
 
-use crate::terminal::remark;
+use crate::messages::remark;
 
 /// How the program proves itself to the cluster, and the cluster to it.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,7 +30,7 @@ pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
         let text =
             format!("{name} is {}, so a node would not start with {}", data.display(), target.display());
         anyhow::ensure!(!data.starts_with(&new), "{text}: use --new {}; nothing was changed", data.display());
-        crate::terminal::warn(format_args!("{text} unless it gets --data"));
+        crate::messages::warn(format_args!("{text} unless it gets --data"));
     }
     Ok(())
 }
@@ -49,7 +49,7 @@ pub fn set_memory(values: &mut SettingValues, mib: u64) -> anyhow::Result<()> {
     MEMORY_MIB.check_option(mib).map_err(anyhow::Error::msg)?;
     let name = MEMORY_MIB.variable;
     if env::var(name).is_ok_and(|other| Unit::Mib.parse(&other) != Ok(mib)) {
-        crate::terminal::remark(format_args!("{name} is ignored, the node has --memory {mib}: change that"));
+        crate::messages::remark(format_args!("{name} is ignored, the node has --memory {mib}: change that"));
     }
     values.set_number(&MEMORY_MIB, mib);
     Ok(())

@@ -8,7 +8,7 @@ use dqlite_archive::{Archive, Moment, Place, Target};
 use dqlite_replica::DatabaseFiles;
 
 use crate::archive::{Location, optional};
-use crate::terminal::progress::Progress;
+use crate::messages::progress::Progress;
 
 #[derive(Args, Clone)]
 #[group(skip)]

@@ -11,7 +11,7 @@ use dqlite_archive::{Archive, Moment, Target};
 
 use super::archive;
 use crate::directory::{keep_only_member, offline};
-use crate::terminal::progress::Progress;
+use crate::messages::progress::Progress;
 
 /// Databases that are ready for a node, and their moment if they come from an archive.
 pub type Prepared = (Vec<DatabaseFile>, Option<Moment>);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dqlite_embed::terminal::progress::Progress as Reported;
+use dqlite_embed::messages::progress::Progress as Reported;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::terminal::print_error;

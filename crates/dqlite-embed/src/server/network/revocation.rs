@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tokio_rustls::server::TlsStream;
 
 use super::renewal::CHECK;
-use crate::terminal::log;
+use crate::messages::log;
 
 /// The revocation lists of the node's files, as they change.
 #[derive(Clone)]

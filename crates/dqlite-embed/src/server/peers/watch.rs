@@ -11,11 +11,11 @@ use dqlite::admin::ManagedServer;
 use dqlite_wire::{Cluster, NodeView};
 
 use crate::directory::Content;
+use crate::messages::log;
 use crate::server::identity::ask_all;
 use crate::server::{Plan, Start, copies};
 use crate::settings::addresses::canonical;
 use crate::settings::tls;
-use crate::terminal::log;
 
 /// How long a round waits for answers. A signal waits as long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
