@@ -25,6 +25,10 @@ use crate::base::limits::SQL_STACK_COMPILING_MAX;
 /// The first SQLite that can be told to forget its schema.
 const FORGETS_SCHEMA_SINCE: u32 = 3_035_000;
 
+/// Older releases of libsqlite3-sys declare these as signed.
+const TRACE_STMT: c_uint = ffi::SQLITE_TRACE_STMT as _;
+const TRACE_ROW: c_uint = ffi::SQLITE_TRACE_ROW as _;
+
 /// The columns of the schema table: their number, and the one with the statement.
 const SCHEMA_COLUMNS: c_int = 5;
 const SCHEMA_SQL: c_int = 4;
@@ -112,7 +116,7 @@ thread_local! {
 impl Conn {
     /// Lets the guard see what SQLite runs. Call this before anything reads the schema.
     pub(super) fn install_guard(&mut self) -> Result<(), SqlError> {
-        let (db, events) = (self.db.as_ptr(), ffi::SQLITE_TRACE_STMT | ffi::SQLITE_TRACE_ROW);
+        let (db, events) = (self.db.as_ptr(), TRACE_STMT | TRACE_ROW);
         // SAFETY: the handle is open, and the callback gets it as its data only while it is.
         match unsafe { ffi::sqlite3_trace_v2(db, events, Some(trace), db.cast()) } {
             ffi::SQLITE_OK => Ok(()),
@@ -250,7 +254,7 @@ fn refuse(reason: SqlError) {
 unsafe extern "C" fn trace(event: c_uint, db: *mut c_void, statement: *mut c_void, _: *mut c_void) -> c_int {
     let (db, statement) = (db.cast::<ffi::sqlite3>(), statement.cast::<ffi::sqlite3_stmt>());
     let may_go_on = catch_unwind(|| {
-        if event == ffi::SQLITE_TRACE_STMT {
+        if event == TRACE_STMT {
             return check_stack();
         }
         // SAFETY: SQLite passes a statement of this connection that has a row.
