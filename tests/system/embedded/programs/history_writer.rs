@@ -49,9 +49,10 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
         }
         thread::park_timeout(PAUSE);
     };
+    let mut file = history;
     // One write for each line. A kill may cut it short, so it begins with the line break.
-    let record =
-        |fields: String| (&*history).write_all(format!("\n{{\"run\": {run}, {fields}}}").as_bytes()).unwrap();
+    let mut record =
+        |fields: String| file.write_all(format!("\n{{\"run\": {run}, {fields}}}").as_bytes()).unwrap();
     for id in (run * THREADS + thread) * 1_000_000.. {
         let first_key = i64::try_from(history.metadata().unwrap().len() / HISTORY_BYTES_PER_KEY).unwrap();
         let (read, written) = (first_key + draw(id, "read", 3), first_key + draw(id, "write", 3));
