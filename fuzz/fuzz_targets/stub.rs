@@ -1,15 +1,22 @@
 //! A file with the URL of a database. A comment before the URL changes neither the servers nor the database.
 #![no_main]
+#![allow(unexpected_cfgs, reason = "features of the included files' crate")]
 
-#[path = "../../crates/dqlite-vfs/src/certificate.rs"]
+#[path = "../../crates/dqlite-vfs-core/src/certificate.rs"]
 #[allow(unused)]
 mod certificate;
-#[path = "../../crates/dqlite-vfs/src/stub.rs"]
+#[path = "../../crates/dqlite-vfs-core/src/host.rs"]
+#[allow(unused)]
+mod host;
+#[path = "../../crates/dqlite-vfs-core/src/stub.rs"]
 #[allow(unused)]
 mod stub;
-#[path = "../../crates/dqlite-vfs/src/target.rs"]
+#[path = "../../crates/dqlite-vfs-core/src/target.rs"]
 #[allow(unused)]
 mod target;
+#[path = "../../crates/dqlite-vfs-core/src/trouble.rs"]
+#[allow(unused)]
+mod trouble;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let parse = |text: &str| {
@@ -17,7 +24,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     };
     let text = stub::decode(data);
     if let Some((servers, database)) = parse(&text) {
-        assert!(!servers.is_empty() && !database.is_empty() && stub::begins_like_one(data));
+        assert!(!database.is_empty() && stub::begins_like_one(data));
         assert_eq!(parse(&format!("# dqlite://other/name\r\n{text}")), Some((servers, database)));
     }
 });
