@@ -179,14 +179,16 @@ pub fn report(body: &[u8]) {
         assert_eq!(Restriction::decode(&restriction.encode()), Ok(restriction));
     }
     if let Some(health) = ArchiveHealth::decode(body) {
-        assert_eq!(Report::from_iter(health.report_items()).archive_health(), Some(health));
+        let items = health.report_items();
+        let item = |name: &str| items.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
+        assert_eq!(ArchiveHealth::from_report(item), Some(health));
     }
     let read = |body: &[u8]| -> Option<Report> {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         Some(decode_report(body).ok()?.into_iter().map(|(name, value)| (text(name), text(value))).collect())
     };
     if let Some(report) = read(body) {
-        let _any = (report.health().unready(true).map(ToString::to_string), report.archive_health());
+        let _any = (report.health().unready(true).map(ToString::to_string), report.archives());
         assert!(read(&report.encode()[8..]).is_some_and(|again| again.texts().eq(report.texts())));
     }
 }

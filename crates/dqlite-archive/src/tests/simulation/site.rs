@@ -56,7 +56,8 @@ impl Site {
             Model::new(self.random.u64(..), self.random.u64(..), (epoch + self.now).as_micros() as u64);
         model.commits[0].state = restored.unwrap_or_default();
         // An application creates its tables at once.
-        model.commits[0].state.insert(b"tables".to_vec(), vec![Arc::new(vec![1; 4096]); 2]);
+        let page = Arc::new(vec![1; 4096]);
+        model.commits[0].state.insert(b"tables".to_vec(), vec![page; 2]);
         let expected = ExpectedArchives::default();
         self.add(Nodes { model, began_empty, leader: 0, first_index: 0, expected, now: self.now, epoch });
     }
