@@ -7,6 +7,7 @@ mod convert;
 mod exclusive;
 mod locks;
 mod pragmas;
+mod siblings;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use crate::trouble::{self, Trouble, code};
 use crate::version::Version;
 use exclusive::Exclusive;
 pub use pragmas::Answer;
+use siblings::Siblings;
 
 /// The largest transaction, in bytes: leaders close the connection of a longer request. On 32 bits there are no
 /// addresses for so many pages and their request.
@@ -57,6 +59,11 @@ pub trait Program {
 
     /// Tells whether a statement is running, until the write lock is given up.
     fn probe(&self) -> Probe;
+
+    /// A number for its SQLite connection, if that is known.
+    fn connection(&self) -> Option<usize> {
+        None
+    }
 }
 
 /// Pages that the transaction has written.
@@ -90,8 +97,7 @@ pub struct MainFile {
     unreported: Option<Trouble>,
     /// The last failure that SQLite was told, and whether it ended the open transaction: later ones follow from it.
     failure: (String, bool),
-    /// For `PRAGMA dqlite_last_code`: the code of that failure, until it is read or a commit succeeds.
-    last_code: i32,
+    siblings: Siblings,
     is_read_only: bool,
     /// SQLite takes no locks: `immutable=1` or `nolock=1`.
     is_lockless: bool,
@@ -123,7 +129,7 @@ impl MainFile {
             has_handler: false,
             unreported: None,
             failure: (String::new(), false),
-            last_code: 0,
+            siblings: Siblings::default(),
             is_lockless: false,
             is_watched: false,
             journal_mode: Some("wal"),
@@ -145,15 +151,15 @@ impl MainFile {
         self.is_read_only
     }
 
-    /// SQLite is told of a failure: `PRAGMA dqlite_status` has its reason.
-    pub fn note_failure(&mut self, trouble: &Trouble) {
-        // No other failure may hide a commit in doubt.
-        if trouble.code == code::IN_DOUBT || (!self.failure.1 && self.last_code != code::IN_DOUBT) {
-            self.last_code = trouble.code;
-        }
+    /// SQLite is told of a failure, with the returned code: `PRAGMA dqlite_status` has its reason.
+    pub fn note_failure(&mut self, trouble: &Trouble) -> i32 {
+        let is_partly_committed = self.lock == Lock::Reserved && self.siblings.has_committed();
+        let reported = if is_partly_committed { code::IN_DOUBT } else { trouble.code };
+        self.siblings.note_failure(reported, self.failure.1);
         if !self.failure.1 {
-            self.failure = (trouble.text.clone(), trouble.code & 0xff != code::BUSY);
+            self.failure = (trouble.text.clone(), reported & 0xff != code::BUSY);
         }
+        reported
     }
 
     fn link(&mut self) -> Result<&mut Link, Trouble> {
@@ -376,7 +382,7 @@ impl MainFile {
             let code = if repeats { code::ABORT_ROLLBACK } else { trouble.code };
             return Err(Trouble { code, ..trouble });
         }
-        self.last_code = 0;
+        self.siblings.note_commit();
         // A commit on the next leader was made on the same content.
         self.last = self.origin().or(self.last);
         self.seen = self.link()?.version().map(|version| version.id);

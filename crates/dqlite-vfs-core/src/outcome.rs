@@ -2,14 +2,15 @@
 
 use crate::trouble::code;
 
-/// What became of a transaction that failed. It describes one database: a transaction that writes several commits each
-/// separately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What became of a transaction that failed. It does not cover ordinary files that the transaction also wrote, or
+/// earlier statements of a batch outside a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Outcome {
     /// It was not committed, and may succeed if it is rolled back and run again. Limit the attempts.
     Retry,
-    /// The commit was sent, and no leader has told its result. Running it again may apply it twice.
+    /// The commit was sent, and no leader has told its result; or only some attached databases have committed.
+    /// Running it again may apply it twice.
     MayHaveCommitted,
     /// It failed as it would on a file, for example on a constraint or a full disk.
     Failed,

@@ -4,5 +4,6 @@
 
 mod alone;
 mod cluster;
+mod outcomes;
 mod processes;
 mod support;

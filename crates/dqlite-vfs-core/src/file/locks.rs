@@ -32,6 +32,10 @@ impl Program for Lockless {
 
 impl MainFile {
     pub fn lock(&mut self, level: Lock, program: &mut dyn Program) -> Result<(), Trouble> {
+        // Programs on other stubs keep the codes that they know.
+        if self.lock < Lock::Reserved && self.link()?.target().directory.is_some() {
+            self.siblings.begin(program.connection());
+        }
         if self.lock == Lock::None && level > Lock::None {
             self.begin_transaction(program)?;
         }

@@ -39,7 +39,7 @@ impl MainFile {
             ("page_size", Some(value)) => self.set_page_size(value),
             ("auto_vacuum", Some(value)) => self.set_auto_vacuum(value, program)?,
             ("dqlite_wait", value) => self.wait(value.unwrap_or_default(), program)?,
-            ("dqlite_last_code", _) => Answer::Text(std::mem::take(&mut self.last_code).to_string()),
+            ("dqlite_last_code", _) => Answer::Text(self.siblings.take_last_code().to_string()),
             ("dqlite_status", _) => Answer::Text(self.status()),
             _ => Answer::Pass,
         })

@@ -76,6 +76,10 @@ impl Program for Caller {
         // SAFETY: as above. A connection that shares no file closes it before it frees its mutex.
         unsafe { sqlite::probe(if self.is_shared { ptr::null_mut() } else { self.db }) }
     }
+
+    fn connection(&self) -> Option<usize> {
+        (!self.db.is_null()).then_some(self.db.addr())
+    }
 }
 
 pub static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
@@ -120,11 +124,11 @@ unsafe fn with_file(
 /// is set.
 fn run(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<c_int, Trouble>) -> c_int {
     body(file).unwrap_or_else(|trouble| {
-        file.note_failure(&trouble);
+        let reported = file.note_failure(&trouble);
         if std::env::var_os("DQLITE_TRACE").is_some() {
-            trouble::print(format_args!("{}: {}", trouble.code, trouble.text));
+            trouble::print(format_args!("{reported}: {}", trouble.text));
         }
-        trouble.code
+        reported
     })
 }
 
