@@ -60,6 +60,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! **Run statements with `RETURNING` inside a transaction, or read all their rows.** A call that takes only the first row,
+//! such as rusqlite's `query_row`, discards the result of the statement's own commit. Only the log then shows a failure.
+//!
 //! # Several processes
 //!
 //! A second start on a directory attaches to the node that runs there, and warns if its options differ. When that node

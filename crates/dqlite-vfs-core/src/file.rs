@@ -394,6 +394,14 @@ impl MainFile {
     fn send_commit(&mut self, n_pages: u32, pages: BTreeMap<u32, Box<[u8]>>) -> Result<(), Trouble> {
         let link = self.link()?;
         let committed = link.commit(n_pages, pages);
+        // A statement with RETURNING may commit when it is reset, and Rust's bindings discard that result.
+        if let (Err(trouble), Some(_)) = (&committed, &link.target().directory) {
+            trouble::print(format_args!(
+                "{:?}: a commit has failed: {}",
+                link.target().database,
+                trouble.text
+            ));
+        }
         let version = link.version().filter(|_| committed.is_ok());
         if let Some(exclusive) = &mut self.exclusive {
             exclusive.note_commit(version);

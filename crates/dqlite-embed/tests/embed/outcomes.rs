@@ -3,7 +3,7 @@
 use dqlite_embed::{Node, Outcome};
 use tempfile::tempdir;
 
-use crate::support::{insert, open, outcome, rows, start};
+use crate::support::{insert, logged, open, outcome, record_log, rows, start};
 
 #[test]
 fn a_transaction_on_two_databases_is_retried_only_if_neither_has_committed() {
@@ -29,4 +29,19 @@ fn a_transaction_on_two_databases_is_retried_only_if_neither_has_committed() {
         assert_eq!(Outcome::of(code.parse().unwrap()), expected);
         assert_eq!([&db, &open(&second)].map(rows), [kept, &[1, 3]]);
     }
+}
+
+#[test]
+fn a_failed_commit_is_logged_since_the_binding_may_discard_it() {
+    record_log();
+    let place = tempdir().unwrap();
+    let node = start(Node::builder(place.path()));
+    let db = rusqlite::Connection::open(node.database("returning").unwrap()).unwrap();
+    insert(&db, 1);
+    let mut statement = db.prepare("INSERT INTO t VALUES (2) RETURNING n").unwrap();
+    let mut returned = statement.query([]).unwrap();
+    assert!(returned.next().unwrap().is_some());
+    drop(node);
+    drop(returned);
+    assert_ne!(logged(&["WARN", "\"returning\": a commit has failed"]), [""; 0]);
 }
