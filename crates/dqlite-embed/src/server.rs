@@ -94,6 +94,9 @@ pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
         values.set_number(&dqlite_settings::LOCAL_ACCESS, 1);
     }
     restore_source::check(&plan).classify(ErrorKind::InvalidOption)?;
+    if options.is_embedded {
+        embedded::check_first_start(&plan).classify(ErrorKind::Directory)?;
+    }
     host.prepare(&plan.places())?;
     extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))
         .classify(ErrorKind::InvalidOption)?;

@@ -6,11 +6,15 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use dqlite_settings::{ARCHIVE, PAGES};
 
-use super::Options;
+use super::{Options, Plan, Start, restore_source};
 use crate::archive::Location;
-use crate::directory::Content;
+use crate::directory::{Content, EMBED};
+use crate::files;
 use crate::settings::addresses::{NO_ADDRESS, canonical};
 use crate::settings::{KEPT, Settings};
+
+/// The file in [`EMBED`] that says that the directory is to get its data from peers or an archive.
+const EXPECTS_DATA: &str = "expects-data";
 
 impl Options {
     /// Checks what needs no directory. The paths become absolute, since the node may start much later.
@@ -68,6 +72,24 @@ impl Options {
         let file = self.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
         Ok(self.settings.clone().or(file.unwrap_or_default()))
     }
+}
+
+/// Keeps a process without options from creating an empty cluster where another has tried to join or to restore. The
+/// directory has no options before such a start succeeds.
+pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
+    let marker = plan.directory.join(EMBED).join(EXPECTS_DATA);
+    match plan.start {
+        Start::NewCluster if restore_source::option(&plan.settings.options).is_none() => ensure!(
+            !marker.try_exists()?,
+            "an earlier start was to fill {} from peers or an archive: give the same options, or delete {} to create an \
+             empty cluster",
+            plan.directory.display(),
+            marker.display()
+        ),
+        Start::NewCluster | Start::Join => files::replace(&marker, b"", 0o600)?,
+        Start::TakeOver(..) | Start::Again => {}
+    }
+    Ok(())
 }
 
 /// Refuses options that mean nothing without an address.

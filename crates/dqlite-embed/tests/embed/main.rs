@@ -4,6 +4,7 @@
 
 mod alone;
 mod cluster;
+mod directories;
 mod outcomes;
 mod processes;
 mod support;
