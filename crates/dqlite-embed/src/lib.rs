@@ -93,6 +93,7 @@
 //! - Its VFS becomes SQLite's default, and passes all other files on to the previous one.
 //! - All calls block, and work inside and outside tokio. Use `spawn_blocking` where a task must not block.
 //! - A node that fails is started again, after pauses of up to 10 seconds. Meanwhile [`Node::health`] returns the cause.
+//! - A node whose directory is moved, deleted or replaced stops within seconds, and needs a new [`Builder::start`].
 //!
 //! # Features
 //!

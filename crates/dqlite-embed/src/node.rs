@@ -48,6 +48,7 @@ impl Node {
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
         let begun = Instant::now();
         loop {
+            self.supervisor.check()?;
             let reason = match self.ask(|it| status::unready(it, timeout.saturating_sub(begun.elapsed()))) {
                 Ok(None) => return Ok(()),
                 Ok(Some(reason)) => reason,
@@ -108,6 +109,7 @@ impl Node {
         &self,
         question: impl FnOnce(&route::Route) -> Result<T, dqlite_wire::Error>,
     ) -> Result<T, Error> {
+        self.supervisor.check()?;
         question(&route::Route::to(&self.directory)).map_err(|error| {
             self.supervisor.failure().unwrap_or_else(|| Error::new(ErrorKind::Unavailable, error))
         })

@@ -107,6 +107,28 @@ impl TransitionLock {
     }
 }
 
+/// Recognises the directory that a handle was started on, by its lock file. While that is open, no other file gets its
+/// inode number.
+pub struct Anchor(File);
+
+impl Anchor {
+    pub fn open(data: &Path) -> anyhow::Result<Self> {
+        // For writing: overlayfs would otherwise replace the file at the first lock.
+        let file = File::options().write(true).open(TransitionLock::path(data));
+        file.map(Self).with_context(|| format!("cannot use the directory {}", data.display()))
+    }
+
+    /// Whether the path is known to lead elsewhere now.
+    pub fn is_lost(&self, data: &Path) -> bool {
+        match TransitionLock::path(data).metadata() {
+            Ok(found) => {
+                self.0.metadata().is_ok_and(|own| (own.dev(), own.ino()) != (found.dev(), found.ino()))
+            }
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
+    }
+}
+
 struct FileLock(File);
 
 impl FileLock {

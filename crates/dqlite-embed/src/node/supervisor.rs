@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use dqlite::admin::{LocalNode, NodeId, with_signals_blocked};
 
-use super::folder::TransitionLock;
+use super::folder::{Anchor, TransitionLock};
 use super::fork::Registration;
 use crate::error::{Classify, Error, ErrorKind};
 use crate::messages::log;
@@ -54,8 +54,10 @@ impl Supervisor {
             |error| Error::new(ErrorKind::Failed, format_args!("cannot start the node's thread: {error}"));
         let (shared, registration) =
             (Arc::<Shared>::default(), Registration::new(directory).map_err(failed)?);
+        let anchor = Anchor::open(directory).map_err(|error| Error::of(&error, ErrorKind::Directory))?;
         let (directory, transition) = (directory.to_owned(), Cell::new(None));
-        let worker = Worker { directory, options, shared: Arc::clone(&shared), registration, transition };
+        let worker =
+            Worker { directory, anchor, options, shared: Arc::clone(&shared), registration, transition };
         let thread = std::thread::Builder::new().name("dqlite-embed".to_owned());
         // All threads of the node inherit the mask, so the program gets its signals on its own.
         with_signals_blocked(|| thread.spawn(|| worker.run())).map_err(failed)?;
@@ -83,6 +85,11 @@ impl Supervisor {
     /// Why no node runs.
     pub fn failure(&self) -> Option<Error> {
         self.shared()?.lock().failure.clone()
+    }
+
+    /// Fails if this handle will never run the node again.
+    pub fn check(&self) -> Result<(), Error> {
+        self.shared().filter(|it| it.lock().has_ended).and_then(|_| self.failure()).map_or(Ok(()), Err)
     }
 
     pub fn stop(&mut self) -> Result<(), Error> {
@@ -154,6 +161,7 @@ impl Shared {
 
 struct Worker {
     directory: PathBuf,
+    anchor: Anchor,
     options: Options,
     shared: Arc<Shared>,
     registration: Registration,
@@ -260,7 +268,17 @@ impl Host for Worker {
 
     fn wait_for_stop(&self, time: Duration) -> bool {
         let is_due = |it: &State| it.is_stop_wanted || (it.runs_node && it.failure.is_some());
-        is_due(&self.shared.wait(time, is_due))
+        let stops = is_due(&self.shared.wait(time, is_due));
+        if !self.anchor.is_lost(&self.directory) {
+            return stops;
+        }
+        // Commits would go to files that the next start does not find. What is there now may be half of a copy, so this
+        // handle starts no node on it.
+        let text =
+            format!("{} was moved, deleted or replaced: start the node again", self.directory.display());
+        self.handle_failure(Error::new(ErrorKind::Directory, text).into());
+        self.shared.change(|it| it.is_stop_wanted = true);
+        true
     }
 
     fn handle_stopping(&self) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dqlite_embed::{ErrorKind, Node};
 use tempfile::tempdir;
 
-use crate::support::{address, start, wait_until};
+use crate::support::{address, insert, open, rows, start, wait_until};
 
 #[test]
 fn a_start_without_options_creates_no_cluster_where_another_has_waited_for_data() {
@@ -28,4 +28,20 @@ fn a_start_without_options_creates_no_cluster_where_another_has_waited_for_data(
         fs::remove_file(place.path().join(marker)).unwrap();
         start(builder(name)).stop().unwrap();
     }
+}
+
+#[test]
+fn a_node_stops_when_its_directory_is_replaced() {
+    let place = tempdir().unwrap();
+    let (data, moved) = (place.path().join("data"), place.path().join("moved"));
+    let old = [(); 2].map(|()| start(Node::builder(&data)));
+    let db = open(&old[0]);
+    insert(&db, 1);
+    fs::rename(&data, &moved).unwrap();
+    let new = start(Node::builder(&data));
+    wait_until(|| old.iter().all(|node| node.health().is_err_and(|it| it.kind() == ErrorKind::Directory)));
+    insert(&open(&new), 2);
+    assert_eq!(rows(&db), [2]);
+    assert_eq!(old.map(|node| node.stop().unwrap_err().kind()), [ErrorKind::Directory; 2]);
+    assert_eq!(rows(&open(&start(Node::builder(&moved)))), [1]);
 }
