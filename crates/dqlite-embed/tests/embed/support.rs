@@ -15,7 +15,7 @@ pub const LIMIT: Duration = Duration::from_secs(120);
 pub fn wait_until(mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < LIMIT, "the condition never held:\n{}", LINES.lock().unwrap().join("\n"));
+        assert!(begun.elapsed() < LIMIT, "the condition never held:\n{}", logged(&[]).join("\n"));
         dqlite_wire::pause(Duration::from_millis(20));
     }
 }
