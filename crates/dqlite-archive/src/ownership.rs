@@ -130,7 +130,7 @@ pub(crate) fn settle(
                     let Some(newest) = unclaimed::to_adopt(store, timeline)? else { continue };
                     claim(store, &ownership, newest, false)?;
                 }
-                ClaimStep::Claim
+                ClaimStep::Claim | ClaimStep::MarkIfEmpty
                     if others.peek().is_some()
                         && !seeded::has(ArchiveBug::EmptyClusterClaims)
                         && began_empty()?
@@ -138,6 +138,8 @@ pub(crate) fn settle(
                 {
                     mark_unconfirmed(store.as_ref(), timeline)?;
                 }
+                ClaimStep::MarkIfEmpty => continue,
+                ClaimStep::Mark => mark_unconfirmed(store.as_ref(), timeline)?,
                 ClaimStep::Claim => _ = claim(store, &ownership, timeline, false)?,
                 ClaimStep::ClaimConfirmed => _ = claim(store, &ownership, timeline, true)?,
             }

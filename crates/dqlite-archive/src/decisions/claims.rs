@@ -75,9 +75,11 @@ impl Dispute {
                 )
             }
             Self::ClaimMissing => "mount the archive's volume if that is missing; else, ".to_owned(),
-            Self::BeganEmpty(None) | Self::Diverged | Self::ClaimedBy(_) | Self::Ambiguous(_) => {
-                String::new()
+            Self::BeganEmpty(None) => {
+                "to get that data back, empty the nodes' directories and restore with its --timeline; "
+                    .to_owned()
             }
+            Self::Diverged | Self::ClaimedBy(_) | Self::Ambiguous(_) => String::new(),
         };
         let location = shell_word(location);
         format!(
@@ -118,6 +120,10 @@ pub enum ClaimStep {
     Adopt,
     /// Claim it, unless the cluster began empty beside data.
     Claim,
+    /// Mark the cluster as unconfirmed if it began empty beside data. It must not claim in any case.
+    MarkIfEmpty,
+    /// Mark it as unconfirmed, like the cluster that it was recovered from.
+    Mark,
     /// Record what `confirm` of release 5 has decided.
     ClaimConfirmed,
 }
@@ -209,9 +215,17 @@ impl Ownership {
         if claim.is_some() && end.confirmation == Confirmation::Given {
             return vec![ClaimStep::ClaimConfirmed];
         }
-        // A recovered cluster remembers the claim of its predecessor.
+        let is_undecided =
+            own.number == 0 && end.next_record == 0 && end.confirmation == Confirmation::NotNeeded;
+        // A recovered cluster remembers the timeline of its predecessor.
+        if is_undecided
+            && remembered.is_some_and(|known| known.number == 0 && self.is_unconfirmed(known.timeline()))
+        {
+            return vec![ClaimStep::Mark];
+        }
         if remembered.is_some_and(|known| known.history == own.history || self.claim.is_none()) {
-            return Vec::new();
+            // What it remembers may be the mount point that this volume now covers.
+            return Vec::from_iter(is_undecided.then_some(ClaimStep::MarkIfEmpty));
         }
         let is_new = claim.is_some() || end.next_record == 0;
         let steps = [

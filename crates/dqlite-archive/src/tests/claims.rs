@@ -24,9 +24,18 @@ impl Location {
     }
 
     fn start(&self, id: u64, began_empty: bool) -> Option<Dispute> {
-        ownership::settle(&self.store(), Branch::first(id), || Ok(None), || Ok(began_empty))
-            .unwrap()
-            .dispute(id, id)
+        self.start_after(None, id, began_empty)
+    }
+
+    fn start_after(&self, remembered: Option<u64>, id: u64, began_empty: bool) -> Option<Dispute> {
+        ownership::settle(
+            &self.store(),
+            Branch::first(id),
+            || Ok(remembered.map(Branch::first)),
+            || Ok(began_empty),
+        )
+        .unwrap()
+        .dispute(id, id)
     }
 
     fn restored(&self) -> Result<u64, String> {
@@ -104,6 +113,34 @@ fn no_cluster_begins_empty_while_an_unconfirmed_one_has_the_only_tables() {
     ownership::mark_unconfirmed(location.0.as_ref(), 2).unwrap();
     location.write(2, 2000, 5);
     assert!(location.waits());
+}
+
+#[test]
+fn an_empty_cluster_is_marked_when_its_volume_is_mounted_late() {
+    for has_claim in [false, true] {
+        let location = Location::default();
+        location.write(1, 1000, 5);
+        if has_claim {
+            location.start(1, true);
+        }
+        assert_eq!(location.start_after(Some(2), 2, true), Some(Dispute::BeganEmpty(has_claim.then_some(1))));
+        location.write(2, 10_000, 5);
+        assert_eq!(location.waits(), !has_claim);
+    }
+}
+
+#[test]
+fn recovery_does_not_confirm_a_cluster_that_began_empty() {
+    let location = Location::default();
+    for id in [1, 2] {
+        location.start(id, true);
+        location.write(id, 1000, 5);
+    }
+    assert_eq!(location.start_after(Some(2), 3, false), Some(Dispute::BeganEmpty(Some(1))));
+    location.write(3, 1000, 5);
+    assert_eq!(location.restored(), Ok(1));
+    ownership::confirm(&location.store(), Some(3)).unwrap();
+    assert_eq!(location.start_after(Some(3), 4, false), None);
 }
 
 #[test]
