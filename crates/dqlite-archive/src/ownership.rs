@@ -101,7 +101,8 @@ pub fn to_continue(
     };
     let (archive, waiting) =
         (open_with_tables(store, keys, owner, scratch)?, ownership.awaiting_confirmation());
-    for other in ownership.written().filter(|id| archive.is_none() && waiting.contains(id)) {
+    let competes = |id: &u64| *id != owner && (waiting.contains(id) || !ownership.is_confirmed(owner));
+    for other in ownership.written().filter(|id| archive.is_none() && competes(id)) {
         let has_tables = open_with_tables(store, keys, other, scratch)?.is_some();
         ensure!(!has_tables, "the owner, {owner:016x}, has no tables, but {other:016x} has: {CHOOSE}");
     }

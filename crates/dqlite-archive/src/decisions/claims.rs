@@ -205,6 +205,12 @@ impl Ownership {
         self.end(timeline).confirmation == Confirmation::Missing
     }
 
+    /// Whether an operator has chosen this timeline.
+    pub(crate) fn is_confirmed(&self, timeline: u64) -> bool {
+        self.end(timeline).confirmation == Confirmation::Given
+            || self.intact_claim().is_some_and(|claim| claim.timeline == timeline && claim.is_confirmed)
+    }
+
     /// The steps to try in order, until one changes the store. `remembered` is what the nodes know as archived here.
     pub(crate) fn steps(&self, own: Branch, remembered: Option<Branch>) -> Vec<ClaimStep> {
         let remembered = remembered.filter(|_| !seeded::has(ArchiveBug::ClaimIsForgotten));

@@ -144,6 +144,29 @@ fn recovery_does_not_confirm_a_cluster_that_began_empty() {
 }
 
 #[test]
+fn an_upgrade_gives_no_claim_to_a_cluster_that_began_while_another_wrote() {
+    for (commits, running, owner) in [([5, 20], 2, None), ([20, 5], 1, Some(1))] {
+        let location = Location::default();
+        location.write(1, 1000, commits[0]);
+        location.write(2, 1001, commits[1]);
+        assert_eq!(location.start(running, false).is_none(), owner.is_some());
+        assert_eq!((location.restored().ok(), location.waits()), (owner, owner.is_none()));
+    }
+}
+
+#[test]
+fn an_owner_without_tables_hides_older_ones_only_once_it_is_confirmed() {
+    let location = Location::default();
+    for (id, commits) in [(1, 5), (2, 0)] {
+        location.start(id, false);
+        location.write(id, 1000, commits);
+    }
+    assert!(location.waits());
+    ownership::confirm(&location.store(), Some(2)).unwrap();
+    assert!(!location.waits());
+}
+
+#[test]
 fn a_claim_is_read_as_it_was_written_or_not_at_all() {
     let claim =
         Claim { timeline: 2, is_confirmed: true, previous: Some(0), ends: [(0, Some(4)), (1, None)].into() };
