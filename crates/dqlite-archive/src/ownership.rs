@@ -62,7 +62,10 @@ pub fn survey(store: &Arc<dyn Store>) -> anyhow::Result<Ownership> {
 pub fn confirm(store: &Arc<dyn Store>, chosen: Option<u64>) -> anyhow::Result<Option<u64>> {
     let (place, ownership) = (store.describe(""), survey(store)?);
     ensure!(ownership.timelines().len() > 0, "{place}: an archive expected, found none");
-    let id = match (chosen, ownership.awaiting_confirmation().as_slice()) {
+    let mut waiting = ownership.awaiting_confirmation();
+    // Whoever runs the command may not know of the copy.
+    waiting.retain(|id| !ownership.is_unconfirmed_branch(*id));
+    let id = match (chosen, waiting.as_slice()) {
         (Some(id), _) | (None, &[id]) => id,
         (None, []) => return Ok(None),
         (None, all) => {

@@ -187,6 +187,15 @@ impl Ownership {
         })
     }
 
+    /// The timelines that came after the owner's, and that a plain restore does not take.
+    #[must_use]
+    pub fn passed_over(&self) -> Vec<u64> {
+        let Ok(Some(owner)) = self.owner() else { return Vec::new() };
+        let later =
+            self.awaiting_confirmation().into_iter().chain(self.intact_claim().map(|claim| claim.timeline));
+        later.filter(|id| *id != owner).collect()
+    }
+
     /// The number of the newest claim, or 0.
     #[must_use]
     pub fn claim_number(&self) -> u64 {
@@ -203,6 +212,13 @@ impl Ownership {
     #[must_use]
     pub fn is_unconfirmed(&self, timeline: u64) -> bool {
         self.end(timeline).confirmation == Confirmation::Missing
+    }
+
+    /// Whether a copy of another timeline's disks has written this one, and no operator has chosen it.
+    #[must_use]
+    pub fn is_unconfirmed_branch(&self, timeline: u64) -> bool {
+        let follows = |history| Branch { history, number: 1 }.timeline() == timeline;
+        self.is_unconfirmed(timeline) && !self.is_confirmed(timeline) && self.timelines().any(follows)
     }
 
     /// Whether an operator has chosen this timeline.
@@ -252,7 +268,7 @@ impl Ownership {
         Claim { timeline, is_confirmed, previous, ends: others.chain(claimants.map(end)).collect() }
     }
 
-    /// What `confirm` may mean without `--timeline`. An unconfirmed cluster from before the newest claim was given up.
+    /// The timelines that wait for `confirm`. An unconfirmed cluster from before the newest claim was given up.
     pub(crate) fn awaiting_confirmation(&self) -> Vec<u64> {
         let awaits = |id: &u64| match self.intact_claim() {
             Some(claim) => self.is_unconfirmed(*id) && !claim.ends.contains_key(id),

@@ -189,6 +189,11 @@ impl Archive {
         &self.timelines
     }
 
+    /// Those that count without `--timeline`. A copy of a cluster's disks has other commits at its times and indexes.
+    pub fn default_timelines(&self) -> impl Iterator<Item = &Timeline> {
+        self.timelines.iter().filter(|it| !self.ownership.is_unconfirmed_branch(it.id()))
+    }
+
     /// A timeline that has replaced this cluster, as that of a restored or recovered one does.
     #[must_use]
     pub fn successor(&self, timeline: u64) -> Option<&Timeline> {
@@ -199,7 +204,7 @@ impl Archive {
             .flatten()
             .and_then(|id| self.timelines.iter().find(|it| it.id() == id));
         let is_owner = owner.is_some_and(|owner| owner.history() == timeline);
-        let end = self.timelines.iter().find(|it| it.history() == timeline)?.spans().last()?.end();
+        let end = self.default_timelines().find(|it| it.history() == timeline)?.spans().last()?.end();
         let may_follow =
             |it: &&Timeline| it.history() != timeline && !(is_owner && self.ownership.has_replaced(it.id()));
         // A cluster that began empty has no claim, but ends a feed all the same.
@@ -292,7 +297,7 @@ impl Archive {
         let history = target.position().map(|position| position.history);
         let is_claimed = target == Target::Newest && !seeded::has(ArchiveBug::ClocksChooseTheTimeline);
         let owner = self.ownership.owner().ok().flatten().filter(|_| is_claimed);
-        self.timelines.iter().filter(move |timeline| {
+        self.default_timelines().filter(move |timeline| {
             history.is_none_or(|it| it == timeline.history()) && owner.is_none_or(|it| it == timeline.id())
         })
     }

@@ -8,7 +8,7 @@ use super::model::{Memory, Model, restore};
 use super::writers::archive;
 use crate::format::claim::Claim;
 use crate::ownership::{self, Ambiguity, Dispute, shell_word};
-use crate::{Store, Target};
+use crate::{Place, Store, Target};
 
 #[derive(Default)]
 struct Location(Arc<Memory>);
@@ -164,6 +164,22 @@ fn an_owner_without_tables_hides_older_ones_only_once_it_is_confirmed() {
     assert!(location.waits());
     ownership::confirm(&location.store(), Some(2)).unwrap();
     assert!(!location.waits());
+}
+
+#[test]
+fn an_unconfirmed_branch_is_restored_and_confirmed_only_by_its_name() {
+    let (location, branch) = (Location::default(), Branch { history: 1, number: 1 }.timeline());
+    location.start(1, true);
+    location.write(1, 1000, 5);
+    ownership::mark_unconfirmed(location.0.as_ref(), branch).unwrap();
+    location.write(branch, 1000, 20);
+    let at =
+        |index| restore(&location.0, Target::At(Place::Index(index))).ok().map(|it| it.0.position.history);
+    let end = restore(&location.0, Target::Newest).unwrap().0.position.index;
+    assert_eq!([at(end), at(end + 1)], [Some(1), None]);
+    assert_eq!(ownership::confirm(&location.store(), None).unwrap(), None);
+    ownership::confirm(&location.store(), Some(branch)).unwrap();
+    assert_eq!(at(end + 1), Some(branch));
 }
 
 #[test]

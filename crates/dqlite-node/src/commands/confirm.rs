@@ -26,9 +26,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Some(id) => print(format_args!("cluster {id:016x} is confirmed; the older timelines are kept"))?,
         None => {
             print("nothing to confirm")?;
-            if ownership::survey(&store)?.claim_number() > 1 {
+            let found = ownership::survey(&store)?;
+            if found.claim_number() > 1 || !found.passed_over().is_empty() {
                 warn(
-                    "to give the archive back to an earlier cluster, add the --timeline that dqlite-node status names",
+                    "to give the archive to another cluster, add the --timeline that dqlite-node status names",
                 );
             }
         }

@@ -89,7 +89,7 @@ impl Run<'_> {
     /// Moves a time before the oldest or after the newest moment to that moment.
     fn within_archive(&self, start: Start) -> anyhow::Result<Start> {
         let Start::Since(since_us) = start else { return Ok(start) };
-        let timelines = || self.archive.timelines().iter();
+        let timelines = || self.archive.default_timelines();
         // Damage may hide commits beyond the known ones.
         if timelines().any(|timeline| !timeline.damage().is_empty()) {
             return Ok(start);
@@ -119,7 +119,7 @@ impl Run<'_> {
             Start::Since(time_us) => Target::Time(time_us),
             Start::After(position) => {
                 // The archive never gets the last commits of a cluster that was lost.
-                let mut ends = self.archive.timelines().iter().filter_map(end_of).map(|end| end.position);
+                let mut ends = self.archive.default_timelines().filter_map(end_of).map(|end| end.position);
                 if ends.any(|end| end.history == position.history && end.index < position.index) {
                     self.check_not_replaced(position.history, None)?;
                 }
