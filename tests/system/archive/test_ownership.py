@@ -94,7 +94,9 @@ def test_a_restore_skips_a_cluster_that_began_empty_and_made_tables(site, owner)
     site.write(empty, "new")
     site.problem(empty, "began empty")
     empty.stop()
-    site.expect(site.found("--restore-if-empty"), "real")
+    restored = site.found("--restore-if-empty")
+    site.expect(restored, "real")
+    restored.wait_for("the restore skips the later cluster")
 
 
 @pytest.mark.parametrize("remedy", ["mount", "confirm"])

@@ -110,6 +110,11 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     let Some(archive) = ownership::to_continue(&store, keys.as_ref(), restoration.unfinished())? else {
         return Ok(State::Empty);
     };
+    for id in ownership::survey(&store)?.passed_over() {
+        log::warn(format_args!(
+            "the restore skips the later cluster {id:016x}, which is unconfirmed or has no records"
+        ));
+    }
     log::info(format_args!("restoring the cluster from {place}"));
     let node = (node_id::generate_now(plan.address.as_bytes()), plan.address.as_str());
     let restored = progress::during("restoring", |progress| {
