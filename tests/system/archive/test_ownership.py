@@ -88,12 +88,15 @@ def test_the_owner_notices_a_copy_of_its_disk(site, cluster, archive, owner):
     site.expect(owner, "later")
 
 
-def test_a_restore_skips_a_cluster_that_began_empty_and_made_tables(site, owner):
+def test_a_restore_skips_a_cluster_that_began_empty_and_made_tables(site, cluster, owner):
     owner.stop()
     empty = site.found()
     site.write(empty, "new")
     site.problem(empty, "began empty")
+    until("its timeline", lambda: cluster.program.run("history", site.location).stdout.count("timeline ") == 2)
     empty.stop()
+    history = cluster.program.run("history", site.location)
+    assert "owner: " in history.stderr and history.stdout.splitlines()[-1].startswith("  to ")
     restored = site.found("--restore-if-empty")
     site.expect(restored, "real")
     restored.wait_for("the restore skips the later cluster")

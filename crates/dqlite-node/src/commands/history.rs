@@ -11,8 +11,8 @@ use indicatif::HumanBytes;
 
 use crate::sources::archive::Access;
 use crate::terminal::cancel::until_signal;
-use crate::terminal::print;
 use crate::terminal::progress::Progress;
+use crate::terminal::{print, print_error};
 
 #[derive(Args)]
 #[group(skip)]
@@ -30,12 +30,13 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let archive = options.access.open(&options.location)?;
     archive.timelines().iter().try_for_each(list)?;
     let (ownership, has_choice) = (archive.ownership().clone(), archive.timelines().len() > 1);
+    // Scripts take the newest moment from the last line of the standard output.
     match ownership.owner() {
         Ok(Some(id)) if has_choice => {
-            print(format_args!("owner: {id:016x} (claim {})", ownership.claim_number()))?
+            print_error(format_args!("owner: {id:016x} (claim {})", ownership.claim_number()));
         }
         Ok(_) => {}
-        Err(ambiguity) => print(format_args!("owner: unclear, since {ambiguity}"))?,
+        Err(ambiguity) => print_error(format_args!("owner: unclear, since {ambiguity}")),
     }
     let mut damage = if options.verify {
         verify(archive)?
