@@ -79,13 +79,15 @@ def test_the_owner_notices_a_rehearsal_with_its_options(site, archive, owner, wo
 
 
 def test_the_owner_notices_a_copy_of_its_disk(site, cluster, archive, owner):
-    image = cluster.image(owner)
+    position, image = archive.export()[0], cluster.image(owner)
     site.write(owner, "masked")
     archive.wait_for_rows([[1, "masked"]])
     cluster.roll_back(owner, image)
     site.write(cluster.start(owner), "later")
     site.confirm(owner)
     site.expect(owner, "later")
+    status, output = cluster.program.outcome("changes", "--from", site.location, "--after", position, "app")
+    assert status == 3 and "masked" not in output, output
 
 
 def test_a_restore_skips_a_cluster_that_began_empty_and_made_tables(site, cluster, owner):

@@ -214,6 +214,14 @@ impl Archive {
         self.timelines.iter().filter(may_follow).find(is_later).or(claimant)
     }
 
+    /// The owner, if that has the same cluster identity as this timeline and has replaced it.
+    #[must_use]
+    pub fn owning_branch(&self, timeline: u64) -> Option<u64> {
+        let history = |id| self.timelines.iter().find(|it| it.id() == id).map(Timeline::history);
+        let owner = self.ownership.owner().ok().flatten()?;
+        (owner != timeline && history(owner) == history(timeline)).then_some(owner)
+    }
+
     /// The replay that gives the target, for one database or for all.
     pub fn replay(&self, target: Target, database: Option<&[u8]>) -> anyhow::Result<Replay> {
         let (timeline, number, span) = self.select(target)?;

@@ -127,6 +127,13 @@ impl Run<'_> {
             }
         };
         let replay = self.archive.replay(target, Some(self.consumer.database.as_bytes()))?;
+        // Nothing tells at which entry the two diverged.
+        if let Some(owner) = self.archive.owning_branch(replay.timeline()) {
+            bail!(PositionLost(format!(
+                "the timeline {:016x} has commits of a copy of the cluster, which continues in {owner:016x}: choose with --timeline",
+                replay.timeline()
+            )));
+        }
         Ok(replay.until(self.until_us.map_or(Target::Newest, Target::Time)))
     }
 
