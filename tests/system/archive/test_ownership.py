@@ -166,3 +166,12 @@ def test_a_corrupt_object_is_healed(site, cluster, archive, owner):
     base.write_bytes(content)
     archive.refused(base.name, "export", "--from", site.location, "app", "out.db")
     site.expect(cluster.start(owner), "later")
+
+
+def test_verify_warns_of_damage_that_the_newest_state_does_not_need(site, cluster, archive, owner):
+    owner.stop()
+    record = Path(max(it for it in archive.store.objects() if "/log/" in it))
+    record.write_bytes(b"")
+    site.expect(cluster.start(owner), "real")
+    status, output = site.ask(owner, "verify", "--from", site.location)
+    assert status == 0 and re.search(f"warning: .*/{record.name}: ", output), output

@@ -163,7 +163,13 @@ fn replay(
     for (name, path) in files.paths() {
         digests.extend(file_digest(&File::open(path)?)?.map(|digest| (name.to_vec(), digest)));
     }
-    // Older damage does not keep the newest state from being restored: `history --verify` is for that.
+    // No repair removes older damage, so as a finding it would keep the cluster degraded until it expires.
+    for older in archive.timelines().iter().filter(|it| it.damaged_end().is_none()).flat_map(Timeline::damage)
+    {
+        progress.note(format_args!(
+            "warning: {older}; for what can be restored, run dqlite-node history --verify"
+        ));
+    }
     let damage = damaged_end(archive).into_iter().chain(replay.bypassed().iter().map(ToString::to_string));
     Ok(Replayed { damage: Vec::from_iter(damage.collect::<BTreeSet<_>>()), digests: Some(digests) })
 }
