@@ -46,7 +46,7 @@ pub fn survey(store: &Arc<dyn Store>) -> anyhow::Result<Ownership> {
         };
         timelines.insert(timeline, TimelineEnd { next_record: newest.map_or(0, |it| it + 1), confirmation });
     }
-    let Some(number) = log::numbered(&store.list(CLAIMS)?, 12).pop() else {
+    let Some(number) = newest_claim(store.as_ref())? else {
         return Ok(Ownership::new(None, timelines));
     };
     let (name, decode) = (claim_name(number), |object: Vec<u8>| Claim::decode(&object));
@@ -168,6 +168,11 @@ pub(crate) fn has_changed(store: &Arc<dyn Store>, known: &Ownership, own: u64) -
         }
     }
     Ok(false)
+}
+
+/// The number of the newest claim. That takes one request.
+pub(crate) fn newest_claim(store: &dyn Store) -> anyhow::Result<Option<u64>> {
+    Ok(log::numbered(&store.list(CLAIMS)?, 12).pop())
 }
 
 /// Keeps restores from considering a timeline. This must precede its first record.

@@ -153,6 +153,9 @@ impl Driver {
         let (branch, log) = (self.branch, context.log(self.branch));
         let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
         let last = appender.last();
+        if context.is_finishing() && context.remembered_in(&report).is_some() {
+            self.check_claims_exist()?;
+        }
         let mut stream = context.world.follow(last.map(|last| last.to.position));
         let stored = last.map_or(0, |last| last.to.position.index);
         let Some(first) = context.first_event(stream.as_mut(), stored)? else {
@@ -193,6 +196,16 @@ impl Driver {
         context.succeed(Activity::Resume);
         self.divergence.handle_agreement(branch);
         Ok(DriverStep::Run(Box::new(WriterSession::new(&context, branch, appender, (stream, &first)))))
+    }
+
+    /// No upkeep runs during a stop, and another archiver may have stored the last commits in a bare mount point.
+    fn check_claims_exist(&self) -> anyhow::Result<()> {
+        let (store, branch) = (&self.context.store, self.branch);
+        if ownership::newest_claim(store.as_ref())?.is_none() {
+            let dispute = ownership::survey(store)?.dispute(branch.timeline(), branch.history);
+            self.context.health(|it| it.handle_ownership(branch, dispute));
+        }
+        Ok(())
     }
 
     /// Leaves a timeline whose `last` commit the cluster denies.

@@ -254,6 +254,23 @@ fn healthy_implies_restorable_and_remedies_work() {
 }
 
 #[test]
+fn a_stop_fails_whichever_archiver_wrote_to_the_mount_point() {
+    for seed in 0..8 {
+        let mut site = Site::new(seed);
+        site.run(10);
+        site.volumes[0].get().mount_point = Some(Arc::default());
+        site.clusters[0].nodes.get().commit();
+        site.run(NOTICE_TICKS);
+        site.start(0, 1);
+        site.run(2);
+        let index = site.clusters[0].nodes.get().position().index;
+        site.clusters[0].archivers[1].as_mut().unwrap().finish(index);
+        site.run(NOTICE_TICKS);
+        assert!(!site.clusters[0].archivers[1].as_ref().unwrap().has_succeeded(), "seed {seed}");
+    }
+}
+
+#[test]
 fn each_seeded_bug_is_found() {
     for (bug, fault, words) in BUGS {
         SEEDED.set(Some(bug));
