@@ -181,7 +181,10 @@ pub fn report(body: &[u8]) {
     if let Some(health) = ArchiveHealth::decode(body) {
         let items = health.report_items();
         let item = |name: &str| items.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
-        assert_eq!(ArchiveHealth::from_report(item), Some(health));
+        // In a report, the location and the branch belong to the archive's summary.
+        let reported = ArchiveHealth { location: String::new(), branch: None, ..health.clone() };
+        assert_eq!(ArchiveHealth::from_report(item), Some(reported));
+        assert_eq!(ArchiveHealth::decode(&health.encode()), Some(health));
     }
     let read = |body: &[u8]| -> Option<Report> {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
