@@ -4,7 +4,7 @@
 //! stands by. Safety depends on nothing else.
 //!
 //! The modules here carry out what `decisions` decides, in steps that say how long to wait. They reach the world only
-//! through a [`Store`] and an `Environment`, so the simulation runs them as they are. `driver` finds out whether and where
+//! through a `Store` and an `Environment`, so the simulation runs them as they are. `driver` finds out whether and where
 //! to write, with `stand_by`. `session` is the time in which this archiver writes: its parts share a `pipeline`, and
 //! `upkeep` checks, expires, and adds a `base`. Only `threads`, `report` and `live` have threads, clocks and sockets.
 
