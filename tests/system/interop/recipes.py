@@ -117,7 +117,10 @@ def recover(demos, before, shell, after):
     """Two of three are lost for good. The survivor becomes the only voter, and new nodes join it."""
     survivor, *lost = demos.form([before] * 3)
     demos.put(*demos.live())
-    demos.kill(*lost)
+    # With two voters left, a write proves that the survivor has all keys on its own disk.
+    demos.kill(lost[0])
+    demos.put(survivor)
+    demos.kill(lost[1])
     demos.wait("no leader of a minority", lambda: demos.leader_now() is None)
     # On SIGTERM it would wait for a node to hand over to.
     demos.kill(survivor)
@@ -137,7 +140,10 @@ def recover_by_copy(demos, before, shell, after):
     """A majority is lost, and one of them gets the survivor's directory, except the file that says who it is."""
     survivor, other, lost = demos.form([before] * 3)
     demos.put(*demos.live())
-    demos.kill(other, lost, survivor)
+    # With two voters left, a write proves that the survivor has all keys on its own disk.
+    demos.kill(lost)
+    demos.put(survivor)
+    demos.kill(other, survivor)
     reconfigure(shell, survivor, [survivor, other])
     for file in other.directory.iterdir():
         if file.name != "info.yaml":

@@ -8,6 +8,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -70,6 +71,12 @@ class Recovery:
 
     def last_entry(self, directory: Path) -> str:
         return succeed(run(self._library.command([self._program, directory]), self._library.environment()))
+
+    def log_end(self, directory: Path) -> tuple[int, ...]:
+        """Term and index, by which the manual finds the newest log. Reads a copy, since loading a directory changes it."""
+        with tempfile.TemporaryDirectory(dir=directory.parent) as copy:
+            succeed(run(["cp", "-a", f"{directory}/.", copy], os.environ))
+            return tuple(map(int, self.last_entry(Path(copy)).split()))
 
     def set_members(self, directory: Path, members: Iterable[tuple[int, str]], fault: Fault | None = None) -> None:
         """After a fault the operator runs it again."""

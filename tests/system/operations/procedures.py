@@ -32,9 +32,11 @@ class Rescue:
     def _rescue(self, members: list[Node]) -> list[Node]:
         """Returns the members of the recovered cluster."""
         # Without a transfer the whole log of the first cluster has term 1, like the entry of a recovery.
-        source = self._random.choice([members[0], *members])
-        self._write(source, members)
+        leader = self._random.choice([members[0], *members])
+        self._write(leader, members)
         self._cluster.kill(*members)
+        # Each procedure starts from the newest log. The leader's may lack rows that both followers have stored.
+        source = max(dict.fromkeys([leader, *members]), key=lambda node: self._recovery.log_end(node.directory))
         others = self._random.sample([node for node in members if node is not source], self._random.randint(1, 2))
         procedure = self._random.choice([self._go_dqlite, self._go_dqlite, self._metadata_kept, self._lxd_archive, self._lxd_edit, self._lxd_alone])
         if procedure != self._lxd_edit:

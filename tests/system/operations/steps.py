@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import Failure, NodeProgram, free_address, until
-from operations.machines import Machine
+from operations.machines import Machine, View
 from operations.offline import Fault, Recovery, copy_log_as_documented, damage_log
 from operations.site_state import VOTERS, Site
 
@@ -168,9 +168,9 @@ class Operator:
         if not site.is_whole():
             return None
         with site.rows.paused():
-            # The leader has every acknowledged row. Another voter may lack the last ones.
             view = site.leader_view()
             machine = self._random.choice([machine for machine in site.members if machine.address in view.voters])
+            has_all_rows = machine is self._kill_and_find_newest_log(view)
             self._give_up_all_but(machine)
             machine.release, machine.generation = site.release, site.generation
             if is_damaged := self._random.random() < 0.3:
@@ -178,7 +178,7 @@ class Operator:
             self._finish("recover", machine.node.directory)
             site.members = [machine]
             machine.start()
-            if is_damaged or machine.address != view.leader:
+            if is_damaged or not has_all_rows:
                 site.rows.create_table()
                 site.rows.go_back_to(site.rows.read())
         return f"recover {machine}" + (", which is damaged" if is_damaged else "")
@@ -189,8 +189,8 @@ class Operator:
             return None
         site.settle()
         with site.rows.paused():
-            ids, leader = self._ids(), site.leader_view().leader
-            (source,) = [machine for machine in site.members if machine.address == leader]
+            ids = self._ids()
+            source = self._kill_and_find_newest_log(site.leader_view())
             other = self._random.choice([machine for machine in site.members if machine is not source])
             self._give_up_all_but(source, other)
             site.members = [source, other]
@@ -293,6 +293,13 @@ class Operator:
         machine.removed = True
         site.release.require("remove", "--servers", f"{site.servers()},{machine.address}", "--timeout", "60", machine.address)
         site.settle()
+
+    def _kill_and_find_newest_log(self, view: View) -> Machine:
+        """Returns a voter with every acknowledged row: the leader, unless it was ahead of its own disk."""
+        for machine in self._site.members:
+            machine.kill()
+        voters = [machine for machine in self._site.members if machine.address in view.voters]
+        return max(voters, key=lambda machine: (self._recovery.log_end(machine.node.directory), machine.address == view.leader))
 
     def _give_up_all_but(self, *kept: Machine) -> None:
         """Kills the members. The others are taken for lost, and may come back."""
