@@ -231,6 +231,10 @@ impl<'a> Planner<'a> {
             return Err(self.unexpected(segment));
         }
         if segment.last <= self.snapshot_index() {
+            if segment.first < self.plan.first_index {
+                // The next load would take it in the place of the damaged one, and find another log.
+                self.put_aside(&segment.file.name, "it overlaps a damaged segment");
+            }
             return Ok(());
         }
         let mut index = segment.first;

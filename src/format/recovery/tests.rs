@@ -106,6 +106,15 @@ fn segments_before_the_snapshot_stay_if_they_reach_it_and_are_passed_over_if_not
 }
 
 #[test]
+fn a_segment_that_overlaps_a_damaged_one_before_the_snapshot_is_quarantined_with_it() {
+    let log = Log { closed: vec![closed_of(1, 3, &[]), closed(2, 3)], open: Vec::new() };
+    let found = plan(&log, Some(3), STRICT).unwrap();
+    assert_eq!(range(&found), (4, 3));
+    let name = closed_name(Index(2), Index(3));
+    assert!(matches!(&found.steps[..], [_, RecoveryStep::Rename { from, .. }] if *from == name));
+}
+
+#[test]
 fn an_open_segment_that_begins_before_the_snapshot_and_ends_behind_it_follows_the_closed_ones() {
     let log = Log { closed: vec![closed(1, 10)], open: vec![open(2, 11, 30)] };
     let found = plan(&log, Some(20), STRICT).unwrap();
