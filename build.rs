@@ -23,7 +23,7 @@ fn main() {
         }
     };
     // Cargo passes these options to the shared libraries of dependants too.
-    if env::var_os("CARGO_FEATURE_C_API").is_none() {
+    if env::var_os("CARGO_FEATURE_C_API").is_none() && env::var_os("CARGO_FEATURE_EMBEDDED").is_some() {
         return;
     }
     // `cargo cinstall` passes its own name; of two the build script's would win silently.

@@ -37,7 +37,7 @@ pub mod consensus;
 pub mod disk;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod engine;
-#[cfg(feature = "c-api")]
+#[cfg(any(feature = "c-api", not(feature = "embedded")))]
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod ffi;
 #[cfg_attr(not(internal_docs), doc(hidden))]

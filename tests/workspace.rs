@@ -58,10 +58,9 @@ fn library_features(package: &str) -> String {
 
 #[test]
 fn the_allocator_and_the_c_api_do_not_reach_programs_that_embed_a_node() {
-    assert_eq!(library_features("dqlite-embed"), "");
-    for package in ["dqlite", "dqlite-node"] {
-        assert_eq!(library_features(package), "allocator,c-api,default", "{package}");
-    }
+    assert_eq!(library_features("dqlite-embed"), "embedded");
+    assert_eq!(library_features("dqlite"), "allocator,c-api,default");
+    assert_eq!(library_features("dqlite-node"), "allocator,c-api,default,embedded");
 }
 
 #[test]

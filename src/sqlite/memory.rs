@@ -13,10 +13,10 @@ use crate::base::memory;
 use crate::platform::Heap;
 pub use crate::platform::trim_heap as reclaim;
 
-/// The global allocator with the feature `allocator`. Without it the program has its own, and no reserve.
+/// The global allocator, except in a program that uses `dqlite-embed`, which has its own, and no reserve.
 pub struct Allocator;
 
-#[cfg(feature = "allocator")]
+#[cfg(any(feature = "allocator", not(feature = "embedded")))]
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
@@ -74,7 +74,7 @@ pub fn end_reserve() {
 /// Creates the reserve, if it is not there: at the start, and again after memory was short. Cheap while it is
 /// there.
 pub fn keep_reserve() {
-    if !cfg!(feature = "allocator") || memory::has_reserve() {
+    if cfg!(all(feature = "embedded", not(feature = "allocator"))) || memory::has_reserve() {
         return;
     }
     let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
