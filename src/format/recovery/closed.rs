@@ -140,9 +140,14 @@ impl<'a> Planner<'a> {
             |segment: &ClosedSegment| segment.file.name == names::closed_name(segment.first, segment.last);
         let rank = |segment: &ClosedSegment| (segment.usable().0, segment.is_complete(), canonical(segment));
         let Some(best) = group.iter().max_by_key(|segment| rank(segment)) else { return Ok(()) };
+        let earlier = self.plan.steps.len();
         self.take_closed(best, newest)?;
+        // The others go first: the best one may be renamed to the name of one of them.
+        let repair = self.plan.steps.split_off(earlier);
         let others = group.iter().filter(|segment| segment.file.name != best.file.name);
-        others.into_iter().try_for_each(|segment| self.drop_redundant(segment))
+        others.into_iter().try_for_each(|segment| self.drop_redundant(segment))?;
+        self.plan.steps.extend(repair);
+        Ok(())
     }
 
     fn take_closed(&mut self, segment: &ClosedSegment, newest: bool) -> Result<(), FormatError> {

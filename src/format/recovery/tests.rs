@@ -115,6 +115,17 @@ fn a_segment_that_overlaps_a_damaged_one_before_the_snapshot_is_quarantined_with
 }
 
 #[test]
+fn a_damaged_segment_is_quarantined_before_a_repaired_one_takes_its_name() {
+    let closed = vec![closed_of(1, 2, &segment_bytes(1, 1, 0)), closed_of(1, 3, &segment_bytes(1, 2, 0))];
+    let found = plan(&Log { closed, open: Vec::new() }, None, RECOVER).unwrap();
+    assert_eq!(range(&found), (1, 2));
+    let [RecoveryStep::Rename { from, .. }, RecoveryStep::Rename { to, .. }] = &found.steps[..] else {
+        panic!("{:?}", found.steps);
+    };
+    assert_eq!([from, to], [&closed_name(Index(1), Index(2)); 2]);
+}
+
+#[test]
 fn an_open_segment_that_begins_before_the_snapshot_and_ends_behind_it_follows_the_closed_ones() {
     let log = Log { closed: vec![closed(1, 10)], open: vec![open(2, 11, 30)] };
     let found = plan(&log, Some(20), STRICT).unwrap();
