@@ -7,8 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use dqlite_cluster::ClusterId;
+
 use super::member::Member;
-use crate::base::{Index, NodeId, PageNo, Role, SLOT_BYTES, slot_offset};
+use crate::base::{Index, NodeId, PageNo, Role, SLOT_BYTES, Term, slot_offset};
 use crate::codec::membership::Server;
 use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
@@ -30,11 +32,17 @@ const DAMAGED_PAGES_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// The end of the log.
-    Log,
-    Database,
+    Log {
+        term: Term,
+        index: Index,
+    },
+    Database {
+        name: String,
+        bytes: u64,
+    },
     Member(Member),
     /// The identity of the cluster.
-    Cluster,
+    Cluster(ClusterId),
     /// The name of a recovery with which no node has started yet.
     Recovery,
     /// Lost entries that this recovery gives up.
@@ -52,10 +60,10 @@ impl Subject {
     #[must_use]
     pub fn name(&self) -> &'static CStr {
         match self {
-            Self::Log => c"log",
-            Self::Database => c"database",
+            Self::Log { .. } => c"log",
+            Self::Database { .. } => c"database",
             Self::Member(_) => c"member",
-            Self::Cluster => c"cluster",
+            Self::Cluster(_) => c"cluster",
             Self::Recovery => c"recovery",
             Self::Loss => c"loss",
             Self::Repair => c"repair",
@@ -107,7 +115,7 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     let configuration = (&loaded.configuration, loaded.configuration_index);
     let cluster = identity::settle(&mut disk, LoadedLog { entries: &loaded.entries, configuration });
     if let Some(cluster) = cluster.map_err(|error| format!("io: {error}"))? {
-        report(Subject::Cluster, format!("{}, {}", cluster.id, cluster.origin.name()));
+        report(Subject::Cluster(cluster.id), format!("{}, {}", cluster.id, cluster.origin.name()));
     }
     if has_table {
         check_pages(&mut disk, &databases, last_slot, report)?;
@@ -195,10 +203,11 @@ fn describe(
     databases: &[Arc<Database>],
     report: &mut impl FnMut(Subject, String),
 ) {
-    report(Subject::Log, format!("up to entry {} of term {}", loaded.last_index, loaded.last_term));
+    let (term, index) = (loaded.last_term, loaded.last_index);
+    report(Subject::Log { term, index }, format!("up to entry {index} of term {term}"));
     for database in databases {
-        let name = String::from_utf8_lossy(database.name());
-        report(Subject::Database, format!("{name}, {} bytes", database.pin(View::Committed).bytes()));
+        let (name, bytes) = (String::from_utf8_lossy(database.name()), database.pin(View::Committed).bytes());
+        report(Subject::Database { name: name.to_string(), bytes }, format!("{name}, {bytes} bytes"));
     }
     for server in &loaded.configuration.servers {
         let text = format!("{}, {}, with the id {}", server.address, server.role.name(), server.id);

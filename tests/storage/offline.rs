@@ -233,7 +233,8 @@ fn an_inspection_tells_what_a_start_finds_and_changes_nothing() {
         let mut databases: Vec<_> = images.filter(|(_, length)| *length > 0).collect();
         databases.sort();
         let expected = databases.iter().map(|(database, length)| format!("{database}, {length} bytes"));
-        let mut listed: Vec<_> = about(Subject::Database).cloned().collect();
+        let listed = found.iter().filter(|(subject, _)| matches!(subject, Subject::Database { .. }));
+        let mut listed: Vec<_> = listed.map(|(_, text)| text.clone()).collect();
         listed.sort();
         assert_eq!((starts, listed), (true, expected.collect()), "{name}");
         let members = found.iter().filter(|(subject, _)| matches!(subject, Subject::Member(_)));

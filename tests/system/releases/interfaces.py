@@ -56,6 +56,7 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
         client = node.open("x")
         client.execute("CREATE TABLE t(a)")
         until("the archive", lambda: installation.program.attempt("export", "--from", scratch / "store", "x", scratch / "exported.db"))
+        found.update(_keys("history", json.loads(installation.program.run("history", "--json", scratch / "store").stdout)))
         # Before the requests, one of which replaces the archiver's report.
         found |= _collect(lambda: _status(installation, node), ARCHIVER_KEYS)
         if not ARCHIVER_KEYS <= found:
@@ -74,6 +75,8 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
             return _routes(metrics, routes)
 
         found |= _collect(scrape, awaited("route", "metric", "metric-label"))
+    for directory in ("interfaces", "no-node"):
+        found.update(_keys("check", json.loads(installation.program.run("check", "--json", scratch / directory).stdout)))
     return found
 
 

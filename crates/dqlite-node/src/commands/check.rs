@@ -4,18 +4,22 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use serde_json::{Value, json};
 
 use crate::directory::journal::Journal;
 use crate::directory::offline::{Subject, has_run, inspect, no_node};
 use crate::directory::{Content, restoration};
-use crate::terminal::print;
 use crate::terminal::progress::Progress;
+use crate::terminal::{print, print_lines};
 
 #[derive(Args)]
 pub struct Options {
     /// The directory with the node's data
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
 }
 
 /// Prints what a start would find. The exit status says whether something is damaged, or no start is possible.
@@ -37,9 +41,45 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         starts = false;
         found.push((Subject::Error, format!("{error:#}")));
     }
-    for (kind, text) in &found {
-        print(format_args!("{:8}  {text}", kind.name().to_string_lossy()))?;
-    }
     let repairs = found.iter().any(|(kind, _)| matches!(kind, Subject::Repair | Subject::Damage));
-    Ok(ExitCode::from(if starts { u8::from(repairs) } else { 2 }))
+    let (status, result) = match (starts, repairs) {
+        (true, false) => (0, "intact"),
+        (true, true) => (1, "damaged"),
+        (false, _) => (2, "failed"),
+    };
+    if options.json {
+        print_lines(format_args!("{:#}", as_json(result, &found)))?;
+    } else {
+        for (kind, text) in &found {
+            print(format_args!("{:8}  {text}", kind.name().to_string_lossy()))?;
+        }
+    }
+    Ok(ExitCode::from(status))
+}
+
+fn as_json(result: &str, found: &[(Subject, String)]) -> Value {
+    let (mut log, mut cluster) = (None, None);
+    let (mut databases, mut members, mut findings) = (Vec::new(), Vec::new(), Vec::new());
+    for (kind, text) in found {
+        match kind {
+            Subject::Log { term, index } => log = Some(json!({ "term": term.0, "index": index.0 })),
+            Subject::Cluster(id) => cluster = Some(id.to_string()),
+            Subject::Database { name, bytes } => databases.push(json!({ "name": name, "bytes": bytes })),
+            Subject::Member(member) => {
+                let address = String::from_utf8_lossy(&member.address);
+                members.push(json!({ "id": member.id.0, "address": address, "role": member.role.name() }));
+            }
+            Subject::Recovery | Subject::Loss | Subject::Repair | Subject::Damage | Subject::Error => {
+                findings.push(json!({ "kind": kind.name().to_string_lossy(), "text": text }));
+            }
+        }
+    }
+    json!({
+        "result": result,
+        "log": log,
+        "cluster": cluster,
+        "databases": databases,
+        "members": members,
+        "findings": findings,
+    })
 }

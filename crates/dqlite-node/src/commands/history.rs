@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use dqlite_archive::{Archive, Timeline};
+use dqlite_archive::{Archive, Moment, Timeline, time};
 use dqlite_replica::DatabaseFiles;
 use indicatif::HumanBytes;
+use serde_json::{Value, json};
 
 use crate::sources::archive::Access;
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
-use crate::terminal::{print, print_error};
+use crate::terminal::{print, print_error, print_lines};
 
 #[derive(Args)]
 #[group(skip)]
@@ -20,6 +21,9 @@ pub struct Options {
     /// Read and replay everything; TMPDIR needs disk space for the databases
     #[arg(long)]
     verify: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     access: Access,
     /// The archive: a directory, or s3://BUCKET/PREFIX
@@ -28,8 +32,15 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let archive = options.access.open(&options.location)?;
+    let print = if options.json { print_json } else { print_text };
+    let damage = print(archive, options.verify)?;
+    Ok(ExitCode::from(u8::from(!damage.is_empty())))
+}
+
+/// Returns the damage. The list comes first, since a verification takes long.
+fn print_text(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
     archive.timelines().iter().try_for_each(list)?;
-    let (ownership, has_choice) = (archive.ownership().clone(), archive.timelines().len() > 1);
+    let (ownership, has_choice) = (archive.ownership(), archive.timelines().len() > 1);
     // Scripts take the newest moment from the last line of the standard output.
     match ownership.owner() {
         Ok(Some(id)) if has_choice => {
@@ -38,7 +49,40 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Ok(_) => {}
         Err(ambiguity) => print_error(format_args!("owner: unclear, since {ambiguity}")),
     }
-    let mut damage = if options.verify {
+    let damage = find_damage(archive, verifies)?;
+    damage.iter().try_for_each(|text| print(format_args!("damage: {text}")))?;
+    if verifies && damage.is_empty() {
+        print("verified: all of it can be restored")?;
+    }
+    Ok(damage)
+}
+
+/// Returns the damage.
+fn print_json(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
+    let timelines: Value = archive.timelines().iter().map(timeline_json).collect();
+    let owner = archive.ownership().owner();
+    let damage = find_damage(archive, verifies)?;
+    let all = json!({
+        "timelines": timelines,
+        "owner_unclear": owner.as_ref().err().map(ToString::to_string),
+        "owner": owner.ok().flatten().map(|id| format!("{id:016x}")),
+        "damage": damage,
+        "verified": verifies && damage.is_empty(),
+    });
+    print_lines(format_args!("{all:#}"))?;
+    Ok(damage)
+}
+
+fn timeline_json(timeline: &Timeline) -> Value {
+    let moment = |it: Moment| json!({ "time": time::show(it.time_us), "position": it.position.to_string() });
+    let spans =
+        timeline.spans().iter().map(|it| json!({ "from": moment(it.start()), "to": moment(it.end()) }));
+    json!({ "id": format!("{:016x}", timeline.id()), "bytes": timeline.bytes(), "spans": spans.collect::<Value>() })
+}
+
+fn find_damage(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
+    let ownership = archive.ownership().clone();
+    let mut damage = if verifies {
         verify(archive)?
     } else {
         let mut found = BTreeSet::new();
@@ -48,11 +92,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Vec::from_iter(found)
     };
     damage.extend(ownership.damage().map(ToString::to_string));
-    damage.iter().try_for_each(|text| print(format_args!("damage: {text}")))?;
-    if options.verify && damage.is_empty() {
-        print("verified: all of it can be restored")?;
-    }
-    Ok(ExitCode::from(u8::from(!damage.is_empty())))
+    Ok(damage)
 }
 
 fn list(timeline: &Timeline) -> std::io::Result<()> {

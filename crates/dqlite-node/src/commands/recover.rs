@@ -110,7 +110,7 @@ fn identity_in_log(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64,
 /// What is missing or damaged in the recovered directory.
 fn lacks(directory: &Path, id: u64) -> Vec<String> {
     let (starts, found) = Progress::during("checking", |_| inspect(directory, id));
-    let is_empty = starts && !found.iter().any(|(kind, _)| *kind == Subject::Database);
+    let is_empty = starts && !found.iter().any(|(kind, _)| matches!(kind, Subject::Database { .. }));
     let texts = found
         .into_iter()
         .filter(|(kind, _)| matches!(kind, Subject::Loss | Subject::Damage | Subject::Error));
