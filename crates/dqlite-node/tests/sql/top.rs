@@ -202,6 +202,18 @@ fn the_screen_refreshes_sorts_survives_its_node_and_restores_the_terminal() {
     tmux.press(&["Space", "Right"], &["PAUSED", "by wait"]);
     tmux.run(&["resize-window", "-x", "80", "-y", "24"]).unwrap();
     tmux.press(&["Space", "t"], &["MEAN  DATABASE", "q quit"]);
+    let names: Vec<_> = (0..150).map(|number| format!("a AS c{number}")).collect();
+    drop(client.query(&format!("SELECT {} FROM t AS the_end", names.join(", "))).unwrap());
+    tmux.run(&["resize-window", "-x", "80", "-y", "16"]).unwrap();
+    tmux.press(&["Up"], &["idle", "SELECT a AS c0"]);
+    tmux.press(&["Enter"], &["SELECT a AS c0", "lines 1-13 of"]);
+    tmux.press(&["PageDown", "PageDown"], &["c149", "the_end"]);
+    tmux.press(&["PageUp"], &["SELECT a AS c0", "lines 1-13 of"]);
+    tmux.press(&["Enter"], &["MEAN  DATABASE"]);
+    scene.node.signal("STOP");
+    tmux.press(&[], &["out of date by"]);
+    scene.node.signal("CONT");
+    tmux.press(&[], &["by total\n\n"]);
     scene.node.signal("KILL");
     scene.node.wait();
     tmux.press(&[], &["out of date"]);

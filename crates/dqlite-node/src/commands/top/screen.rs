@@ -1,9 +1,11 @@
 //! The full-screen view. Samples, keys and signals each have a thread, so keys work while the cluster does not answer.
 
+mod pager;
+
 use std::io::{self, IsTerminal};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ratatui::backend::TermionBackend;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -20,12 +22,17 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::tables::{self, Column};
 use super::{Sample, Sampler};
 use crate::terminal::visible;
+use pager::Pager;
 
 const REFRESH: Duration = Duration::from_secs(1);
 
+/// The age at which a sample is out of date. A frozen node causes an error only much later.
+const OVERDUE: Duration = Duration::from_secs(3);
+
 /// The keys that sort, in the order of [`Column::ALL`].
 const SORT_KEYS: &str = "tcmxrwhfps";
-const HELP: &str = "q quit  space pause  up/down select  left/right or t c m x r w h f p s sort";
+const HELP: &str = "q quit  space pause  up/down select  enter whole statement  left/right sort";
+const PAGER_HELP: &str = "q quit  enter back  up/down scroll";
 
 /// Narrower terminals show fewer numbers, to leave space for the statement.
 const ALL_COLUMNS_WIDTH: u16 = 120;
@@ -39,12 +46,17 @@ enum Event {
 
 struct View {
     sample: Sample,
-    /// Why the sample is out of date.
+    sampled: Instant,
+    /// The newest sample, and when it came. It is not shown during a pause.
+    next: Option<(Sample, Instant)>,
+    /// Why the last attempt to take a sample failed.
     error: Option<String>,
     order: Column,
     /// A position in the connections, followed by the statements.
     selected: usize,
     is_paused: bool,
+    /// The whole statement, in place of the tables.
+    pager: Option<Pager>,
 }
 
 pub fn is_available() -> bool {
@@ -73,16 +85,29 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
             dqlite_wire::pause(REFRESH);
         }
     })?;
-    let mut view = View { sample, error: None, order, selected: 0, is_paused: false };
+    let mut view = View {
+        sample,
+        sampled: Instant::now(),
+        next: None,
+        error: None,
+        order,
+        selected: 0,
+        is_paused: false,
+        pager: None,
+    };
     loop {
         view.arrange();
         terminal.draw(|frame| view.draw(frame))?;
-        match events.recv()? {
+        let event = match events.recv_timeout(REFRESH) {
+            Err(RecvTimeoutError::Timeout) => continue,
+            event => event?,
+        };
+        match event {
             Event::Quit | Event::Key(Key::Char('q') | Key::Ctrl('c')) => return Ok(()),
             Event::Key(key) => view.handle_key(key),
-            Event::Sample(Ok(sample)) if !view.is_paused => (view.sample, view.error) = (sample, None),
-            Event::Sample(Err(error)) => view.error = Some(visible(format!("out of date: {error:#}"))),
-            Event::Sample(Ok(_)) | Event::Resized => {}
+            Event::Sample(Ok(sample)) => (view.next, view.error) = (Some((sample, Instant::now())), None),
+            Event::Sample(Err(error)) => view.error = Some(visible(format!("{error:#}"))),
+            Event::Resized => {}
         }
     }
 }
@@ -110,6 +135,15 @@ fn forward_signals(events: SyncSender<Event>) -> io::Result<()> {
 
 impl View {
     fn handle_key(&mut self, key: Key) {
+        match (&mut self.pager, key) {
+            (Some(_), Key::Char('\n') | Key::Esc) => self.pager = None,
+            (Some(pager), _) => pager.scroll(lines_moved(key)),
+            (None, Key::Char('\n')) => self.pager = self.detail().filter(|it| !it.is_empty()).map(Pager::new),
+            (None, _) => self.handle_table_key(key),
+        }
+    }
+
+    fn handle_table_key(&mut self, key: Key) {
         let columns = Column::ALL.into_iter();
         let order = match key {
             Key::Right => columns.skip_while(|it| *it != self.order).nth(1),
@@ -121,40 +155,66 @@ impl View {
         };
         self.order = order.unwrap_or(self.order);
         self.is_paused ^= key == Key::Char(' ');
-        self.selected = self.selected.saturating_add_signed(match key {
-            Key::Up => -1,
-            Key::Down => 1,
-            Key::PageUp => -10,
-            Key::PageDown => 10,
-            _ => 0,
-        });
+        self.selected = self.selected.saturating_add_signed(lines_moved(key));
     }
 
     fn arrange(&mut self) {
+        if let Some(next) = self.next.take_if(|_| !self.is_paused) {
+            (self.sample, self.sampled) = next;
+        }
         let activity = &mut self.sample.activity;
         self.order.sort(&mut activity.statements);
         self.selected =
             self.selected.min((activity.connections.len() + activity.statements.len()).saturating_sub(1));
     }
 
-    fn draw(&self, frame: &mut Frame<'_>) {
-        let (activity, area) = (&self.sample.activity, frame.area());
-        let quarter = Constraint::Length(area.height / 4);
-        let [summary, error, connections, statements, detail, help] = Layout::vertical([
-            Constraint::Length(1),
-            Constraint::Length(1),
-            quarter,
-            Constraint::Fill(1),
-            quarter,
-            Constraint::Length(1),
-        ])
-        .areas(area);
+    /// Why the figures are out of date, if they are.
+    fn staleness(&self) -> Option<&str> {
+        let answered = self.next.as_ref().map_or(self.sampled, |(_, time)| *time);
+        self.error.as_deref().or((answered.elapsed() >= OVERDUE).then_some("the node does not answer"))
+    }
+
+    /// The selected line's statement, with all its numbers.
+    fn detail(&self) -> Option<String> {
+        let activity = &self.sample.activity;
+        let Some(at) = self.selected.checked_sub(activity.connections.len()) else {
+            return activity.connections.get(self.selected).map(tables::statement_of);
+        };
+        let it = activity.statements.get(at)?;
+        let numbers = Column::ALL.map(|column| format!("{}={}", column.name(), column.cell(&it.totals)));
+        Some(format!("{}\n{}", numbers.join(" "), visible(&it.sql)))
+    }
+
+    fn draw(&mut self, frame: &mut Frame<'_>) {
+        let line = Constraint::Length(1);
+        let [summary, warning, body, help] =
+            Layout::vertical([line, line, Constraint::Fill(1), line]).areas(frame.area());
         let paused = if self.is_paused { "PAUSED  " } else { "" };
         frame.render_widget(
             Line::from(format!("{paused}{}", tables::summary(&self.sample, self.order))).bold(),
             summary,
         );
-        frame.render_widget(Line::from(self.error.as_deref().unwrap_or_default()).bold(), error);
+        let keys = if let Some(pager) = &mut self.pager {
+            format!("{PAGER_HELP}  {}", pager.draw(frame, body))
+        } else {
+            self.draw_tables(frame, body);
+            HELP.to_owned()
+        };
+        frame.render_widget(Line::from(keys).reversed(), help);
+        if let Some(reason) = self.staleness() {
+            let age = self.sampled.elapsed().as_secs();
+            frame.render_widget(
+                Line::from(format!("out of date by {age} s: {reason}")).bold().reversed(),
+                warning,
+            );
+            frame.buffer_mut().set_style(body, Style::new().dim());
+        }
+    }
+
+    fn draw_tables(&self, frame: &mut Frame<'_>, area: Rect) {
+        let (activity, quarter) = (&self.sample.activity, Constraint::Length(frame.area().height / 4));
+        let [connections, statements, detail] =
+            Layout::vertical([quarter, Constraint::Fill(1), quarter]).areas(area);
         let mut columns = Column::ALL.to_vec();
         columns.retain(|it| {
             area.width >= ALL_COLUMNS_WIDTH
@@ -168,19 +228,21 @@ impl View {
             statement.is_none().then_some(self.selected),
         );
         draw_table(frame, statements, tables::statements(&activity.statements, &columns), statement);
-        let text = match statement.and_then(|at| activity.statements.get(at)) {
-            Some(it) => {
-                let numbers =
-                    Column::ALL.map(|column| format!("{}={}", column.name(), column.cell(&it.totals)));
-                format!("{}\n{}", numbers.join(" "), visible(&it.sql))
-            }
-            None => activity.connections.get(self.selected).map(tables::statement_of).unwrap_or_default(),
-        };
+        let text = self.detail().unwrap_or_default();
         frame.render_widget(
             Paragraph::new(text).wrap(Wrap { trim: true }).block(Block::new().borders(Borders::TOP)),
             detail,
         );
-        frame.render_widget(Line::from(HELP).reversed(), help);
+    }
+}
+
+fn lines_moved(key: Key) -> isize {
+    match key {
+        Key::Up => -1,
+        Key::Down => 1,
+        Key::PageUp => -10,
+        Key::PageDown => 10,
+        _ => 0,
     }
 }
 
