@@ -26,43 +26,53 @@ pub struct Cli {
 enum Command {
     /// Run SQL on a database: statements, a script, or a shell
     Sql(sql::Options),
-    /// Show the members, the leader and any problems; exit status 1 if there are problems, 2 without a leader or a majority
+    /// Show the members, the leader and any problems
     Status(status::Options),
-    /// Show the connections that run, wait or hold a transaction, and the statements that have cost the most
+    /// Show active connections, locks and the costliest statements
     Top(top::Options),
     /// Stop a connection's statement, and roll its transaction back
     Cancel(cancel::Options),
-    /// Compare the replicas of the running cluster and read their files back; exit status 1 on a finding, 2 if the check is
-    /// incomplete
+    /// Compare the replicas, and read their files back
     Verify(verify::Options),
-    /// Write a database of the running cluster to an SQLite file, or all to a directory
+    /// Write a database to an SQLite file, or all to a directory
     Backup(backup::Options),
-    /// Store every commit of the running cluster in a directory or S3, until stopped
+    /// Store every commit in a directory or S3, until stopped
     Archive(archive::Options),
-    /// List what an archive can restore; exit status 1 if objects are missing or, with --verify, corrupt
+    /// List what an archive can restore
     History(history::Options),
-    /// Make a cluster the one that restores take from an archive, so that it is no longer degraded
+    /// Make a cluster the owner of an archive
+    ///
+    /// Restores then take this cluster's timeline, and the cluster is no longer degraded for that reason.
     Confirm(confirm::Options),
     /// Create a new cluster from a backup, an archive, or SQLite files
     Restore(restore::Options),
-    /// Create or replace a database of the running cluster with an SQLite file, in one transaction
+    /// Create or replace a database from an SQLite file
+    ///
+    /// This is one transaction of the running cluster.
     Load(load::Options),
-    /// Write a database of a stopped node or an archive as an SQLite file, without a cluster; exit status 1 if it is damaged
+    /// Write a database of a stopped node or an archive to a file
+    ///
+    /// The result is an SQLite file. No cluster has to run.
     Export(export::Options),
-    /// Print the rows that each commit changes, as JSON lines; exit status 3 if the feed cannot resume from --after
+    /// Print the rows that each commit changes, as JSON lines
     Changes(changes::Options),
-    /// Inspect the directory of a stopped node: its contents, any damage, and what would be lost; exit status 1 if
-    /// repairs are needed, 2 if the node cannot start
+    /// Inspect the directory of a stopped node
+    ///
+    /// Shows its contents, any damage, and what a start would lose. Nothing is changed.
     Check(check::Options),
-    /// Make a node the only member of its cluster, when a majority is permanently lost. Stop all nodes first
+    /// Make a node the only member, when a majority is lost for good
+    ///
+    /// Stop all nodes first. Writes that only the lost nodes had are lost.
     Recover(recover::Options),
-    /// Give the members of a stopped cluster new addresses. Run it on every node
+    /// Give the members of a stopped cluster new addresses
+    ///
+    /// Run it on every node.
     Renumber(renumber::Options),
     /// Remove a node from the cluster
     Remove(members::Remove),
     /// Make another node the leader
     Transfer(members::Transfer),
-    /// Create a CA for a cluster, and a certificate and key for each machine or client
+    /// Create a CA, and certificates and keys for machines and clients
     Certificate(certificate::Options),
     /// Print completions for a shell
     Completion(manual::Completion),

@@ -10,6 +10,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
 
 use crate::cli::Cli;
+use crate::commands::manual::help;
 use crate::settings::variables::{NODE_PREFIX, value_of, variable};
 use crate::terminal::{log, print_error, queue_messages};
 
@@ -18,7 +19,7 @@ const CLIENT_PREFIX: &str = "DQLITE_";
 /// The options that have variables in the commands for a running cluster. Those commands have the first one.
 const CLIENT_OPTIONS: [&str; 4] = ["servers", "cert", "key", "ca"];
 
-/// Adds the name of its variable to the help of each option.
+/// Adds the name of its variable to the help of each option, and groups the options.
 pub fn documented(program: Command) -> Command {
     let document = |command: Command, is_node| {
         let variables = variables(&command, is_node);
@@ -32,12 +33,13 @@ pub fn documented(program: Command) -> Command {
             None => option,
         })
     };
-    document(program, true).mut_subcommands(|command| document(command, false))
+    document(help::grouped(program), true).mut_subcommands(|command| document(command, false))
 }
 
 /// Parses the arguments of this process, and those from its environment. Exits if they are not valid.
 pub fn parse() -> Cli {
-    let (program, given) = (documented(Cli::command()), env::args_os().collect::<Vec<_>>());
+    let (program, given) =
+        (help::for_terminal(documented(Cli::command())), env::args_os().collect::<Vec<_>>());
     if is_node(&given) {
         queue_messages();
         warn_of_unknown(&program);

@@ -1,6 +1,9 @@
 //! `manual` and `completion`: both come from the definition of the command line, as `--help` does.
 
 mod description;
+mod endings;
+pub mod help;
+mod pages;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -32,7 +35,7 @@ pub fn write(options: &Manual, program: Command) -> anyhow::Result<ExitCode> {
     let written = if options.describe {
         std::fs::write(options.dir.join("dqlite-node.json"), description::describe(program).to_string())
     } else {
-        clap_mangen::generate_to(program, &options.dir)
+        pages::write(program, &options.dir)
     };
     written.with_context(|| format!("cannot write into {}", options.dir.display()))?;
     Ok(ExitCode::SUCCESS)

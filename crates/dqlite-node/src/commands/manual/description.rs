@@ -4,11 +4,14 @@ use clap::{Arg, Command};
 use dqlite_settings::{Setting, Unit, Values};
 use serde_json::{Value, json};
 
+use super::endings::{USUAL_STATUSES, examples, exit_statuses};
+use super::help::COMMAND_GROUPS;
+
 pub fn describe(program: Command) -> Value {
     let mut program = program.disable_help_subcommand(true);
     program.build();
     let settings: Value = dqlite_settings::ALL.iter().map(setting).collect();
-    json!({ "program": command(&mut program), "settings": settings })
+    json!({ "program": command(&mut program), "groups": COMMAND_GROUPS, "settings": settings })
 }
 
 fn command(found: &mut Command) -> Value {
@@ -17,8 +20,11 @@ fn command(found: &mut Command) -> Value {
     let arguments: Value = found.get_arguments().filter(|it| !it.is_hide_set()).map(argument).collect();
     json!({
         "name": found.get_name(),
+        "summary": found.get_about().map(ToString::to_string),
         "about": found.get_long_about().or(found.get_about()).map(ToString::to_string),
         "details": found.get_after_long_help().or(found.get_after_help()).map(ToString::to_string),
+        "statuses": Some(exit_statuses(found.get_name())).filter(|it| *it != USUAL_STATUSES),
+        "examples": examples(found.get_name()).collect::<Value>(),
         "usage": usage,
         "arguments": arguments,
         "commands": commands,
@@ -32,6 +38,7 @@ fn argument(found: &Arg) -> Value {
     let choices = choices.map(|it| json!([it.get_name(), it.get_help().map(ToString::to_string)]));
     json!({
         "form": found.to_string(),
+        "heading": found.get_help_heading(),
         "long": found.get_long(),
         "short": found.get_short(),
         "help": found.get_long_help().or(found.get_help()).map(ToString::to_string),
@@ -52,5 +59,13 @@ fn setting(row: &Setting) -> Value {
         Values::Paths(max) => format!("at most {max} files"),
         Values::Text => String::new(),
     };
-    json!({ "variable": row.variable, "alias": row.alias, "option": row.key(), "values": values.trim_end() })
+    let default = match row.values {
+        Values::Words(words) => {
+            words.iter().zip(0..).find(|(_, at)| *at == row.default).map(|(it, _)| format!("`{it}`"))
+        }
+        Values::Switch | Values::Number(..) | Values::Odd(_) => Some(row.default.to_string()),
+        // Without a value these are off, or depend on the machine.
+        Values::ZeroOr(..) | Values::Name(_) | Values::Paths(_) | Values::Text => None,
+    };
+    json!({ "variable": row.variable, "alias": row.alias, "option": row.key(), "default": default, "values": values.trim_end() })
 }
