@@ -86,6 +86,7 @@ const RUNTIME: Layout = &[
     ("settings", &["net"]),
     ("sql", &["os"]),
     ("verify", &["os"]),
+    ("local_reads", &["os"]),
     ("snapshot", &["net", "os"]),
     ("metrics", &["logging", "net", "os"]),
     ("log_writer", &["metrics", "os"]),
@@ -97,6 +98,7 @@ const RUNTIME: Layout = &[
         &[
             "access",
             "cluster",
+            "local_reads",
             "log_writer",
             "logging",
             "metrics",
@@ -121,6 +123,7 @@ const RUNTIME: Layout = &[
             "event_loop",
             "handover",
             "load",
+            "local_reads",
             "log_writer",
             "metrics",
             "net",

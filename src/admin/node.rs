@@ -238,6 +238,12 @@ impl Node {
         })
     }
 
+    /// See [`RunningNode::local_replica`].
+    #[must_use]
+    pub fn local_replica(&self) -> Option<std::sync::Arc<super::LocalReplica>> {
+        self.running("local replica").ok()?.local_replica()
+    }
+
     /// The means to end this node's writes ahead of its stop.
     #[must_use]
     pub fn write_gate(&self) -> WriteGate {

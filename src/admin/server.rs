@@ -361,6 +361,12 @@ impl ManagedServer {
         handed_over.map_err(|_| "handover: no other server can take over".to_owned())
     }
 
+    /// The databases of a server that runs, for readers in this process. Blocks for a moment.
+    #[must_use]
+    pub fn local_replica(&self) -> Option<Arc<super::LocalReplica>> {
+        self.started.as_ref()?.node.local_replica()
+    }
+
     /// The means to end this server's writes ahead of its stop.
     #[must_use]
     pub fn write_gate(&self) -> WriteGate {

@@ -159,6 +159,11 @@ impl Follower {
         self.staleness.level_at(applied)
     }
 
+    /// When the last commit index of a leader arrived.
+    pub(super) fn heard_at(&self) -> Option<Time> {
+        self.staleness.heard_at()
+    }
+
     /// See [`Staleness::fresh_at`].
     pub(super) fn up_to_date_at(&self) -> Option<Time> {
         self.staleness.fresh_at()

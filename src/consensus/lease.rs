@@ -65,9 +65,14 @@ impl Lease {
         id: NodeId,
         time: Time,
     ) -> bool {
-        let Some(sent) = peers.promised_at(id) else { return false };
+        self.promise_end(replica, peers, id).is_some_and(|end| time < end)
+    }
+
+    /// When this leader ceases to rely on the peer's promise.
+    pub(super) fn promise_end(&self, replica: &RaftReplica, peers: &KnownPeers, id: NodeId) -> Option<Time> {
+        let sent = peers.promised_at(id)?;
         let released = self.is_released(sent) && !replica.has_bug(SeededBug::LeaseDuringTransfer);
-        !released && time < self.end(sent)
+        (!released).then(|| self.end(sent))
     }
 
     /// A read has arrived. Returns whether to renew the lease, since it is half over. The next heartbeat is too late

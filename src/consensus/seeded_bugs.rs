@@ -75,6 +75,10 @@ pub enum SeededBug {
     OnlyVoterLeadsOn,
     /// Entries with the same index and term count as equal.
     UncomparedHistories,
+    /// A reader in the leader's process does not compare the lease with the clock.
+    LocalLeaseWithoutClock,
+    /// A reader in a follower's process takes what is applied when the leader answers.
+    LocalReadWithoutWait,
 }
 
 impl SeededBug {
@@ -89,7 +93,13 @@ impl SeededBug {
 std::thread_local! {
     /// The bug for nodes that start on this thread. Tests of whole processes name one in the environment.
     pub(super) static PLANTED: std::cell::Cell<Option<SeededBug>> = std::cell::Cell::new(
-        std::env::var_os("LIBDQLITE_TEST_UNCHECKED_READS").map(|_| SeededBug::UncheckedReads),
+        [
+            ("LIBDQLITE_TEST_UNCHECKED_READS", SeededBug::UncheckedReads),
+            ("LIBDQLITE_TEST_LOCAL_LEASE", SeededBug::LocalLeaseWithoutClock),
+            ("LIBDQLITE_TEST_LOCAL_WAIT", SeededBug::LocalReadWithoutWait),
+        ]
+        .into_iter()
+        .find_map(|(name, bug)| std::env::var_os(name).map(|_| bug)),
     );
 }
 

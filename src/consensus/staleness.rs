@@ -69,6 +69,10 @@ impl Staleness {
         self.fresh_at
     }
 
+    pub(super) fn heard_at(&self) -> Option<Time> {
+        self.heard
+    }
+
     /// When the leader was last heard, if its commit index is applied. That is too little for reads, but enough for health:
     /// an idle leader of the C library may never commit an entry of its own term.
     pub(super) fn level_at(&self, applied: Index) -> Option<Time> {

@@ -85,11 +85,12 @@ impl Applier {
         let pages = std::mem::take(&mut self.unfinished);
         let db = databases.open(filename);
         let Some(state) = databases.get(db) else { return Ok(()) };
+        // First: another thread must never find the new version with the entry of the old one.
+        state.database.note_applied(index.0, ids);
         let garbage = state.database.apply_pages(pages).map_err(|error| {
             let name = String::from_utf8_lossy(filename);
             ApplyFailure { index, reason: format!("database '{name}': {error}") }
         })?;
-        state.database.note_applied(index.0, ids);
         databases.note_size(db);
         databases.note_garbage(garbage);
         Ok(())

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::base::histogram::{Latencies, Latency};
-use crate::base::{Index, NodeId, Role, Term};
+use crate::base::{Index, NodeId, Role, Term, Time};
 use crate::codec::client::Failure;
 use crate::engine::activity::ActivityMonitor;
 use crate::format::verdict::StoredVerdict;
@@ -13,6 +13,19 @@ use crate::pages::{Database, Version};
 
 /// Limit for counted failure codes; further ones count as code 0. There are far fewer.
 const CODES_MAX: usize = 128;
+
+/// What readers in the node's process may rely on.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaStatus {
+    /// The node serves pages, receives entries, and is not installing a snapshot.
+    pub is_readable: bool,
+    /// Even pinned versions may be wrong.
+    pub is_damaged: bool,
+    pub applied: Index,
+    pub lease_end: Option<Time>,
+    /// A follower has applied all that was committed by then.
+    pub up_to_date_at: Option<Time>,
+}
 
 /// Counters of clients' requests; [`NodeStats`] explains each.
 #[derive(Debug, Default)]

@@ -5,10 +5,11 @@ mod first_page;
 mod publish;
 mod readers;
 mod refresh;
+mod watch;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use super::chain::{Chain, Finished, advanced};
 use super::pins::Pins;
@@ -20,6 +21,7 @@ use super::{
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
 use crate::base::{CommitId, PageNo, lock};
 pub use first_page::FirstPageUse;
+pub use watch::{CommittedVersion, ReplacedVersions};
 
 /// Limit for changes that are applied while the mutex is held, which may reuse the nodes of an unpinned
 /// version. Larger ones are prepared before, so that no other thread waits for them.
@@ -31,6 +33,9 @@ pub struct Database {
     page_size: u32,
     chain: Mutex<Chain>,
     pins: Pins,
+    /// A copy of the committed version's number, which changes under the chain's mutex.
+    committed_seq: AtomicU64,
+    watches: Mutex<Vec<Weak<ReplacedVersions>>>,
     instance: AtomicU64,
     schema_epoch: AtomicU64,
     takes_pages: AtomicBool,
@@ -93,6 +98,8 @@ impl Database {
         Arc::new(Self {
             name: name.into(),
             page_size,
+            committed_seq: AtomicU64::new(first.seq),
+            watches: Mutex::default(),
             chain: Mutex::new(Chain::new(first)),
             pins: Pins::default(),
             instance: AtomicU64::new(0),
@@ -203,8 +210,9 @@ impl Database {
         self.chain().entry_of(seq)
     }
 
-    /// A log entry of another leader, which changed the database, was applied. `ids`: the commits in it.
+    /// A log entry of another leader, which changes the database, is applied next. `ids`: the commits in it.
     pub fn note_applied(&self, entry: u64, ids: impl IntoIterator<Item = CommitId>) {
+        self.keep_for_watches();
         let mut chain = self.chain();
         chain.ids().note_entry(entry);
         chain.ids().note_committed(ids);
@@ -261,10 +269,10 @@ impl Database {
         self.chain().head().seq
     }
 
-    /// The committed version's position in the order.
+    /// The committed version's position in the order. This takes no lock.
     #[must_use]
     pub fn committed_seq(&self) -> u64 {
-        self.chain().committed().seq
+        self.committed_seq.load(Ordering::SeqCst)
     }
 
     /// The pages that differ between two versions, ascending; `None`: any page may. Works for versions after

@@ -38,7 +38,7 @@ mod tests;
 
 pub use commit_ids::CommitOutcome;
 pub use content::content_digest;
-pub use database::{Database, FirstPageUse};
+pub use database::{CommittedVersion, Database, FirstPageUse, ReplacedVersions};
 pub use freelist::Freelist;
 pub use garbage::Garbage;
 pub use group::Group;
@@ -71,6 +71,11 @@ pub fn pending_page(page_size: u32) -> PageNo {
 /// One SQLite connection, as a possible holder of the write lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct WriterId(pub u64);
+
+impl WriterId {
+    /// IDs from here on are those of readers in the node's process, which are no clients.
+    pub const FIRST_LOCAL: Self = Self(1 << 63);
+}
 
 /// What happens to a transaction that is overtaken between its first read and its first write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -80,6 +80,11 @@ impl Pin {
         garbage(version, committed)
     }
 
+    /// Takes version `seq` away from a reader that may be running. `None` if it has another one by now.
+    pub fn revoke(&self, seq: u64) -> Option<Garbage> {
+        lock(&self.kept).take_if(|kept| kept.seq() == seq).map(Garbage::of_reader)
+    }
+
     /// Replaces the kept version by `committed`, if that has the same number and so the same content. The old copy
     /// holds pages that were evicted since, and slots that other databases have given up. No request may run on the
     /// connection.

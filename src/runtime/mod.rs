@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod event_loop;
 pub mod handover;
 pub mod load;
+pub mod local_reads;
 pub mod log_writer;
 pub mod logging;
 pub mod metrics;

@@ -19,6 +19,7 @@ use super::event_loop::parked::ParkedLoop;
 use super::event_loop::{self, ACCESS, EventLoop, LISTEN, LoopHandle, LoopParts, Message, Poller, WAKE};
 use super::handover::Handover;
 use super::load::{self, LoadedNode, StartOptions};
+use super::local_reads::{LocalReplica, ReplicaRequest};
 use super::log_writer::handle::{DiskThreads, LogWriterHandle};
 use super::metrics::health::LeaderList;
 use super::metrics::server::Registration;
@@ -298,6 +299,14 @@ impl RunningNode {
     #[must_use]
     pub fn write_gate(&self) -> event_loop::WriteGate {
         event_loop::WriteGate::new(self.handle.clone())
+    }
+
+    /// The databases, for readers in this process; `None` if the node has failed. Blocks for a moment.
+    #[must_use]
+    pub fn local_replica(&self) -> Option<Arc<LocalReplica>> {
+        let (reply, replica) = bounded(1);
+        self.handle.mailbox.post(Message::Replica(ReplicaRequest::Attach(reply)));
+        replica.recv().ok()
     }
 
     /// Transfers leadership and the vote to other nodes, if there are any. Blocks.

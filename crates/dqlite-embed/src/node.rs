@@ -4,8 +4,10 @@
 //! Its `supervisor` thread runs the node whenever no other does.
 
 mod builder;
+mod commit_mark;
 mod folder;
 mod fork;
+mod replica;
 mod route;
 mod status;
 mod supervisor;
@@ -41,7 +43,30 @@ impl Node {
     /// The file only names the database, so a copy of it is no backup. A name has at most 240 bytes, where each one
     /// counts as three unless it is one of `a-z`, `0-9`, `_` and `-`. It must not end with `-wal` or `-journal`.
     pub fn database(&self, name: &str) -> Result<PathBuf, Error> {
-        folder::stub(&self.directory, name)
+        self.database_with(name, "")
+    }
+
+    /// As [`database`](Self::database), with options for the connections that open this path, joined by `&`.
+    ///
+    /// | Option | Meaning |
+    /// |---|---|
+    /// | `stale=5s` | reads may be this old, and then need no message to the leader |
+    /// | `stale=forever` | reads use this node's newest committed state, even while it is cut off |
+    /// | `wait=10s` | how long to wait for the write lock without a busy handler |
+    /// | `connect=15s` | how long to look for a leader, or `forever` |
+    /// | `mode=ro` | the connection cannot write |
+    ///
+    /// A number alone is milliseconds. A process sees its own writes with any of these.
+    ///
+    /// ```
+    /// # let folder = tempfile::tempdir()?;
+    /// # let node = dqlite_embed::Node::builder(folder.path()).start()?;
+    /// let reports = rusqlite::Connection::open(node.database_with("app", "stale=5s&mode=ro")?)?;
+    /// # reports.execute_batch("CREATE TABLE notes (text)").unwrap_err();
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn database_with(&self, name: &str, options: &str) -> Result<PathBuf, Error> {
+        folder::stub(&self.directory, name, options)
     }
 
     /// Waits until the node has a leader, has caught up and has its role, as `/readyz` reports it.

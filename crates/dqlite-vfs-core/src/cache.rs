@@ -36,8 +36,12 @@ impl Cache {
         self.bytes += image.len();
         self.pages.insert(page, (self.entries, image));
         self.order.push_back((page, self.entries));
-        // The newest one stays in any case: SQLite is about to read it.
-        while self.bytes > self.bytes_max
+        self.shrink_to(self.bytes_max);
+    }
+
+    /// Drops the oldest pages beyond `bytes`. The newest one stays in any case: SQLite is about to read it.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes
             && self.pages.len() > 1
             && let Some((page, entry)) = self.order.pop_front()
         {

@@ -1,13 +1,16 @@
-//! Main file of one SQLite connection: what SQLite reads and writes, over a link to the leader.
+//! Main file of one SQLite connection: what SQLite reads and writes, over a link to the leader or on the own node.
 //!
 //! Invariants: SQLite writes only with the write lock. The change counter that it is shown never names two contents,
 //! and grows when the version in hand is not the one that it saw last.
 
 mod convert;
 mod exclusive;
+mod lineage;
+mod local;
 mod locks;
 mod pragmas;
 mod siblings;
+mod source;
 
 use std::collections::BTreeMap;
 
@@ -16,8 +19,9 @@ use dqlite_btree::header::{self, field};
 use crate::cookie::Cookie;
 use crate::link::{Link, Probe};
 use crate::trouble::{self, Trouble, code};
-use crate::version::Version;
 use exclusive::Exclusive;
+use lineage::Lineage;
+use local::LocalReads;
 pub use pragmas::Answer;
 use siblings::Siblings;
 
@@ -74,6 +78,9 @@ struct Writes {
 
 pub struct MainFile {
     link: Option<Link>,
+    local: LocalReads,
+    /// The last transaction that read first went on to write.
+    has_upgraded: bool,
     page_size: u32,
     lock: Lock,
     /// Whether this transaction has the write lock.
@@ -89,8 +96,7 @@ pub struct MainFile {
     /// The version for which `counter` stands.
     seen: Option<(u64, u64)>,
     cookie: Cookie,
-    /// The [`Self::origin`] of the last version of which SQLite may have parsed the schema.
-    last: Option<(u64, Version)>,
+    lineage: Lineage,
     /// Whether the program has a busy handler that ever said to go on.
     has_handler: bool,
     /// A failure that SQLite had no way to report: the next transaction fails with it.
@@ -116,6 +122,8 @@ impl MainFile {
         Self {
             is_read_only: link.target().is_read_only,
             link: Some(link),
+            local: LocalReads::default(),
+            has_upgraded: false,
             page_size,
             lock: Lock::None,
             writer: false,
@@ -125,7 +133,7 @@ impl MainFile {
             counter: 0,
             seen: None,
             cookie: Cookie::default(),
-            last: None,
+            lineage: Lineage::default(),
             has_handler: false,
             unreported: None,
             failure: (String::new(), false),
@@ -167,7 +175,7 @@ impl MainFile {
     }
 
     fn n_pages(&self) -> u32 {
-        let below = || self.link.as_ref().and_then(Link::version).map_or(0, |version| version.n_pages);
+        let below = || self.version().map_or(0, |version| version.n_pages);
         self.writes.as_ref().map_or_else(below, |writes| writes.n_pages)
     }
 
@@ -192,7 +200,7 @@ impl MainFile {
         if self.lock == Lock::Shared && offset >= u64::from(self.page_size) {
             self.end_write()?;
         }
-        if self.lock > Lock::None && self.link()?.version().is_none() {
+        if self.lock > Lock::None && self.version().is_none() {
             return Err(Trouble::new(code::IOERR, "the version that was read is lost with its leader"));
         }
         // SQLite has kept its lock after a converted commit, and with it pages that fit the stored ones no more.
@@ -243,7 +251,7 @@ impl MainFile {
 
     fn image(&mut self, page: u32) -> Result<&[u8], Trouble> {
         static ZEROS: [u8; 65536] = [0; 65536];
-        let below = self.link.as_ref().and_then(Link::version).map_or(0, |version| version.n_pages);
+        let below = self.version().map_or(0, |version| version.n_pages);
         if self.writes.as_ref().is_some_and(|writes| writes.pages.contains_key(&page)) {
             return Ok(self
                 .writes
@@ -254,7 +262,7 @@ impl MainFile {
         if page > below && self.writes.is_some() {
             return Ok(&ZEROS);
         }
-        self.link()?.page(page)
+        self.stored_image(page)
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Trouble> {
@@ -383,8 +391,9 @@ impl MainFile {
             return Err(Trouble { code, ..trouble });
         }
         self.siblings.note_commit();
-        // A commit on the next leader was made on the same content.
-        self.last = self.origin().or(self.last);
+        if let Some((origin, version)) = self.origin() {
+            self.lineage.note_commit(origin, version);
+        }
         self.seen = self.link()?.version().map(|version| version.id);
         self.ignores_writes = self.seen.is_none() || is_converted;
         self.seen = self.seen.filter(|_| is_as_presented);
@@ -410,12 +419,13 @@ impl MainFile {
     }
 
     /// Facts for `PRAGMA dqlite_status`.
-    fn status(&self) -> String {
+    fn status(&mut self) -> String {
         let Some(link) = &self.link else { return String::new() };
         let counts = link.counts;
+        let (leader, local) = self.local.status(link.target()).unwrap_or_default();
         let mut text = format!(
-            "leader {}, cache {} KiB, {} connects, {} begins, {} reads, {} commits",
-            link.leader(),
+            "leader {}, cache {} KiB, {} connects, {} begins, {} reads, {} commits{local}",
+            leader.as_deref().unwrap_or(link.leader()),
             link.cached_bytes() >> 10,
             counts.connects,
             counts.begins,

@@ -1,7 +1,7 @@
 //! Host: the code that embeds nodes in the program. It connects the VFS to them, and takes its messages.
 
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use dqlite_wire::Cluster;
 
@@ -10,6 +10,8 @@ use dqlite_wire::Cluster;
 pub struct Host {
     /// The cluster of the node in a data directory. It must not start a node: any file may be a stub.
     pub cluster_of: fn(&Path) -> Result<Cluster, String>,
+    /// The node of a data directory, if this process runs it.
+    pub replica_of: fn(&Path) -> Option<Arc<crate::OwnNode>>,
     /// Gets the messages that would go to stderr.
     pub print: fn(&str),
 }

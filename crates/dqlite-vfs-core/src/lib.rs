@@ -10,7 +10,8 @@
 //! rollback journal in memory, `names` tells to which files such journals belong. They are safe code.
 //! `process`, `functions`, `sqlite` and `vfs` are the C side.
 //!
-//! `libdqlitevfs.so` loads this crate into any program. `dqlite-embed` links it, and is its `host`.
+//! `libdqlitevfs.so` loads this crate into any program. `dqlite-embed` links it, and is its `host`: it offers the
+//! `replica` of the process's `own_node`, from which pages then come.
 #![deny(clippy::print_stderr)]
 
 mod cache;
@@ -24,11 +25,13 @@ mod link;
 mod marker;
 mod names;
 mod outcome;
+mod own_node;
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
 #[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
 mod platform;
 mod process;
 mod read_ahead;
+mod replica;
 mod sqlite;
 mod stub;
 mod target;
@@ -41,6 +44,9 @@ pub use host::Host;
 #[cfg(feature = "linked")]
 pub use host::register_linked;
 pub use outcome::Outcome;
+pub use own_node::OwnNode;
+pub use replica::{Replica, ReplicaReader, ReplicaVersion};
 pub use sqlite::set_table;
+pub use target::check_embedded_stub;
 pub use trouble::print;
 pub use vfs::register;

@@ -9,6 +9,8 @@ mod connect;
 mod early;
 mod idle;
 mod line;
+mod replica;
+mod trail;
 mod wait;
 
 use std::cell::LazyCell;
@@ -28,6 +30,7 @@ use connect::is_another_leaders;
 use early::Forecast;
 use line::Line;
 pub use line::Probe;
+use replica::OwnPages;
 use wait::WaitConnection;
 
 /// The access of a statement that commits by itself, and shows no row before that.
@@ -89,6 +92,7 @@ pub struct Link {
     validated: Option<(Uptime, u64)>,
     cache: Cache,
     read_ahead: ReadAhead,
+    own: OwnPages,
     forecast: Forecast,
     pub counts: Counts,
     /// The last failure, in words.
@@ -129,6 +133,7 @@ impl Link {
             validated: None,
             cache: Cache::new(kib.unwrap_or(CACHE_KIB).saturating_mul(1 << 10)),
             read_ahead: ReadAhead::default(),
+            own: OwnPages::default(),
             forecast: Forecast::default(),
             counts: Counts::default(),
             trouble: String::new(),
@@ -292,7 +297,7 @@ impl Link {
 
     /// The image of a page of the version in hand.
     pub fn page(&mut self, page: u32) -> Result<&[u8], Trouble> {
-        if self.cache.get(page).is_none() {
+        if self.cache.get(page).is_none() && !self.fetch_from_replica(page) {
             self.fetch(page)?;
         }
         match self.cache.get(page) {
@@ -392,6 +397,7 @@ impl Link {
         self.keep(set);
         self.can_release = set.identity.is_some();
         self.version = Some(set.into());
+        self.extend_trail(set);
     }
 
     /// Keeps the images. The first one, which is needed, comes last into the cache, so that it is not the first to leave.
@@ -409,6 +415,7 @@ impl Link {
 
     fn clear_cache(&mut self) {
         self.cache.clear();
+        self.own.trail = Default::default();
         self.read_ahead = ReadAhead::default();
     }
 

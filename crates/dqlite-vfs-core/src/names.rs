@@ -1,10 +1,22 @@
 //! Names of the main files in a cluster that this process has open. They tell which journals are in memory: the stub
 //! may be gone by then, or unreadable.
 
+use std::cell::RefCell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// One for each connection; those of closed ones are dead.
 static OPEN: Mutex<Vec<Weak<[u8]>>> = Mutex::new(Vec::new());
+
+/// Limit for the names that a thread remembers.
+const RECENT_MAX: usize = 16;
+
+/// A copy of a name, which can be compared without a write to its shared reference count.
+type Recent = (Box<[u8]>, Weak<[u8]>);
+
+thread_local! {
+    /// SQLite asks for the journals in each transaction, where threads would contend for the mutex.
+    static RECENT: RefCell<Vec<Recent>> = const { RefCell::new(Vec::new()) };
+}
 
 fn names() -> MutexGuard<'static, Vec<Weak<[u8]>>> {
     OPEN.lock().unwrap_or_else(PoisonError::into_inner)
@@ -21,7 +33,19 @@ pub fn note(name: &[u8]) -> Arc<[u8]> {
 
 /// Whether a main file of this name is open.
 pub fn is_open(name: &[u8]) -> bool {
-    names().iter().filter_map(Weak::upgrade).any(|open| *open == *name)
+    let is_it = |(known, open): &Recent| **known == *name && open.strong_count() > 0;
+    if RECENT.try_with(|recent| recent.borrow().iter().any(is_it)) == Ok(true) {
+        return true;
+    }
+    let Some(open) = names().iter().filter_map(Weak::upgrade).find(|open| **open == *name) else {
+        return false;
+    };
+    let _fails_while_the_thread_ends = RECENT.try_with(|recent| {
+        let mut recent = recent.borrow_mut();
+        recent.truncate(RECENT_MAX - 1);
+        recent.insert(0, (name.into(), Arc::downgrade(&open)));
+    });
+    true
 }
 
 /// Whether this is the name of a journal of an open main file.

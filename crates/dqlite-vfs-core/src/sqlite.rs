@@ -86,9 +86,12 @@ pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
     unsafe {
         let mut statement = next(db, ptr::null_mut());
         while !statement.is_null() {
-            let text = sql(statement);
-            let text = if text.is_null() { &[] } else { CStr::from_ptr(text).to_bytes() };
-            if is_busy(statement) != 0 && only_reads(statement) == 0 && !makes_temporary(text) {
+            if is_busy(statement) != 0
+                && only_reads(statement) == 0
+                && let text = sql(statement)
+                && let text = if text.is_null() { &[] } else { CStr::from_ptr(text).to_bytes() }
+                && !makes_temporary(text)
+            {
                 let word = text.trim_ascii_start().split(|byte| !byte.is_ascii_alphabetic()).next();
                 let changes =
                     CHANGES.iter().any(|name| word.is_some_and(|word| word.eq_ignore_ascii_case(name)));

@@ -36,6 +36,8 @@ pub struct Target {
     pub literal: Option<String>,
     /// How old a version may be that is read without asking the leader.
     pub stale: Duration,
+    /// `stale=forever`: the own node's version may have any age. Reads from the leader are never stale then.
+    pub allows_any_age: bool,
     /// How long to wait for the write lock where the program has no busy handler.
     pub wait: Duration,
     /// How long to look for a leader.
@@ -71,6 +73,7 @@ impl Target {
             directory,
             database,
             stale: Duration::ZERO,
+            allows_any_age: false,
             wait: Duration::from_secs(10),
             connect: CONNECT,
             is_read_only: false,
@@ -106,7 +109,12 @@ impl Target {
             Unit::Milliseconds.parse(value).map(Duration::from_millis).map_err(|_| expected(what))
         };
         match (name, value) {
-            ("stale", _) => self.stale = ms("milliseconds or a duration such as 5s")?,
+            ("stale", "forever") if self.directory.is_some() => {
+                (self.stale, self.allows_any_age) = (Duration::ZERO, true)
+            }
+            ("stale", _) => {
+                (self.stale, self.allows_any_age) = (ms("milliseconds or a duration such as 5s")?, false)
+            }
             ("wait", _) => self.wait = ms("milliseconds or a duration such as 5s")?,
             ("connect", "forever") => self.connect = CONNECT_RANGE.1,
             ("connect", _) => {
@@ -127,6 +135,20 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// Checks the text of an embedded node's stub. Returns whether it has `stale=forever`.
+pub fn check_embedded_stub(text: &str) -> Result<bool, String> {
+    if text.len() as u64 > stub::BYTES_MAX {
+        return Err(format!("a stub of at most {} bytes expected, found {}", stub::BYTES_MAX, text.len()));
+    }
+    let target = Target::parse(text, Path::new("data/stubs"))?;
+    if target.certificate != Certificate::default() {
+        return Err(
+            "stale, wait, connect or mode expected: cert, key and ca are options of the node".to_owned()
+        );
+    }
+    Ok(target.allows_any_age)
 }
 
 /// Servers, database and options.

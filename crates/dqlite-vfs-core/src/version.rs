@@ -1,6 +1,10 @@
 //! Version: one state of a database as a leader has named it, and whether another leader has the same state.
 
+use std::ops::RangeInclusive;
+
 use dqlite_wire::{Identity, PageSet};
+
+use crate::replica::ReplicaVersion;
 
 /// A version of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +28,27 @@ impl From<&PageSet> for Version {
     }
 }
 
+impl From<ReplicaVersion> for Version {
+    fn from(local: ReplicaVersion) -> Self {
+        let ReplicaVersion { id, entries: (entry, applied), digest, n_pages, page_size, .. } = local;
+        // No commit is based on this version, so nothing asks for its leadership.
+        Self { id, entry, applied, identity: Some(Identity { digest, term: 0, run: 0 }), n_pages, page_size }
+    }
+}
+
 impl Version {
+    /// The log entries at which a committed version is known to have been the newest.
+    pub fn entries(&self) -> RangeInclusive<u64> {
+        self.entry..=self.applied
+    }
+
+    /// Whether a version of any node is proven to be this one, whichever node is ahead.
+    pub fn matches(&self, other: &Self) -> bool {
+        self.id == other.id
+            || (self.has_content_of(other) == Some(true)
+                && (self.is_same_as(other) || other.is_same_as(self)))
+    }
+
     /// Where the leader's log stood, for questions about later entries.
     pub fn position(&self) -> (u64, Option<Identity>) {
         (self.applied, self.identity)

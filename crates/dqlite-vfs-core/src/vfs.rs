@@ -11,7 +11,6 @@ use libsqlite3_sys as ffi;
 
 use crate::file::MainFile;
 use crate::journal::Journal;
-use crate::link::Link;
 use crate::target::Target;
 use crate::trouble;
 use crate::{host, marker, names, sqlite, stub};
@@ -195,10 +194,10 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     let name = name?;
     if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
         let target = target_of(name).transpose()?;
-        let opened = target.and_then(|target| Link::open(&target).map_err(|trouble| trouble.text));
+        let opened = target.and_then(|target| MainFile::open(&target).map_err(|trouble| trouble.text));
         return Some(match opened {
-            Ok(link) => Ok(File::Main {
-                file: Box::new(MainFile::new(link)),
+            Ok(file) => Ok(File::Main {
+                file: Box::new(file),
                 db: ptr::null_mut(),
                 busy: Busy { function: None, argument: ptr::null_mut() },
                 is_shared: flags & ffi::SQLITE_OPEN_SHAREDCACHE != 0,

@@ -95,6 +95,40 @@ impl Consensus {
         !changes && self.is_leader() && self.has_applied_own_term() && self.replica.is_majority(has_promised)
     }
 
+    /// The time before which reads need no read index, unless an event ends the lease earlier.
+    #[must_use]
+    pub fn lease_end(&self) -> Option<Time> {
+        if self.is_only_voter() {
+            return (self.is_leader() && self.has_applied_own_term()).then_some(Time(u64::MAX));
+        }
+        let leadership = self.leader.current()?;
+        let ends =
+            self.configuration().voters().filter_map(|it| leadership.promise_end(&self.replica, it.id));
+        ends.filter(|end| self.has_lease(Time(end.0.saturating_sub(1)))).max()
+    }
+
+    /// Whether this node follows the leader of `term` at this address, and has heard it within an election timeout.
+    #[must_use]
+    pub fn follows(&self, address: &str, term: Term, now: Time) -> bool {
+        !self.is_leader()
+            && self.term() == term
+            && self.leader_place().is_some_and(|(_, known)| known == address)
+            && self
+                .follower
+                .heard_at()
+                .is_some_and(|at| now.since(at) < self.replica.config().election_timeout)
+            && self.other_leader(now).is_none()
+    }
+
+    /// An entry of this log's history is known to be committed, although no append has said so. A shorter log that
+    /// ends in the same term is a prefix of that leader's, and so committed too.
+    pub fn handle_known_commit(&mut self, index: Index, term: Term) {
+        let index = index.min(self.last_index());
+        if !self.is_leader() && !self.is_installing() && self.term_at(index) == Some(term) {
+            self.replica.call("known commit", |raw| raw.raft.raft_log.maybe_commit(index.0, term.0));
+        }
+    }
+
     /// Whether this node leads, and relies on the peer not to vote at this time.
     pub(in crate::consensus) fn counts_promise(&self, id: NodeId, time: Time) -> bool {
         self.leader.current().is_some_and(|leadership| leadership.counts_promise(&self.replica, id, time))

@@ -12,6 +12,10 @@ impl Leadership {
         self.lease.as_ref().is_some_and(|lease| lease.counts_promise(replica, &self.known, id, time))
     }
 
+    pub(in crate::consensus) fn promise_end(&self, replica: &RaftReplica, id: NodeId) -> Option<Time> {
+        self.lease.as_ref()?.promise_end(replica, &self.known, id)
+    }
+
     /// Whether the peer is known to be free to vote in a transfer.
     pub(in crate::consensus) fn is_free(&self, id: NodeId) -> bool {
         self.known.is_free(id)

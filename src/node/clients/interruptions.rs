@@ -7,6 +7,7 @@ use crate::base::{Time, limits};
 use crate::codec::client::{Failure, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::effect::Effect;
+use crate::pages::WriterId;
 
 impl Clients {
     /// The client has left, or its connection belongs to a peer now.
@@ -95,6 +96,10 @@ impl Clients {
         }
     }
 
+    pub fn expect_readers(&mut self, now: Time) {
+        self.readers.handle_statement(now);
+    }
+
     pub fn are_readers_due(&self, now: Time) -> bool {
         self.readers.poll_timeout().is_some_and(|due| due <= now)
     }
@@ -117,6 +122,9 @@ impl Clients {
                     log::warn!("client {}: its dump keeps {mib} MiB of replaced pages: aborted", conn.0);
                     let text = "interrupted: this dump kept too many replaced pages for too long";
                     self.fail_dump(conn, Failure::new(failure::INTERRUPTED.code, text), node);
+                } else if revoke_local_pin(WriterId(conn.0), db, seq, node) {
+                    self.counters.readers_stopped += 1;
+                    log::warn!("a read in this process keeps {mib} MiB of replaced pages: interrupted");
                 } else if self.with(conn, node, |client| client.stop_reader()) == Some(true) {
                     self.counters.readers_stopped += 1;
                     log::warn!(
@@ -156,4 +164,11 @@ impl Clients {
         let unsent = self.dumps.cancel(conn, node.outbox);
         self.forget_if_empty(unsent, node.databases);
     }
+}
+
+/// Returns whether `who` is a reader in this process, and has lost version `seq` now.
+fn revoke_local_pin(who: WriterId, db: DatabaseId, seq: u64, node: &mut Context<'_>) -> bool {
+    let state = node.databases.get(db).filter(|_| who >= WriterId::FIRST_LOCAL);
+    let garbage = state.and_then(|state| state.database.kept_pin(who)?.revoke(seq));
+    garbage.map(|garbage| node.databases.note_garbage(garbage)).is_some()
 }

@@ -1,7 +1,7 @@
 //! Routes the events of connections to the clients, and clients' requests about the cluster to their owners.
 
 use super::Core;
-use crate::base::{Entry, Event, PageNo, Time, Unread};
+use crate::base::{Entry, Event, Index, PageNo, Term, Time, Unread};
 use crate::codec::client::Failure;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
@@ -27,6 +27,27 @@ impl Core {
     /// after that call.
     pub fn gather_reads(&mut self, gathers: bool) {
         self.consensus.gather_reads(gathers);
+    }
+
+    /// Readers in this process may pin versions at any time: the check of old readers has to stay scheduled.
+    pub fn expect_local_readers(&mut self, now: Time) {
+        self.clients.expect_readers(now);
+    }
+
+    /// The leader at this address has told a client in this process that it has applied this entry. Returns whether to
+    /// repeat the call later, since the entry has not arrived yet.
+    pub fn handle_commit_hint(&mut self, leader: &str, (index, term): (Index, Term), now: Time) -> bool {
+        if index <= self.consensus.commit_index() || !self.consensus.follows(leader, term, now) {
+            return false;
+        }
+        self.handle_known_commit((index, term), now) < index
+    }
+
+    /// This entry of the node's own history is committed. Returns the commit index.
+    pub fn handle_known_commit(&mut self, (index, term): (Index, Term), now: Time) -> Index {
+        self.consensus.handle_known_commit(index, term);
+        self.run_until_idle(now);
+        self.consensus.commit_index()
     }
 
     /// A client has connected.

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use super::Core;
 use crate::base::health::{Health, Problem, ProblemKind};
-use crate::base::{FlightRecorder, Index, NodeId, Role, Time};
+use crate::base::{FlightRecorder, Index, NodeId, Role, Term, Time};
 use crate::codec::client::verify::{TaskState, VerifyResponse};
 use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::Server;
+use crate::consensus::SeededBug;
 use crate::engine::ConnectionId;
 use crate::format::verdict::StoredVerdict;
 use crate::node::clients::report::{DirectorySpace, NodeReport};
-use crate::node::stats::{FollowerStats, NodeStats, StoredState};
-use crate::pages::View;
+use crate::node::config::PagesAccess;
+use crate::node::stats::{FollowerStats, NodeStats, ReplicaStatus, StoredState};
+use crate::pages::{Database, View};
 use crate::roles::{Listed, Readiness, Replication};
 use crate::session::Reply;
 
@@ -70,6 +72,42 @@ impl Core {
     #[must_use]
     pub fn cluster_identity(&self) -> Option<&ClusterIdentity> {
         self.peers.cluster_identity()
+    }
+
+    #[must_use]
+    pub fn replica_status(&self) -> ReplicaStatus {
+        let own = self.consensus.configuration().get(self.config.id());
+        ReplicaStatus {
+            is_readable: self.config.settings.pages != PagesAccess::Off
+                && own.is_some_and(|server| server.role != Role::Spare)
+                && !self.intake.is_installing(),
+            is_damaged: self.unavailable().is_some() || self.replica.quarantine().hides(|_| true),
+            applied: self.replica.applied_index(),
+            lease_end: self.consensus.lease_end().filter(|_| self.replica.is_ready()),
+            up_to_date_at: self.consensus.up_to_date_at(),
+        }
+    }
+
+    /// The last entry that is known to be committed.
+    #[must_use]
+    pub fn committed_entry(&self) -> (Index, Term) {
+        let index = self.consensus.commit_index();
+        self.consensus.term_at(index).map_or(self.replica.applied(), |term| (index, term))
+    }
+
+    #[must_use]
+    pub fn leader_address(&self) -> Option<String> {
+        self.consensus.leader_place().map(|(_, address)| address.to_owned())
+    }
+
+    #[must_use]
+    pub fn find_database(&self, name: &[u8]) -> Option<Arc<Database>> {
+        Some(Arc::clone(&self.databases.get(self.databases.find(name)?)?.database))
+    }
+
+    #[must_use]
+    pub fn has_bug(&self, bug: SeededBug) -> bool {
+        self.consensus.has_bug(bug)
     }
 
     /// The node's last events, to find the cause of a failure.

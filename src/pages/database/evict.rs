@@ -1,6 +1,7 @@
 //! A database whose pages the store may evict.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Database;
 use crate::pages::chain::Chain;
@@ -58,6 +59,7 @@ impl Database {
         let mut chain = self.chain();
         let before = chain.committed().n_pages();
         let changed = change(&mut chain);
+        self.committed_seq.store(chain.committed().seq(), Ordering::SeqCst);
         chain.restore_first_page();
         let has_shrunk = chain.committed().n_pages() < before / 2;
         drop(chain);

@@ -1,10 +1,29 @@
-//! Local access: the event loop's part.
+//! Local access and local reads: the event loop's part.
 
-use super::EventLoop;
+use super::{EventLoop, Message, Phase, ReplicaPublisher, ReplicaRequest};
 use crate::base::Time;
 use crate::runtime::access::{AccessListener, KnownMembers};
 
 impl EventLoop {
+    pub(super) fn serve_replica(&mut self, request: ReplicaRequest, now: Time) {
+        if !matches!(self.phase, Phase::Serving) {
+            return;
+        }
+        let publisher = self.publisher.get_or_insert_with(|| {
+            let mailbox = self.handle.mailbox.clone();
+            ReplicaPublisher::new(&self.core, self.clock, move |request| {
+                mailbox.post(Message::Replica(request))
+            })
+        });
+        publisher.handle_request(request, &mut self.core, now);
+    }
+
+    pub(super) fn publish_replica(&mut self, now: Time) {
+        if let Some(publisher) = &mut self.publisher {
+            publisher.publish(&mut self.core, now);
+        }
+    }
+
     pub(super) fn serve_access(&mut self, now: Time) {
         let Some(listener) = &mut self.access else { return };
         let members = || {

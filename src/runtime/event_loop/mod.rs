@@ -6,7 +6,7 @@
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
 //! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
-//! - `access`: `serve_access`, for local commands
+//! - `access`: `serve_access`, for local commands; `publish_replica`, for readers in this process
 //! - `persist`: `handle_disk`, the results of the log writer
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`, `probe_leader`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
@@ -31,6 +31,7 @@ use mio::Registry;
 
 use super::access::AccessListener;
 use super::cluster::describe::DescribeClient;
+use super::local_reads::{ReplicaPublisher, ReplicaRequest};
 use super::log_writer::handle::LogWriterHandle;
 use super::log_writer::{DiskDone, DiskWork};
 use super::metrics::{Meters, StatsReport};
@@ -174,6 +175,7 @@ pub enum Message {
     Stats(Sender<StatsReport>),
     /// The node is about to stop, and must take no more writes.
     EndWrites(Sender<crate::node::LastWrites>),
+    Replica(ReplicaRequest),
     Stop,
 }
 
@@ -185,6 +187,8 @@ pub struct EventLoop {
     /// Accepts clients; `None` once the node stops.
     acceptor: Option<Acceptor>,
     access: Option<AccessListener>,
+    /// From the program's first request for local reads until the stop.
+    publisher: Option<ReplicaPublisher>,
     core: Core,
     pool: SqlPool,
     /// Passes work to the log writer.
@@ -291,7 +295,10 @@ impl EventLoop {
     }
 
     fn execute_all(&mut self, now: Time) {
-        while let Some(effect) = self.core.poll_effect() {
+        loop {
+            // Each time, since an effect may step the core.
+            self.publish_replica(now);
+            let Some(effect) = self.core.poll_effect() else { return };
             self.execute(effect, now);
         }
     }
@@ -382,6 +389,7 @@ impl EventLoop {
             // The requester's timeout may have passed.
             Message::Stats(reply) => _ = reply.try_send(self.report()),
             Message::EndWrites(reply) => self.end_writes(&reply),
+            Message::Replica(request) => self.serve_replica(request, now),
             Message::Stop => self.begin_stop(now),
         }
     }

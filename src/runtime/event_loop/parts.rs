@@ -59,6 +59,7 @@ impl EventLoop {
             clock: parts.clock,
             acceptor: Some(parts.acceptor),
             access: parts.access,
+            publisher: None,
             core: parts.core,
             pool: parts.pool,
             log_writer: parts.log_writer,

@@ -52,6 +52,7 @@ impl EventLoop {
 
     pub(super) fn begin_stop(&mut self, now: Time) {
         self.access = None;
+        self.publisher = None;
         self.transfers.end();
         self.verify_tasks.cancel_repair();
         self.core.end_snapshots();

@@ -6,7 +6,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use twox_hash::XxHash3_64;
 
+use super::commit_mark;
 use crate::directory::{self, Content, EMBED, LOCK};
 use crate::error::{Error, ErrorKind};
 use crate::{files, platform};
@@ -39,7 +41,7 @@ pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// The path of a database's stub, which is written if it is missing.
-pub fn stub(data: &Path, name: &str) -> Result<PathBuf, Error> {
+pub fn stub(data: &Path, name: &str, options: &str) -> Result<PathBuf, Error> {
     // Capitals too: some file systems ignore case.
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
@@ -58,8 +60,19 @@ pub fn stub(data: &Path, name: &str) -> Result<PathBuf, Error> {
         return Err(Error::new(ErrorKind::InvalidName, text));
     }
     // Bindings that take the path as a URL would decode a percent sign.
-    let path = data.join(EMBED).join(escaped.replace('%', "=") + ".db");
-    write_stub(&path, &format!("dqlite://@../{escaped}\n"))
+    let (mut stem, mut text) = (escaped.replace('%', "="), format!("dqlite://@../{escaped}\n"));
+    if !options.is_empty() {
+        text = format!("dqlite://@../{escaped}?{options}\n");
+        // No escaped name has a dot.
+        let suffix = format!(".{:016x}", XxHash3_64::oneshot(text.as_bytes()));
+        stem.truncate(NAME_BYTES_MAX - suffix.len());
+        stem.push_str(&suffix);
+    }
+    let needs_mark = dqlite_vfs_core::check_embedded_stub(&text)
+        .map_err(|text| Error::new(ErrorKind::InvalidOption, text))?;
+    let path = data.join(EMBED).join(stem + ".db");
+    write_stub(&path, &text)
+        .and_then(|()| if needs_mark { Ok(commit_mark::request(data)?) } else { Ok(()) })
         .map_err(|error| Error::new(ErrorKind::Directory, format_args!("{}: {error}", path.display())))?;
     Ok(path)
 }

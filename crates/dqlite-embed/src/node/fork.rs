@@ -11,8 +11,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use dqlite_vfs_core::OwnNode;
 use rustix::fs::{FileType, Mode, OFlags, fstat, open, stat};
 use rustix::net::{SocketAddrUnix, SocketType, getsockname, sockopt};
 use rustix::process::{Resource, getrlimit};
@@ -39,6 +40,8 @@ struct Entry {
     /// The data directory, then its lock files.
     locked: [CString; 3],
     listening: Vec<SocketAddr>,
+    /// While this handle runs the node. A child never drops its copy.
+    node: Option<Arc<OwnNode>>,
 }
 
 /// A handle's entry in the list, until this is dropped.
@@ -57,8 +60,17 @@ impl Registration {
             [name(directory)?, name(&directory.join(LOCK))?, name(&TransitionLock::path(directory))?];
         let mut handles = handles();
         let id = handles.last().map_or(0, |last| last.id + 1);
-        handles.push(Entry { id, locked, listening: Vec::new() });
+        handles.push(Entry { id, locked, listening: Vec::new(), node: None });
         Ok(Self(id))
+    }
+
+    /// Offers the node to the VFS, or withdraws it.
+    pub fn set_node(&self, node: Option<Arc<OwnNode>>) {
+        let before = handles()
+            .iter_mut()
+            .find(|it| it.id == self.0)
+            .and_then(|it| std::mem::replace(&mut it.node, node));
+        before.iter().for_each(|node| node.close());
     }
 
     /// Sets the `HOST:PORT`s that the node listens on.
@@ -80,6 +92,12 @@ impl Drop for Registration {
 /// Whether this process has a handle for the directory, or has inherited one.
 pub fn has_handle(directory: &Path) -> bool {
     handles().iter().any(|it| it.locked[0].as_bytes() == directory.as_os_str().as_bytes())
+}
+
+/// The node that runs in the directory. The newest handle comes first, since older ones may be inherited.
+pub fn node_of(directory: &Path) -> Option<Arc<OwnNode>> {
+    let is_there = |it: &&Entry| it.locked[0].as_bytes() == directory.as_os_str().as_bytes();
+    handles().iter().rev().filter(is_there).find_map(|it| it.node.clone())
 }
 
 fn handles() -> MutexGuard<'static, Vec<Entry>> {

@@ -19,6 +19,7 @@ use crate::settings::addresses::NO_ADDRESS;
 pub fn register() -> Result<(), String> {
     dqlite_vfs_core::register_linked(dqlite_vfs_core::Host {
         cluster_of: |directory| Ok(Route::to(directory).cluster()),
+        replica_of: fork::node_of,
         print: |text| log::warn(text),
     })
 }

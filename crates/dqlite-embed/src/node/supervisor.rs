@@ -3,7 +3,7 @@
 //!
 //! The server's runtimes begin and end on this thread, so the program may call from inside a runtime of its own.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
@@ -11,8 +11,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use dqlite::admin::{LocalNode, NodeId, with_signals_blocked};
+use dqlite::admin::{LocalNode, ManagedServer, NodeId, with_signals_blocked};
 
+use super::commit_mark::MarkKeeper;
 use super::folder::{Anchor, TransitionLock};
 use super::fork::Registration;
 use crate::error::{Classify, Error, ErrorKind};
@@ -56,8 +57,15 @@ impl Supervisor {
             (Arc::<Shared>::default(), Registration::new(directory).map_err(failed)?);
         let anchor = Anchor::open(directory).map_err(|error| Error::of(&error, ErrorKind::Directory))?;
         let (directory, transition) = (directory.to_owned(), Cell::new(None));
-        let worker =
-            Worker { directory, anchor, options, shared: Arc::clone(&shared), registration, transition };
+        let worker = Worker {
+            directory,
+            anchor,
+            options,
+            shared: Arc::clone(&shared),
+            registration,
+            transition,
+            marks: RefCell::default(),
+        };
         let thread = std::thread::Builder::new().name("dqlite-embed".to_owned());
         // All threads of the node inherit the mask, so the program gets its signals on its own.
         with_signals_blocked(|| thread.spawn(|| worker.run())).map_err(failed)?;
@@ -166,6 +174,7 @@ struct Worker {
     shared: Arc<Shared>,
     registration: Registration,
     transition: Cell<Option<TransitionLock>>,
+    marks: RefCell<Option<MarkKeeper>>,
 }
 
 impl Worker {
@@ -207,6 +216,8 @@ impl Worker {
         self.shared.change(|it| it.awaited = None);
         let ended = server::run(&self.options, self);
         self.registration.set_places(&[]);
+        self.registration.set_node(None);
+        self.marks.take();
         self.shared.change(|it| it.runs_node = false);
         self.transition.take();
         ended
@@ -252,6 +263,12 @@ impl Host for Worker {
         Ok(())
     }
 
+    fn handle_started(&self, server: &ManagedServer) {
+        let Some(replica) = server.local_replica() else { return };
+        self.marks.replace(Some(MarkKeeper::start(&self.directory, Arc::clone(&replica))));
+        self.registration.set_node(super::replica::own_node(replica));
+    }
+
     fn handle_serving(&self, id: NodeId, address: &str) {
         self.transition.take();
         // The library runs without local access if it must, as on a full disk. The program could open nothing then.
@@ -270,6 +287,7 @@ impl Host for Worker {
         let is_due = |it: &State| it.is_stop_wanted || (it.runs_node && it.failure.is_some());
         let stops = is_due(&self.shared.wait(time, is_due));
         if !self.anchor.is_lost(&self.directory) {
+            self.marks.borrow_mut().iter_mut().for_each(MarkKeeper::store);
             return stops;
         }
         // Commits would go to files that the next start does not find. What is there now may be half of a copy, so this

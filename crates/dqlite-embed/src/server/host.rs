@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use dqlite::admin::NodeId;
+use dqlite::admin::{ManagedServer, NodeId};
 use tokio::sync::Notify;
 
 /// The node calls these on the thread that runs it, in this order.
@@ -19,6 +19,9 @@ pub trait Host {
     fn reloads(&self) -> Arc<Notify> {
         Arc::default()
     }
+
+    /// The library runs, and the program may read its databases directly.
+    fn handle_started(&self, _server: &ManagedServer) {}
 
     fn handle_serving(&self, id: NodeId, address: &str);
 

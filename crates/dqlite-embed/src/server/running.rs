@@ -111,6 +111,7 @@ pub fn run(
     if let Some(location) = plan.ended_archive.clone() {
         super::archiver::forget(own(), location)?;
     }
+    host.handle_started(&server);
     host.handle_serving(server.id(), &plan.address);
     let ended = serve(&plan, &network, &mut server, host, kept.is_ok());
     host.handle_stopping();

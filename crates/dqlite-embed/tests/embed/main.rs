@@ -7,4 +7,5 @@ mod cluster;
 mod directories;
 mod outcomes;
 mod processes;
+mod reads;
 mod support;

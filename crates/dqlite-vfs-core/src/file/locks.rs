@@ -7,7 +7,6 @@ use dqlite_wire::Access;
 use super::{Exclusive, Intent, Lock, MainFile, Program};
 use crate::link::{Link, Probe};
 use crate::trouble::{Trouble, code};
-use crate::version::Version;
 
 /// How long one try waits for the write lock. Then the program's busy handler is asked.
 pub(super) const TRY: Duration = Duration::from_millis(50);
@@ -44,6 +43,8 @@ impl MainFile {
                 self.exclude_others(program)?;
             }
             if !self.writer {
+                self.has_upgraded = true;
+                self.move_to_link()?;
                 self.begin(Access::Upgrade, program)?;
                 self.writer = true;
             }
@@ -68,6 +69,7 @@ impl MainFile {
             self.ask_exclusive(program, Exclusive::admit_reader)?;
         }
         match intent {
+            _ if self.begin_locally(intent) => {}
             Intent::Read if self.link()?.is_fresh() => {}
             Intent::Read => self.begin(Access::Read, program)?,
             Intent::Deferred => self.link()?.begin_deferred()?,
@@ -79,7 +81,7 @@ impl MainFile {
             }
         }
         self.lock = Lock::Shared;
-        let version = self.link()?.version();
+        let version = self.version();
         if version.is_some_and(|version| version.page_size != self.page_size) {
             return Err(Trouble::new(code::IOERR, "the database has another page size now: reopen it"));
         }
@@ -93,23 +95,6 @@ impl MainFile {
             (self.seen, self.counter) = (id, self.counter.wrapping_add(1));
         }
         Ok(())
-    }
-
-    /// The version in hand, with the number of the connection that it came on.
-    pub(super) fn origin(&self) -> Option<(u64, Version)> {
-        let link = self.link.as_ref()?;
-        Some((link.counts.connects, link.version()?))
-    }
-
-    /// A transaction begins. Only on one connection to a leader does a schema cookie stand for one schema.
-    fn check_cookie(&mut self) {
-        let Some((connection, version)) = self.origin() else { return };
-        if let Some((before, last)) = self.last.replace((connection, version))
-            && before != connection
-            && version.has_content_of(&last) != Some(true)
-        {
-            self.cookie.doubt();
-        }
     }
 
     /// Begins a transaction on the leader.
@@ -167,10 +152,8 @@ impl MainFile {
             }
         }
         self.lock = self.lock.min(level);
-        if self.lock == Lock::None
-            && let Some(link) = &mut self.link
-        {
-            link.release();
+        if self.lock == Lock::None {
+            self.release_version();
         }
     }
 

@@ -105,6 +105,7 @@ impl MainFile {
             return Ok(Answer::Pass);
         }
         self.failure.1 = false;
+        self.local.leave();
         self.exclude_others(program)?;
         self.begin(Access::Write { shows_no_row: false }, program)?;
         let is_one_page = self.n_pages() == 1;

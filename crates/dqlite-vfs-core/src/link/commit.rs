@@ -45,6 +45,7 @@ impl Link {
         let error = match answer.ok_or_else(|| self.lost())? {
             Ok(set) => {
                 self.forecast.handle_commit(Instant::now());
+                self.own.trail.note_changed(pages.keys().copied());
                 self.take(&set);
                 pages.into_iter().for_each(|(page, image)| self.cache.insert(page, image));
                 self.note_commit(asked);
@@ -81,6 +82,7 @@ impl Link {
     /// committed meanwhile, its version may be newer.
     fn note_commit(&mut self, (asked, before): (Uptime, u64)) {
         self.counts.commits += 1;
+        self.tell_own_node_of_commit();
         let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == before;
         self.validated = is_newest.then_some((asked, before + 1));
     }

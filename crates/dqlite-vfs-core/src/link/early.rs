@@ -63,7 +63,7 @@ impl Forecast {
         (self.conflict, self.credit) = (Some(now), self.credit.max(1));
     }
 
-    fn expects_write(&self, now: Instant) -> bool {
+    pub(super) fn expects_write(&self, now: Instant) -> bool {
         self.credit > 0 || self.has_recent_conflict(now)
     }
 

@@ -22,6 +22,7 @@ impl Link {
                 Ok(position) => {
                     // With `stale`, the next read of any link would otherwise stay on its old version.
                     COMMITS.fetch_add(1, Ordering::AcqRel);
+                    self.tell_own_node_of_wait();
                     return Ok(position);
                 }
                 Err(error)

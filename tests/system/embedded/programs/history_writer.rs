@@ -1,11 +1,11 @@
 //! A node whose threads read and append to lists, and record what they were told. It stops when stdin ends.
 //!
-//! usage: `history_writer DIRECTORY ADDRESS PEERS HISTORY RUN`
+//! usage: `history_writer DIRECTORY ADDRESS BIND PEERS HISTORY RUN`
 //!
 //! All processes append JSON lines to HISTORY, so their order is that of real time. RUN is a number unique to this process.
 #![expect(clippy::unwrap_used, reason = "a failure ends the test")]
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::path::Path;
@@ -15,26 +15,45 @@ use std::time::Duration;
 use dqlite_embed::{Node, Outcome};
 use rusqlite::{Connection, TransactionBehavior};
 
-const THREADS: i64 = 2;
+/// The first two write, the others only read, and the last one with `stale`.
+const THREADS: i64 = 5;
+const WRITERS: i64 = 2;
 /// Keys move on as the history grows, which keeps the lists short.
-const HISTORY_BYTES_PER_KEY: u64 = 8192;
+const HISTORY_BYTES_PER_KEY: u64 = 16384;
 /// Leaves processor time to other tests.
 const PAUSE: Duration = Duration::from_millis(30);
 const SCHEMA: &str =
     "CREATE TABLE IF NOT EXISTS items(key, value, padding); CREATE INDEX IF NOT EXISTS keys ON items(key)";
 const APPEND: &str = "INSERT INTO items VALUES(?, ?, zeroblob(500))";
 
+struct Printer;
+
+impl log::Log for Printer {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        println!("{}", record.args());
+    }
+
+    fn flush(&self) {}
+}
+
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [directory, address, peers, history, run] = arguments.try_into().unwrap();
+    let [directory, address, bind, peers, history, run] = arguments.try_into().unwrap();
     let run: i64 = run.parse().unwrap();
-    let node = Node::builder(directory).address(address).peers(peers.split(',')).start().unwrap();
-    // A commit is in doubt after one second without a leader, not fifteen.
-    let stub = node.database("app").unwrap();
-    let path = stub.with_file_name(format!("impatient-{run}"));
-    fs::write(&path, format!("{}?connect=1s", fs::read_to_string(stub).unwrap().trim())).unwrap();
+    log::set_logger(&Printer).unwrap();
+    log::set_max_level(log::LevelFilter::Info);
+    let node = Node::builder(directory).address(address).bind(bind).peers(peers.split(',')).start().unwrap();
     for thread in 0..THREADS {
-        let (path, history) = (path.clone(), File::options().append(true).open(&history).unwrap());
+        // A commit is in doubt after one second without a leader, not fifteen.
+        let options = if thread == THREADS - 1 { "connect=1s&stale=2s" } else { "connect=1s" };
+        let (path, history) = (
+            node.database_with("app", options).unwrap(),
+            File::options().append(true).open(&history).unwrap(),
+        );
         thread::spawn(move || work(&path, &history, run, thread));
     }
     io::copy(&mut io::stdin(), &mut io::sink()).unwrap();
@@ -57,12 +76,17 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
         let first_key = i64::try_from(history.metadata().unwrap().len() / HISTORY_BYTES_PER_KEY).unwrap();
         let (read, written) = (first_key + draw(id, "read", 3), first_key + draw(id, "write", 3));
         let (behavior, written) = match draw(id, "kind", 4) {
+            _ if thread >= WRITERS => (Some(TransactionBehavior::Deferred), None),
             0 => (None, Some(written)),
             1 => (Some(TransactionBehavior::Immediate), Some(written)),
             2 => (Some(TransactionBehavior::Deferred), Some(written)),
             _ => (Some(TransactionBehavior::Deferred), None),
         };
-        record(format!(r#""id": {id}, "appends": {:?}"#, written.as_slice()));
+        record(format!(
+            r#""id": {id}, "appends": {:?}, "stale": {}"#,
+            written.as_slice(),
+            thread == THREADS - 1
+        ));
         let result = match behavior {
             None => db.execute(APPEND, (written, id)).map(|_| String::new()),
             Some(behavior) => db.transaction_with_behavior(behavior).and_then(|tx| {
@@ -82,8 +106,12 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
                 )
             }
         });
+        if thread == WRITERS && id % 8 == 0 {
+            let status: String = db.query_row("PRAGMA dqlite_status", [], |row| row.get(0)).unwrap();
+            record(format!(r#""status": {status:?}"#));
+        }
         // Writes in close succession take the lock early.
-        if draw(id, "pause", 2) == 0 {
+        if thread >= WRITERS || draw(id, "pause", 2) == 0 {
             thread::park_timeout(PAUSE);
         }
     }

@@ -1,0 +1,70 @@
+//! Lineage: whether the version of a transaction belongs to the same history as that of the last one. Only then does a
+//! schema cookie stand for one schema.
+
+use crate::version::Version;
+
+/// Where a version came from. All versions of one origin have one history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The number of a link's connection to a leader.
+    Link(u64),
+    /// The instance of the database on the own node, and its schema epoch.
+    Replica(u64, u64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lineage {
+    /// The last version of which SQLite may have parsed the schema.
+    last: Option<(Origin, Version)>,
+    /// The origin before that one, if both have had the same content. Reads and writes alternate between the two.
+    twin: Option<Origin>,
+}
+
+impl Lineage {
+    /// A transaction begins. Returns whether its schema cookie can be trusted.
+    pub(super) fn continues(&mut self, origin: Origin, version: Version) -> bool {
+        let Some((before, last)) = self.last.replace((origin, version)).filter(|it| it.0 != origin) else {
+            return true;
+        };
+        let continues = self.twin == Some(origin) || version.has_content_of(&last) == Some(true);
+        self.twin = continues.then_some(before);
+        continues
+    }
+
+    /// A commit has made this version. On the next leader too, it was made on the same content.
+    pub(super) fn note_commit(&mut self, origin: Origin, version: Version) {
+        self.last = Some((origin, version));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Lineage;
+    use super::Origin::{Link, Replica};
+    use crate::ReplicaVersion;
+
+    #[test]
+    fn two_origins_alternate_without_doubt_only_after_they_had_the_same_content() {
+        let mut lineage = Lineage::default();
+        for (origin, digest, continues) in [
+            (Link(1), 1, true),
+            (Replica(7, 1), 2, false),
+            (Link(1), 3, false),
+            (Replica(7, 1), 3, true),
+            (Link(1), 4, true),
+            (Replica(7, 1), 5, true),
+            (Replica(7, 3), 6, false),
+            (Link(1), 7, false),
+        ] {
+            let version = ReplicaVersion {
+                id: (0, 0),
+                entries: (1, 1),
+                digest,
+                n_pages: 2,
+                page_size: 512,
+                schema_epoch: 0,
+            };
+            assert_eq!(lineage.continues(origin, version.into()), continues, "{origin:?} {digest}");
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Local reads: transactions of one main file on the own node, without its link.
+//!
+//! | The own node | A read begins with |
+//! |---|---|
+//! | leads, with a lease | a pin |
+//! | is fresh enough for `stale`, and has this process's commits | a pin |
+//! | otherwise | a request for the leader's position, and a pin of exactly that version |
+//! | cannot supply that | nothing here: the link reads |
+
+use crate::own_node::{Attachment, OwnNode};
+use crate::platform::Uptime;
+use crate::replica::{ReplicaReader, ReplicaVersion};
+use crate::target::Target;
+use crate::version::Version;
+
+#[derive(Default)]
+pub(super) struct LocalReads {
+    node: Attachment,
+    /// The version of the open transaction or of the last one, unless that was the link's.
+    version: Option<ReplicaVersion>,
+    freshness: Freshness,
+    /// Page 1, which each transaction reads, and the ID of its version.
+    first: (Vec<u8>, Option<(u64, u64)>),
+    /// The other page that was read last.
+    buffer: Vec<u8>,
+    begins: u64,
+}
+
+/// What a connection knows of the leader's versions.
+#[derive(Default)]
+struct Freshness {
+    /// When the last position request was sent whose version the node had.
+    confirmed: Option<Uptime>,
+    /// The log entry up to which the link has shown changes since the last local read.
+    seen: u64,
+    /// [`OwnNode::waits`] before the last local read.
+    waits: u64,
+    requests: u64,
+}
+
+impl LocalReads {
+    /// Has a version if the node has the database. Any age will do for the header that SQLite reads at its open.
+    pub(super) fn open(target: &Target) -> Self {
+        let mut local = Self::default();
+        local.version = local.node.attach(target).and_then(|(_, reader)| reader.pin());
+        if local.load(1).is_err() {
+            local.version = None;
+        }
+        local.release();
+        local
+    }
+
+    pub(super) fn version(&self) -> Option<ReplicaVersion> {
+        self.version
+    }
+
+    /// Returns whether a transaction has begun.
+    pub(super) fn begin(&mut self, target: &Target) -> bool {
+        self.version =
+            self.node.attach(target).and_then(|(node, reader)| self.freshness.pin(target, node, reader));
+        self.begins += u64::from(self.version.is_some());
+        self.version.is_some()
+    }
+
+    pub(super) fn release(&mut self) {
+        self.node.get().into_iter().for_each(|(_, reader)| reader.release());
+    }
+
+    /// The link's version is the file's from now on.
+    pub(super) fn leave(&mut self) {
+        self.release();
+        self.version = None;
+    }
+
+    /// The link has had this version: later reads should not go back behind it.
+    pub(super) fn note_seen(&mut self, version: Option<Version>) {
+        self.freshness.seen = version.map_or(self.freshness.seen, |version| version.position().0);
+    }
+
+    /// Makes a page available to [`Self::loaded`].
+    pub(super) fn load(&mut self, page: u32) -> Result<(), String> {
+        let version = self.version.ok_or("no transaction is open")?;
+        if page == 1 && self.first.1 == Some(version.id) {
+            return Ok(());
+        }
+        let (_, reader) = self.node.get().ok_or("the process was forked within this transaction")?;
+        let image = if page == 1 { &mut self.first.0 } else { &mut self.buffer };
+        image.resize(version.page_size as usize, 0);
+        reader.read(page, image)?;
+        if page == 1 {
+            self.first.1 = Some(version.id);
+        }
+        Ok(())
+    }
+
+    pub(super) fn loaded(&self, page: u32) -> &[u8] {
+        if page == 1 { &self.first.0 } else { &self.buffer }
+    }
+
+    /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` unless the node runs here.
+    pub(super) fn status(&mut self, target: &Target) -> Option<(Option<String>, String)> {
+        let (node, _) = self.node.attach(target)?;
+        let (replica, confirmed) = (node.replica(), self.freshness.confirmed.filter(|at| node.ran_at(*at)));
+        let age = replica.age().into_iter().chain(confirmed.map(Uptime::elapsed)).min();
+        let age = age.map_or("unknown".to_owned(), |age| format!("{} ms", age.as_millis()));
+        let (begins, requests) = (self.begins, self.freshness.requests);
+        Some((
+            replica.leader(),
+            format!(", {begins} local transactions, {requests} position requests, age {age}"),
+        ))
+    }
+}
+
+impl Freshness {
+    fn pin(
+        &mut self,
+        target: &Target,
+        node: &OwnNode,
+        reader: &mut dyn ReplicaReader,
+    ) -> Option<ReplicaVersion> {
+        let waits = node.waits();
+        let pinned = reader.pin_leased().or_else(|| {
+            if waits == self.waits && self.allows_age(target, node) && node.has_own_commits(self.seen) {
+                return reader.pin();
+            }
+            self.pin_as_leader(target, node, reader)
+                .or_else(|| (target.allows_any_age && node.has_own_commits(0)).then(|| reader.pin())?)
+        })?;
+        (self.seen, self.waits) = (0, waits);
+        Some(pinned)
+    }
+
+    fn allows_age(&self, target: &Target, node: &OwnNode) -> bool {
+        let is_confirmed = || self.confirmed.is_some_and(|at| node.ran_at(at) && at.elapsed() < target.stale);
+        target.allows_any_age
+            || (!target.stale.is_zero() && (node.is_younger_than(target.stale) || is_confirmed()))
+    }
+
+    fn pin_as_leader(
+        &mut self,
+        target: &Target,
+        node: &OwnNode,
+        reader: &mut dyn ReplicaReader,
+    ) -> Option<ReplicaVersion> {
+        if node.lags() || !reader.watch() {
+            return None;
+        }
+        let asked = Uptime::now();
+        self.requests += 1;
+        let pinned = node.pin_as_leader(target, reader)?;
+        self.confirmed = Some(asked);
+        Some(pinned)
+    }
+}

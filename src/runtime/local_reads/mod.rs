@@ -1,0 +1,175 @@
+//! Local reads: threads of the program read committed versions without the event loop.
+//!
+//! The loop publishes its state in a [`LocalReplica`], and each connection of the program has a [`LocalReader`].
+//!
+//! Invariants: the end of a lease is published before any message leaves that frees a follower. The published applied
+//! index is never ahead of the databases. The epoch changes before databases are replaced or repaired.
+
+mod publisher;
+mod reader;
+mod slot;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use crossbeam_channel::{Sender, bounded};
+
+use super::os::clock::Clock;
+use crate::base::{Index, Term, Time, lock};
+use crate::pages::{Database, View};
+pub use publisher::ReplicaPublisher;
+pub use reader::{LocalReader, LocalVersion};
+use slot::Slots;
+
+/// How long the event loop may take to answer. Then the program asks the leader.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The epoch of a node that has stopped.
+const CLOSED: u64 = u64::MAX - 1;
+
+/// An entry that a node knows to be committed, for its next start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommitMark {
+    /// The ID of the cluster, which a recovery or a restore changes.
+    pub cluster: u64,
+    pub index: u64,
+    pub term: u64,
+}
+
+/// What the program asks of the event loop.
+pub enum ReplicaRequest {
+    Attach(Sender<Arc<LocalReplica>>),
+    Find(Vec<u8>, Sender<Option<Arc<Database>>>),
+    Leader(Sender<Option<String>>),
+    Mark(Sender<Option<CommitMark>>),
+    Replay(CommitMark, Sender<Option<Index>>),
+    Hint(String, (Index, Term)),
+}
+
+/// A database that was looked up, after the epoch of that time.
+type Found = (u64, Weak<Database>);
+
+type Post = Box<dyn Fn(ReplicaRequest) + Send>;
+
+/// The databases of one run of a node, for other threads of its process. A forked child must not use or drop it.
+pub struct LocalReplica {
+    clock: Clock,
+    /// Odd while the databases may be read.
+    epoch: AtomicU64,
+    /// In nanoseconds of `clock`; 0 without a lease.
+    lease_end: AtomicU64,
+    /// Likewise, when all commits were last known to be applied here; 0 if never.
+    up_to_date_at: AtomicU64,
+    applied: AtomicU64,
+    /// The number of threads that wait for `progress`.
+    waiting: Mutex<usize>,
+    progress: Condvar,
+    found: Mutex<BTreeMap<Vec<u8>, Found>>,
+    slots: Slots,
+    /// `None` after the stop, since it keeps a descriptor open.
+    post: Mutex<Option<Post>>,
+    /// A seeded bug: see `SeededBug::LocalReadWithoutWait`.
+    skips_wait: bool,
+}
+
+impl LocalReplica {
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.epoch.load(SeqCst) == CLOSED
+    }
+
+    #[must_use]
+    pub fn is_readable(&self) -> bool {
+        self.readable_epoch().is_some()
+    }
+
+    /// The last log entry that is applied.
+    #[must_use]
+    pub fn applied(&self) -> u64 {
+        self.applied.load(SeqCst)
+    }
+
+    /// For how long commits may have been missed. `None` if the node has not caught up since it started.
+    #[must_use]
+    pub fn age(&self) -> Option<Duration> {
+        let known = self.lease_end.load(SeqCst).max(self.up_to_date_at.load(SeqCst));
+        (known > 0).then(|| self.clock.now().since(Time(known)))
+    }
+
+    /// The address of the leader. Blocks for a moment.
+    #[must_use]
+    pub fn leader(&self) -> Option<String> {
+        self.ask(ReplicaRequest::Leader)
+    }
+
+    /// The leader at this address has told the program that it has applied this entry. Followers would learn that only
+    /// with its next append.
+    pub fn hint_commit(&self, leader: &str, index: u64, term: u64) {
+        if index > self.applied() && self.is_readable() {
+            self.post(ReplicaRequest::Hint(leader.to_owned(), (Index(index), Term(term))));
+        }
+    }
+
+    /// Returns whether the entry is applied within `limit`.
+    #[must_use]
+    pub fn wait_for(&self, index: u64, limit: Duration) -> bool {
+        let lacks = || self.applied() < index && self.is_readable();
+        if lacks() {
+            let mut waiting = lock(&self.waiting);
+            *waiting += 1;
+            let waited = self.progress.wait_timeout_while(waiting, limit, |_| lacks());
+            *waited.unwrap_or_else(PoisonError::into_inner).0 -= 1;
+        }
+        self.applied() >= index
+    }
+
+    /// The last committed entry. Blocks for a moment.
+    #[must_use]
+    pub fn mark(&self) -> Option<CommitMark> {
+        self.ask(ReplicaRequest::Mark)
+    }
+
+    /// Applies the log up to a mark of an earlier run, without a leader. Blocks for as long as that makes progress.
+    pub fn replay(&self, mark: CommitMark) {
+        let Some(Index(last)) = self.ask(|reply| ReplicaRequest::Replay(mark, reply)) else { return };
+        while let applied = self.applied()
+            && applied < last
+            && self.wait_for(applied + 1, ANSWER_TIMEOUT)
+        {}
+    }
+
+    fn readable_epoch(&self) -> Option<u64> {
+        Some(self.epoch.load(SeqCst)).filter(|epoch| epoch & 1 == 1)
+    }
+
+    fn find(&self, name: &[u8], epoch: u64) -> Option<Arc<Database>> {
+        let known = lock(&self.found).get(name).filter(|it| it.0 == epoch).and_then(|it| it.1.upgrade());
+        let is_kept = |database: &Arc<Database>| has_tables(database.pin(View::Committed).n_pages());
+        known.filter(is_kept).or_else(|| {
+            let database = self.ask(|reply| ReplicaRequest::Find(name.to_vec(), reply));
+            let database = database.filter(is_kept)?;
+            lock(&self.found).insert(name.to_vec(), (epoch, Arc::downgrade(&database)));
+            Some(database)
+        })
+    }
+
+    fn ask<T>(&self, request: impl FnOnce(Sender<Option<T>>) -> ReplicaRequest) -> Option<T> {
+        let (reply, answer) = bounded(1);
+        self.post(request(reply));
+        answer.recv_timeout(ANSWER_TIMEOUT).ok()?
+    }
+
+    fn post(&self, request: ReplicaRequest) {
+        if let Some(post) = &*lock(&self.post) {
+            post(request);
+        }
+    }
+}
+
+/// Only such databases are read locally. The node forgets empty ones, and their names then stand for other objects.
+fn has_tables(n_pages: u32) -> bool {
+    n_pages > 1
+}

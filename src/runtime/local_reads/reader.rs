@@ -1,0 +1,169 @@
+//! One connection's reads of one database. While that is unchanged, a transaction writes to no shared memory.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use super::slot::{OpenDatabase, Slot};
+use super::{LocalReplica, has_tables};
+use crate::base::{PageNo, lock};
+use crate::pages::{CommittedVersion, Database, ReplacedVersions, Version, View};
+
+/// A committed version, in the terms of the pages request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalVersion {
+    /// The database's instance, and the version's number.
+    pub id: (u64, u64),
+    /// The database had this content from log entry `entry` to `applied`.
+    pub entry: u64,
+    pub applied: u64,
+    pub digest: u64,
+    pub n_pages: u32,
+    pub page_size: u32,
+    /// Grows whenever a schema cookie may have come to stand for another schema.
+    pub schema_epoch: u64,
+}
+
+/// Pins one version at a time. Where a method returns `None` or false, the caller has to ask the leader.
+pub struct LocalReader {
+    replica: Arc<LocalReplica>,
+    name: Vec<u8>,
+    slot: Arc<Slot>,
+    /// The epoch in which the slot was filled.
+    epoch: u64,
+    /// Describes the version in the slot.
+    kept: Option<LocalVersion>,
+    watch: Option<Arc<ReplacedVersions>>,
+}
+
+impl LocalReader {
+    #[must_use]
+    pub fn new(replica: &Arc<LocalReplica>, name: &[u8]) -> Self {
+        let (replica, slot) = (Arc::clone(replica), replica.slots.add());
+        Self { replica, name: name.to_vec(), slot, epoch: 0, kept: None, watch: None }
+    }
+
+    /// Pins the newest committed version here, however old it is.
+    pub fn pin(&mut self) -> Option<LocalVersion> {
+        let applied = self.replica.applied();
+        let found = self.pin_again().or_else(|| {
+            let database = self.open()?;
+            self.keep(&database, &database.pin_committed())
+        })?;
+        Some(LocalVersion { applied: applied.max(found.entry), ..found })
+    }
+
+    /// Pins the newest committed version of the cluster, if this node has a lease before and after.
+    pub fn pin_leased(&mut self) -> Option<LocalVersion> {
+        let before = Some(self.replica.lease_end.load(SeqCst)).filter(|end| *end > 0)?;
+        let found = self.pin()?;
+        let end = before.min(self.replica.lease_end.load(SeqCst));
+        (self.replica.clock.now().0 < end).then_some(found)
+    }
+
+    /// Call this before asking the leader for its version. Returns whether [`Self::pin_matching`] can succeed.
+    pub fn watch(&mut self) -> bool {
+        self.watch = self.open().map(|database| database.watch());
+        self.watch.is_some()
+    }
+
+    /// Pins the version that the leader had during these log entries, and waits up to `limit` for it. A later one would
+    /// not do: the leader may not have applied it yet, and its digest would prove nothing.
+    pub fn pin_matching(
+        &mut self,
+        entries: RangeInclusive<u64>,
+        digest: u64,
+        limit: Duration,
+    ) -> Option<LocalVersion> {
+        let replaced = self.watch.take()?;
+        if self.replica.skips_wait {
+            return self.pin();
+        }
+        let database = self.replica.wait_for(*entries.start(), limit).then(|| self.database())??;
+        let found = self.keep(&database, &database.pin_up_to(*entries.end(), &replaced)?)?;
+        (found.digest == digest).then_some(LocalVersion { applied: *entries.end(), ..found })
+    }
+
+    /// Ends the transaction, or the attempt to begin one.
+    pub fn release(&mut self) {
+        self.watch = None;
+        lock(&self.slot).iter().for_each(|open| open.pin().set_seq(None));
+    }
+
+    /// Copies a page of the pinned version.
+    ///
+    /// # Errors
+    /// The node has taken the version back, or cannot read the page.
+    pub fn read(&self, page: u32, out: &mut [u8]) -> Result<(), String> {
+        let kept = lock(&self.slot).as_ref().ok_or("the node has stopped, or is damaged")?.pin().kept();
+        copy_page(&*kept.ok_or("interrupted: the version that was read is no longer kept")?, page, out)
+    }
+
+    /// Copies a page of this node's version `id`, committed or not, if no later version has changed that page.
+    pub fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
+        let Some(database) = self.database().filter(|it| it.instance() == id.0) else { return false };
+        let head = database.pin(View::Head);
+        database.changed_between(id.1, head.seq()).is_some_and(|changed| !changed.contains(&PageNo(page)))
+            && copy_page(&head, page, out).is_ok()
+    }
+
+    fn is_in_epoch(&self) -> bool {
+        self.replica.readable_epoch() == Some(self.epoch)
+    }
+
+    fn database(&self) -> Option<Arc<Database>> {
+        lock(&self.slot).as_ref().filter(|_| self.is_in_epoch()).map(|open| Arc::clone(&open.database))
+    }
+
+    fn open(&mut self) -> Option<Arc<Database>> {
+        self.database().or_else(|| {
+            *lock(&self.slot) = None;
+            self.epoch = self.replica.readable_epoch()?;
+            let database = self.replica.find(&self.name, self.epoch)?;
+            // Checked under the mutex, so that a stop either finds the database or prevents this.
+            let mut slot = lock(&self.slot);
+            *slot = Some(OpenDatabase::new(self.is_in_epoch().then(|| Arc::clone(&database))?));
+            Some(database)
+        })
+    }
+
+    /// Pins the version of the last transaction, if that is still the committed one.
+    fn pin_again(&self) -> Option<LocalVersion> {
+        let slot = lock(&self.slot);
+        let open = slot.as_ref().filter(|_| self.is_in_epoch())?;
+        open.pin().set(&open.pin().kept().filter(|kept| kept.seq() == open.database.committed_seq())?);
+        self.kept
+    }
+
+    fn keep(&mut self, database: &Database, found: &CommittedVersion) -> Option<LocalVersion> {
+        // A copy of the root, so that readers do not contend for one reference count.
+        let version = Arc::new(Version::clone(&found.version));
+        self.kept = Some(LocalVersion {
+            id: (database.instance(), version.seq()),
+            entry: found.entry,
+            applied: found.entry,
+            digest: version.digest(),
+            n_pages: version.n_pages(),
+            page_size: version.page_size(),
+            schema_epoch: self.epoch + database.schema_epoch(),
+        });
+        let mut slot = lock(&self.slot);
+        slot.take_if(|_| !self.is_in_epoch() || !has_tables(version.n_pages()) || database.is_broken());
+        let pin = slot.as_ref()?.pin();
+        pin.set(&version);
+        pin.keep(Some(version));
+        self.kept
+    }
+}
+
+fn copy_page(version: &Version, page: u32, out: &mut [u8]) -> Result<(), String> {
+    if !(1..=version.n_pages()).contains(&page) || out.len() != version.page_size() as usize {
+        return Err(format!("a page of {version:?} expected, found page {page} of {} bytes", out.len()));
+    }
+    match version.read(PageNo(page)).map_err(|error| error.0)? {
+        Some(image) => out.copy_from_slice(image.as_slice()),
+        None => out.fill(0),
+    }
+    Ok(())
+}
