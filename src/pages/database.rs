@@ -316,6 +316,7 @@ impl Database {
     /// The same for the versions that log entry `entry` holds. In one step: a reader that is told the entry of the
     /// version before may go on with its transaction on another leader, over the changes of this one.
     pub fn commit_entry(&self, entry: u64, seq: u64) -> Garbage {
+        self.keep_for_watches();
         let garbage = self.change_committed(|chain| {
             chain.ids().note_entry(entry);
             chain.commit_to(seq)

@@ -119,12 +119,12 @@ impl OwnNode {
         self.replica.applied() < self.overdue.load(SeqCst)
     }
 
-    /// Asks the leader for its version, and pins the same one here.
+    /// Asks the leader for its version, and pins the same one here. Returns both.
     pub(crate) fn pin_as_leader(
         &self,
         target: &Target,
         reader: &mut dyn ReplicaReader,
-    ) -> Option<ReplicaVersion> {
+    ) -> Option<(ReplicaVersion, Version)> {
         let unplaced = self.unplaced.load(SeqCst);
         let theirs = self.ask_position(target).filter(Version::is_committed)?;
         let (applied, identity) = theirs.position();
@@ -135,7 +135,7 @@ impl OwnNode {
             self.note_commit(Some(applied));
             self.placed.fetch_max(unplaced, SeqCst);
         }
-        pinned
+        Some((pinned?, theirs))
     }
 
     /// A wait for this entry is over. Returns whether it is applied.

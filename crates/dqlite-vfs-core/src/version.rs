@@ -42,6 +42,12 @@ impl Version {
         self.entry..=self.applied
     }
 
+    /// Whether both are of one database during one leadership.
+    pub fn has_leadership_of(&self, other: &Self) -> bool {
+        self.id.0 == other.id.0
+            && self.identity.zip(other.identity).is_some_and(|(a, b)| (a.term, a.run) == (b.term, b.run))
+    }
+
     /// Whether a version of any node is proven to be this one, whichever node is ahead.
     pub fn matches(&self, other: &Self) -> bool {
         self.id == other.id

@@ -120,6 +120,29 @@ fn a_follower_fetches_no_pages_and_with_stale_sees_its_writes_without_a_request(
 }
 
 #[test]
+fn reads_and_writes_alternate_without_new_schemas_while_others_write() {
+    let place = tempdir().unwrap();
+    let (leader, follower) = pair(place.path());
+    let other = open(&leader);
+    insert(&other, 0);
+    // With `stale`, only a first doubt makes the connection ask the leader.
+    for (node, options, doubts) in [(&leader, "", 0), (&follower, "", 0), (&follower, "stale=forever", 1)] {
+        wait_until(|| {
+            let db = open_with(node, options);
+            let mut write = db.prepare("INSERT INTO t VALUES (1)").unwrap();
+            // No two transactions in a row have the same content.
+            for _ in 0..3 {
+                insert(&other, 2);
+                write.execute([]).unwrap();
+                insert(&other, 3);
+                rows(&db);
+            }
+            count(&db, "local") > 3 && write.get_status(rusqlite::StatementStatus::RePrepare) <= doubts
+        });
+    }
+}
+
+#[test]
 fn only_stale_forever_reads_without_a_leader_also_after_a_restart() {
     let place = tempdir().unwrap();
     let (leader, follower) = pair(place.path());

@@ -1,6 +1,7 @@
 //! Lineage: whether the version of a transaction belongs to the same history as that of the last one. Only then does a
 //! schema cookie stand for one schema.
 
+use crate::replica::ReplicaVersion;
 use crate::version::Version;
 
 /// Where a version came from. All versions of one origin have one history.
@@ -12,12 +13,20 @@ pub(super) enum Origin {
     Replica(u64, u64),
 }
 
+impl From<ReplicaVersion> for Origin {
+    fn from(version: ReplicaVersion) -> Self {
+        Self::Replica(version.id.0, version.schema_epoch)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
     /// The last version of which SQLite may have parsed the schema.
     last: Option<(Origin, Version)>,
-    /// The origin before that one, if both have had the same content. Reads and writes alternate between the two.
+    /// The origin before that one, if both have one history. Reads and writes alternate between the two.
     twin: Option<Origin>,
+    /// An origin on the own node, and a version of a leader that it has had.
+    proof: Option<(Origin, Version)>,
 }
 
 impl Lineage {
@@ -26,9 +35,22 @@ impl Lineage {
         let Some((before, last)) = self.last.replace((origin, version)).filter(|it| it.0 != origin) else {
             return true;
         };
-        let continues = self.twin == Some(origin) || version.has_content_of(&last) == Some(true);
+        let is_proven = self.proof.is_some_and(|(own, theirs)| {
+            (own == before && theirs.has_leadership_of(&version))
+                || (own == origin && theirs.has_leadership_of(&last))
+        });
+        let continues = is_proven || self.twin == Some(origin) || version.has_content_of(&last) == Some(true);
         self.twin = continues.then_some(before);
         continues
+    }
+
+    pub(super) fn knows(&self, origin: Origin) -> bool {
+        self.twin == Some(origin) || self.last.is_some_and(|last| last.0 == origin)
+    }
+
+    /// While others write, two transactions may never have the same content.
+    pub(super) fn note_proof(&mut self, own: Origin, theirs: Version) {
+        self.proof = Some((own, theirs));
     }
 
     /// A commit has made this version. On the next leader too, it was made on the same content.

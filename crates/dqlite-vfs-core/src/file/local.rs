@@ -7,11 +7,17 @@
 //! | otherwise | a request for the leader's position, and a pin of exactly that version |
 //! | cannot supply that | nothing here: the link reads |
 
+use std::time::Duration;
+
 use crate::own_node::{Attachment, OwnNode};
 use crate::platform::Uptime;
 use crate::replica::{ReplicaReader, ReplicaVersion};
 use crate::target::Target;
 use crate::version::Version;
+
+/// For so long after a transaction on the link, `stale=forever` prefers the leader to a node that lags. SQLite may be
+/// compiling a write again, for a schema that the node lacks.
+const LEADER_PREFERRED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct LocalReads {
@@ -33,6 +39,12 @@ struct Freshness {
     confirmed: Option<Uptime>,
     /// The log entry up to which the link has shown changes since the last local read.
     seen: u64,
+    /// When the link last had a version.
+    seen_at: Option<Uptime>,
+    /// The next read needs a position request, whatever `stale` allows.
+    must_ask: bool,
+    /// The response for the transaction that has just begun.
+    matched: Option<Version>,
     /// [`OwnNode::waits`] before the last local read.
     waits: u64,
     requests: u64,
@@ -70,11 +82,31 @@ impl LocalReads {
     pub(super) fn leave(&mut self) {
         self.release();
         self.version = None;
+        self.freshness.matched = None;
     }
 
     /// The link has had this version: later reads should not go back behind it.
     pub(super) fn note_seen(&mut self, version: Option<Version>) {
-        self.freshness.seen = version.map_or(self.freshness.seen, |version| version.position().0);
+        if let Some(version) = version {
+            (self.freshness.seen, self.freshness.seen_at) = (version.position().0, Some(Uptime::now()));
+        }
+    }
+
+    /// The next read is to show whether the node has the leader's history.
+    pub(super) fn request_proof(&mut self) {
+        self.freshness.must_ask = true;
+    }
+
+    /// The leader's version that the transaction has begun on, if it has asked for that.
+    pub(super) fn take_matched(&mut self) -> Option<Version> {
+        self.freshness.matched.take()
+    }
+
+    /// The node's newest version. No local transaction may be open.
+    pub(super) fn peek(&mut self) -> Option<ReplicaVersion> {
+        let newest = self.node.get()?.1.pin();
+        self.release();
+        newest
     }
 
     /// Makes a page available to [`Self::loaded`].
@@ -118,13 +150,19 @@ impl Freshness {
         node: &OwnNode,
         reader: &mut dyn ReplicaReader,
     ) -> Option<ReplicaVersion> {
-        let waits = node.waits();
+        let (waits, must_ask) = (node.waits(), std::mem::take(&mut self.must_ask));
         let pinned = reader.pin_leased().or_else(|| {
-            if waits == self.waits && self.allows_age(target, node) && node.has_own_commits(self.seen) {
+            if !must_ask
+                && waits == self.waits
+                && self.allows_age(target, node)
+                && node.has_own_commits(self.seen)
+            {
                 return reader.pin();
             }
-            self.pin_as_leader(target, node, reader)
-                .or_else(|| (target.allows_any_age && node.has_own_commits(0)).then(|| reader.pin())?)
+            self.pin_as_leader(target, node, reader).or_else(|| {
+                let has_leader = self.seen_at.is_some_and(|at| at.elapsed() < LEADER_PREFERRED);
+                (target.allows_any_age && !has_leader && node.has_own_commits(0)).then(|| reader.pin())?
+            })
         })?;
         (self.seen, self.waits) = (0, waits);
         Some(pinned)
@@ -147,8 +185,8 @@ impl Freshness {
         }
         let asked = Uptime::now();
         self.requests += 1;
-        let pinned = node.pin_as_leader(target, reader)?;
-        self.confirmed = Some(asked);
+        let (pinned, theirs) = node.pin_as_leader(target, reader)?;
+        (self.confirmed, self.matched) = (Some(asked), Some(theirs));
         Some(pinned)
     }
 }

@@ -78,15 +78,30 @@ impl MainFile {
 
     pub(super) fn origin(&self) -> Option<(Origin, Version)> {
         let origin = match self.local.version() {
-            Some(version) => Origin::Replica(version.id.0, version.schema_epoch),
+            Some(version) => version.into(),
             None => Origin::Link(self.link.as_ref()?.counts.connects),
         };
         Some((origin, self.version()?))
     }
 
+    /// A transaction begins. After a doubt on the link, SQLite reads the schema and repeats its statement. That read has to
+    /// end the doubt: otherwise both would alternate for as long as others write.
     pub(super) fn check_cookie(&mut self) {
-        if self.origin().is_some_and(|(origin, version)| !self.lineage.continues(origin, version)) {
+        let Some((origin, version)) = self.origin() else { return };
+        let is_on_link = matches!(origin, Origin::Link(_));
+        if let Some(theirs) = self.local.take_matched() {
+            self.lineage.note_proof(origin, theirs);
+        } else if is_on_link
+            && !self.lineage.knows(origin)
+            && let Some(own) = self.local.peek().filter(|own| own.id.0 == version.id.0)
+        {
+            self.lineage.note_proof(own.into(), version);
+        }
+        if !self.lineage.continues(origin, version) {
             self.cookie.doubt();
+            if is_on_link {
+                self.local.request_proof();
+            }
         }
     }
 }
