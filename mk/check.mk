@@ -302,7 +302,7 @@ soak-machines: shared vfs
 soak-embedded: shared
 	$(BUILD_EXAMPLES)
 	$(SCENARIOS) tests/system/embedded -m soak --numprocesses=1
-	$(SCENARIOS) tests/system/embedded/test_histories.py --seeds=20
+	$(SCENARIOS) tests/system/embedded/test_histories.py -k 'not seeded_bug' --seeds=20
 	for options in --variant=memory-budget --sqlite=$(ORACLE_OLDEST) --sqlite=$(ORACLE_NEWEST); do \
 		$(ORACLE) --embedded $(PROGRAMS_TARGET)/debug/examples/liboracle_host.so --seconds 200 $$options || exit; done
 

@@ -1,13 +1,19 @@
-"""Processes that are both node and writer are killed, paused and stopped. What they were told must be strictly serialisable."""
+"""Processes that are both node and writer are killed, paused, cut off and stopped. What they were told must be strictly serialisable."""
 
 import itertools
 import json
 import math
+import os
+import re
+import shutil
+import subprocess
 import time
 from collections import Counter, defaultdict
 from contextlib import closing, suppress
 
-from harness import Process, free_address, until
+import pytest
+from harness import ROOT, Network, Process, free_address, until
+from harness.tools import TARGET
 from histories import checker
 
 # `Retry` promises that nothing was committed. `Failed` is missing: none of these transactions would fail on a file.
@@ -23,9 +29,13 @@ class Writer(Process):
 class Writers:
     """Four processes on three directories: the first and the last share one."""
 
-    def __init__(self, program, server, folder, seed):
-        self.program, self.server, self.folder = program, server, folder
+    def __init__(self, program, server, folder, seed, network=None, threads=2):
+        self.threads = threads
+        self.program, self.server, self.folder, self.network = program, server, folder, network
         self.peers = [free_address() for _ in range(3)]
+        self.binds = [free_address() if network else peer for peer in self.peers]
+        for n in range(3) if network else ():
+            network.route(n, self.peers[n], self.binds[n])
         self.processes = [Writer([], {}, folder / f"writer{n}.log") for n in range(4)]
         self.runs, self.next_run = {}, itertools.count(1000 * seed)
         self.file = folder / "history"
@@ -35,12 +45,12 @@ class Writers:
         for process in self.processes:
             process.kill()
 
-    def start(self, processes):
+    def start(self, processes, without=()):
         for process in processes:
             n, self.runs[process] = self.processes.index(process) % 3, next(self.next_run)
-            arguments = [self.folder / f"data{n}", self.peers[n], ",".join(self.peers), self.file, str(self.runs[process])]
-            process.launch([self.program, *arguments], self.server.environment)
-        self.wait_for_commits()
+            arguments = [self.folder / f"data{n}", self.peers[n], self.binds[n], ",".join(self.peers), self.file, str(self.runs[process])]
+            process.launch([self.program, *arguments, str(self.threads)], self.server.environment)
+        self.wait_for_commits(without)
 
     def events(self, offset=0):
         with self.file.open() as file:
@@ -62,6 +72,23 @@ class Writers:
             return all(commits[self.runs[process]] >= 5 for process in expected)
 
         until("commits of each process", all_have_written)
+
+    def wait_for_local_reads(self):
+        """Waits until a process of each directory has read from its own node, so that faults hit that path."""
+        offset = self.file.stat().st_size
+
+        def all_have_read():
+            time.sleep(0.1)
+            counts = defaultdict(set)
+            for event in self.events(offset):
+                counts[event["run"]].update(re.findall(r"(\d+) local", event.get("status", "")))
+            return sum(bool(seen - {"0"}) for seen in counts.values()) >= 3
+
+        until("local reads on each node", all_have_read)
+
+    def at_follower(self):
+        leading = self.at_leader()
+        return next(process for process in self.processes[1:3] if process not in leading)
 
     def at_leader(self):
         leader = until("a leader", lambda: self.server.status(self.peers)["leader"] or False)
@@ -85,6 +112,54 @@ class Writers:
         leading = self.at_leader()
         self.pause(leading, lambda: self.wait_for_commits(without=leading))
 
+    def cut_off(self, process):
+        """Cuts its node's links to the others. Clients still pass, so its readers can ask a leader that the node does not hear."""
+        own = self.processes.index(process) % 3
+        ids = [int((self.folder / f"data{n}/server-info").read_text().split()[-1]) for n in range(3)]
+        for other in {0, 1, 2} - {own}:
+            # A proxy knows the sender by its ID, and the receiver by its number.
+            self.network.cut(ids[own], other)
+            self.network.cut(ids[other], own)
+        self.wait_for_commits()
+        self.wait_for_commits()
+        self.network.heal()
+
+    def install_snapshot(self):
+        """Returns whether a follower has installed one beneath its open connections."""
+        follower = self.at_follower()
+        installed = follower.output().count("is installed")
+        servers = ",".join(peer for peer, process in zip(self.peers, self.processes) if process is not follower)
+
+        def outgrow_log():
+            self.server.sql(servers, "CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS a;" + "UPDATE t SET a = randomblob(1000000);" * 70, "ballast")
+            self.wait_for_commits(without=[follower])
+
+        self.pause([follower], outgrow_log)
+        self.server.wait_until_healthy(self.peers)
+        return follower.output().count("is installed") > installed
+
+    def restore(self):
+        """Restores the cluster at the same addresses, while one process lives on with a replica of the old history."""
+        survivor = self.at_follower()
+        others = [process for process in self.processes if process is not survivor]
+        survivor.pause()
+        # With only two voters left, each of them has all commits.
+        self.wait_for_commits(without=[survivor])
+        for process in others:
+            process.kill()
+        stale, first, exported = self.folder / f"data{self.processes.index(survivor)}", self.folder / "data0", self.folder / "app.db"
+        self.server.require("export", "--from", first, "app", exported)
+        for directory in set(self.folder.glob("data?")) - {stale}:
+            shutil.rmtree(directory)
+        self.server.require("restore", "--new", first, "--address", self.peers[0], f"app={exported}")
+        self.start(others, without=[survivor])
+        offset = self.file.stat().st_size
+        survivor.resume()
+        until("the survivor's results", lambda: sum("outcome" in it and it["run"] == self.runs[survivor] for it in self.events(offset)) >= 30)
+        survivor.kill()
+        shutil.rmtree(stale)
+        self.start([survivor])
+
     def lose_quorum(self):
         """Returns whether a commit has been left in doubt."""
         leading = self.at_leader()
@@ -106,7 +181,8 @@ def transactions(events):
             assert result["outcome"] in OUTCOMES and result.get("by_pragma", result["outcome"]) == result["outcome"], result
             facts = [("list", key, tuple(values)) for key, values in result.get("lists", ())]
             facts += [("append", key, event["id"]) for key in event["appends"]]
-            yield checker.Transaction(event["run"], begin, end, OUTCOMES[result["outcome"]], facts)
+            stale = f"of run {event['run']}" if event["stale"] else None
+            yield checker.Transaction(event["run"], -math.inf if stale else begin, end, OUTCOMES[result["outcome"]], facts, connection=stale)
 
 
 def test_histories_of_embedded_writers_are_strictly_serialisable(examples, server, folder, seed, chance):
@@ -122,16 +198,63 @@ def test_histories_of_embedded_writers_are_strictly_serialisable(examples, serve
             writers.pause_leader,
             lambda: until("a commit in doubt", writers.lose_quorum, 300),
         ]
-        for fault in chance.sample(faults, len(faults)):
+        check_history(writers, chance.sample(faults, len(faults)))
+
+
+@pytest.mark.soak
+def test_local_reads_are_linearizable_through_cuts_snapshots_and_restores(examples, server, folder, seed, chance):
+    with Network(round_trip_ms=0) as network, closing(Writers(examples / "history_writer", server, folder, seed, network, threads=5)) as writers:
+        writers.start(writers.processes)
+        faults = [
+            lambda: writers.cut_off(writers.at_leader()[0]),
+            lambda: writers.cut_off(writers.at_follower()),
+            lambda: writers.restart([writers.at_follower()], Writer.stop),
+            lambda: until("a snapshot install", writers.install_snapshot, 300),
+            writers.restore,
+        ]
+        check_history(writers, chance.sample(faults, len(faults)))
+
+
+@pytest.fixture(scope="session")
+def seeded_writer(online):
+    target = TARGET / "seeded-embed"
+    command = ["cargo", "build", "--locked", "-p", "dqlite-embed", "--features=dqlite/seeded-bugs", "--example=history_writer"]
+    with online():
+        subprocess.run(command, cwd=ROOT, env=os.environ | {"CARGO_TARGET_DIR": str(target)}, check=True, timeout=3600)
+    return target / "debug/examples/history_writer"
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("bug", ["LEASE", "WAIT"])
+def test_the_checker_finds_a_seeded_bug_of_local_reads(seeded_writer, server, folder, bug):
+    server.environment[f"LIBDQLITE_TEST_LOCAL_{bug}"] = "1"
+    with closing(Writers(seeded_writer, server, folder, 1, threads=4)) as writers:
+        writers.start(writers.processes)
+
+        def find():
             server.wait_until_healthy(writers.peers)
-            fault()
-        servers, lists = ",".join(writers.peers), defaultdict(list)
-        assert server.sql(servers, "PRAGMA integrity_check") == ["ok"]
-        before_last_read = len(list(writers.events())) - 0.5
-        for row in server.sql(servers, "SELECT key, value FROM items ORDER BY rowid"):
-            key, value = map(int, row.split(","))
-            lists[key].append(value)
-    assert not any("panicked" in process.log() for process in everyone)
+            writers.wait_for_local_reads()
+            if bug == "LEASE":
+                writers.pause_leader()
+            return checker.check(list(transactions(list(writers.events())))) or False
+
+        print(until("a stale read", find, 600)[0])
+
+
+def check_history(writers, faults):
+    server = writers.server
+    for fault in faults:
+        server.wait_until_healthy(writers.peers)
+        writers.wait_for_local_reads()
+        fault()
+    servers, lists = ",".join(writers.peers), defaultdict(list)
+    assert server.sql(servers, "PRAGMA integrity_check") == ["ok"]
+    before_last_read = len(list(writers.events())) - 0.5
+    for row in server.sql(servers, "SELECT key, value FROM items ORDER BY rowid"):
+        key, value = map(int, row.split(","))
+        lists[key].append(value)
+    writers.close()
+    assert not any("panicked" in process.log() for process in writers.processes)
 
     events = list(writers.events())
     history = list(transactions(events))

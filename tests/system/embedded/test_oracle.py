@@ -2,9 +2,11 @@
 
 import subprocess
 
+import pytest
 from harness import ROOT
 
 
-def test_an_embedded_node_agrees_with_plain_sqlite(examples, dist):
-    command = [ROOT / "tests/system/oracle/run", dist, "--embedded", examples / "liboracle_host.so", "--seconds=10", "--shrink-seconds=0"]
-    subprocess.run(command, check=True, timeout=600)
+@pytest.mark.parametrize(("variant", "seconds"), [("default", 10), ("memory-budget", 5)])
+def test_an_embedded_node_agrees_with_plain_sqlite(examples, dist, variant, seconds):
+    command = [ROOT / "tests/system/oracle/run", dist, "--embedded", examples / "liboracle_host.so", "--shrink-seconds=0"]
+    subprocess.run([*command, f"--variant={variant}", f"--seconds={seconds}"], check=True, timeout=600)

@@ -28,8 +28,8 @@ class PageConnection:
 
     def __init__(self, connection: plain.Plain) -> None:
         self._connection = connection
-        if not connection.query("PRAGMA dqlite_status").rows:
-            raise Failure("expected a database of the node, found a file")
+        if "local transactions" not in (status := str(connection.query("PRAGMA dqlite_status").rows)):
+            raise Failure(f"expected a database of a node in this process, found the status {status}")
 
     def close(self) -> None:
         self._connection.close()

@@ -1,6 +1,6 @@
 //! A node whose threads read and append to lists, and record what they were told. It stops when stdin ends.
 //!
-//! usage: `history_writer DIRECTORY ADDRESS BIND PEERS HISTORY RUN`
+//! usage: `history_writer DIRECTORY ADDRESS BIND PEERS HISTORY RUN THREADS`
 //!
 //! All processes append JSON lines to HISTORY, so their order is that of real time. RUN is a number unique to this process.
 #![expect(clippy::unwrap_used, reason = "a failure ends the test")]
@@ -15,11 +15,11 @@ use std::time::Duration;
 use dqlite_embed::{Node, Outcome};
 use rusqlite::{Connection, TransactionBehavior};
 
-/// The first two write, the others only read, and the last one with `stale`.
+/// The most threads. The first two write too; the last one reads with `stale`.
 const THREADS: i64 = 5;
 const WRITERS: i64 = 2;
 /// Keys move on as the history grows, which keeps the lists short.
-const HISTORY_BYTES_PER_KEY: u64 = 16384;
+const HISTORY_BYTES_PER_KEY: u64 = 8192;
 /// Leaves processor time to other tests.
 const PAUSE: Duration = Duration::from_millis(30);
 const SCHEMA: &str =
@@ -42,12 +42,12 @@ impl log::Log for Printer {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [directory, address, bind, peers, history, run] = arguments.try_into().unwrap();
+    let [directory, address, bind, peers, history, run, threads] = arguments.try_into().unwrap();
     let run: i64 = run.parse().unwrap();
     log::set_logger(&Printer).unwrap();
     log::set_max_level(log::LevelFilter::Info);
     let node = Node::builder(directory).address(address).bind(bind).peers(peers.split(',')).start().unwrap();
-    for thread in 0..THREADS {
+    for thread in 0..THREADS.min(threads.parse().unwrap()) {
         // A commit is in doubt after one second without a leader, not fifteen.
         let options = if thread == THREADS - 1 { "connect=1s&stale=2s" } else { "connect=1s" };
         let (path, history) = (
@@ -106,7 +106,7 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
                 )
             }
         });
-        if thread == WRITERS && id % 8 == 0 {
+        if id % 8 == 0 && thread == 0 {
             let status: String = db.query_row("PRAGMA dqlite_status", [], |row| row.get(0)).unwrap();
             record(format!(r#""status": {status:?}"#));
         }
