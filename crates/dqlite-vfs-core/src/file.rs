@@ -227,7 +227,7 @@ impl MainFile {
                 }
                 Some(page) => {
                     let image = self.image(page)?;
-                    copy(image.get(within..).unwrap_or_default(), part);
+                    part.copy_from_slice(part_of(image, page, within..within + count)?);
                     if page == 1 {
                         let cookie = field(image, header::COOKIE);
                         let is_written = self.writes.as_ref().is_some_and(|it| it.pages.contains_key(&1));
@@ -253,11 +253,8 @@ impl MainFile {
         static ZEROS: [u8; 65536] = [0; 65536];
         let below = self.version().map_or(0, |version| version.n_pages);
         if self.writes.as_ref().is_some_and(|writes| writes.pages.contains_key(&page)) {
-            return Ok(self
-                .writes
-                .as_ref()
-                .and_then(|writes| writes.pages.get(&page))
-                .map_or(&[], |image| image));
+            let written = self.writes.as_ref().and_then(|writes| writes.pages.get(&page));
+            return Ok(written.ok_or_else(|| Trouble::new(code::IOERR, "a written page is missing"))?);
         }
         if page > below && self.writes.is_some() {
             return Ok(&ZEROS);
@@ -450,9 +447,11 @@ impl Drop for MainFile {
     }
 }
 
-fn copy(from: &[u8], to: &mut [u8]) {
-    to.fill(0);
-    to.iter_mut().zip(from).for_each(|(to, from)| *to = *from);
+/// Zeros in place of missing bytes would be written back with the next change of the page.
+fn part_of(image: &[u8], page: u32, range: std::ops::Range<usize>) -> Result<&[u8], Trouble> {
+    let (expected, found) = (range.end, image.len());
+    let text = || format!("at least {expected} bytes of page {page} expected, found {found}");
+    image.get(range).ok_or_else(|| Trouble::new(code::IOERR, text()))
 }
 
 #[cfg(test)]

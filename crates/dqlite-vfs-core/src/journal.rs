@@ -28,9 +28,8 @@ impl Journal {
             }
             self.0.resize(end, 0);
         }
-        if let Some(place) = self.0.get_mut(from..end) {
-            place.copy_from_slice(bytes);
-        }
+        let Some(place) = self.0.get_mut(from..end) else { return false };
+        place.copy_from_slice(bytes);
         true
     }
 

@@ -193,3 +193,15 @@ fn another_content_on_another_connection_is_shown_with_a_new_schema_cookie() {
         assert_eq!(cookies[0] != cookies[1], is_new, "{digest:?}");
     }
 }
+
+#[test]
+fn a_page_that_is_too_short_is_neither_read_nor_written_with_zeros() {
+    let (target, _) = leader(|_| PLAN);
+    let mut file = MainFile::new(Link::open(&target).unwrap());
+    file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
+    file.page_size = 8192;
+    for offset in [4000, 5000] {
+        assert_eq!(file.read(offset, &mut [0; 100]).unwrap_err().code, code::IOERR);
+    }
+    assert_eq!(file.write(200, &[1]).unwrap_err().code, code::IOERR);
+}
