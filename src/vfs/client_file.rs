@@ -133,6 +133,20 @@ impl ClientFile {
         published
     }
 
+    /// As [`Self::commit`], but keeps the write lock if it succeeds.
+    ///
+    /// # Errors
+    /// [`CommitError`]; then nothing has changed, and the transaction has ended.
+    pub fn flush(
+        &mut self,
+        id: CommitId,
+        n_pages: u32,
+        pages: &[PageNo],
+        images: &[u8],
+    ) -> Result<(), CommitError> {
+        self.publish(id, n_pages, pages, images).inspect_err(|_| self.end())
+    }
+
     fn publish(
         &mut self,
         id: CommitId,
@@ -306,6 +320,25 @@ mod tests {
             assert_eq!((database.lock_holder(), database.head_seq()), (None, 0));
         }
         assert_eq!(a.commit([1; 16], 1, &[], &[]), Err(CommitError::NoWriteLock));
+    }
+
+    #[test]
+    fn a_flush_keeps_the_write_lock_unless_it_fails() {
+        let (database, mut a, mut b) = open();
+        a.write().unwrap();
+        for n_pages in [2, 3] {
+            a.flush(
+                [n_pages; 16],
+                n_pages.into(),
+                &[PageNo(1), PageNo(n_pages.into())],
+                &images(n_pages.into(), &[7]),
+            )
+            .unwrap();
+            assert_eq!(database.pin(View::Head).n_pages(), u32::from(n_pages));
+            assert_eq!(b.write(), Err(WriteLockError::Busy));
+        }
+        a.flush([4; 16], 0, &[], &[]).unwrap_err();
+        assert_eq!(b.write(), Ok(()));
     }
 
     #[test]

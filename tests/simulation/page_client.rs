@@ -197,7 +197,8 @@ impl PageClient {
         page[COUNTER].copy_from_slice(&u32::try_from(count).unwrap().to_be_bytes());
         self.written = Some(page.clone());
         let (id, n_pages) = (commit_id(number), set.n_pages);
-        let request = PagesRequest::Commit { id, n_pages, pages: vec![PageNo(1)], images: page };
+        let (pages, keeps_lock) = (vec![PageNo(1)], is_flush(number));
+        let request = PagesRequest::Commit { id, n_pages, pages, images: page, keeps_lock };
         self.send(node, &request, Asked::Commit(number));
     }
 
@@ -275,7 +276,7 @@ impl PageClient {
                 }
             }
             Asked::Commit(number) => {
-                self.writes = false;
+                self.writes = is_flush(number);
                 self.cache.extend(self.written.take().map(|page| (PageNo(1), page)));
                 commits.history.acknowledge(&[number])?;
                 commits.history.counted(counter(&self.cache[&PageNo(1)]), 0)?;
@@ -325,4 +326,9 @@ fn is_same(page: PageNo, before: &[u8], now: &[u8]) -> bool {
 
 fn counter(page: &[u8]) -> usize {
     u32::from_be_bytes(page[COUNTER].try_into().unwrap()) as usize
+}
+
+/// Whether this commit keeps the write lock.
+fn is_flush(number: i64) -> bool {
+    number % 4 == 0
 }

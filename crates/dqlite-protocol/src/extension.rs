@@ -25,7 +25,8 @@ pub fn encode_welcome() -> Vec<u8> {
             | FRONT_END
             | crate::load::OFFERED
             | crate::verify::OFFERED
-            | crate::activity::OFFERED,
+            | crate::activity::OFFERED
+            | crate::pages::FLUSH_OFFERED,
     );
     finish(message, response::WELCOME, 0).unwrap_or_default()
 }

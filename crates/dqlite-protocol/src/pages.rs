@@ -1,7 +1,7 @@
 //! Pages: requests and responses of clients that run SQLite themselves, over pages of this node.
 //!
-//! A transaction is `begin`, any number of `read`, and at most one `commit` or `end`. The response to all but
-//! `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
+//! A transaction is `begin`, any number of `read` and `flush`, and at most one `commit` or `end`. The response to all
+//! but `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
 //!
 //! Fields that earlier releases lack stand at the end of a message, where these ignore them.
 
@@ -23,6 +23,10 @@ pub const COMMIT: u64 = 2;
 pub const END: u64 = 3;
 pub const OUTCOME: u64 = 4;
 pub const RELEASE: u64 = 5;
+pub const FLUSH: u64 = 6;
+
+/// The bit of the welcome's second word that offers [`FLUSH`], a commit that keeps the write lock.
+pub const FLUSH_OFFERED: u64 = 64;
 
 /// The version in [`BEGIN`] of a client that has none in its cache.
 pub const NO_VERSION: u64 = u64::MAX;
@@ -144,6 +148,8 @@ pub enum PagesRequest {
         pages: Vec<PageNo>,
         /// The images of `pages`, in their order.
         images: Vec<u8>,
+        /// This is a `flush`: the write goes on, from the new version.
+        keeps_lock: bool,
     },
     /// Releases the write lock without a commit. The response comes when the version that the transaction began
     /// with is committed.
@@ -191,7 +197,7 @@ impl fmt::Display for PagesError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Body(error) => error.fmt(f),
-            Self::Operation(found) => write!(f, "operation: 0 to 5 expected, found {found}"),
+            Self::Operation(found) => write!(f, "operation: 0 to 6 expected, found {found}"),
             Self::Flags(found) => write!(f, "flags: 0, 1, 3 or 4 expected, found {found}"),
             Self::NoMemory => f.write_str("out of memory"),
         }
@@ -221,7 +227,7 @@ impl PagesRequest {
                 let count = r.count("pages", READ_PAGES_MAX, 4)?;
                 Self::Read { pages: decode_numbers(&mut r, count)? }
             }
-            COMMIT => {
+            operation @ (COMMIT | FLUSH) => {
                 let id = decode_id(&mut r)?;
                 let (n_pages, count) = (r.u32("page count")?, r.u32("pages")?);
                 // Each page has at least 512 bytes, so this reserves little beyond what has arrived.
@@ -231,7 +237,7 @@ impl PagesRequest {
                 }
                 let pages = decode_numbers(&mut r, count as usize)?;
                 let images = memory::concat(&[r.rest()]).ok_or(PagesError::NoMemory)?;
-                Self::Commit { id, n_pages, pages, images }
+                Self::Commit { id, n_pages, pages, images, keeps_lock: operation == FLUSH }
             }
             END => Self::End,
             OUTCOME => {
@@ -268,8 +274,8 @@ impl PagesRequest {
                 w.u64((u64::from(*releases) * RELEASES) | (u64::from(*deltas) * DELTAS));
             }
             Self::Read { pages } => encode_numbers(w.u64(READ).u64(pages.len() as u64), pages),
-            Self::Commit { id, n_pages, pages, images } => {
-                encode_commit_head(w, id, *n_pages, pages);
+            Self::Commit { id, n_pages, pages, images, keeps_lock } => {
+                encode_commit_head(w, id, *n_pages, pages, *keeps_lock);
                 w.bytes(images);
             }
             Self::Load(load) => load.encode(w),
@@ -291,17 +297,19 @@ pub fn encode_commit<'a>(
     id: &CommitId,
     n_pages: u32,
     pages: impl Iterator<Item = (u32, &'a [u8])> + Clone,
+    keeps_lock: bool,
 ) -> Option<Vec<u8>> {
     let (mut w, numbers): (_, Vec<_>) = (begin(), pages.clone().map(|(page, _)| PageNo(page)).collect());
-    encode_commit_head(&mut w, id, n_pages, &numbers);
+    encode_commit_head(&mut w, id, n_pages, &numbers, keeps_lock);
     for (_, image) in pages {
         w.bytes(image);
     }
     finish(w, PAGES, 0)
 }
 
-fn encode_commit_head(w: &mut Writer, id: &CommitId, n_pages: u32, pages: &[PageNo]) {
-    encode_numbers(w.u64(COMMIT).bytes(id).u32(n_pages).u32(count(pages)), pages);
+fn encode_commit_head(w: &mut Writer, id: &CommitId, n_pages: u32, pages: &[PageNo], keeps_lock: bool) {
+    let operation = if keeps_lock { FLUSH } else { COMMIT };
+    encode_numbers(w.u64(operation).bytes(id).u32(n_pages).u32(count(pages)), pages);
 }
 
 fn decode_id(r: &mut Reader<'_>) -> Result<CommitId, DecodeError> {
@@ -448,8 +456,20 @@ mod tests {
             begin(Access::Upgrade, None),
             PagesRequest::Read { pages: vec![PageNo(3)] },
             PagesRequest::Read { pages: vec![PageNo(3), PageNo(4)] },
-            PagesRequest::Commit { id: [5; 16], n_pages: 2, pages: vec![PageNo(1)], images: vec![8; 512] },
-            PagesRequest::Commit { id: [5; 16], n_pages: 2, pages: Vec::new(), images: Vec::new() },
+            PagesRequest::Commit {
+                id: [5; 16],
+                n_pages: 2,
+                pages: vec![PageNo(1)],
+                images: vec![8; 512],
+                keeps_lock: true,
+            },
+            PagesRequest::Commit {
+                id: [5; 16],
+                n_pages: 2,
+                pages: Vec::new(),
+                images: Vec::new(),
+                keeps_lock: false,
+            },
             PagesRequest::End,
             PagesRequest::Outcome { id: [6; 16], entry: 77, leader: None },
         ]
@@ -528,9 +548,14 @@ mod tests {
         let mut bytes = PagesRequest::Read { pages: vec![PageNo(3)] }.encode();
         bytes[8..16].copy_from_slice(&(1_u64 << 40).to_le_bytes());
         assert!(matches!(PagesRequest::decode(&bytes), Err(PagesError::Body(DecodeError::Range { .. }))));
-        let mut bytes =
-            PagesRequest::Commit { id: [5; 16], n_pages: 2, pages: Vec::new(), images: vec![0; 512] }
-                .encode();
+        let mut bytes = PagesRequest::Commit {
+            id: [5; 16],
+            n_pages: 2,
+            pages: Vec::new(),
+            images: vec![0; 512],
+            keeps_lock: false,
+        }
+        .encode();
         bytes[28..32].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(matches!(PagesRequest::decode(&bytes), Err(PagesError::Body(DecodeError::Range { .. }))));
     }

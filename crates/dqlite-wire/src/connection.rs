@@ -55,6 +55,8 @@ pub struct Connection {
     interrupt_flag: Option<Arc<AtomicBool>>,
     /// The server is known to send NULL as such in columns of dates and booleans.
     has_exact_nulls: bool,
+    /// The extensions that [`Self::has_extensions`] has found.
+    offers: u64,
     node: recognition::KnownNode,
 }
 
@@ -80,6 +82,7 @@ impl Connection {
             interrupting: false,
             interrupt_flag: None,
             has_exact_nulls: false,
+            offers: 0,
             node: recognition::KnownNode::default(),
         };
         let written = connection.stream.write_all(&VERSION.to_le_bytes());
@@ -243,7 +246,13 @@ impl Connection {
     /// library must not be sent these: those of 1.11 never answer an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
         let answer = self.ask_shortly(Request::Client { id: extension::ASK }, answer::WELCOME)?;
-        Ok(self.decoded(extension::decode_offers(&answer.body))? & extension::REPORT_AND_PARTS != 0)
+        self.offers = self.decoded(extension::decode_offers(&answer.body))?;
+        Ok(self.offers & extension::REPORT_AND_PARTS != 0)
+    }
+
+    /// Whether [`Self::has_extensions`] has found that the server knows [`Self::flush_pages`].
+    pub fn offers_flush(&self) -> bool {
+        self.offers & dqlite_protocol::pages::FLUSH_OFFERED != 0
     }
 
     /// The server's state, as names and values.

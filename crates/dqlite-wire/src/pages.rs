@@ -126,7 +126,17 @@ impl Connection {
         n_pages: u32,
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
     ) -> Result<PageSet, Error> {
-        self.ask_pages(encode_commit(&id, n_pages, pages))
+        self.ask_pages(encode_commit(&id, n_pages, pages, false))
+    }
+
+    /// As [`Self::commit_pages`], but keeps the write lock if it succeeds. Only if [`Self::offers_flush`].
+    pub fn flush_pages<'a>(
+        &mut self,
+        id: CommitId,
+        n_pages: u32,
+        pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
+    ) -> Result<PageSet, Error> {
+        self.ask_pages(encode_commit(&id, n_pages, pages, true))
     }
 
     /// As [`Self::commit_pages`], and begins the next transaction in the same round trip if the write lock is free.
@@ -138,7 +148,7 @@ impl Connection {
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
         next: Access,
     ) -> Result<PageSet, Error> {
-        self.tell(encode_commit(&id, n_pages, pages))?;
+        self.tell(encode_commit(&id, n_pages, pages, false))?;
         // Servers answer in order: this reads the answer to the commit.
         self.ask_pages(begin(next, None, Duration::ZERO, 0, true))
     }

@@ -68,11 +68,13 @@ impl SqlConn {
                 load::load(file, load, self.defensive)
             }
             PagesRequest::Read { pages } => read(file, &pages),
-            PagesRequest::Commit { id, n_pages, pages, images } => file
-                .commit(id, n_pages, &pages, &images)
-                .map_err(commit_failure)
-                .inspect(|()| self.work.pages_written += pages.len() as u64)
-                .and_then(|()| read(file, &[])),
+            PagesRequest::Commit { id, n_pages, pages, images, keeps_lock } => {
+                let commit = if keeps_lock { ClientFile::flush } else { ClientFile::commit };
+                commit(file, id, n_pages, &pages, &images)
+                    .map_err(commit_failure)
+                    .inspect(|()| self.work.pages_written += pages.len() as u64)
+                    .and_then(|()| read(file, &[]))
+            }
             PagesRequest::End => {
                 // The client may tell what it found in this version: that it had nothing to change, for example.
                 self.read = file.current().map(|(_, seq)| seq);

@@ -101,7 +101,13 @@ fn a_read_only_client_reads_pages_and_writes_none() {
         begin(pages::Access::Write { shows_no_row: false }),
         begin(pages::Access::Write { shows_no_row: true }),
         begin(pages::Access::Upgrade),
-        PagesRequest::Commit { id: [1; 16], n_pages: 0, pages: Vec::new(), images: Vec::new() },
+        PagesRequest::Commit {
+            id: [1; 16],
+            n_pages: 0,
+            pages: Vec::new(),
+            images: Vec::new(),
+            keeps_lock: false,
+        },
     ] {
         assert_eq!(client.answer(Request::Pages { body: &request.encode() }), refusal(&failure::read_only()));
     }

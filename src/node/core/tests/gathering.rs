@@ -22,7 +22,13 @@ fn world_with_programs(count: u64, access: Access, deltas: bool) -> World {
 
 /// The holder of the lock commits, and the next program gets it.
 fn commit(world: &mut World, number: u64) {
-    let commit = PagesRequest::Commit { id: [0; 16], n_pages: 1, pages: Vec::new(), images: Vec::new() };
+    let commit = PagesRequest::Commit {
+        id: [0; 16],
+        n_pages: 1,
+        pages: Vec::new(),
+        images: Vec::new(),
+        keeps_lock: false,
+    };
     world.take(ConnectionId(number), usize::MAX);
     world.send(ConnectionId(number), &Request::Pages { body: &commit.encode() });
     world.run_write(false);
@@ -73,7 +79,13 @@ fn a_commit_waits_neither_without_a_queue_nor_for_an_explicit_transaction_or_an_
 #[test]
 fn a_commit_does_not_wait_for_a_program_that_waits_for_it() {
     let mut world = world_with_programs(8, AUTOCOMMIT, true);
-    let commit = PagesRequest::Commit { id: [0; 16], n_pages: 1, pages: Vec::new(), images: Vec::new() };
+    let commit = PagesRequest::Commit {
+        id: [0; 16],
+        n_pages: 1,
+        pages: Vec::new(),
+        images: Vec::new(),
+        keeps_lock: false,
+    };
     world.take(A, usize::MAX);
     world.send(A, &Request::Pages { body: &commit.encode() });
     world.run_write(false);
