@@ -7,8 +7,8 @@
 //! From the bottom up: `certificate` is for clusters with TLS, `stub` and `target` read stubs, `marker` remembers where
 //! they were, `cache` keeps pages of one `version`, `read_ahead` chooses those to fetch, `link` is a connection to the
 //! leader with its cache, `file` the main file of one SQLite connection, `cookie` the number of its schema, `journal` a
-//! rollback journal in memory, `names` tells to which files such journals belong. They are safe code.
-//! `process`, `functions`, `sqlite` and `vfs` are the C side.
+//! rollback journal in memory, `names` tells to which files such journals belong. `turn` lets concurrent
+//! statements share a commit. They are safe code. `process`, `functions`, `sqlite` and `vfs` are the C side.
 //!
 //! `libdqlitevfs.so` loads this crate into any program. `dqlite-embed` links it, and is its `host`: it offers the
 //! `replica` of the process's `own_node`, from which pages then come.
@@ -36,6 +36,7 @@ mod sqlite;
 mod stub;
 mod target;
 mod trouble;
+mod turn;
 mod version;
 mod vfs;
 

@@ -11,7 +11,9 @@ mod idle;
 mod line;
 mod replica;
 mod trail;
+mod turns;
 mod wait;
+mod writers;
 
 use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,6 +33,7 @@ use early::Forecast;
 use line::Line;
 pub use line::Probe;
 use replica::OwnPages;
+use turns::Turns;
 use wait::WaitConnection;
 
 /// The access of a statement that commits by itself, and shows no row before that.
@@ -94,6 +97,7 @@ pub struct Link {
     read_ahead: ReadAhead,
     own: OwnPages,
     forecast: Forecast,
+    turns: Turns,
     pub counts: Counts,
     /// The last failure, in words.
     pub trouble: String,
@@ -135,6 +139,7 @@ impl Link {
             read_ahead: ReadAhead::default(),
             own: OwnPages::default(),
             forecast: Forecast::default(),
+            turns: Turns::default(),
             counts: Counts::default(),
             trouble: String::new(),
         })
@@ -150,7 +155,7 @@ impl Link {
     }
 
     pub fn version(&self) -> Option<Version> {
-        self.version
+        if self.turns.is_joined() { self.turns.version() } else { self.version }
     }
 
     pub fn cached_bytes(&self) -> usize {
@@ -171,12 +176,12 @@ impl Link {
 
     /// Keeps the leader from taking the transaction for an idle one while the probe shows work. `None` ends that.
     pub fn watch(&self, probe: Option<Probe>) {
-        self.line.watch(probe);
+        self.on_line(|line| line.watch(probe));
     }
 
     /// SQLite reads or writes a page: that is work too.
     pub fn note_use(&self) {
-        self.line.note_use();
+        self.on_line(Line::note_use);
     }
 
     /// Fails in a process that was forked since: the connection belongs to the parent.
@@ -203,6 +208,9 @@ impl Link {
     /// Begins a transaction. A leader that was lost since the last one is replaced, and so is the connection of a parent
     /// process.
     pub fn begin(&mut self, access: Access, wait: Duration) -> Result<(), Trouble> {
+        if self.turns.is_joined() {
+            return Err(turns::left());
+        }
         if access != Access::Upgrade && !self.is_own() {
             (self.line, self.forecast) = (Line::new(std::process::id()), Forecast::default());
             self.drop_connection();
@@ -297,6 +305,9 @@ impl Link {
 
     /// The image of a page of the version in hand.
     pub fn page(&mut self, page: u32) -> Result<&[u8], Trouble> {
+        if self.turns.is_joined() {
+            return self.page_in_turn(page);
+        }
         if self.cache.get(page).is_none() && !self.fetch_from_replica(page) {
             self.fetch(page)?;
         }
@@ -353,6 +364,9 @@ impl Link {
 
     /// Gives the write lock back. Fails if the version was hidden until now, and is lost.
     pub fn end(&mut self) -> Result<(), Trouble> {
+        if self.turns.is_joined() {
+            return self.leave_turn(None);
+        }
         let (hidden, base) = (self.is_hidden(), self.version);
         self.access = Access::Read;
         // Whoever lost the connection has reported that.
@@ -370,6 +384,7 @@ impl Link {
 
     /// No transaction is open: the leader need not keep the version in hand. This takes no round trip.
     pub fn release(&mut self) {
+        self.turns.handle_release();
         if self.line.claim_reserved() {
             let _nothing_was_hidden = self.end();
         }
@@ -396,6 +411,7 @@ impl Link {
         }
         self.keep(set);
         self.can_release = set.identity.is_some();
+        self.turns.handle_version(set);
         self.version = Some(set.into());
         self.extend_trail(set);
     }
@@ -421,6 +437,7 @@ impl Link {
 
     fn drop_connection(&mut self) {
         self.line.set(None);
+        self.turns.handle_connection(false);
         self.can_release = false;
         self.forget();
     }

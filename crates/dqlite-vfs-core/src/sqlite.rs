@@ -167,6 +167,24 @@ unsafe fn writes_alone(db: *mut ffi::sqlite3) -> bool {
     }
 }
 
+/// Whether exactly one statement of the connection is running. An open blob counts as one.
+///
+/// # Safety
+/// As for [`intent`].
+pub unsafe fn runs_one_statement(db: *mut ffi::sqlite3) -> bool {
+    let Some(Functions { next_stmt: Some(next), stmt_busy: Some(is_busy), .. }) =
+        table().filter(|_| !db.is_null())
+    else {
+        return false;
+    };
+    // SAFETY: as in `intent`.
+    unsafe {
+        let after = |last| Some(next(db, last)).filter(|it| !it.is_null());
+        let statements = std::iter::successors(after(ptr::null_mut()), |last| after(*last));
+        statements.filter(|it| is_busy(*it) != 0).count() == 1
+    }
+}
+
 /// The names of a connection's databases.
 ///
 /// # Safety

@@ -1,6 +1,7 @@
 //! Version: one state of a database as a leader has named it, and whether another leader has the same state.
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dqlite_wire::{Identity, PageSet};
 
@@ -58,6 +59,14 @@ impl Version {
     /// Where the leader's log stood, for questions about later entries.
     pub fn position(&self) -> (u64, Option<Identity>) {
         (self.applied, self.identity)
+    }
+
+    /// This version with the changes of a turn, which no leader has named: its number is one that none reaches. It
+    /// keeps the identity, by which the schema cookie is trusted.
+    pub fn changed_in_turn(&self, n_pages: u32) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(1 << 63);
+        let id = (self.id.0, NEXT.fetch_add(1, Ordering::Relaxed));
+        Self { id, entry: 0, n_pages, ..*self }
     }
 
     /// Whether it is known to have been committed.

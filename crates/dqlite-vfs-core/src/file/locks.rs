@@ -73,6 +73,10 @@ impl MainFile {
             Intent::Read if self.link()?.is_fresh() => {}
             Intent::Read => self.begin(Access::Read, program)?,
             Intent::Deferred => self.link()?.begin_deferred()?,
+            Intent::Write { shows_no_row: true } if self.exclusive.is_none() => {
+                self.while_busy(program, |file| file.link()?.begin_autocommit(TRY))?;
+                self.writer = true;
+            }
             Intent::Write { shows_no_row } => {
                 // First, so that the holder does not wait for one who waits for it.
                 self.exclude_others(program)?;
@@ -139,6 +143,13 @@ impl MainFile {
                 }
                 outcome => return outcome,
             }
+        }
+    }
+
+    /// SQLite is about to commit or to give up a lock.
+    pub fn note_statement_end(&mut self, reads_on: impl FnOnce() -> bool) {
+        if let Some(link) = &mut self.link {
+            link.note_statement_end(reads_on);
         }
     }
 

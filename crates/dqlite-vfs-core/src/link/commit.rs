@@ -1,6 +1,5 @@
 //! Commits of a link, and what becomes of one whose leader is lost.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -10,20 +9,34 @@ use super::line::Early;
 use super::{COMMITS, HIDDEN, Link, Resumed, is_another_leaders, now};
 use crate::platform::Uptime;
 use crate::trouble::{Trouble, code};
+use crate::turn::Pages;
 use crate::version::Version;
 
 /// How often a transaction that was lost with its leader is offered to the next one: it may be the reason.
 pub(super) const OFFERS_MAX: u32 = 3;
 
 impl Link {
-    /// Replaces pages. Afterwards the new version is in hand.
-    pub fn commit(&mut self, n_pages: u32, pages: BTreeMap<u32, Box<[u8]>>) -> Result<(), Trouble> {
+    /// Replaces pages. Afterwards the new version is in hand, unless it is lost or stays with a turn.
+    pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), Trouble> {
+        if self.turns.is_joined() {
+            return self.leave_turn(Some((n_pages, pages)));
+        }
+        self.send_commit(n_pages, pages, false)
+    }
+
+    /// Commits on the link's own connection. Even with `keeps_lock`, the lock may be lost with the leader.
+    pub(super) fn send_commit(
+        &mut self,
+        n_pages: u32,
+        pages: Pages,
+        keeps_lock: bool,
+    ) -> Result<(), Trouble> {
         self.check_own()?;
-        self.offer(n_pages, pages, OFFERS_MAX)
+        self.offer(n_pages, pages, keeps_lock, OFFERS_MAX)
     }
 
     /// Commits, with so many further offers if the leader is lost meanwhile.
-    fn offer(&mut self, n_pages: u32, pages: BTreeMap<u32, Box<[u8]>>, offers: u32) -> Result<(), Trouble> {
+    fn offer(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool, offers: u32) -> Result<(), Trouble> {
         let mut id = [0; 16];
         let Ok(()) = getrandom::fill(&mut id) else {
             return Err(Trouble::new(code::IOERR, "no random numbers"));
@@ -33,7 +46,11 @@ impl Link {
         let images = pages.iter().map(|(page, image)| (*page, &**image));
         let next = self.expects_next().then_some(HIDDEN);
         let mut is_next_due = false;
+        let keeps_lock = keeps_lock && self.turns.is_offered();
         let answer = self.line.ask(|leader| {
+            if keeps_lock {
+                return leader.flush_pages(id, n_pages, images);
+            }
             let Some(next) = next else { return leader.commit_pages(id, n_pages, images) };
             let answer = leader.commit_pages_and_begin(id, n_pages, images, next);
             is_next_due = matches!(answer, Ok(_) | Err(Error::Refused { .. }));
@@ -44,6 +61,9 @@ impl Link {
         }
         let error = match answer.ok_or_else(|| self.lost())? {
             Ok(set) => {
+                if keeps_lock {
+                    self.access = Access::Write { shows_no_row: false };
+                }
                 self.forecast.handle_commit(Instant::now());
                 self.own.trail.note_changed(pages.keys().copied());
                 self.take(&set);
@@ -75,7 +95,7 @@ impl Link {
             let text = format!("not committed, and each leader that got it was lost: {error}");
             return Err(self.failed(Trouble::new(code::IOERR, text)));
         }
-        self.offer_again(base, n_pages, pages, &error, offers - 1)
+        self.offer_again(base, n_pages, pages, keeps_lock, &error, offers - 1)
     }
 
     /// A commit succeeded that began at `asked`, when `COMMITS` was `before`. If another connection of this process has
@@ -93,12 +113,13 @@ impl Link {
         &mut self,
         base: Option<Version>,
         n_pages: u32,
-        pages: BTreeMap<u32, Box<[u8]>>,
+        pages: Pages,
+        keeps_lock: bool,
         error: &Error,
         offers: u32,
     ) -> Result<(), Trouble> {
         if self.begin_again(base, true)? == Resumed::Same {
-            return self.offer(n_pages, pages, offers);
+            return self.offer(n_pages, pages, keeps_lock, offers);
         }
         let text = format!("not committed, and another program has written since: {error}");
         Err(self.failed(Trouble::new(code::BUSY_SNAPSHOT, text)))

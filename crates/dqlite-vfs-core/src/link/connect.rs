@@ -45,6 +45,7 @@ impl Link {
             let limit = if is_reported { left } else { left.min(CONNECT) };
             match self.cluster.leader(limit).and_then(|leader| self.open_on(leader)) {
                 Ok(connection) => {
+                    self.turns.handle_connection(connection.offers_flush());
                     self.line.set(Some(connection));
                     self.counts.connects += 1;
                     return Ok(());

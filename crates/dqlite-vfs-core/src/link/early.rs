@@ -63,6 +63,10 @@ impl Forecast {
         (self.conflict, self.credit) = (Some(now), self.credit.max(1));
     }
 
+    pub(super) fn has_streak(&self) -> bool {
+        self.streak >= STREAK_MIN
+    }
+
     pub(super) fn expects_write(&self, now: Instant) -> bool {
         self.credit > 0 || self.has_recent_conflict(now)
     }
@@ -156,12 +160,15 @@ impl Link {
         true
     }
 
+    /// The link serves a turn, whose begin ends a lock that was taken early.
+    pub(super) fn stop_early_locks(&mut self) {
+        self.forecast = Forecast::default();
+        self.line.claim_next();
+    }
+
     /// Whether to ask for the next statement's lock along with the commit of the open transaction.
     pub(super) fn expects_next(&mut self) -> bool {
-        self.forecast.streak >= STREAK_MIN
-            && self.can_release
-            && self.releases()
-            && self.line.may_lock_early()
+        self.forecast.has_streak() && self.can_release && self.releases() && self.line.may_lock_early()
     }
 }
 

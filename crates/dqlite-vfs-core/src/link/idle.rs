@@ -26,7 +26,9 @@ impl Link {
     }
 
     /// Keeps the link for a later connection of this process.
-    pub fn close(self) {
+    pub fn close(mut self) {
+        // First: this may close the links of turns.
+        self.turns.handle_close();
         let mut idle = links();
         if self.is_connected() && self.is_own() {
             Self { trouble: String::new(), ..self }.keep_in(&mut idle);

@@ -59,6 +59,14 @@ impl File {
         let db = unsafe { db.as_ref() }.copied().unwrap_or(ptr::null_mut());
         Some((file, Caller { db, busy: *busy, is_shared: *is_shared }))
     }
+
+    /// SQLite is about to commit or to give up a lock. Only another statement would read afterwards.
+    fn note_statement_end(&mut self) {
+        if let Some((file, caller)) = self.main() {
+            // SAFETY: this runs within a method of the connection's main file.
+            file.note_statement_end(|| caller.is_shared || !unsafe { sqlite::runs_one_statement(caller.db) });
+        }
+    }
 }
 
 impl Program for Caller {
@@ -267,6 +275,7 @@ unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, number: c_int) -> c_int 
 
 unsafe extern "C" fn unlock(file: *mut ffi::sqlite3_file, number: c_int) -> c_int {
     let body = |file: &mut File| {
+        file.note_statement_end();
         if let File::Main { file, .. } = file {
             file.unlock(level(number));
         }
@@ -293,7 +302,11 @@ unsafe extern "C" fn file_control(
         // SAFETY: an open file, and an array of three texts, as SQLite documents it.
         return unsafe { handle_pragma(file, argument.cast()) };
     }
+    let commits = [ffi::SQLITE_FCNTL_SYNC, ffi::SQLITE_FCNTL_COMMIT_PHASETWO].contains(&operation);
     let body = |raw: &mut File| {
+        if commits {
+            raw.note_statement_end();
+        }
         if let (ffi::SQLITE_FCNTL_SYNC, Some((file, caller))) = (operation, raw.main()) {
             return code(file, |file| file.commit(&caller));
         }
@@ -327,7 +340,6 @@ unsafe extern "C" fn file_control(
         }
     };
     // A panic may come after the commit was sent, and `Outcome` takes the plain code for a safe retry.
-    let commits = [ffi::SQLITE_FCNTL_SYNC, ffi::SQLITE_FCNTL_COMMIT_PHASETWO].contains(&operation);
     let failure =
         if commits && crate::host::get().is_some() { trouble::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
     // SAFETY: SQLite passes an open file.
