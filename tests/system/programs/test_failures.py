@@ -35,6 +35,27 @@ def test_killed_leaders_lose_no_write_and_disturb_no_reader(three, programs, siz
     assert sorted(programs.run("sqlite3", database, "SELECT n FROM t").stdout.split()) == sorted(acknowledged)
 
 
+@pytest.mark.lasts(10)
+def test_threads_that_share_commits_are_told_the_truth_when_leaders_are_killed(three, programs, size):
+    database = programs.stub("shared")
+    programs.output("sqlite3", database, "CREATE TABLE t(name UNIQUE, before, slept)")
+    writers = [Worker(programs, f"threads{number}", "threads.py", database) for number in range(2)]
+    for kills in range(size("kills", 2) + 1):
+        if kills:
+            (killed := three.leader()).kill()
+            three.leader()
+            three.start(killed)
+        for writer in writers:
+            writer.wait_for_more(60)
+    told = {name: (outcome, int(start), int(end)) for writer in writers for name, outcome, start, end in map(str.split, writer.finish())}
+    assert programs.output("sqlite3", database, "PRAGMA integrity_check; SELECT count(*) FROM t WHERE before != rowid - 1").split() == ["ok", "0"]
+    stored, last_start = programs.output("sqlite3", database, "SELECT name FROM t ORDER BY rowid").split(), 0
+    assert set() < {name for name in told if told[name][0] == "ok"} <= set(stored)
+    for outcome, start, end in map(told.get, stored):
+        assert outcome == "unknown" or (outcome == "ok" and last_start < end)
+        last_start = max(last_start, start)
+
+
 def test_certificates_come_from_the_stub_or_the_environment(cluster, server, programs, folder):
     def pair(number):
         return "--cert", f"certs/{number}.crt", "--key", f"certs/{number}.key"
