@@ -1,6 +1,7 @@
 //! The options of a node that a program embeds: its defaults, and the comparison with a node that runs already.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
@@ -77,6 +78,9 @@ impl Options {
 /// Keeps a process without options from creating an empty cluster where another has tried to join or to restore. The
 /// directory has no options before such a start succeeds.
 pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
+    if matches!(plan.start, Start::NewCluster | Start::Join) {
+        check_root(&plan.directory)?;
+    }
     let marker = plan.directory.join(EMBED).join(EXPECTS_DATA);
     match plan.start {
         Start::NewCluster if restore_source::option(&plan.settings.options).is_none() => ensure!(
@@ -89,6 +93,18 @@ pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
         Start::NewCluster | Start::Join => files::replace(&marker, b"", 0o600)?,
         Start::TakeOver(..) | Start::Again => {}
     }
+    Ok(())
+}
+
+/// Keeps root from filling another user's directory with files that this user could not open.
+fn check_root(directory: &Path) -> anyhow::Result<()> {
+    let owner = directory.metadata()?.uid();
+    ensure!(
+        owner == 0 || !rustix::process::geteuid().is_root(),
+        "{} belongs to user {owner}, who could not open root's files: run this with sudo -u '#{owner}', or use a new \
+         subdirectory for a node of root",
+        directory.display()
+    );
     Ok(())
 }
 
