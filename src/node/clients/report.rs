@@ -9,7 +9,7 @@ use crate::codec::client::verify::Check;
 use crate::codec::identity::ClusterIdentity;
 use crate::consensus::Consensus;
 use crate::engine::Databases;
-use crate::node::config::CoreConfig;
+use crate::node::config::{CoreConfig, PagesAccess};
 use crate::node::stats::NodeStats;
 use crate::roles::Targets;
 use crate::session::{Access, Reply, Session};
@@ -103,6 +103,12 @@ impl NodeReport<'_> {
         );
         report.add(item::LOST_INDEX, consensus.lacks().map(|(_, index)| index.0));
         report.add(item::SQLITE_EXTENSIONS, config.sqlite_extensions.map(str::to_owned));
+        let pages = match config.settings.pages {
+            PagesAccess::Off => "off",
+            PagesAccess::Read => "read",
+            PagesAccess::Write => "write",
+        };
+        report.add(item::PAGES, pages.to_owned());
         // A new node takes its own targets from these.
         if let Some(Targets { voters, standbys }) = self.targets {
             report.add(item::TARGET_VOTERS, voters);

@@ -109,6 +109,16 @@ fn findings_of_leader(mut leader: Connection, own: &Report, directory: &Path) ->
     if report.get(item::ID) != own.get(item::ID) {
         found.extend(health.own.iter().map(|problem| format!("the leader {problem}")));
     }
+    // Before release 6, nodes do not report the option.
+    match report.get(item::PAGES).filter(|pages| pages != "write") {
+        Some(pages) => {
+            found.push(format!("the leader runs with --pages {pages}, and programs need --pages write"))
+        }
+        None if leader.has_extensions()? => {}
+        None => {
+            found.push("the leader is a node of the C library, which serves no pages to programs".to_owned())
+        }
+    }
     for (id, problem) in &health.members {
         found.extend(members.iter().find(|it| it.id == *id).map(|it| format!("{} {problem}", it.address)));
     }
