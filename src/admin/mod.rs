@@ -7,6 +7,7 @@ pub mod digest;
 pub mod directory;
 pub mod export;
 pub mod failure;
+mod fork;
 mod identity;
 pub mod inspect;
 pub mod member;
@@ -18,10 +19,11 @@ pub mod server;
 pub mod server_files;
 
 pub use failure::{AdminError, Code};
+pub use fork::try_hold_process_locks;
 pub use node::Node;
 pub use server::ManagedServer;
 
-pub use crate::base::{Index, NodeId, sql_tokens};
+pub use crate::base::{Index, NodeId, ProcessMutex, sql_tokens};
 pub use crate::runtime::access::{LocalNode, unlocked_writer};
 pub use crate::runtime::event_loop::WriteGate;
 pub use crate::runtime::local_reads::{CommitMark, LocalReader, LocalReplica, LocalVersion};

@@ -8,17 +8,18 @@
 //! Pages of zeros share one buffer. A SQLite that was built to erase deleted data writes them for all pages
 //! of a dropped table.
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
+use super::fork_safe::{ProcessMutex, ProcessOnce};
 use super::limits::FREE_PAGES_MAX;
-use super::mutex::lock;
 
 /// The size of pages. Others are rare, and left to the system.
 pub const BUFFER_BYTES: usize = 4096;
 
-static FREE: Mutex<Free> = Mutex::new(Free { process: 0, users: 0, buffers: Vec::new(), freed: 0 });
+static FREE: ProcessMutex<Free> =
+    ProcessMutex::new(Free { process: 0, users: 0, buffers: Vec::new(), freed: 0 });
 
-static ZEROS: LazyLock<Arc<[u8]>> = LazyLock::new(|| Arc::from([0; BUFFER_BYTES].as_slice()));
+static ZEROS: ProcessOnce<Arc<[u8]>> = ProcessOnce::empty();
 
 #[derive(Default)]
 struct Free {
@@ -57,7 +58,7 @@ impl Free {
 }
 
 fn free() -> MutexGuard<'static, Free> {
-    lock(&FREE)
+    FREE.lock()
 }
 
 /// A user of the pool: buffers are kept as long as there is one.
@@ -118,13 +119,18 @@ pub fn filled_by<E>(fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc
 /// The buffer that all pages of zeros share.
 #[must_use]
 pub fn zeros() -> Arc<[u8]> {
-    Arc::clone(&ZEROS)
+    Arc::clone(shared_zeros())
+}
+
+fn shared_zeros() -> &'static Arc<[u8]> {
+    ZEROS.get_or_init(|| Arc::from([0; BUFFER_BYTES].as_slice()))
 }
 
 /// Whether all bytes are zero. Quick for [`zeros`], and for pages in use, which almost always begin with other bytes.
 #[must_use]
 pub fn is_zero(bytes: &[u8]) -> bool {
-    std::ptr::eq(bytes, &**ZEROS) || bytes.chunks(BUFFER_BYTES).all(|chunk| ZEROS.starts_with(chunk))
+    let zeros: &[u8] = shared_zeros();
+    std::ptr::eq(bytes, zeros) || bytes.chunks(BUFFER_BYTES).all(|chunk| zeros.starts_with(chunk))
 }
 
 /// Drops a reference to a buffer, which is kept if it was the last one.

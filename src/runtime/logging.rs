@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
+use crate::base::ProcessOnce;
 use crate::codec::RELEASE;
 pub use queue::WhenFull;
 
@@ -134,10 +135,10 @@ impl Log for Stderr {
     }
 
     fn log(&self, record: &Record<'_>) {
-        static FIRST_LINE: Once = Once::new();
+        static FIRST_LINE: ProcessOnce<()> = ProcessOnce::empty();
         if self.enabled(record.metadata()) {
             // Not before there is a log: a start that is refused at once prints only the reason.
-            FIRST_LINE.call_once(write_release);
+            FIRST_LINE.get_or_init(write_release);
             write(record);
         }
     }

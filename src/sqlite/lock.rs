@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, Thread, ThreadId};
 
-use crate::base::lock;
+use crate::base::mutex::{lock, try_lock};
 
 /// After so many yields, counted while others wait, a statement is a long one. They lie 1 to 50 us apart.
 const SHORT_YIELDS: u32 = 16;
@@ -114,6 +114,11 @@ impl FairLock {
     pub fn try_enter(&self) -> Option<Held<'_>> {
         let taken = take(&mut self.state());
         taken.then(|| Held { lock: self, thread_bound: PhantomData })
+    }
+
+    /// Keeps a free lock free, without letting threads queue: a forked child would hand the lock to one that it lacks.
+    pub fn try_keep_free(&self) -> Option<impl Sized> {
+        try_lock(&self.state).filter(|state| state.owner.is_none())
     }
 
     /// Lets waiting threads go first, if this thread holds the lock and it is their turn; else does nothing.

@@ -23,6 +23,7 @@ mod repeatable;
 mod rules;
 mod stack;
 mod statements;
+mod static_mutexes;
 mod stmt;
 pub mod threads;
 mod value;

@@ -6,16 +6,18 @@
 //! one relaxed load.
 #![expect(unsafe_code, reason = "configures and probes SQLite")]
 
+use std::any::Any;
 use std::ffi::c_int;
 use std::fmt;
 use std::ptr;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock};
 
 use libsqlite3_sys as ffi;
 
 use super::lock::{FairLock, Held};
-use crate::base::lock;
+use super::static_mutexes;
+use crate::base::ProcessMutex;
 
 /// The operator's setting for SQLite's threading mode: `LIBDQLITE_SQLITE_THREADS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +80,7 @@ impl std::error::Error for ThreadsError {}
 
 static MODE: OnceLock<Mode> = OnceLock::new();
 /// Held while [`MODE`] is being decided.
-static DECIDING: Mutex<()> = Mutex::new(());
+static DECIDING: ProcessMutex<()> = ProcessMutex::new(());
 /// The `locked` of [`MODE`], readable in one load.
 static LOCKED: AtomicBool = AtomicBool::new(false);
 static LOCK: FairLock = FairLock::new();
@@ -97,7 +99,7 @@ pub fn initialise(setting: Setting) -> Result<Mode, ThreadsError> {
     if let Some(mode) = mode() {
         return Ok(mode);
     }
-    let _alone = lock(&DECIDING);
+    let _alone = DECIDING.lock();
     if let Some(mode) = mode() {
         return Ok(mode);
     }
@@ -114,7 +116,7 @@ pub fn initialise(setting: Setting) -> Result<Mode, ThreadsError> {
 /// Returns whether that was done, now or before: it is impossible once SQLite is in use.
 pub fn disable_memory_statistics() -> bool {
     static IS_DONE: OnceLock<bool> = OnceLock::new();
-    let _alone = lock(&DECIDING);
+    let _alone = DECIDING.lock();
     let off: c_int = 0;
     // SAFETY: this option takes an int. If SQLite is in use after all, it returns 21 and changes nothing.
     let configure = || unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MEMSTATUS, off) };
@@ -140,6 +142,16 @@ pub fn try_enter() -> Option<Guard> {
     } else {
         Some(Guard(None))
     }
+}
+
+/// Keeps all threads away from SQLite's global state. `None` if one is using it.
+#[must_use]
+pub fn try_hold_for_fork() -> Option<impl Any> {
+    let mutexes = match mode() {
+        Some(Mode { single: false, .. }) => Some(static_mutexes::try_hold_all()?),
+        Some(_) | None => None,
+    };
+    Some((mutexes, LOCK.try_keep_free()?))
 }
 
 /// Progress of SQLite while threads wait for the lock: the number changes whenever one gets in.

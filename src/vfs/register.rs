@@ -8,7 +8,6 @@
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr::null_mut;
-use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use libsqlite3_sys as ffi;
@@ -17,6 +16,7 @@ use super::control::{Staged, staging, take_binding};
 use super::main_file::MainFile;
 use super::raw::{File, RawFile, journal_of};
 use super::temp::{BUDGET, TempFile, UNDO_BUDGET};
+use crate::base::ProcessOnce;
 
 /// The name under which SQLite knows this VFS.
 pub const VFS_NAME: &CStr = c"dqlite-rs";
@@ -41,7 +41,7 @@ const TEMPORARY: c_int = ffi::SQLITE_OPEN_TEMP_DB
 /// # Errors
 /// SQLite's result code.
 pub fn register() -> Result<(), i32> {
-    static OUTCOME: OnceLock<c_int> = OnceLock::new();
+    static OUTCOME: ProcessOnce<c_int> = ProcessOnce::empty();
     let code = *OUTCOME.get_or_init(|| {
         let vfs = Box::leak(Box::new(table()));
         // SAFETY: the table is complete, and leaked: SQLite keeps the pointer and links it into its list.

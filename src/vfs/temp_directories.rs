@@ -4,12 +4,12 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use crate::base::lock;
+use crate::base::ProcessMutex;
 use crate::platform;
 
-static FALLBACKS: Mutex<Vec<Arc<Path>>> = Mutex::new(Vec::new());
+static FALLBACKS: ProcessMutex<Vec<Arc<Path>>> = ProcessMutex::new(Vec::new());
 
 /// Allows temporary files in a data directory until it is dropped.
 #[derive(Debug)]
@@ -20,14 +20,14 @@ impl TempFallback {
     pub fn new(directory: &Path) -> Self {
         // The host may change its working directory.
         let directory: Arc<Path> = std::path::absolute(directory).as_deref().unwrap_or(directory).into();
-        lock(&FALLBACKS).push(Arc::clone(&directory));
+        FALLBACKS.lock().push(Arc::clone(&directory));
         Self(directory)
     }
 }
 
 impl Drop for TempFallback {
     fn drop(&mut self) {
-        lock(&FALLBACKS).retain(|directory| !Arc::ptr_eq(directory, &self.0));
+        FALLBACKS.lock().retain(|directory| !Arc::ptr_eq(directory, &self.0));
     }
 }
 
@@ -38,7 +38,7 @@ impl Drop for TempFallback {
 pub fn unlinked_file() -> io::Result<File> {
     let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
     let usual = ["/var/tmp", "/tmp", "."].into_iter().map(PathBuf::from);
-    let fallbacks = lock(&FALLBACKS).clone();
+    let fallbacks = FALLBACKS.lock().clone();
     let mut outcome = Err(io::ErrorKind::NotFound.into());
     for directory in named.chain(usual).map(Arc::from).chain(fallbacks) {
         outcome = platform::unlinked_file(&directory);

@@ -84,8 +84,7 @@
 //! ```
 //!
 //! In a forked child, an inherited handle is only a client: it neither stops the node nor takes over. As always with
-//! SQLite, the child must open connections of its own.
-//! Fork while the node is idle, since its threads may otherwise hold a mutex of SQLite.
+//! SQLite, the child must open connections of its own. The node may be busy during the fork.
 //!
 //! # In the program's process
 //!

@@ -5,14 +5,14 @@
 //! writes, and to those of other processes.
 
 use std::io::stderr;
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
 
 use super::queue::{LineQueue, WhenFull};
-use crate::base::lock;
+use crate::base::{ProcessMutex, ProcessOnce};
 use crate::platform::with_signals_blocked;
 
 /// How long [`flush`] waits for the reader.
@@ -21,7 +21,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between attempts where another process has made stderr non-blocking.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
+static STATE: ProcessOnce<ProcessMutex<State>> = ProcessOnce::empty();
 static CHANGED: Condvar = Condvar::new();
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl State {
 /// Starts the thread before the process can reach its limit of threads.
 pub(super) fn prepare() {
     if has_reader() {
-        lock(&STATE).start_writer();
+        lock_state().start_writer();
     }
 }
 
@@ -66,7 +66,7 @@ pub fn write(line: String, when_full: WhenFull) {
     if !has_reader() {
         return write_now(&line);
     }
-    let mut state = lock(&STATE);
+    let mut state = lock_state();
     state.start_writer();
     state.queue.push(line, when_full);
     state.offered += 1;
@@ -75,14 +75,14 @@ pub fn write(line: String, when_full: WhenFull) {
 
 /// Waits briefly for the lines so far, since the process may exit next. A reader that has stopped delays only one call.
 pub fn flush() {
-    if !lock(&STATE).is_stalled {
+    if !lock_state().is_stalled {
         flush_within(FLUSH_TIMEOUT);
     }
 }
 
 /// Waits until the lines so far are written, at most for `timeout`.
 pub fn flush_within(timeout: Duration) {
-    let mut state = lock(&STATE);
+    let mut state = lock_state();
     if state.finished == state.offered {
         return;
     }
@@ -98,7 +98,11 @@ pub fn flush_within(timeout: Duration) {
 
 /// All lines that this process has dropped.
 pub fn dropped_lines() -> u64 {
-    lock(&STATE).queue.dropped()
+    lock_state().queue.dropped()
+}
+
+fn lock_state() -> MutexGuard<'static, State> {
+    STATE.get_or_init(|| ProcessMutex::new(State::default())).lock()
 }
 
 fn has_reader() -> bool {
@@ -107,7 +111,7 @@ fn has_reader() -> bool {
 
 fn run_writer() {
     loop {
-        let waited = CHANGED.wait_while(lock(&STATE), |state| state.finished == state.offered);
+        let waited = CHANGED.wait_while(lock_state(), |state| state.finished == state.offered);
         write_queued(waited.unwrap_or_else(PoisonError::into_inner));
     }
 }
@@ -121,7 +125,7 @@ fn write_queued(mut state: MutexGuard<'_, State>) {
     for line in lines.into_iter().chain((dropped > 0).then(|| super::loss_line(dropped))) {
         write_now(&line);
     }
-    let mut state = lock(&STATE);
+    let mut state = lock_state();
     state.finished = state.finished.max(offered);
     state.is_stalled &= state.finished < state.offered;
     CHANGED.notify_all();

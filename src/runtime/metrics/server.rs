@@ -18,7 +18,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use super::http::{self, HttpRequest, HttpTarget};
 use super::text::{Exposition, label_value};
 use super::{StatsSource, table};
-use crate::base::{Time, lock};
+use crate::base::{ProcessMutex, Time, lock};
 use crate::runtime::net::listener::Listener;
 use crate::runtime::net::{ACCEPT_RETRY, Acceptor, Connection, ReadOutcome, WriteOutcome};
 use crate::runtime::os::clock::Clock;
@@ -35,7 +35,7 @@ const LISTEN: Token = Token(1);
 const FIRST_CLIENT: usize = 2;
 
 /// The endpoints of this process, by address.
-static ENDPOINTS: Mutex<BTreeMap<Vec<u8>, Endpoint>> = Mutex::new(BTreeMap::new());
+static ENDPOINTS: ProcessMutex<BTreeMap<Vec<u8>, Endpoint>> = ProcessMutex::new(BTreeMap::new());
 
 struct Endpoint {
     /// The process with the thread. One that was forked from it has neither that nor its nodes.
@@ -68,7 +68,7 @@ impl Registration {
     /// # Errors
     /// The text is not an address, or the system refuses the address.
     pub fn new(text: &str, source: StatsSource) -> Result<Self, String> {
-        let mut endpoints = lock(&ENDPOINTS);
+        let mut endpoints = ENDPOINTS.lock();
         let text = text.as_bytes().to_vec();
         if endpoints.get(&text).is_some_and(|endpoint| endpoint.process != std::process::id()) {
             // Not dropped: the handle of the thread means nothing here, or another thread.
@@ -100,7 +100,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut endpoints = lock(&ENDPOINTS);
+        let mut endpoints = ENDPOINTS.lock();
         let Some(endpoint) = endpoints.get(&self.text) else { return };
         let empty = {
             let mut sources = lock(&endpoint.shared.sources);

@@ -6,23 +6,22 @@
 //!
 //! A socket file does not linger: it would stay behind if the process ended meanwhile.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use super::Acceptor;
-use crate::base::lock;
+use crate::base::ProcessMutex;
 use crate::runtime::os::threads;
 
 /// Long enough for the other nodes of a cluster to stop one after another.
 const LINGER: Duration = Duration::from_secs(10);
 
 /// The sockets, by abstract name. No connection is accepted on them.
-static SOCKETS: Mutex<Vec<(Vec<u8>, Acceptor)>> = Mutex::new(Vec::new());
+static SOCKETS: ProcessMutex<Vec<(Vec<u8>, Acceptor)>> = ProcessMutex::new(Vec::new());
 
 /// Closes the socket later if its name is one that the kernel chooses, and else now: another process may want it.
 pub fn linger(mut acceptor: Acceptor) {
     let Some(name) = chosen_name(&mut acceptor) else { return };
-    lock(&SOCKETS).push((name.clone(), acceptor));
+    SOCKETS.lock().push((name.clone(), acceptor));
     let kept = name.clone();
     let close_later = move || {
         std::thread::park_timeout(LINGER);
@@ -35,7 +34,7 @@ pub fn linger(mut acceptor: Acceptor) {
 
 /// Closes the lingering socket with this abstract name, if there is one.
 pub(super) fn close(name: &[u8]) {
-    lock(&SOCKETS).retain(|(other, _)| other != name);
+    SOCKETS.lock().retain(|(other, _)| other != name);
 }
 
 /// The socket's abstract name, if it has five hexadecimal digits.

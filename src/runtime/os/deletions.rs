@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, PoisonError};
 
 use super::threads;
-use crate::base::lock;
+use crate::base::ProcessMutex;
 use crate::disk::real::Deletions;
 
 /// The deletions of all nodes of this process.
@@ -16,7 +16,7 @@ pub const DELETIONS: Deletions =
 static CLOSER: Closer = Closer::new();
 
 struct Closer {
-    waiting: Mutex<Waiting>,
+    waiting: ProcessMutex<Waiting>,
     /// The thread has closed all files.
     ended: Condvar,
 }
@@ -31,13 +31,13 @@ struct Waiting {
 impl Closer {
     const fn new() -> Self {
         let waiting = Waiting { files: VecDeque::new(), process: 0 };
-        Self { waiting: Mutex::new(waiting), ended: Condvar::new() }
+        Self { waiting: ProcessMutex::new(waiting), ended: Condvar::new() }
     }
 
     /// Closes the file on another thread; on this one if the system has no room for a thread.
     fn close_aside(&'static self, file: File) {
         let process = std::process::id();
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         waiting.files.push_back(file);
         if std::mem::replace(&mut waiting.process, process) == process {
             return;
@@ -49,14 +49,14 @@ impl Closer {
         }
     }
 
-    fn close_all(&self) {
+    fn close_all(&'static self) {
         while let Some(file) = self.next() {
             drop(file);
         }
     }
 
-    fn next(&self) -> Option<File> {
-        let mut waiting = lock(&self.waiting);
+    fn next(&'static self) -> Option<File> {
+        let mut waiting = self.waiting.lock();
         let file = waiting.files.pop_front();
         if file.is_none() {
             waiting.process = 0;
@@ -66,9 +66,9 @@ impl Closer {
     }
 
     /// Returns when all files are closed.
-    fn finish(&self) {
+    fn finish(&'static self) {
         let process = std::process::id();
-        let ended = self.ended.wait_while(lock(&self.waiting), |waiting| waiting.process == process);
+        let ended = self.ended.wait_while(self.waiting.lock(), |waiting| waiting.process == process);
         drop(ended.unwrap_or_else(PoisonError::into_inner));
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     use std::io::Read;
     use std::os::fd::OwnedFd;
 
-    use super::{Closer, lock};
+    use super::Closer;
 
     #[test]
     fn whatever_comes_is_closed_also_when_the_thread_has_ended_once() {
@@ -110,7 +110,7 @@ mod tests {
     fn a_process_that_was_forked_while_files_were_closed_closes_its_own() {
         static CLOSER: Closer = Closer::new();
         // As if that thread had run in the parent.
-        lock(&CLOSER.waiting).process = std::process::id() + 1;
+        CLOSER.waiting.lock().process = std::process::id() + 1;
         CLOSER.finish();
         let (mut reader, writer) = std::io::pipe().unwrap();
         CLOSER.close_aside(File::from(OwnedFd::from(writer)));

@@ -5,16 +5,16 @@
 //! Only an explicit call frees it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, PoisonError};
 use std::time::Duration;
 
 use crate::base::limits::{RECLAIM_BYTES, RECLAIM_CLOSES_PER_SECOND, RECLAIM_CONNECTIONS, RECLAIM_PAUSE};
-use crate::base::{lock, page_pool};
+use crate::base::{ProcessMutex, page_pool};
 use crate::sqlite::memory;
 
 /// The process with a thread that is returning memory; 0: none. A process that was forked meanwhile has no
 /// such thread.
-static AT_WORK: Mutex<u32> = Mutex::new(0);
+static AT_WORK: ProcessMutex<u32> = ProcessMutex::new(0);
 
 /// Never notified; only its timeout is used.
 static PAUSE: Condvar = Condvar::new();
@@ -34,7 +34,7 @@ pub fn count_closed_connection(start: impl FnOnce(fn()) -> bool) {
 fn after_many_closes() {
     loop {
         let before = CLOSED.load(Ordering::Relaxed);
-        drop(PAUSE.wait_timeout_while(lock(&AT_WORK), Duration::from_secs(1), |_| true));
+        drop(PAUSE.wait_timeout_while(AT_WORK.lock(), Duration::from_secs(1), |_| true));
         if CLOSED.load(Ordering::Relaxed).wrapping_sub(before) <= RECLAIM_CLOSES_PER_SECOND {
             break;
         }
@@ -48,7 +48,7 @@ fn after_many_closes() {
 /// thread returns them to the system. Then it pauses and looks again, for all calls that came meanwhile;
 /// those return at once. A last pass returns what the end of such a burst has freed, however little.
 pub fn after_a_drop() {
-    let mut at_work = lock(&AT_WORK);
+    let mut at_work = AT_WORK.lock();
     let process = std::process::id();
     if *at_work == process {
         return;
@@ -63,7 +63,7 @@ pub fn after_a_drop() {
         drop(at_work);
         page_pool::empty();
         memory::reclaim();
-        at_work = lock(&AT_WORK);
+        at_work = AT_WORK.lock();
         let waited = PAUSE.wait_timeout_while(at_work, RECLAIM_PAUSE, |_| true);
         (at_work, _) = waited.unwrap_or_else(PoisonError::into_inner);
     }
@@ -111,7 +111,7 @@ mod tests {
             page_pool::give_back(&mut Arc::from([1; 4096].as_slice()));
         }
         // As if that thread had run in the parent.
-        *AT_WORK.lock().unwrap() = std::process::id() + 1;
+        *AT_WORK.lock() = std::process::id() + 1;
         threads::start("test-drop", after_a_drop).unwrap();
         let clock = Clock::start();
         let deadline = clock.now().after(Duration::from_secs(60));

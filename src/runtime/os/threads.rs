@@ -7,6 +7,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use super::{memory, panics};
+use crate::base::ProcessOnce;
 use crate::base::limits::SQL_STACK_BYTES;
 use crate::base::lock;
 use crate::sqlite;
@@ -165,7 +166,7 @@ impl Calls {
 /// The processors that the process could use when it first asked.
 #[must_use]
 pub fn processors() -> usize {
-    static COUNT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
+    static COUNT: ProcessOnce<usize> = ProcessOnce::empty();
     *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 

@@ -2,8 +2,10 @@
 //!
 //! A child has copies of all descriptors, but none of the threads. If it kept the locks and the listening sockets, no
 //! process could take over while it lives. If it kept accepted connections, clients would not see the node's end.
+//! A mutex that one of those threads had would stay locked, so the forking thread takes all that the child may need.
 #![expect(unsafe_code, reason = "the standard library has no fork handlers")]
 
+use std::any::Any;
 use std::cell::Cell;
 use std::ffi::CString;
 use std::io;
@@ -12,6 +14,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use dqlite_vfs_core::OwnNode;
 use rustix::fs::{FileType, Mode, OFlags, fstat, open, stat};
@@ -28,11 +31,20 @@ const SOCKET_NAMES: [&[u8]; 2] = [b"dqlite-node-", b"dqlite-access-"];
 /// Limit for the descriptors that are tried where the system does not list them.
 const DESCRIPTORS_MAX: RawFd = 1 << 16;
 
+/// How long a fork tries to get the process's locks. Then it goes on: the forking thread may have one itself.
+const LOCKS_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCKS_PAUSE: Duration = Duration::from_micros(100);
+
 static HANDLES: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// The forking thread has the list, so that the child's copy is whole and can be unlocked.
-    static FORKING: Cell<Option<MutexGuard<'static, Vec<Entry>>>> = const { Cell::new(None) };
+    static FORKING: Cell<Option<Forking>> = const { Cell::new(None) };
+}
+
+/// What the forking thread holds, so that the child's copies are whole and can be unlocked.
+struct Forking {
+    locks: Box<dyn Any>,
+    handles: MutexGuard<'static, Vec<Entry>>,
 }
 
 struct Entry {
@@ -50,7 +62,8 @@ pub struct Registration(u64);
 impl Registration {
     pub fn new(directory: &Path) -> io::Result<Self> {
         static CODE: OnceLock<i32> = OnceLock::new();
-        // SAFETY: the handlers do not unwind, and the child's neither allocates nor waits.
+        // SAFETY: the handlers do not unwind, and the child's does not wait. It frees memory, after the allocator's own
+        // handler, which is older.
         let install = || unsafe { libc::pthread_atfork(Some(before), Some(in_parent), Some(in_child)) };
         if let code @ 1.. = *CODE.get_or_init(install) {
             return Err(io::Error::from_raw_os_error(code));
@@ -106,7 +119,18 @@ fn handles() -> MutexGuard<'static, Vec<Entry>> {
 
 extern "C" fn before() {
     // This fails only on a thread that is ending.
-    let _ = FORKING.try_with(|it| it.set(Some(handles())));
+    let _ = FORKING.try_with(|it| it.set(Some(Forking { handles: handles(), locks: process_locks() })));
+}
+
+fn process_locks() -> Box<dyn Any> {
+    let begun = Instant::now();
+    loop {
+        let locks = dqlite::admin::try_hold_process_locks();
+        if locks.is_some() || begun.elapsed() > LOCKS_TIMEOUT {
+            return Box::new((locks, dqlite_resolver::hold_for_fork()));
+        }
+        dqlite_wire::pause(LOCKS_PAUSE);
+    }
 }
 
 extern "C" fn in_parent() {
@@ -114,7 +138,8 @@ extern "C" fn in_parent() {
 }
 
 extern "C" fn in_child() {
-    let Ok(Some(mut handles)) = FORKING.try_with(Cell::take) else { return };
+    let Ok(Some(Forking { locks, mut handles })) = FORKING.try_with(Cell::take) else { return };
+    drop(locks);
     if handles.is_empty() {
         return;
     }

@@ -10,10 +10,9 @@ use std::fs;
 use std::path::Path;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, ensure};
-use dqlite::admin::{Extensions, install_extensions};
+use dqlite::admin::{Extensions, ProcessMutex, install_extensions};
 use libsqlite3_sys as ffi;
 use twox_hash::XxHash3_64;
 
@@ -21,14 +20,14 @@ type EntryPoint =
     unsafe extern "C" fn(*mut ffi::sqlite3, *mut *mut c_char, *const ffi::sqlite3_api_routines) -> c_int;
 
 /// The files of the first node that had any. The library has one list for the process.
-static INSTALLED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static INSTALLED: ProcessMutex<Vec<String>> = ProcessMutex::new(Vec::new());
 
 /// The table of SQLite's functions, which an entry point needs.
 static API: AtomicPtr<ffi::sqlite3_api_routines> = AtomicPtr::new(null_mut());
 
 /// Tries each file, and gives them to the library.
 pub fn install(paths: &[&str]) -> anyhow::Result<()> {
-    let mut installed = INSTALLED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut installed = INSTALLED.lock();
     if paths.is_empty() || *installed == paths {
         return Ok(());
     }

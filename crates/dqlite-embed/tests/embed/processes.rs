@@ -5,12 +5,16 @@ use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 use std::{env, fs, io, thread};
 
+use dqlite::admin::ProcessMutex;
 use dqlite_embed::Node;
+use rusqlite::{Connection, ffi};
 use tempfile::tempdir;
 
-use crate::support::{address, insert, open, rows, start, wait_until};
+use crate::support::{LIMIT, address, insert, open, rows, start, wait_until};
 
 const PLACE: &str = "DQLITE_TEST_EMBED_PLACE";
 
@@ -39,7 +43,7 @@ fn wait_for_test() {
 
 /// Runs `body` in a child.
 fn fork(body: impl FnOnce()) -> libc::pid_t {
-    // SAFETY: the process has one test, whose node is idle.
+    // SAFETY: the process has one test, and the node has fork handlers.
     unsafe {
         match libc::fork() {
             0 => libc::_exit(catch_unwind(AssertUnwindSafe(body)).is_err().into()),
@@ -150,4 +154,58 @@ fn in_a_forked_child_the_handle_is_only_a_client() {
     insert(&open(&node), 2);
     assert_eq!(rows(&open(&node)), [1, 2]);
     assert!(!node.is_attached());
+}
+
+/// Forks while another thread is inside `with_lock`, which the child then calls too.
+fn assert_child_gets(with_lock: impl Fn(&dyn Fn()) + Sync) {
+    let (locked, is_locked) = mpsc::channel();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            with_lock(&|| {
+                locked.send(()).unwrap();
+                // A fork that comes later passes too.
+                dqlite_wire::pause(Duration::from_millis(100));
+            });
+        });
+        is_locked.recv().unwrap();
+        let child = fork(|| {
+            // SAFETY: it only ends a child that hangs.
+            unsafe { libc::alarm(LIMIT.as_secs().try_into().unwrap()) };
+            with_lock(&|| ());
+            Connection::open_in_memory().unwrap().execute_batch("CREATE TABLE t AS SELECT random()").unwrap();
+        });
+        let mut status = -1;
+        // SAFETY: the pointer is valid.
+        assert_eq!((unsafe { libc::waitpid(child, &raw mut status, 0) }, status), (child, 0));
+    });
+}
+
+#[test]
+fn a_forked_child_gets_the_locks_that_other_threads_had() {
+    static OF_LIBRARY: ProcessMutex<()> = ProcessMutex::new(());
+    let Some(place) = other_part() else { return assert_passes_silently(spawn(tempdir().unwrap().path())) };
+    let node = start(Node::builder(&place));
+    for id in [
+        ffi::SQLITE_MUTEX_STATIC_MEM,
+        ffi::SQLITE_MUTEX_STATIC_MAIN,
+        ffi::SQLITE_MUTEX_STATIC_PRNG,
+        ffi::SQLITE_MUTEX_STATIC_VFS1,
+    ] {
+        // SAFETY: a static mutex, which the same thread leaves.
+        assert_child_gets(|meanwhile| unsafe {
+            let mutex = ffi::sqlite3_mutex_alloc(id);
+            ffi::sqlite3_mutex_enter(mutex);
+            meanwhile();
+            ffi::sqlite3_mutex_leave(mutex);
+        });
+    }
+    assert_child_gets(|meanwhile| {
+        let _held = OF_LIBRARY.lock();
+        meanwhile();
+    });
+    assert_child_gets(|meanwhile| {
+        let _held = dqlite_resolver::hold_for_fork();
+        meanwhile();
+    });
+    insert(&open(&node), 1);
 }
