@@ -34,7 +34,7 @@ check: deps
 	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check all \
 		then 'fmt test' 'crate-test check-scenarios install-test' 'deny lint go-test ffi-test'
 
-PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster embed node protocol replica resolver vfs-core wire)
+PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster embed loadable node protocol replica resolver vfs-core wire)
 BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
 # With the packages of their tests, so that both share a build.
 BUILD_EXAMPLES = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) $(PROGRAM_CRATES) --bins --examples
@@ -123,7 +123,7 @@ install-test: all
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/consumers.sh
 
 # Packages of the libraries in dist/, in the place of Debian's. Says so where they cannot be made or installed.
-package-test: shared static vfs
+package-test: shared static vfs loadable
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/packages -m shipped --numprocesses=0
 
@@ -141,7 +141,7 @@ SCENARIOS = tools/scenarios --libraries='$(DIST)' --program=$(PROGRAMS_TARGET)/d
 scenarios:
 	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=dev) scenario-test
 
-scenario-test: all
+scenario-test: all package-parts
 	$(BUILD_EXAMPLES)
 	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
 
@@ -151,7 +151,7 @@ program-test: crate-test check-scenarios
 crate-test check-scenarios: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
 
 # On the server that the Rust tests use, which saves a build.
-check-scenarios: all
+check-scenarios: all package-parts
 	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --no-run
 	$(SCENARIOS) -m check
 
@@ -164,7 +164,7 @@ crate-test: all
 
 # The scenarios marked `shipped`, on the programs in dist/, which CI builds with optimisation, and on the static server.
 .PHONY: built-programs-test
-built-programs-test: all programs
+built-programs-test: all programs package-parts
 	@tools/deps deb musl $(MUSL_TARGET) && $(SUBMAKE) PROFILE=dev static-musl
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m shipped
 

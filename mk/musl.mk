@@ -60,7 +60,7 @@ $(MUSL_DIST)/pkgconfig/%.pc: pkgconfig/%.pc.in Cargo.toml
 $(MUSL_WORK)/sqlite3.h: Cargo.lock | $(MUSL_CC)
 	@tools/sqlite-source $(MUSL_TARGET) $(@D)
 
-$(MUSL_DIST)/sqlite/libsqlite3.a: tools/musl/sqlite.c $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
+$(MUSL_DIST)/sqlite/libsqlite3.a: tools/musl/sqlite.c mk/sqlite-options.h $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
 	$(MUSL_CC) $(MUSL_CFLAGS) $(if $(filter dev,$(PROFILE)),-O0) $(CFLAGS) -I$(MUSL_WORK) -c -o $(MUSL_WORK)/sqlite3.o $<
 	$(INSTALL) -D -m 644 $(MUSL_WORK)/sqlite3.h $(@D)/sqlite3.h
 	printf '%s\n' 'Name: SQLite' 'Description: SQL database engine' 'Libs: -L$${pcfiledir} -lsqlite3' 'Cflags: -I$${pcfiledir}' \

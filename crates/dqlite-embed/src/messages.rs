@@ -22,6 +22,16 @@ pub enum MessageKind {
     Remark,
 }
 
+impl From<MessageKind> for Level {
+    fn from(kind: MessageKind) -> Self {
+        match kind {
+            MessageKind::LogInfo => Self::Info,
+            MessageKind::LogWarning | MessageKind::Warning | MessageKind::Remark => Self::Warn,
+            MessageKind::LogError => Self::Error,
+        }
+    }
+}
+
 /// Takes the messages of all nodes in the process.
 pub trait Sink: Sync {
     /// Applies `--log-level`.
@@ -59,12 +69,7 @@ impl Sink for LogCrate {
     fn configure(&self, _level: Option<u64>) {}
 
     fn write(&self, kind: MessageKind, text: &dyn Display) {
-        let level = match kind {
-            MessageKind::LogInfo => Level::Info,
-            MessageKind::LogWarning | MessageKind::Warning | MessageKind::Remark => Level::Warn,
-            MessageKind::LogError => Level::Error,
-        };
-        ::log::log!(target: "dqlite_embed", level, "{}", escape(text.to_string().as_bytes(), &[]));
+        ::log::log!(target: "dqlite_embed", Level::from(kind), "{}", escape(text.to_string().as_bytes(), &[]));
     }
 
     fn progress(&self, _what: &'static str) -> Box<dyn Progress> {

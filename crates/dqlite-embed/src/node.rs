@@ -71,18 +71,27 @@ impl Node {
 
     /// Waits until the node has a leader, has caught up and has its role, as `/readyz` reports it.
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
+        let Some(reason) = self.unready_after(timeout)? else { return Ok(()) };
+        Err(Error::new(
+            ErrorKind::TimedOut,
+            format_args!("the node is not ready after {timeout:?}: {reason}"),
+        ))
+    }
+
+    /// The same wait, which returns the bare reason: `dqlite-loadable` waits in steps.
+    #[doc(hidden)]
+    pub fn unready_after(&self, timeout: Duration) -> Result<Option<String>, Error> {
         let begun = Instant::now();
         loop {
             self.supervisor.check()?;
             let reason = match self.ask(|it| status::unready(it, timeout.saturating_sub(begun.elapsed()))) {
-                Ok(None) => return Ok(()),
+                Ok(None) => return Ok(None),
                 Ok(Some(reason)) => reason,
                 Err(error) if error.kind() == ErrorKind::Removed => return Err(error),
                 Err(error) => error.to_string(),
             };
             if begun.elapsed() >= timeout {
-                let text = format!("the node is not ready after {timeout:?}: {reason}");
-                return Err(Error::new(ErrorKind::TimedOut, text));
+                return Ok(Some(reason));
             }
             dqlite_wire::pause(READY_POLL);
         }

@@ -21,7 +21,7 @@ macro_rules! functions {
             ///
             /// # Safety
             /// `find` gives SQLite's function of a name, or null.
-            pub unsafe fn by_name(find: fn(&CStr) -> *mut c_void) -> Option<Self> {
+            pub unsafe fn by_name(find: impl Fn(&CStr) -> *mut c_void) -> Option<Self> {
                 let mut table = Self::default();
                 $(
                     let name = CStr::from_bytes_with_nul(concat!(stringify!($name), "\0").as_bytes()).ok()?;

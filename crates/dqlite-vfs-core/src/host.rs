@@ -23,8 +23,8 @@ pub fn get() -> Option<&'static Host> {
     HOST.get()
 }
 
-/// Makes the VFS the default one of the SQLite that the program links. It opens the stubs of embedded nodes, and no
-/// others. Further calls keep the first host.
+/// Makes the VFS the default one of the SQLite that the program links, unless `set_table` has named another. It opens
+/// the stubs of embedded nodes, and no others. Further calls keep the first host.
 #[cfg(feature = "linked")]
 #[expect(unsafe_code, reason = "vouches for the linked functions")]
 pub fn register_linked(host: Host) -> Result<(), String> {
@@ -33,7 +33,7 @@ pub fn register_linked(host: Host) -> Result<(), String> {
     let _held_even_if_poisoned = REGISTERING.lock();
     HOST.get_or_init(|| host);
     // SAFETY: the linker has bound these functions for the life of the process.
-    if !unsafe { crate::set_table(crate::Functions::linked()) } {
+    if crate::sqlite::table().is_none() && !unsafe { crate::set_table(crate::Functions::linked()) } {
         return Err("one SQLite in a process expected, found a second one".to_owned());
     }
     match crate::register() {

@@ -38,7 +38,7 @@ def test_an_upgrade_and_the_way_back(packages, system, cluster, folder):
     with demo.outliving_its_library():
         system.return_to_debians_library()
     assert system.versions() == debians
-    check_programs(system, ours + named(packages, "dqlite-node", "dqlite-run", "dqlite-doc"))
+    check_programs(system, ours + named(packages, "dqlite-node", "dqlite-run", "libsqlite3-mod-dqlite", "dqlite-doc"))
 
 
 @pytest.mark.soak
@@ -62,7 +62,7 @@ def version(file):
 
 
 def check_programs(system, files):
-    """The packages of the programs: dqlite-node and dqlite-run, and their manual."""
+    """The packages of the programs: dqlite-node, dqlite-run and the loadable library, and their manual."""
     # Scripts of packages talk to systemd where it runs: here to this, which writes down what they say.
     os.makedirs(f"{system.folder}/run/systemd/system", exist_ok=True)
     os.mkdir(f"{system.folder}/systemd")
@@ -88,6 +88,8 @@ def check_programs(system, files):
         assert (units, "invoke" in script.read()) == ([], False), "nothing is enabled, and nothing started"
     assert "systemctl --system daemon-reload\n" in system.run("cat", "/systemd/calls")[1], "systemd reads the units anew"
     assert system.run("dqlite-run", "sh", "-c", "grep --quiet libdqlitevfs /proc/self/maps && echo yes") == (0, "yes\n"), "dqlite-run preloads its library"
+    loaded = system.run("env", "LD_PRELOAD=libdqliteembed.so", "grep", "--quiet", "libdqliteembed", "/proc/self/maps")
+    assert loaded == (0, ""), "the loadable library is found by its name, and has all that it needs"
     system.return_to_debians_library(*beside_systemd)
     kept = [name for name in ("dqlite-node", "dqlite-run") if "ok installed" in system.run("dpkg-query", "--status", name)[1]]
     assert kept == ["dqlite-node", "dqlite-run"], "both stay when Debian's library comes back"

@@ -108,7 +108,7 @@ impl Builder {
         let begun = Instant::now();
         let options = self.parse().map_err(|error| Error::new(ErrorKind::InvalidOption, error))?;
         Node::start(&self.directory, options, &|reason| {
-            if self.cancellation.0.load(Ordering::Relaxed) {
+            if self.cancellation.is_cancelled() {
                 return Err(Error::new(
                     ErrorKind::Cancelled,
                     format_args!("the start was cancelled: {reason}"),
@@ -165,5 +165,11 @@ impl Cancellation {
     /// Makes all starts with it fail, now and later. A signal handler may call this.
     pub fn cancel(&self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`cancel`](Self::cancel) was called on it or on a clone.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
     }
 }

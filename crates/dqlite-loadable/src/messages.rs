@@ -1,0 +1,42 @@
+//! The log, on the standard error: the program cannot reach this library's `log` crate.
+
+use std::fmt::Display;
+
+use dqlite::admin::{LogFormat, install_log};
+use dqlite_embed::messages::progress::Progress;
+use dqlite_embed::messages::{MessageKind, Sink};
+use log::{Level, LevelFilter};
+
+/// The default level, numbered as in `LIBDQLITE_TRACE`.
+const WARN: u64 = 3;
+
+/// The first call decides.
+pub fn install() {
+    install_log(std::env::var_os("LIBDQLITE_TRACE").is_none().then_some(WARN), LogFormat::Plain);
+    dqlite_embed::messages::install(&LibraryLog);
+}
+
+struct LibraryLog;
+
+impl Progress for LibraryLog {}
+
+impl Sink for LibraryLog {
+    fn configure(&self, level: Option<u64>) {
+        log::set_max_level(match level {
+            None => return,
+            Some(0) => LevelFilter::Trace,
+            Some(1) => LevelFilter::Debug,
+            Some(2) => LevelFilter::Info,
+            Some(WARN) => LevelFilter::Warn,
+            Some(_) => LevelFilter::Error,
+        });
+    }
+
+    fn write(&self, kind: MessageKind, text: &dyn Display) {
+        log::log!(target: "dqlite", Level::from(kind), "{text}");
+    }
+
+    fn progress(&self, _what: &'static str) -> Box<dyn Progress> {
+        Box::new(Self)
+    }
+}

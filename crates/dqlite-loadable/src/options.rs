@@ -1,0 +1,67 @@
+//! The options of a node and of a database, from JSON objects.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use dqlite_embed::{Builder, ErrorKind, Node};
+use serde_json::{Map, Value};
+
+use crate::value::{Argument, Failure, duration};
+
+pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Builder, Failure> {
+    // The start may run later, when the program has changed its working directory.
+    let directory = std::path::absolute(OsStr::from_bytes(directory.bytes("directory")?))
+        .map_err(|error| Failure::Node(ErrorKind::Directory, format!("cannot use the directory: {error}")))?;
+    entries(options)?.try_fold(Node::builder(directory), |builder, (name, value)| {
+        Ok(match name.as_str() {
+            "timeout" => {
+                let limit = value.as_f64().and_then(duration);
+                builder.timeout(
+                    limit.ok_or_else(|| invalid(format!("timeout: seconds expected, found {value}")))?,
+                )
+            }
+            "config" => builder.config(text(&name, &value)?),
+            _ => builder.option(&name, text(&name, &value)?),
+        })
+    })
+}
+
+/// The options of a database as a stub's URL has them. Numbers are seconds here, and milliseconds there.
+pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
+    let pair = |(name, value): (String, Value)| match value.as_f64().and_then(duration) {
+        Some(time) => Ok(format!("{name}={}", time.as_millis())),
+        None => Ok(format!("{name}={}", text(&name, &value)?)),
+    };
+    Ok(entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?.join("&"))
+}
+
+/// Those that have a value, named as on the command line.
+fn entries(options: Option<&Argument>) -> Result<impl Iterator<Item = (String, Value)>, Failure> {
+    let object = match options {
+        None | Some(Argument::Null) => Map::new(),
+        Some(given) => serde_json::from_slice(given.bytes("options")?)
+            .map_err(|error| invalid(format!("options: a JSON object expected: {error}")))?,
+    };
+    let has_value = |value: &Value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
+    Ok(object
+        .into_iter()
+        .filter(move |it| has_value(&it.1))
+        .map(|(name, value)| (name.replace('_', "-"), value)))
+}
+
+fn text(name: &str, value: &Value) -> Result<String, Failure> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
+        Value::Array(items) => {
+            Ok(items.iter().map(|it| text(name, it)).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        Value::Null | Value::Object(_) => {
+            Err(invalid(format!("{name}: text, a number, a boolean or a list expected, found {value}")))
+        }
+    }
+}
+
+fn invalid(text: String) -> Failure {
+    Failure::Node(ErrorKind::InvalidOption, text)
+}
