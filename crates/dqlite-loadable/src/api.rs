@@ -134,7 +134,7 @@ pub fn get() -> Option<&'static Api> {
 /// Makes this SQLite the program's, also for the VFS. The first call decides.
 ///
 /// # Safety
-/// The source is valid, and its SQLite stays loaded.
+/// The source is valid.
 pub unsafe fn adopt(source: Source) -> Result<&'static Api, String> {
     // SAFETY: by the contract above. The table's end is read only after the version is checked.
     unsafe {
@@ -151,7 +151,22 @@ pub unsafe fn adopt(source: Source) -> Result<&'static Api, String> {
                     .to_owned(),
             );
         }
+        if !is_known {
+            keep_loaded(api.create_function as *const c_void);
+        }
         Ok(API.get_or_init(|| api))
+    }
+}
+
+/// Pins the library that has this function: Node.js unloads a binding with the last worker thread that used it.
+fn keep_loaded(function: *const c_void) {
+    // SAFETY: `dladdr` fills the structure, whose name is a C string. With these flags `dlopen` loads nothing. It fails for
+    // the program itself, which needs no pin.
+    unsafe {
+        let mut found: libc::Dl_info = std::mem::zeroed();
+        if libc::dladdr(function, &raw mut found) != 0 {
+            libc::dlopen(found.dli_fname, libc::RTLD_LAZY | libc::RTLD_NOLOAD | libc::RTLD_NODELETE);
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub fn call(name: &str, arguments: &[Argument]) -> Result<Answer, Failure> {
     match (name, arguments) {
         ("database", [node, name] | [node, name, _]) => {
             let (name, query) = (name.text("name")?, options::query(arguments.get(2))?);
-            let path = nodes::get(node.id("node")?)?.database(name)?;
+            let path = nodes::get(node.id("node")?)?.database_with(name, &query)?;
             Ok(Answer::Text(path.into_os_string().into_vec()))
         }
         ("attached", [node]) => Ok(nodes::get(node.id("node")?)?.is_attached().into()),
