@@ -80,6 +80,7 @@ Build, into dist/. DEBUG=1 builds quickly, without optimisation.
   make programs           the server dqlite-node, and the loadable library libdqliteembed.so
   make wheel              the Python package
   make deb                Debian packages
+  make npm                the Node.js package
   make tarballs           the source and vendor tarballs, and Debian's source package
   make static-musl        libdqlite.a for musl, and a static dqlite-node
   make book               the manual as a web site, with mdBook
@@ -266,3 +267,4 @@ include mk/musl.mk
 include mk/check.mk
 include mk/oracle.mk
 include mk/platforms.mk
+include mk/npm.mk
