@@ -1,0 +1,96 @@
+// The installed package, with the binding that the argument names. Four free addresses follow.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createRequire } from "node:module";
+import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
+import * as dqlite from "dqlite-embed";
+
+const require = createRequire(import.meta.url);
+const [binding, ...addresses] = process.argv.slice(2);
+const sqlite = binding === "node:sqlite" ? undefined : require(binding);
+const start = (directory, options) => dqlite.start(directory, { sqlite, ...options });
+const values = (db) => db.prepare("SELECT a FROM t").all().map((row) => row.a);
+
+test("worker threads come and go", async () => {
+  const code = `
+    const sqlite = ${sqlite ? `require("${binding}")` : undefined};
+    require("dqlite-embed").start("threads", { sqlite }).then((node) => {
+      node.connect("app").exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)");
+      return node.stop();
+    });`;
+  const work = () => once(new Worker(code, { eval: true }), "exit");
+  await work();
+  await work();
+  const node = await start("threads");
+  await work();
+  assert.deepEqual(values(node.connect("app")), [1, 1, 1]);
+  await node.stop();
+});
+
+test("a second handle attaches, and takes over", async () => {
+  const first = await start("shared", { logLevel: "warn", timeout: Infinity });
+  const second = await start("shared");
+  assert.deepEqual([first.attached, second.attached], [false, true]);
+  await first.waitUntilReady();
+  assert.equal((await first.health()).ready, true);
+  assert.deepEqual((await first.members()).map(({ address, role }) => [address, role]), [["@embedded", "voter"]]);
+
+  const db = second.connect("app");
+  db.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)");
+  await first[Symbol.asyncDispose]();
+  await first.stop();
+  await assert.rejects(first.leader(), { kind: "stopped" });
+  await second.waitUntilReady();
+  db.exec("INSERT INTO t VALUES(2)");
+  assert.deepEqual(values(db), [1, 2]);
+  await second.stop();
+});
+
+test("connect passes options to the binding and to the node", async () => {
+  const node = await start("options");
+  node.connect("app").exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)");
+  const reader = node.connect("app", { [sqlite ? "readonly" : "readOnly"]: true, stale: 500 });
+  assert.deepEqual(values(reader), [1]);
+  assert.throws(() => reader.exec("DELETE FROM t"), /readonly/);
+  assert.equal(new Set([undefined, 500, Infinity].map((stale) => node.database("app", { stale }))).size, 3);
+  assert.throws(() => node.connect("app-wal"), { kind: "invalid-name" });
+  await node.stop();
+});
+
+test("get() reports the failed commit of a write with RETURNING", async () => {
+  const node = await start("returning");
+  const db = node.connect("app");
+  db.exec("CREATE TABLE t(a PRIMARY KEY, parent REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
+  const insert = db.prepare("INSERT INTO t VALUES(?, ?) RETURNING a");
+  assert.equal(insert.get(1, null).a, 1);
+  assert.throws(() => insert.get(2, 99), /FOREIGN KEY/);
+  assert.throws(() => insert.run(2, 99), /FOREIGN KEY/);
+  assert.deepEqual(values(db), [1]);
+  await node.stop();
+});
+
+test("starts and stops leave the event loop running", async () => {
+  // Each start waits for the other.
+  const peers = addresses.slice(0, 2);
+  const nodes = await Promise.all(peers.map((address, n) => start(`peer${n}`, { address, peers })));
+  for (const node of nodes) {
+    assert.equal(await Promise.race([node.stop(), nextTurn("running")]), "running");
+    await node.stop();
+  }
+});
+
+test("a signal or a timeout ends a waiting start", async () => {
+  const options = { address: addresses[2], peers: addresses.slice(2) };
+  const signal = AbortSignal.timeout(50);
+  await assert.rejects(start("alone", { ...options, signal }), (error) => error === signal.reason);
+  await assert.rejects(start("alone", { ...options, signal }), (error) => error === signal.reason);
+  await assert.rejects(start("alone", { ...options, timeout: 50 }), { kind: "timed-out" });
+});
+
+test("errors have a kind, and name their cause", async () => {
+  await assert.rejects(start("wrong", { adress: "x" }), { kind: "invalid-option", message: /adress/ });
+  await assert.rejects(start("wrong", { timeout: "1m" }), { kind: "invalid-option", message: /1m/ });
+  await assert.rejects(start("no/parent"), (error) => error instanceof dqlite.DqliteError && error.kind === "directory");
+});

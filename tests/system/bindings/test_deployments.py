@@ -1,0 +1,137 @@
+"""The packages as they are deployed: Django under gunicorn, and Drizzle, on one machine and on three."""
+
+import re
+import signal
+from contextlib import ExitStack, closing
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+from bindings.applications import Django, Drizzle
+from bindings.sites import Load, Site, anomalies
+from harness import free_address, until
+from harness.disk import Disk
+from harness.lan import SUBNET, Lan
+
+RECYCLED = ["--max-requests=30", "--max-requests-jitter=20"]
+GUNICORN = {"django": [], "django_preloaded": ["--preload"], "django_recycled": RECYCLED, "django_preloaded_recycled": ["--preload", *RECYCLED]}
+
+
+@pytest.fixture(params=[*GUNICORN, "drizzle"])
+def application(request, online, folder, loadable, program_path):
+    with online():
+        if request.param == "drizzle":
+            return Drizzle(folder, loadable, program_path)
+        return Django(request.getfixturevalue("site"), GUNICORN[request.param])
+
+
+def require_intact(sites, loads):
+    """All sites have the same notes, which are right, in the table that the last migration made."""
+    print(*loads, sep="\n")
+    notes = sites[0].notes()
+    assert anomalies(notes, loads) == {}
+    for site in sites:
+        assert site.notes() == notes
+        assert re.findall(r".*(?:panicked|WORKER TIMEOUT|SIGSEGV|SIGABRT).*", site.log()) == []
+
+
+def require_migrated(server, site):
+    query = """SELECT "notnull", integrity_check FROM pragma_table_info('notes_note'), pragma_integrity_check WHERE name = 'text'"""
+    answer = until("an answer", lambda: server.attempt("sql", "--data", site.data, "--format", "csv", "app", query))
+    assert answer.split()[1:] == ["1,ok"]
+
+
+@pytest.mark.soak
+def test_no_request_fails_on_one_machine(application, server, folder, size):
+    writes = size("writes", 200)
+    with Site(application, free_address(), folder / "data", folder / "site.log") as site:
+        application.create_table(site)
+        site.start()
+        assert site.notes() == []
+        with Load(site) as load:
+            load.wait_for_more(writes)
+            application.rebuild_table(site)
+            load.wait_for_more(writes)
+            if isinstance(application, Django):
+                started = site.output().count("Booting worker")
+                assert (started > 4) == (RECYCLED[0] in application.command(site.address))
+                site.send_signal(signal.SIGHUP)
+                site.wait_for("Worker exiting", started)
+                load.wait_for_more(writes)
+        site.stop()
+        site.start()
+        require_intact([site], [load])
+        require_migrated(server, site)
+        assert load.failed == {}
+
+
+class Hosts(ExitStack):
+    """Three sites with TLS, each with a network namespace and a disk that can lose power."""
+
+    def __init__(self, server):
+        super().__init__()
+        self._server, self._lan, self._disks = server, self.enter_context(closing(Lan())), {}
+        self._peers = {number: Lan.address(number) for number in (1, 2, 3)}
+        self._access = list(self._peers.values()), "--cert", "certs/1.crt", "--key", "certs/1.key"
+        self.sites = {}
+
+    def deploy(self, application, folder):
+        self._server.require("certificate", "--dir", "certs", *(f"{SUBNET}{number}" for number in self._peers))
+        for n, address in self._peers.items():
+            disk = self._disks[n] = self.enter_context(closing(Disk(folder / f"disk{n}", 512, "ext4")))
+            options = {"address": address, "peers": list(self._peers.values()), "cert": f"{folder}/certs/{n}.crt", "key": f"{folder}/certs/{n}.key"}
+            site = Site(application, f"{SUBNET}{n}:8000", disk.path / "data", folder / f"site{n}.log", options, partial(self._lan.connect, n))
+            self.sites[n] = self.enter_context(site)
+            site.start()
+
+    def wait_until_healthy(self):
+        self._server.wait_until_healthy(*self._access)
+
+    def find(self, role):
+        """The number of the leader, or of a follower."""
+        leader = until("a leader", lambda: self._server.status(*self._access)["leader"] or False)
+        return next(number for number, address in self._peers.items() if (address == leader) == (role == "leader"))
+
+    def server_on(self, number):
+        return self._server.within(*self._lan.connect(number))
+
+    def switch_off(self, number):
+        """The machine falls silent, and its disk loses what was not synced."""
+        self.sites[number].freeze()
+        self._lan.disconnect(number)
+        self._disks[number].cut_power()
+        self.sites[number].kill()
+        self._disks[number].remount()
+
+
+@pytest.mark.soak
+def test_no_row_is_lost_or_doubled_when_one_of_three_hosts_is_switched_off(application, server, folder, size, private_network):
+    with Hosts(server) as hosts:
+        hosts.deploy(application, folder)
+        hosts.wait_until_healthy()
+        application.create_table(hosts.sites[1])
+        all_loads = []
+        for turn, role in enumerate(["leader", "follower"] * size("rounds", 1)):
+            with ExitStack() as stack:
+                loads = {number: stack.enter_context(Load(site)) for number, site in hosts.sites.items()}
+                all_loads += loads.values()
+                if turn == 0:
+                    application.rebuild_table(hosts.sites[hosts.find("follower")])
+                for load in loads.values():
+                    load.wait_for_more(20)
+                lost = hosts.find(role)
+                hosts.switch_off(lost)
+                loads.pop(lost).abandon()
+                for load in loads.values():
+                    load.wait_for_more(40)
+                hosts.sites[lost].start()
+                hosts.sites[lost].notes()
+            hosts.wait_until_healthy()
+        require_intact(list(hosts.sites.values()), all_loads)
+        require_migrated(hosts.server_on(1), hosts.sites[1])
+        until("equal replicas", lambda: hosts.server_on(1).attempt("verify", "--data", hosts.sites[1].data))
+
+
+def test_the_check_of_the_rows_finds_each_anomaly():
+    notes = [{"text": "a", "serial": 0}, {"text": "a", "serial": None}, {"text": "c", "serial": 1}]
+    assert anomalies(notes, [SimpleNamespace(acknowledged="abc")]) == {"lost": ["b"], "doubled": ["a"], "miscounted": ["c"]}
