@@ -8,4 +8,5 @@ npm: programs package-parts
 	tools/npm-package $(if $(CROSS),--target=$(RUST_TARGET)) $(DIST)/$(LOADABLE) $(DIST)/dqlite-node $(DIST)/crates.txt $(DIST)
 
 soak-bindings: deps programs package-parts
+	@tools/deps languages
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/bindings -m soak --numprocesses=1 -rP --size=writes=1000 --size=rounds=3

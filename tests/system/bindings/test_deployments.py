@@ -26,7 +26,7 @@ def application(request, online, folder, loadable, program_path):
 
 
 def require_intact(sites, loads):
-    """All sites have the same notes, which are right, in the table that the last migration made."""
+    """All sites have the same notes, which are right, and no process has crashed."""
     print(*loads, sep="\n")
     notes = sites[0].notes()
     assert anomalies(notes, loads) == {}
@@ -75,14 +75,18 @@ class Hosts(ExitStack):
         self._access = list(self._peers.values()), "--cert", "certs/1.crt", "--key", "certs/1.key"
         self.sites = {}
 
-    def deploy(self, application, folder):
+    def prepare(self, application, folder):
         self._server.require("certificate", "--dir", "certs", *(f"{SUBNET}{number}" for number in self._peers))
         for n, address in self._peers.items():
             disk = self._disks[n] = self.enter_context(closing(Disk(folder / f"disk{n}", 512, "ext4")))
             options = {"address": address, "peers": list(self._peers.values()), "cert": f"{folder}/certs/{n}.crt", "key": f"{folder}/certs/{n}.key"}
             site = Site(application, f"{SUBNET}{n}:8000", disk.path / "data", folder / f"site{n}.log", options, partial(self._lan.connect, n))
             self.sites[n] = self.enter_context(site)
+
+    def start(self):
+        for site in self.sites.values():
             site.start()
+        self.wait_until_healthy()
 
     def wait_until_healthy(self):
         self._server.wait_until_healthy(*self._access)
@@ -107,8 +111,8 @@ class Hosts(ExitStack):
 @pytest.mark.soak
 def test_no_row_is_lost_or_doubled_when_one_of_three_hosts_is_switched_off(application, server, folder, size, private_network):
     with Hosts(server) as hosts:
-        hosts.deploy(application, folder)
-        hosts.wait_until_healthy()
+        hosts.prepare(application, folder)
+        hosts.start()
         application.create_table(hosts.sites[1])
         all_loads = []
         for turn, role in enumerate(["leader", "follower"] * size("rounds", 1)):
@@ -130,6 +134,32 @@ def test_no_row_is_lost_or_doubled_when_one_of_three_hosts_is_switched_off(appli
         require_intact(list(hosts.sites.values()), all_loads)
         require_migrated(hosts.server_on(1), hosts.sites[1])
         until("equal replicas", lambda: hosts.server_on(1).attempt("verify", "--data", hosts.sites[1].data))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("application", ["django_preloaded", "drizzle"], indirect=True)
+def test_one_machine_grows_to_three_and_their_backup_is_restored(application, server, folder, private_network):
+    """The steps of docs/embedding.md, with the package's own dqlite-node."""
+    with Hosts(server) as hosts:
+        hosts.prepare(application, folder)
+        first, second, third = hosts.sites.values()
+        with Site(application, free_address(), first.data, folder / "alone.log") as alone:
+            application.create_table(alone)
+            alone.start()
+            alone.notes()
+            with Load(alone) as before:
+                before.wait_for_more(10)
+            alone.stop()
+        hosts.start()
+        second.notes()
+        with Load(second) as after:
+            after.wait_for_more(10)
+        assert third.run("dqlite-node", "status", "--data", third.data).count("voter") >= 3
+        third.run("dqlite-node", "backup", "--data", third.data, "--all", folder / "today")
+        with Site(application, free_address(), folder / "restored", folder / "restored.log") as restored:
+            restored.run("dqlite-node", "restore", "--new", restored.data, "--address", "@embedded", folder / "today")
+            restored.start()
+            require_intact([restored, first, second, third], [before, after])
 
 
 def test_the_check_of_the_rows_finds_each_anomaly():

@@ -13,42 +13,41 @@ HERE = Path(__file__).parent
 FIRST_EXAMPLE, *OTHER_EXAMPLES = re.findall(r"```js\n(.*?)```", (ROOT / "docs/nodejs.md").read_text(), re.DOTALL)
 
 
-@pytest.fixture(scope="session")
-def environment(build_folder, loadable, program_path):
-    return npm.install(build_folder / "npm", loadable, program_path, ROOT / "bindings/node")
+def run(environment, folder, *command):
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
-@pytest.fixture
-def run(environment, build_folder, folder):
-    (folder / "node_modules").symlink_to(build_folder / "npm/node_modules")
-
-    def run(*command):
-        done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=600, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    return run
-
-
-@pytest.mark.parametrize("binding", ["node:sqlite", "better-sqlite3"])
-def test_the_api(run, folder, binding):
-    shutil.copy(HERE / "node/api.mjs", folder)
-    output = run("node", "--test-reporter=tap", "api.mjs", binding, *(free_address() for _ in range(4)))
+def check_the_api(environment, folder, binding):
+    shutil.copytree(HERE / "node", folder)
+    output = run(environment, folder, "node", "--test-reporter=tap", "api.mjs", binding, *(free_address() for _ in range(4)))
     assert re.search(r"# pass [1-9]\d*\n# fail 0", output)
 
 
-def test_the_first_example_with_a_backup_and_a_restore(run, environment, folder):
+def check_the_first_example_with_a_restore(environment, folder):
     (folder / "once.mjs").write_text(FIRST_EXAMPLE)
-    assert run("node", "once.mjs") == "1\n"
+    assert run(environment, folder, "node", "once.mjs") == "1\n"
 
     (folder / "stay.mjs").write_text(f"{FIRST_EXAMPLE}console.log('written'); process.stdin.resume();")
     section = (ROOT / "docs/embedding.md").read_text().split("## Back up and restore")[1]
     with Process(["node", "stay.mjs"], environment, folder / "stay.log", folder) as program:
         program.wait_for("written")
-        run("sh", "-ec", re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[0])
+        run(environment, folder, "sh", "-ec", re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[0])
 
     (folder / "once.mjs").write_text(FIRST_EXAMPLE.replace('"data"', '"restored"'))
-    assert run("node", "once.mjs") == "3\n"
+    assert run(environment, folder, "node", "once.mjs") == "3\n"
+
+
+@pytest.mark.lasts(20)
+def test_the_installed_package_works_with_both_bindings(online, folder, loadable, program_path):
+    """One scenario, since the installation takes most of the time."""
+    project = folder / "project"
+    with online():
+        environment = npm.install(project, loadable, program_path, ROOT / "bindings/node")
+    check_the_first_example_with_a_restore(environment, project)
+    check_the_api(environment, project / "built-in", "node:sqlite")
+    check_the_api(environment, project / "better", "better-sqlite3")
 
 
 def test_the_other_examples_are_code_that_is_tested():
