@@ -13,6 +13,7 @@ use std::ops::Add;
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
+use super::memo::Memo;
 use crate::base::limits::COMMON_TABLES_MAX;
 use crate::base::sql_tokens::{Token, Tokens};
 
@@ -108,18 +109,18 @@ pub(super) struct SchemaDepth {
 impl SchemaDepth {
     /// Adds the statement in a row of a schema table.
     pub(super) fn add(&mut self, sql: &[u8]) {
-        let is_view = creates(sql, "VIEW");
-        if is_view && !self.counted.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(sql)) {
-            return;
-        }
-        let depth = Depth::count(sql);
+        // Every new connection reads the same definitions, and counting their tokens would take an eighth of its time.
+        static KNOWN: Memo<(Definition, Depth)> = Memo::new();
+        let (definition, depth) = KNOWN.get(sql, |sql| (Definition::of(sql), Depth::count(sql)));
         self.largest = self.largest.max(depth.linear);
-        if is_view {
-            self.views = self.views + depth;
-        } else if creates(sql, "TRIGGER") {
-            self.largest_trigger = self.largest_trigger.max(depth);
-        } else {
-            self.largest_other = self.largest_other.max(depth);
+        match definition {
+            Definition::View { hash } => {
+                if self.counted.insert(hash) {
+                    self.views = self.views + depth;
+                }
+            }
+            Definition::Trigger => self.largest_trigger = self.largest_trigger.max(depth),
+            Definition::Other => self.largest_other = self.largest_other.max(depth),
         }
     }
 
@@ -136,6 +137,26 @@ impl SchemaDepth {
     /// Whether the bound has grown so much since it was `earlier` that it may be mostly for dropped views.
     pub(super) fn has_outgrown(&self, earlier: Depth) -> bool {
         self.views.linear > earlier.linear.saturating_mul(2).saturating_add(FORMER_LEVELS)
+    }
+}
+
+/// What a row of a schema table creates.
+#[derive(Clone, Copy)]
+enum Definition {
+    View { hash: u64 },
+    Trigger,
+    Other,
+}
+
+impl Definition {
+    fn of(sql: &[u8]) -> Self {
+        if creates(sql, "VIEW") {
+            Self::View { hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(sql) }
+        } else if creates(sql, "TRIGGER") {
+            Self::Trigger
+        } else {
+            Self::Other
+        }
     }
 }
 

@@ -16,6 +16,7 @@ mod hooks;
 mod interrupt;
 mod invalidation;
 pub mod lock;
+mod memo;
 pub mod memory;
 mod own_statements;
 mod recursion;

@@ -280,7 +280,8 @@ unsafe fn reads_schema(statement: *mut ffi::sqlite3_stmt) -> bool {
         }
         // `sqlite_stat4` has as many columns, and users' values in the last one.
         let name = ffi::sqlite3_column_name(statement, SCHEMA_SQL);
-        name.is_null() || !CStr::from_ptr(name).to_bytes().to_ascii_lowercase().ends_with(b"sample")
+        let is_sample = |end: &[u8; 6]| end.eq_ignore_ascii_case(b"sample");
+        name.is_null() || !CStr::from_ptr(name).to_bytes().last_chunk().is_some_and(is_sample)
     }
 }
 
