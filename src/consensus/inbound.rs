@@ -15,7 +15,7 @@ use super::history::find_conflict;
 use super::log_view::handle;
 use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
-use super::partial_appends::withholds_commit;
+use super::partial_appends::{announced_by, withholds_commit};
 use super::replica::{RaftReplica, raft_message};
 use super::seeded_bugs::SeededBug;
 use super::staleness::Staleness;
@@ -41,6 +41,8 @@ pub(super) struct Follower {
     /// The term in which another node took over leadership without raising the term.
     taken_over: Option<Term>,
     staleness: Staleness,
+    /// The last entry that a leader is known to have had.
+    announced: Index,
     divergence: Divergence,
 }
 
@@ -87,6 +89,7 @@ impl Follower {
             replica.fail(&text);
             return false;
         }
+        self.announced = self.announced.max(announced_by(append));
         if !withholds_commit(append) {
             self.staleness.handle_commit(replica, (from, append.term), append.commit, applied, now);
         }
@@ -167,6 +170,11 @@ impl Follower {
     /// See [`Staleness::fresh_at`].
     pub(super) fn up_to_date_at(&self) -> Option<Time> {
         self.staleness.fresh_at()
+    }
+
+    /// See [`announced_by`].
+    pub(super) fn announced(&self) -> Index {
+        self.announced
     }
 
     /// Whether `from` may lead `term` as far as is known here. A term has two leaders only when the first

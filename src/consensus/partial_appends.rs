@@ -28,3 +28,9 @@ pub(super) fn commit_for(append: &AppendEntries, committed: Index) -> Index {
 pub(super) fn withholds_commit(append: &AppendEntries) -> bool {
     append.is_partial() && (!append.entries.is_empty() || append.commit == Index(0))
 }
+
+/// An entry that the sender of this append is known to have: the last committed one, or one behind a partial append.
+pub(super) fn announced_by(append: &AppendEntries) -> Index {
+    let end = append.entries.last().map_or(append.prev_index, |last| last.index);
+    if withholds_commit(append) { Index(end.0.saturating_add(1)) } else { append.commit }
+}

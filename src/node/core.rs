@@ -310,7 +310,7 @@ impl Core {
             self.consensus.handle_applied(last);
         }
         self.snapshots.space_mut().handle_size(self.databases.size());
-        if self.snapshots.is_due(&self.replica, self.databases.size()) {
+        if self.snapshots.is_due(&self.replica, &self.consensus, self.databases.size()) {
             self.start_usual_snapshot();
         }
     }

@@ -87,6 +87,12 @@ impl Consensus {
         self.follower.level_at(self.applied_index()).filter(|_| self.applied_index() == self.last_index())
     }
 
+    /// Whether this follower is catching up: a leader has announced entries that have not arrived yet.
+    #[must_use]
+    pub fn awaits_entries(&self) -> bool {
+        !self.replica.leads() && self.follower.announced() > self.last_index()
+    }
+
     fn needs_ticks(&self) -> bool {
         let waits = !self.changes.is_idle() || self.role.is_disk_full() || self.application.waits();
         self.replica.is_running() && (waits || self.replica.needs_ticks())

@@ -85,9 +85,11 @@ impl Snapshotter {
         self.schedule.snapshot_bytes(data)
     }
 
-    pub fn is_due(&self, replica: &DataReplica, data: DataSize) -> bool {
+    pub fn is_due(&self, replica: &DataReplica, consensus: &Consensus, data: DataSize) -> bool {
         let (index, term) = replica.applied();
-        self.may_begin(replica) && self.schedule.is_due(index, term, data)
+        let waits =
+            || consensus.awaits_entries() && self.schedule.may_wait(data) && self.space.is_ample(data);
+        self.may_begin(replica) && self.schedule.is_due(index, term, data) && !waits()
     }
 
     /// Whether a snapshot that is not due may begin and would be of use. `again`: even at the index of the

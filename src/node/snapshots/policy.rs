@@ -132,6 +132,15 @@ impl SnapshotSchedule {
         }
     }
 
+    /// Whether a snapshot that is due may wait until this node has caught up. A node that joins would otherwise write one
+    /// each time its data has doubled. The limit on the log is for a node that never catches up.
+    #[must_use]
+    pub fn may_wait(&self, data: DataSize) -> bool {
+        let (bytes, is_exact) =
+            (self.snapshot_bytes(data), matches!(self.policy, SnapshotPolicy::Given { .. }));
+        !is_exact && bytes > SMALL_SNAPSHOT_BYTES && self.bytes_since / 2 < bytes
+    }
+
     /// Whether a snapshot at `index` of `term` should start now because a peer needs it, although none is
     /// due, and apart from the pause after a failure. `again`: the newest one cannot be read, so another one of the same entry helps.
     #[must_use]
@@ -274,6 +283,21 @@ mod tests {
         assert_eq!(snapshots(30, |_| 2), [8, 16, 24]);
         assert_eq!(snapshots(130, |_| 100), [25, 75, 125]);
         assert_eq!(snapshots(300, |entry| 2 * entry), [8, 16, 32, 64, 128, 256]);
+    }
+
+    #[test]
+    fn only_a_large_snapshot_waits_for_a_catch_up_and_only_until_the_log_has_twice_its_size() {
+        let may_wait = |policy, data_mib: u64, log_mib: usize| {
+            let mut schedule = SnapshotSchedule::new(policy, Index(0), Term(1));
+            schedule.handle_applied(Index(1), log_mib << 20);
+            schedule.may_wait(size(data_mib << 20))
+        };
+        let exact = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
+        for policy in [SnapshotPolicy::Default, exact.relaxed(false)] {
+            let sizes = [(16, 16), (40, 79), (40, 80)];
+            assert_eq!(sizes.map(|(data, log)| may_wait(policy, data, log)), [false, true, false]);
+        }
+        assert!(!may_wait(exact, 40, 40));
     }
 
     #[test]
