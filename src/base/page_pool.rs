@@ -8,6 +8,7 @@
 //! Pages of zeros share one buffer. A SQLite that was built to erase deleted data writes them for all pages
 //! of a dropped table.
 
+use std::cell::Cell;
 use std::sync::{Arc, MutexGuard};
 
 use super::fork_safe::{ProcessMutex, ProcessOnce};
@@ -18,6 +19,14 @@ pub const BUFFER_BYTES: usize = 4096;
 
 static FREE: ProcessMutex<Free> =
     ProcessMutex::new(Free { process: 0, users: 0, buffers: Vec::new(), freed: 0 });
+
+/// The heap grows by so many buffers at a time. From 128 KiB on, glibc would map a block separately or trim the heap again.
+const GROWTH_BUFFERS: usize = 28;
+
+thread_local! {
+    /// The buffers that this thread has allocated since it last grew the heap.
+    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+}
 
 static ZEROS: ProcessOnce<Arc<[u8]>> = ProcessOnce::empty();
 
@@ -102,6 +111,21 @@ pub fn copy_of(bytes: &[u8]) -> Arc<[u8]> {
             return buffer;
         }
     }
+    allocate(bytes)
+}
+
+/// A new buffer with a copy of `bytes`.
+///
+/// glibc grows a thread's heap only as far as a request needs, which costs a call of `mprotect` for each page. A larger block
+/// that is freed at once leaves the heap grown for the next pages. It is never touched, so it takes no memory.
+fn allocate(bytes: &[u8]) -> Arc<[u8]> {
+    ALLOCATED.set((ALLOCATED.get() + 1) % GROWTH_BUFFERS);
+    if ALLOCATED.get() == 0 {
+        let mut block = Vec::<u8>::new();
+        // Without that much memory, the heap grows page by page. One more covers the buffers' headers.
+        let _ = block.try_reserve_exact((GROWTH_BUFFERS + 1) * BUFFER_BYTES);
+        std::hint::black_box(block);
+    }
     Arc::from(bytes)
 }
 
@@ -111,7 +135,7 @@ pub fn copy_of(bytes: &[u8]) -> Arc<[u8]> {
 /// That of `fill`.
 pub fn filled_by<E>(fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc<[u8]>, E> {
     let waiting = free().buffers.pop();
-    let mut buffer = waiting.unwrap_or_else(|| Arc::from([0; BUFFER_BYTES].as_slice()));
+    let mut buffer = waiting.unwrap_or_else(|| allocate(&[0; BUFFER_BYTES]));
     let filled = Arc::get_mut(&mut buffer).map_or(Ok(()), fill);
     filled.map(|()| buffer)
 }

@@ -8,6 +8,7 @@ use dqlite_btree::header::{self, BYTES as DATABASE_HEADER_BYTES};
 
 use super::{FORMAT, SnapshotDatabase};
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;
+use crate::base::page_pool;
 use crate::format::{Class, FormatError};
 
 const WAL_HEADER_BYTES: u64 = 32;
@@ -242,7 +243,11 @@ impl<R: Read> Source<R> {
     }
 
     fn page(&mut self, size: u32) -> Result<Arc<[u8]>, String> {
-        Ok(self.bytes("page", size as usize)?.into())
+        if size as usize != page_pool::BUFFER_BYTES {
+            return Ok(self.bytes("page", size as usize)?.into());
+        }
+        self.check("page", size.into())?;
+        page_pool::filled_by(|page| self.fill(page))
     }
 
     fn skip(&mut self, len: u64) -> Result<(), String> {
