@@ -22,6 +22,8 @@ pub(super) struct Turns {
     lineage: Option<Lineage>,
     writers: Option<Arc<Writers>>,
     role: Role,
+    /// The last try outside a turn has failed. Its repetitions skip the queue, or each would prolong the busy timeout.
+    retries_alone: bool,
 }
 
 #[derive(Default)]
@@ -94,7 +96,7 @@ impl Link {
     pub fn begin_autocommit(&mut self, wait: Duration) -> Result<(), Trouble> {
         let Some(writers) = self.writers() else { return self.begin(HIDDEN, wait) };
         // A link that writes in close succession may have the lock already.
-        let order = if self.forecast.has_streak() || !self.is_own() {
+        let order = if self.forecast.has_streak() || self.turns.retries_alone || !self.is_own() {
             Order::Alone
         } else {
             writers.wait_for_order()
@@ -107,8 +109,9 @@ impl Link {
         };
         let Some(turn) = turn else {
             let role = Role::Alone { _counted: writers.count_alone() };
+            self.turns.retries_alone = true;
             self.begin(HIDDEN, wait)?;
-            self.turns.role = role;
+            (self.turns.role, self.turns.retries_alone) = (role, false);
             return Ok(());
         };
         let version = turn.base.changed_in_turn(lock(&turn.batch).as_ref().ok_or_else(left)?.n_pages());

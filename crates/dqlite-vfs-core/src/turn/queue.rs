@@ -11,7 +11,7 @@ use super::{SeededBug, has_bug};
 /// How long a turn starts further statements. Then it commits, and other machines get the write lock.
 pub(super) const TURN_MAX: Duration = Duration::from_millis(20);
 
-/// How long statements wait for turns that do not advance.
+/// How long a statement waits here, where no busy timeout counts. None waits once turns have not advanced for so long.
 pub(super) const STALL_MAX: Duration = Duration::from_millis(250);
 
 /// How long there are no turns after a failure, so that each statement gets an error of its own, or none.
@@ -44,8 +44,8 @@ enum Stage {
 /// `W` stands for a waiting statement, and `T` for a turn.
 pub struct Queue<W, T> {
     stage: Stage,
-    /// At most one for each thread of the program.
-    waiting: VecDeque<W>,
+    /// At most one for each thread of the program, with the time of its arrival.
+    waiting: VecDeque<(W, Instant)>,
     /// Turns that await their commit.
     committing: usize,
     advanced: Instant,
@@ -64,7 +64,7 @@ impl<W, T> Queue<W, T> {
     }
 
     pub fn handle_arrival(&mut self, waiter: W, now: Instant) {
-        self.waiting.push_back(waiter);
+        self.waiting.push_back((waiter, now));
         self.handle_timeout(now);
     }
 
@@ -75,7 +75,7 @@ impl<W, T> Queue<W, T> {
     /// Another client has the write lock.
     pub fn handle_busy(&mut self) {
         self.stage = Stage::Free;
-        self.orders.extend(self.waiting.drain(..).map(|waiter| (waiter, Order::Busy)));
+        self.orders.extend(self.waiting.drain(..).map(|(waiter, _)| (waiter, Order::Busy)));
     }
 
     pub fn handle_not_opened(&mut self, now: Instant) {
@@ -89,7 +89,7 @@ impl<W, T> Queue<W, T> {
         self.advanced = now;
         let has_time = matches!(self.stage, Stage::Running { since } if now < since + TURN_MAX);
         if let Some(turn) = turn.filter(|_| has_time || has_bug(SeededBug::EndlessTurn))
-            && let Some(next) = self.waiting.pop_front()
+            && let Some((next, _)) = self.waiting.pop_front()
         {
             self.orders.push_back((next, Order::Run(turn)));
             return true;
@@ -113,14 +113,14 @@ impl<W, T> Queue<W, T> {
         if !is_paused
             && self.stage == Stage::Free
             && self.committing < TURNS_MAX
-            && let Some(first) = self.waiting.pop_front()
+            && let Some((first, _)) = self.waiting.pop_front()
         {
             (self.stage, self.advanced) = (Stage::Opening, now);
             self.orders.push_back((first, Order::Open));
         }
-        if is_paused || (now >= self.advanced + STALL_MAX && !has_bug(SeededBug::NoStall)) {
-            self.orders.extend(self.waiting.drain(..).map(|waiter| (waiter, Order::Alone)));
-        }
+        let is_overdue = |since| now >= self.advanced.min(since) + STALL_MAX && !has_bug(SeededBug::NoStall);
+        let leaving = self.waiting.iter().take_while(|(_, since)| is_paused || is_overdue(*since)).count();
+        self.orders.extend(self.waiting.drain(..leaving).map(|(waiter, _)| (waiter, Order::Alone)));
     }
 
     pub fn poll_order(&mut self) -> Option<(W, Order<T>)> {

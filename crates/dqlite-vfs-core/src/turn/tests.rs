@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::batch::PAGES_MAX;
-use super::queue::{TURN_MAX, TURNS_MAX};
+use super::queue::{STALL_MAX, TURN_MAX, TURNS_MAX};
 use super::{Batch, Order, Pages, Queue, Receipt, SeededBug, Transaction};
 use crate::trouble::{Trouble, code};
 
@@ -369,4 +369,16 @@ fn the_simulation_finds_each_seeded_bug() {
         BUG.set(Some(bug));
         assert!((0..200).any(|seed| simulate(seed) == Err(violation)), "{bug:?}");
     }
+}
+
+#[test]
+fn the_wait_in_the_queue_is_limited_while_turns_advance() {
+    let start = Instant::now();
+    let mut queue = Queue::<u8, ()>::new(start);
+    queue.handle_arrival(1, start);
+    queue.handle_arrival(2, start);
+    queue.handle_opened(start + STALL_MAX / 2);
+    queue.handle_arrival(3, start + STALL_MAX);
+    let orders: Vec<_> = std::iter::from_fn(|| queue.poll_order()).collect();
+    assert!(matches!(orders[..], [(1, Order::Open), (2, Order::Alone)]), "{orders:?}");
 }
