@@ -46,7 +46,8 @@ class Node {
    * @param {api.DatabaseOptions} [options]
    */
   database(name, { stale } = {}) {
-    return this.#library.call("database", this.#handle, name, JSON.stringify({ stale: seconds("stale", stale) }));
+    const options = { stale: stale === Infinity ? "forever" : seconds("stale", stale) };
+    return this.#library.call("database", this.#handle, name, JSON.stringify(options));
   }
 
   /** @param {api.WaitOptions} [options] */

@@ -35,7 +35,7 @@ export interface StartOptions<B extends Binding = typeof DatabaseSync> extends W
 }
 
 export interface DatabaseOptions {
-  /** How many milliseconds old a read may be. By default, reads see the latest commit. */
+  /** How many milliseconds old a read may be, or `Infinity`. By default, reads see the latest commit. */
   stale?: number;
 }
 
