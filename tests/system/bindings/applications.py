@@ -24,7 +24,8 @@ class Django:
         }
 
     def command(self, address):
-        return ["gunicorn", "--workers=4", "--no-control-socket", f"--bind={address}", *self._options, "wsgi"]
+        # A wait for the write lock and a failover can together exceed the default of 30 s.
+        return ["gunicorn", "--workers=4", "--timeout=90", "--no-control-socket", f"--bind={address}", *self._options, "wsgi"]
 
     def create_table(self, site):
         site.run("python", "manage.py", "migrate", "notes", "0001")
