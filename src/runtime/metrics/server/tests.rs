@@ -24,7 +24,7 @@ fn where_the_thread_has_ended_the_next_node_exposes_the_metrics_of_all_again() {
     let text = "127.0.1.251:0";
     let first = Registration::new(text, stopped(1)).unwrap();
     {
-        let endpoints = lock(&ENDPOINTS);
+        let endpoints = ENDPOINTS.lock();
         let endpoint = &endpoints[text.as_bytes()];
         endpoint.shared.stop.store(true, Ordering::Release);
         endpoint.shared.waker.wake().unwrap();
@@ -47,7 +47,7 @@ fn where_the_thread_has_ended_the_next_node_exposes_the_metrics_of_all_again() {
         assert!(readiness.contains(&format!("node {id}: it does not answer\n")), "{readiness}");
     }
     drop((first, second));
-    assert!(!lock(&ENDPOINTS).contains_key(text.as_bytes()), "it ends with its last node");
+    assert!(!ENDPOINTS.lock().contains_key(text.as_bytes()), "it ends with its last node");
 }
 
 #[test]
@@ -80,20 +80,20 @@ fn a_forked_process_exposes_the_metrics_of_its_own_nodes() {
     let text = "127.0.1.250:0";
     let first = Registration::new(text, stopped(1)).unwrap();
     let inherited = {
-        let mut endpoints = lock(&ENDPOINTS);
+        let mut endpoints = ENDPOINTS.lock();
         let endpoint = endpoints.get_mut(text.as_bytes()).unwrap();
         endpoint.process += 1;
         Arc::clone(&endpoint.shared)
     };
     let second = Registration::new(text, stopped(2)).unwrap();
     assert_ne!(first.address(), second.address());
-    let own = Arc::clone(&lock(&ENDPOINTS)[text.as_bytes()].shared);
+    let own = Arc::clone(&ENDPOINTS.lock()[text.as_bytes()].shared);
     let nodes = |shared: &Shared| lock(&shared.sources).values().map(|node| node.id.0).collect::<Vec<_>>();
     assert_eq!((nodes(&inherited), nodes(&own)), (vec![1], vec![2]));
     // It belongs to the other process.
     std::mem::forget(first);
     drop(second);
-    assert!(!lock(&ENDPOINTS).contains_key(text.as_bytes()));
+    assert!(!ENDPOINTS.lock().contains_key(text.as_bytes()));
 }
 
 #[test]
