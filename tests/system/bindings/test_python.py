@@ -104,10 +104,12 @@ def test_health_names_a_leader_that_serves_no_database(python):
     """)
 
 
-def test_root_creates_no_node_in_the_directory_of_another_user(python, folder):
+def test_root_runs_a_node_in_the_directory_of_another_user_with_one_warning(python, folder):
     if os.geteuid():
         pytest.skip("needs root")
     (folder / "data").mkdir()
     os.chown(folder / "data", 65534, 65534)
-    assert "sudo -u '#65534'" in python("print(failure(Node, 'data'))").stdout
-    assert {path.stat().st_uid for path in (folder / "data").rglob("*")} == {65534}
+    first = python("Node('data').connect('app').executescript('CREATE TABLE t AS SELECT 7')")
+    again = python("print(Node('data').connect('app').execute('SELECT * FROM t').fetchall())")
+    assert [done.stderr.count("belongs to user 65534") for done in (first, again)] == [1, 0]
+    assert again.stdout == "[(7,)]\n"

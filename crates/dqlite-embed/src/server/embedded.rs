@@ -11,6 +11,7 @@ use super::{Options, Plan, Start, restore_source};
 use crate::archive::Location;
 use crate::directory::{Content, EMBED};
 use crate::files;
+use crate::messages::log;
 use crate::settings::addresses::{NO_ADDRESS, canonical};
 use crate::settings::{KEPT, Settings};
 
@@ -79,7 +80,7 @@ impl Options {
 /// directory has no options before such a start succeeds.
 pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
     if matches!(plan.start, Start::NewCluster | Start::Join) {
-        check_root(&plan.directory)?;
+        warn_root(&plan.directory)?;
     }
     let marker = plan.directory.join(EMBED).join(EXPECTS_DATA);
     match plan.start {
@@ -96,15 +97,12 @@ pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Keeps root from filling another user's directory with files that this user could not open.
-fn check_root(directory: &Path) -> anyhow::Result<()> {
-    let owner = directory.metadata()?.uid();
-    ensure!(
-        owner == 0 || !rustix::process::geteuid().is_root(),
-        "{} belongs to user {owner}, who could not open root's files: run this with sudo -u '#{owner}', or use a new \
-         subdirectory for a node of root",
-        directory.display()
-    );
+/// Only a warning: root in a container often gets a mounted directory of another user.
+fn warn_root(directory: &Path) -> anyhow::Result<()> {
+    let (place, owner) = (directory.display(), directory.metadata()?.uid());
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        log::warn(format_args!("{place} belongs to user {owner}, who cannot open a node that root creates"));
+    }
     Ok(())
 }
 
