@@ -15,9 +15,11 @@ fn a_node_without_an_address_grows_into_a_cluster_that_outlives_it() {
     record_log();
     let (place, peers) = (tempdir().unwrap(), [(); 3].map(|()| address()));
     let path = |name: &str| place.path().join(name);
-    let made = rcgen::generate_simple_self_signed(["cluster".to_owned()]).unwrap();
-    fs::write(path("crt"), made.cert.pem()).unwrap();
-    fs::write(path("key"), made.signing_key.serialize_pem()).unwrap();
+    // Unoptimised, the default curve P-384 is so slow that handshakes time out on a loaded machine.
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let cert = rcgen::CertificateParams::new(["cluster".to_owned()]).unwrap().self_signed(&key).unwrap();
+    fs::write(path("crt"), cert.pem()).unwrap();
+    fs::write(path("key"), key.serialize_pem()).unwrap();
     let member = |own: &String| {
         start(Node::builder(path(own)).address(own).peers(&peers).tls(path("crt"), path("key")))
     };
