@@ -47,6 +47,7 @@ class Node {
    */
   database(name, { stale } = {}) {
     const options = { stale: stale === Infinity ? "forever" : seconds("stale", stale) };
+    checkString("name", name);
     return this.#library.call("database", this.#handle, name, JSON.stringify(options));
   }
 
@@ -83,6 +84,7 @@ class Node {
 
 /** @type {typeof api.start} */
 const start = async (directory, { sqlite, signal, timeout, ...options } = {}) => {
+  checkString("directory", directory);
   const Sqlite = /** @type {NonNullable<typeof sqlite>} */ (sqlite ?? builtInBinding());
   const named = Object.entries(options).map(([name, value]) => [name.replace(/[A-Z]/g, "-$&").toLowerCase(), value]);
   const json = JSON.stringify({ ...Object.fromEntries(named), timeout: seconds("timeout", timeout) });
@@ -98,6 +100,15 @@ function builtInBinding() {
     const remedy = "use 22.13 or newer, or pass the class Database of better-sqlite3 as the option sqlite";
     throw new DqliteError("invalid-option", `Node.js ${process.version} has no node:sqlite: ${remedy}`, { cause });
   }
+}
+
+/**
+ * The binding's own error would name a parameter of a statement that the caller never sees.
+ * @param {string} argument
+ * @param {unknown} value
+ */
+function checkString(argument, value) {
+  if (typeof value !== "string") throw new DqliteError("misuse", `${argument}: expected a string, found ${typeof value}`);
 }
 
 /**

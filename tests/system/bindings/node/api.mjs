@@ -54,6 +54,7 @@ test("connect passes options to the binding and to the node", async () => {
   assert.deepEqual(values(reader), [1]);
   assert.throws(() => reader.exec("DELETE FROM t"), /readonly/);
   assert.equal(new Set([undefined, 500, Infinity].map((stale) => node.database("app", { stale }))).size, 3);
+  assert.throws(() => node.connect(), { kind: "misuse", message: /^name: / });
   assert.throws(() => node.connect("app-wal"), { kind: "invalid-name" });
   await node.stop();
 });
@@ -87,6 +88,7 @@ test("a signal or a timeout ends a waiting start", async () => {
 });
 
 test("errors have a kind, and name their cause", async () => {
+  await assert.rejects(start(undefined), { kind: "misuse", message: /^directory: .* undefined/ });
   await assert.rejects(start("wrong", { adress: "x" }), { kind: "invalid-option", message: /adress/ });
   await assert.rejects(start("wrong", { timeout: "1m" }), { kind: "invalid-option", message: /1m/ });
   await assert.rejects(start("no/parent"), (error) => error instanceof dqlite.DqliteError && error.kind === "directory");
