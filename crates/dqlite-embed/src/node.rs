@@ -56,7 +56,8 @@ impl Node {
     /// | `connect=15s` | how long to look for a leader, or `forever` |
     /// | `mode=ro` | the connection cannot write |
     ///
-    /// A number alone is milliseconds. A process sees its own writes with any of these.
+    /// A number alone is milliseconds. A process sees its own writes with any of these, except that `stale=forever` can go back
+    /// by about two seconds after its node has crashed.
     ///
     /// ```
     /// # let folder = tempfile::tempdir()?;

@@ -14,6 +14,7 @@
 //! `replica` of the process's `own_node`, from which pages then come.
 #![deny(clippy::print_stderr)]
 
+mod attached_commits;
 mod cache;
 mod certificate;
 mod cookie;

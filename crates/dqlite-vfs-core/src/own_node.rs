@@ -13,7 +13,7 @@ use crate::platform::Uptime;
 use crate::replica::{Replica, ReplicaReader, ReplicaVersion};
 use crate::target::Target;
 use crate::version::Version;
-use crate::{host, process};
+use crate::{attached_commits, host, process};
 
 /// How long a reader waits for the node to apply an entry. Then it reads from the leader.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
@@ -35,8 +35,8 @@ pub struct OwnNode {
     /// The number of commits whose entry in this node's log is unknown, and how many of them were placed since.
     unplaced: AtomicU64,
     placed: AtomicU64,
-    /// Counts `PRAGMA dqlite_wait`, after which all connections must see the change.
-    waits: AtomicU64,
+    /// The leader's entry after the last `PRAGMA dqlite_wait`, which all connections should see.
+    awaited: AtomicU64,
     /// An entry that was not applied in time. Nobody waits for the node again until it is.
     overdue: AtomicU64,
     /// Connections for position requests, each after its database.
@@ -46,7 +46,7 @@ pub struct OwnNode {
 impl OwnNode {
     /// `None` if the system cannot report forks.
     pub fn new(replica: impl Replica + 'static) -> Option<Arc<Self>> {
-        let [last_commit, unplaced, placed, waits, overdue] = Default::default();
+        let [last_commit, unplaced, placed, awaited, overdue] = Default::default();
         let (replica, since, idle) = (Box::new(replica), Uptime::now(), Mutex::default());
         let fork_generation = process::fork_generation()?;
         Some(Arc::new(Self {
@@ -56,7 +56,7 @@ impl OwnNode {
             last_commit,
             unplaced,
             placed,
-            waits,
+            awaited,
             overdue,
             idle,
         }))
@@ -90,12 +90,15 @@ impl OwnNode {
         };
     }
 
-    pub(crate) fn note_wait(&self) {
-        self.waits.fetch_add(1, SeqCst);
+    pub(crate) fn note_wait(&self, target: &Target) {
+        match self.ask_position(target) {
+            Some(version) => _ = self.awaited.fetch_max(version.position().0, SeqCst),
+            None => self.note_commit(None),
+        }
     }
 
-    pub(crate) fn waits(&self) -> u64 {
-        self.waits.load(SeqCst)
+    pub(crate) fn awaited(&self) -> u64 {
+        self.awaited.load(SeqCst)
     }
 
     /// Whether the node has applied all commits of this process, and entry `seen`. Waits briefly for that.
@@ -149,7 +152,13 @@ impl OwnNode {
         let mut idle = self.idle();
         let known = idle.iter().rposition(|it| it.0 == target.database).map(|at| idle.remove(at));
         drop(idle);
-        let (database, mut leader) = known.or_else(|| Some((target.database.clone(), connect(target)?)))?;
+        // The link may have the same lost leader, and would wait for it once more.
+        known
+            .and_then(|it| self.ask_on(it))
+            .or_else(|| self.ask_on((target.database.clone(), connect(target)?)))
+    }
+
+    fn ask_on(&self, (database, mut leader): (String, Connection)) -> Option<Version> {
         let Ok(set) = leader.begin_pages(Access::Read, None, Duration::ZERO, 0, true) else {
             self.idle().retain(|(_, other)| other.address() != leader.address());
             return None;
@@ -194,6 +203,7 @@ impl Attachment {
         let directory = target.directory.as_deref()?;
         if !self.0.as_ref().is_some_and(|(node, _)| node.runs_here()) {
             let node = (host::get()?.replica_of)(directory).filter(|node| node.runs_here());
+            node.iter().for_each(|node| attached_commits::hand_over(directory, node));
             *self = Self(node.map(|node| (Arc::clone(&node), node.replica.reader(&target.database))));
         }
         self.get()

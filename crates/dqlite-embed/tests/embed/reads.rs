@@ -117,6 +117,10 @@ fn a_follower_fetches_no_pages_and_with_stale_sees_its_writes_without_a_request(
     let (reader, expected) = (open_with(&follower, "stale=1h"), add(&remote));
     writer.query_row("PRAGMA dqlite_wait('0 0')", [], |_| Ok(())).unwrap();
     assert_eq!(sum(&reader), Ok(expected));
+    wait_until(|| {
+        let later = open_with(&follower, "stale=forever");
+        requests(&later, || assert_eq!(sum(&later), Ok(expected))) == [0; 3]
+    });
 }
 
 #[test]

@@ -45,8 +45,6 @@ struct Freshness {
     must_ask: bool,
     /// The response for the transaction that has just begun.
     matched: Option<Version>,
-    /// [`OwnNode::waits`] before the last local read.
-    waits: u64,
     requests: u64,
 }
 
@@ -150,21 +148,18 @@ impl Freshness {
         node: &OwnNode,
         reader: &mut dyn ReplicaReader,
     ) -> Option<ReplicaVersion> {
-        let (waits, must_ask) = (node.waits(), std::mem::take(&mut self.must_ask));
+        let (seen, must_ask) = (self.seen.max(node.awaited()), std::mem::take(&mut self.must_ask));
         let pinned = reader.pin_leased().or_else(|| {
-            if !must_ask
-                && waits == self.waits
-                && self.allows_age(target, node)
-                && node.has_own_commits(self.seen)
-            {
+            if !must_ask && self.allows_age(target, node) && node.has_own_commits(seen) {
                 return reader.pin();
             }
             self.pin_as_leader(target, node, reader).or_else(|| {
+                reader.release();
                 let has_leader = self.seen_at.is_some_and(|at| at.elapsed() < LEADER_PREFERRED);
                 (target.allows_any_age && !has_leader && node.has_own_commits(0)).then(|| reader.pin())?
             })
         })?;
-        (self.seen, self.waits) = (0, waits);
+        self.seen = 0;
         Some(pinned)
     }
 

@@ -6,6 +6,7 @@ use dqlite_wire::{Access, PageSet};
 
 use super::trail::Trail;
 use super::{Link, idle};
+use crate::attached_commits;
 use crate::own_node::Attachment;
 use crate::target::Target;
 use crate::trouble::{Trouble, code};
@@ -84,17 +85,24 @@ impl Link {
 
     /// Stale reads of this process must include the commit that has just succeeded.
     pub(super) fn tell_own_node_of_commit(&mut self) {
-        let Some((node, _)) = self.own.node.attach(&self.target) else { return };
-        // A node that was beyond this entry before the commit has the log of another history.
-        node.note_commit(
-            self.version.map(|it| it.position().0).filter(|index| *index >= self.own.applied[1]),
-        );
+        let index = self.version.map(|version| version.position().0);
+        if let Some(directory) = &self.target.directory
+            && self.own.node.attach(&self.target).is_none()
+        {
+            attached_commits::note(directory, index);
+        }
+        let Some((node, reader)) = self.own.node.attach(&self.target) else { return };
+        // If the node had this entry before the commit, either no page has changed, or its log has another history.
+        let is_placed = index > Some(self.own.applied[1])
+            || reader.pin().zip(self.version).is_some_and(|(local, version)| version.matches(&local.into()));
+        reader.release();
+        node.note_commit(index.filter(|_| is_placed));
         if node.replica().is_readable() && !node.lags() {
             self.cache.shrink_to(CACHE_BYTES);
         }
     }
 
     pub(super) fn tell_own_node_of_wait(&mut self) {
-        self.own.node.attach(&self.target).into_iter().for_each(|(node, _)| node.note_wait());
+        self.own.node.attach(&self.target).into_iter().for_each(|(node, _)| node.note_wait(&self.target));
     }
 }
