@@ -18,6 +18,9 @@ mod target;
 #[allow(unused)]
 mod trouble;
 
+/// `host` names this type. No host is registered here.
+pub enum OwnNode {}
+
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let parse = |text: &str| {
         target::Target::parse(text, "/nonexistent".as_ref()).ok().map(|it| (it.servers, it.database))
