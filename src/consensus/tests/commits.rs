@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::harness::*;
-use crate::base::{EntryKind, Role};
+use crate::base::{EntryKind, Index, Role, Term};
 use crate::codec::peer::Message;
 
 /// A tick of a leader.
@@ -79,4 +79,21 @@ fn a_change_of_the_configuration_is_told_as_soon_as_it_is_committed() {
     node.receive(2, result(2, 0, 3));
     assert_eq!(node.stored.entries[2].kind, EntryKind::Change);
     assert_eq!(node.told(2), [(0, 3)]);
+}
+
+#[test]
+fn a_follower_takes_a_known_commit_only_where_its_log_has_that_term() {
+    let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
+    let entries = [2, 3, 4].map(|index| entry(index, 2, EntryKind::Command, bytes(index)));
+    node.receive(2, append(2, (1, 1), 1, &entries));
+    node.persist_all();
+    for (index, term, applied) in [(3, 3, 1), (9, 3, 1), (3, 2, 3), (2, 2, 3), (9, 2, 4)] {
+        node.consensus.handle_known_commit(Index(index), Term(term));
+        node.poll();
+        assert_eq!(node.consensus.applied_index(), Index(applied), "entry {index} of term {term}");
+    }
+    let (_, leader) = node.consensus.leader_place().unwrap();
+    let follows = |address, term, now| node.consensus.follows(address, Term(term), now);
+    assert!(follows(leader, 2, node.now) && !follows(leader, 2, node.now.after(ELECTION)));
+    assert!(!follows("another", 2, node.now) && !follows(leader, 3, node.now));
 }

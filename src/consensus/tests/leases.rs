@@ -80,7 +80,13 @@ fn leader_with_lease() -> Node {
 
 impl Node {
     fn has_lease(&self) -> bool {
-        self.consensus.has_lease(self.now)
+        let has_lease = self.consensus.has_lease(self.now);
+        let end = self.consensus.lease_end().filter(|end| self.now < *end);
+        assert!(
+            self.consensus.is_only_voter() || end.is_some() == has_lease,
+            "local readers disagree: {end:?}"
+        );
+        has_lease
     }
 
     /// The features of the answers that were sent.
