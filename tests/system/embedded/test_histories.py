@@ -12,12 +12,13 @@ from collections import Counter, defaultdict
 from contextlib import closing, suppress
 
 import pytest
-from harness import ROOT, Network, Process, free_address, until
+from harness import ROOT, Process, free_address, require, until
 from harness.tools import TARGET
 from histories import checker
 
 # `Retry` promises that nothing was committed. `Failed` is missing: none of these transactions would fail on a file.
 OUTCOMES = {"Ok": checker.OK, "Retry": checker.FAILED, "MayHaveCommitted": checker.UNKNOWN}
+FIRST_GROUP = 60000
 
 
 class Writer(Process):
@@ -29,13 +30,11 @@ class Writer(Process):
 class Writers:
     """Four processes on three directories: the first and the last share one."""
 
-    def __init__(self, program, server, folder, seed, network=None, threads=2):
-        self.threads = threads
-        self.program, self.server, self.folder, self.network = program, server, folder, network
+    def __init__(self, program, server, folder, seed, threads=2, has_groups=False):
+        """`has_groups`: each directory's processes get a group ID, by which the packet filter knows their sockets."""
+        self.threads, self.has_groups = threads, has_groups
+        self.program, self.server, self.folder = program, server, folder
         self.peers = [free_address() for _ in range(3)]
-        self.binds = [free_address() if network else peer for peer in self.peers]
-        for n in range(3) if network else ():
-            network.route(n, self.peers[n], self.binds[n])
         self.processes = [Writer([], {}, folder / f"writer{n}.log") for n in range(4)]
         self.runs, self.next_run = {}, itertools.count(1000 * seed)
         self.file = folder / "history"
@@ -48,8 +47,9 @@ class Writers:
     def start(self, processes, without=()):
         for process in processes:
             n, self.runs[process] = self.processes.index(process) % 3, next(self.next_run)
-            arguments = [self.folder / f"data{n}", self.peers[n], self.binds[n], ",".join(self.peers), self.file, str(self.runs[process])]
-            process.launch([self.program, *arguments, str(self.threads)], self.server.environment)
+            arguments = [self.folder / f"data{n}", self.peers[n], ",".join(self.peers), self.file, str(self.runs[process])]
+            wrapper = ["setpriv", "--keep-groups", f"--regid={FIRST_GROUP + n}"] if self.has_groups else []
+            process.launch([*wrapper, self.program, *arguments, str(self.threads)], self.server.environment)
         self.wait_for_commits(without)
 
     def events(self, offset=0):
@@ -112,17 +112,17 @@ class Writers:
         leading = self.at_leader()
         self.pause(leading, lambda: self.wait_for_commits(without=leading))
 
-    def cut_off(self, process):
-        """Cuts its node's links to the others. Clients still pass, so its readers can ask a leader that the node does not hear."""
-        own = self.processes.index(process) % 3
-        ids = [int((self.folder / f"data{n}/server-info").read_text().split()[-1]) for n in range(3)]
-        for other in {0, 1, 2} - {own}:
-            # A proxy knows the sender by its ID, and the receiver by its number.
-            self.network.cut(ids[own], other)
-            self.network.cut(ids[other], own)
+    def cut_off(self, processes, can_dial):
+        """Drops the packets to their node. If they `can_dial`, their readers ask a leader that the node does not hear."""
+        own = self.processes.index(processes[0]) % 3
+        rules = f"tcp dport {self.peers[own].split(':')[1]} meta skgid != {FIRST_GROUP + own} drop;"
+        rules += "" if can_dial else f"meta skgid {FIRST_GROUP + own} drop;"
+        table = f"table ip cut {{ chain out {{ type filter hook output priority 0; {rules} }}; }}"
+        subprocess.run(["nft", "-f", "-"], input=table + "\n", text=True, check=True)
+        for _ in range(3):
+            self.wait_for_commits(without=processes)
+        subprocess.run(["nft", "delete table ip cut"], check=True)
         self.wait_for_commits()
-        self.wait_for_commits()
-        self.network.heal()
 
     def install_snapshot(self):
         """Returns whether a follower has installed one beneath its open connections."""
@@ -202,12 +202,14 @@ def test_histories_of_embedded_writers_are_strictly_serialisable(examples, serve
 
 
 @pytest.mark.soak
-def test_local_reads_are_linearizable_through_cuts_snapshots_and_restores(examples, server, folder, seed, chance):
-    with Network(round_trip_ms=0) as network, closing(Writers(examples / "history_writer", server, folder, seed, network, threads=5)) as writers:
+def test_local_reads_are_linearizable_through_cuts_snapshots_and_restores(examples, server, folder, seed, chance, private_network):
+    require("nft")
+    require("setpriv")
+    with closing(Writers(examples / "history_writer", server, folder, seed, threads=5, has_groups=True)) as writers:
         writers.start(writers.processes)
         faults = [
-            lambda: writers.cut_off(writers.at_leader()[0]),
-            lambda: writers.cut_off(writers.at_follower()),
+            lambda: writers.cut_off(writers.at_leader(), can_dial=False),
+            lambda: writers.cut_off([writers.at_follower()], can_dial=True),
             lambda: writers.restart([writers.at_follower()], Writer.stop),
             lambda: until("a snapshot install", writers.install_snapshot, 300),
             writers.restore,

@@ -1,6 +1,6 @@
 //! A node whose threads read and append to lists, and record what they were told. It stops when stdin ends.
 //!
-//! usage: `history_writer DIRECTORY ADDRESS BIND PEERS HISTORY RUN THREADS`
+//! usage: `history_writer DIRECTORY ADDRESS PEERS HISTORY RUN THREADS`
 //!
 //! All processes append JSON lines to HISTORY, so their order is that of real time. RUN is a number unique to this process.
 #![expect(clippy::unwrap_used, reason = "a failure ends the test")]
@@ -42,11 +42,11 @@ impl log::Log for Printer {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [directory, address, bind, peers, history, run, threads] = arguments.try_into().unwrap();
+    let [directory, address, peers, history, run, threads] = arguments.try_into().unwrap();
     let run: i64 = run.parse().unwrap();
     log::set_logger(&Printer).unwrap();
     log::set_max_level(log::LevelFilter::Info);
-    let node = Node::builder(directory).address(address).bind(bind).peers(peers.split(',')).start().unwrap();
+    let node = Node::builder(directory).address(address).peers(peers.split(',')).start().unwrap();
     for thread in 0..THREADS.min(threads.parse().unwrap()) {
         // A commit is in doubt after one second without a leader, not fifteen.
         let options = if thread == THREADS - 1 { "connect=1s&stale=2s" } else { "connect=1s" };
