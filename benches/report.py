@@ -20,10 +20,10 @@ Chart = tuple[str, list[tuple[str, Rates]]]
 
 
 def colour(label: str) -> str:
-    """The same in every plot: blue for this library, yellow for the C library, and grey for plain SQLite."""
-    if re.search(r"\bC\b", label):
+    """The same in every plot: blue for this library, yellow for the C library or hiqlite, and grey for plain SQLite."""
+    if re.search(r"\bC\b|hiqlite", label):
         return YELLOW
-    return {"program on a file": GREY, "program on the cluster": LIGHT_BLUE}.get(label, BLUE)
+    return {"program on a file": GREY, "plain file": GREY, "program on the cluster": LIGHT_BLUE}.get(label, BLUE)
 
 
 def bars(charts: list[Chart], labels: list[str]) -> str:
@@ -62,6 +62,23 @@ def ratio_bars(title: str, ratios: dict[str, float]) -> str:
         y += 15
     parts.append(f'<path d="M{left + 35 + scale:.1f} 42V{y}" stroke="black"/>')
     return picture(parts, left, y + 10)
+
+
+def columns(charts: list[Chart], labels: list[str]) -> str:
+    """An SVG picture with a column of bars for each label. Each load has its own scale, for figures of different magnitudes."""
+    left, step = 20 + CHARACTER_WIDTH * max(len(name) for _, loads in charts for name, _ in loads), (LONGEST_BAR + 70) // len(labels)
+    starts, parts, y = {label: left + step * at for at, label in enumerate(labels)}, [], 22
+    for title, loads in charts:
+        parts += [f'<text x="{x}" y="{y}" font-weight="bold">{html.escape(text)}</text>' for text, x in {title: 10, **starts}.items()]
+        for name, rates in loads:
+            y += 18
+            parts.append(f'<text x="{left - 10}" y="{y}" text-anchor="end">{html.escape(name)}</text>')
+            for label, rate in rates.items():
+                width = max(1, rate / (max(rates.values()) or 1) * (step - 66))
+                parts.append(f'<rect x="{starts[label]}" y="{y - 11}" width="{width:.1f}" height="13" fill="{colour(label)}"/>')
+                parts.append(f'<text x="{starts[label] + 4 + width:.1f}" y="{y}">{rate:,.0f}</text>')
+        y += 32
+    return picture(parts, left, y - 20)
 
 
 def picture(parts: list[str], left: int, height: int) -> str:
