@@ -69,7 +69,8 @@ pub const BUSY_TIMEOUT: Duration = Duration::from_millis(dqlite_settings::BUSY_T
 pub const LONG_STATEMENT: Duration = Duration::from_millis(500);
 
 /// How long the place in the queue of writers is kept for a program that waits by asking again and again.
-pub const WRITER_PLACE_KEPT: Duration = Duration::from_millis(250);
+/// Between two tries, SQLite's busy handler sleeps twice for up to 100 ms. The rest is for a distant or loaded machine.
+pub const WRITER_PLACE_KEPT: Duration = Duration::from_secs(1);
 
 /// How long the first read of a transaction that is expected to write waits for the write lock; then it reads without.
 /// That is enough for 160 such transactions where replication takes 12 ms.

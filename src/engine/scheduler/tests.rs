@@ -447,3 +447,18 @@ fn a_statement_without_a_grant_is_timed_from_when_it_is_first_found_with_the_wri
     queue.handle_timeout(at(10).after(limits::LONG_STATEMENT));
     assert_eq!(drain(&mut queue), [QueueEffect::Busy(A), QueueEffect::Busy(B)]);
 }
+
+#[test]
+fn a_program_keeps_its_place_over_the_sleeps_of_its_busy_handler_and_a_slow_round_trip() {
+    let (mut queue, ms) = (queue(u64::MAX / 4), Duration::from_millis);
+    queue.handle_request(A, Time(0));
+    queue.handle_request_within(B, Some(ms(50)), Time(0));
+    queue.handle_request(C, Time(1));
+    let refused = Time(0).after(ms(50));
+    queue.handle_timeout(refused);
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A), QueueEffect::Busy(B)]);
+    let back = refused.after(2 * ms(100) + ms(300));
+    queue.handle_request_within(B, Some(ms(50)), back);
+    queue.handle_done(A, false, back);
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+}
