@@ -134,11 +134,24 @@ impl OwnNode {
         let pinned = reader.pin_matching(theirs.entries(), identity?.digest, APPLY_WAIT);
         if pinned.is_none() {
             self.check_applied(*theirs.entries().start());
-        } else if unplaced > self.placed.load(SeqCst) {
+        } else {
+            self.place(unplaced, applied);
+        }
+        Some((pinned?, theirs))
+    }
+
+    /// Pins the newest version, if the node leads with a lease.
+    pub(crate) fn pin_leased(&self, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
+        let unplaced = self.unplaced.load(SeqCst);
+        reader.pin_leased().inspect(|pinned| self.place(unplaced, pinned.entries.1))
+    }
+
+    /// A linearizable read has shown that entry `applied` covers the first `unplaced` commits without a known entry.
+    fn place(&self, unplaced: u64, applied: u64) {
+        if unplaced > self.placed.load(SeqCst) {
             self.note_commit(Some(applied));
             self.placed.fetch_max(unplaced, SeqCst);
         }
-        Some((pinned?, theirs))
     }
 
     /// A wait for this entry is over. Returns whether it is applied.

@@ -148,19 +148,25 @@ impl Freshness {
         node: &OwnNode,
         reader: &mut dyn ReplicaReader,
     ) -> Option<ReplicaVersion> {
-        let (seen, must_ask) = (self.seen.max(node.awaited()), std::mem::take(&mut self.must_ask));
-        let pinned = reader.pin_leased().or_else(|| {
+        let seen = self.seen.max(node.awaited());
+        // Later no statement is being repeated, and the node may be cut off.
+        let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
+        let pinned = node.pin_leased(reader).or_else(|| {
             if !must_ask && self.allows_age(target, node) && node.has_own_commits(seen) {
                 return reader.pin();
             }
             self.pin_as_leader(target, node, reader).or_else(|| {
                 reader.release();
-                let has_leader = self.seen_at.is_some_and(|at| at.elapsed() < LEADER_PREFERRED);
-                (target.allows_any_age && !has_leader && node.has_own_commits(0)).then(|| reader.pin())?
+                (target.allows_any_age && !self.has_leader() && node.has_own_commits(0))
+                    .then(|| reader.pin())?
             })
         })?;
         self.seen = 0;
         Some(pinned)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.seen_at.is_some_and(|at| at.elapsed() < LEADER_PREFERRED)
     }
 
     fn allows_age(&self, target: &Target, node: &OwnNode) -> bool {
@@ -185,3 +191,6 @@ impl Freshness {
         Some(pinned)
     }
 }
+
+#[cfg(test)]
+mod tests;
