@@ -116,7 +116,7 @@ fn a_segment_that_overlaps_a_damaged_one_before_the_snapshot_is_quarantined_with
 
 #[test]
 fn a_damaged_segment_is_quarantined_before_a_repaired_one_takes_its_name() {
-    let closed = vec![closed_of(1, 2, &segment_bytes(1, 1, 0)), closed_of(1, 3, &segment_bytes(1, 2, 0))];
+    let closed = vec![closed_of(1, 2, &batches(1, 1, 0, true)), closed_of(1, 3, &batches(1, 2, 0, true))];
     let found = plan(&Log { closed, open: Vec::new() }, None, RECOVER).unwrap();
     assert_eq!(range(&found), (1, 2));
     let [RecoveryStep::Rename { from, .. }, RecoveryStep::Rename { to, .. }] = &found.steps[..] else {
