@@ -8,7 +8,7 @@ use super::harness::{
 };
 use crate::base::{EntryKind, Index, NodeId, Term};
 use crate::codec::membership::SnapshotMeta;
-use crate::codec::peer::{AppendEntries, InstallSnapshot, LogSummary, Message};
+use crate::codec::peer::{AppendEntries, InstallSnapshot, LogSummary, Message, RequestVote};
 use crate::consensus::log_view::LogView;
 use crate::consensus::{Effect, Offer, Restored};
 
@@ -185,6 +185,18 @@ fn a_rolled_back_first_node_drops_its_barrier_and_catches_up() {
         node.hear(2, &from_log(&cluster, 2));
         assert_eq!((node.applied_numbers(), node.stored.entries), (vec![7, 8], cluster.entries));
     }
+}
+
+#[test]
+fn a_rolled_back_first_node_catches_up_if_it_first_hears_of_a_handover() {
+    let (image, cluster) = image_and_cluster(3);
+    let mut node = started(image);
+    node.consensus.allow_rewinding(true);
+    node.receive(2, Message::RequestVote(RequestVote { disrupt_leader: true, ..asks(2, 3, (4, 2), false) }));
+    node.persist_all();
+    node.hear(2, &from_log(&cluster, 5));
+    node.hear(2, &from_log(&cluster, 2));
+    assert_eq!((node.applied_numbers(), node.stored.entries), (vec![7, 8], cluster.entries));
 }
 
 #[test]

@@ -32,6 +32,7 @@ def roll_back_first_node(cluster, host):
     """Node 1 gets an image with row 1, from before the others joined. They have row 2 too."""
     cluster.grow(1, host=host, environment=LOG)
     write(cluster, [1])
+    until("the cluster's identity on disk", (cluster[1].directory / "cluster-id").exists)
     image = cluster.image(1)
     cluster.grow(2, host=host, environment=LOG)
     write(cluster, [2])
