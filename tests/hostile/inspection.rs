@@ -55,7 +55,7 @@ fn inspected(node: &TestNode) -> String {
 #[track_caller]
 fn assert_sound(found: &str) {
     let is_sound = ["Repair", "Damage", "Error"].iter().all(|subject| !found.contains(subject));
-    assert!(is_sound && found.contains("Database: test, "), "{found}");
+    assert!(is_sound && found.contains("Database { name: \"test\", "), "{found}");
 }
 
 /// Starts the node until it has made a snapshot, and returns the name of that.
