@@ -167,7 +167,7 @@ impl Elections {
         let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);
         let promised = self.promise.holds(now) && !disrupts;
         // An only voter has nobody to hand over to. If it is an old copy, it must still lead when the real leader's append comes.
-        let is_handover = request.disrupt_leader && !replica.is_only_voter();
+        let is_handover = request.disrupt_leader && !(replica.leads() && replica.is_only_voter());
         let refused = foreign || lacking || stale || promised || installing || (has_leader && !is_handover);
         if request.pre_vote {
             let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
