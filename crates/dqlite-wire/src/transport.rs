@@ -101,6 +101,12 @@ pub trait Connector: Send + Sync {
     fn to_secure(&self) -> Option<&str> {
         None
     }
+
+    /// The address of a member on this machine, for a client that waits only for leaders. A silent server is given up
+    /// early once that member names another leader.
+    fn local_member(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// Plain TCP.

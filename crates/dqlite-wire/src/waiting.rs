@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use dqlite_protocol::{Request, VERSION};
 
 use crate::codec::WORD;
+use crate::connection::Connection;
 use crate::transport::{Connector, Stream};
 
 /// How long a connection may be silent before the server is asked on another one.
@@ -15,6 +16,12 @@ pub const SILENCE: Duration = if cfg!(test) { Duration::from_millis(20) } else {
 
 /// How long connecting and a short answer may take.
 pub const SHORT: Duration = Duration::from_secs(5);
+
+/// How often the local member is asked for its leader during [`SILENCE`].
+const LEADER_CHECKS: u32 = 20;
+
+/// Replaces [`SHORT`] for the local member, and for a server that it no longer follows.
+const BRIEF: Duration = Duration::from_secs(1);
 
 /// How long to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,11 +69,12 @@ impl WaitingStream {
         &mut self,
         mut step: impl FnMut(&mut BufReader<Box<dyn Stream>>) -> io::Result<usize>,
     ) -> io::Result<usize> {
-        let mut interrupted_at = None;
+        let pause = if self.connector.local_member().is_some() { SILENCE / LEADER_CHECKS } else { SILENCE };
+        let (mut interrupted_at, mut silence) = (None, Duration::ZERO);
         loop {
             let timeout = match self.patience {
                 Patience::Until(deadline) => left(deadline)?,
-                Patience::WhileAlive => SILENCE,
+                Patience::WhileAlive => pause,
             };
             if self.timeout != Some(timeout) {
                 self.stream.get_mut().set_timeout(timeout)?;
@@ -76,7 +84,7 @@ impl WaitingStream {
                 // The timeout begins anew after each signal, and a program may get them all the time.
                 Err(error)
                     if error.kind() == ErrorKind::Interrupted
-                        && interrupted_at.get_or_insert_with(Instant::now).elapsed() < SILENCE => {}
+                        && interrupted_at.get_or_insert_with(Instant::now).elapsed() < pause => {}
                 Err(error)
                     if matches!(
                         error.kind(),
@@ -85,7 +93,7 @@ impl WaitingStream {
                 {
                     interrupted_at = None;
                     if self.patience == Patience::WhileAlive {
-                        self.check_alive()?;
+                        silence = self.check_silent_server(silence + pause)?;
                     }
                 }
                 done => return done,
@@ -93,9 +101,35 @@ impl WaitingStream {
         }
     }
 
+    /// Fails if the server is lost. Otherwise returns for how long it has been silent, checks included.
+    fn check_silent_server(&self, silence: Duration) -> io::Result<Duration> {
+        if silence >= SILENCE {
+            return self.check_alive().map(|()| Duration::ZERO);
+        }
+        let begun = Instant::now();
+        // The local member may be the one that is out of date, so the server is still asked.
+        if let Some(leader) = self.local_leader().filter(|leader| *leader != self.address) {
+            let replaced =
+                |error: io::Error| io::Error::new(error.kind(), format!("{leader:?} leads, and {error}"));
+            self.check_alive_within(BRIEF).map_err(replaced)?;
+        }
+        Ok(silence + begun.elapsed())
+    }
+
+    /// The leader that the local member names.
+    fn local_leader(&self) -> Option<String> {
+        let member = self.connector.local_member()?;
+        let mut member = Connection::connect(&self.connector, member, Instant::now() + BRIEF).ok()?;
+        member.leader().ok()?.map(|(_, address)| address)
+    }
+
     /// Asks the server something short on a connection of its own.
     pub fn check_alive(&self) -> io::Result<()> {
-        let deadline = Instant::now() + SHORT + self.connector.queue_time();
+        self.check_alive_within(SHORT)
+    }
+
+    fn check_alive_within(&self, limit: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + limit + self.connector.queue_time();
         let ask = || -> io::Result<()> {
             let mut other = Self::connect(&self.connector, &self.address, deadline)?;
             let request = Request::Leader.encode().unwrap_or_default();
@@ -132,59 +166,4 @@ impl io::Write for WaitingStream {
 }
 
 #[cfg(test)]
-pub mod tests {
-    use std::io::{Read, Write};
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use super::*;
-
-    /// A server that stands still, seen by a program that gets a signal each millisecond. It takes one connection.
-    #[derive(Default)]
-    pub struct Frozen {
-        is_taken: AtomicBool,
-        reads: u32,
-    }
-
-    impl Read for Frozen {
-        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-            self.reads += 1;
-            assert!(self.reads < 1000, "the wait does not end");
-            std::thread::park_timeout(Duration::from_millis(1));
-            Err(ErrorKind::Interrupted.into())
-        }
-    }
-
-    impl Write for Frozen {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    impl Stream for Frozen {
-        fn set_timeout(&mut self, _: Duration) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    impl Connector for Frozen {
-        fn connect(&self, _: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
-            if self.is_taken.swap(true, Ordering::Relaxed) {
-                return Err(ErrorKind::TimedOut.into());
-            }
-            Ok(Box::<Self>::default())
-        }
-    }
-
-    #[test]
-    fn signals_do_not_hide_a_server_that_stands_still() {
-        let connector: Arc<dyn Connector> = Arc::<Frozen>::default();
-        let mut stream = WaitingStream::connect(&connector, "a", Instant::now() + SHORT).unwrap();
-        stream.patience = Patience::WhileAlive;
-        let error = stream.read(&mut [0]).unwrap_err().to_string();
-        assert!(error.starts_with("the server does not answer any more"), "{error}");
-    }
-}
+pub mod tests;

@@ -74,4 +74,8 @@ impl Connector for Dialer {
             }
         })
     }
+
+    fn local_member(&self) -> Option<&str> {
+        Some(self.node.0.address())
+    }
 }
