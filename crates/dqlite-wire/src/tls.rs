@@ -59,7 +59,8 @@ fn shake_hands(
     while tls.is_handshaking() {
         tcp.0.set_timeout(left(deadline)?)?;
         match tls.complete_io(&mut tcp).map_err(unwrapped) {
-            Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+            // A socket's timeout is `WouldBlock`; the check of the deadline reports it.
+            Err(error) if !matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {
                 return Err(hinted(explained(error), hint));
             }
             _ => {}
@@ -158,7 +159,7 @@ mod tests {
     use rustls::{ClientConfig, RootCertStore};
 
     use super::*;
-    use crate::waiting::tests::Frozen;
+    use crate::waiting::tests::{Frozen, Slow};
 
     #[test]
     fn a_reset_during_the_handshake_names_the_likely_cause() {
@@ -168,15 +169,22 @@ mod tests {
         }
     }
 
-    #[test]
-    fn signals_do_not_put_off_the_end_of_a_handshake() {
+    fn handshake_error(tcp: impl Stream + 'static) -> io::Error {
         let config = ClientConfig::builder_with_provider(Arc::new(provider::provider()))
             .with_safe_default_protocol_versions()
             .unwrap();
         let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         let tls = ClientConnection::new(Arc::new(config), "a".try_into().unwrap()).unwrap();
-        let ended =
-            shake_hands(tls, Box::<Frozen>::default(), Instant::now() + Duration::from_millis(20), None);
-        assert_eq!(ended.err().unwrap().kind(), io::ErrorKind::TimedOut);
+        shake_hands(tls, Box::new(tcp), Instant::now() + Duration::from_millis(20), None).err().unwrap()
+    }
+
+    #[test]
+    fn signals_do_not_put_off_the_end_of_a_handshake() {
+        assert_eq!(handshake_error(Frozen::default()).kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[test]
+    fn a_silent_server_is_reported_as_a_timeout() {
+        assert_eq!(handshake_error(Slow(u32::MAX, io::Cursor::default())).to_string(), "no answer in time");
     }
 }
