@@ -36,9 +36,7 @@ class Node {
    * @param {api.DatabaseOptions} [options]
    */
   connect(name, { stale, ...options } = {}) {
-    const connection = new this.#Sqlite(this.database(name, { stale }), options);
-    reportFailedCommits(connection);
-    return /** @type {InstanceType<B>} */ (connection);
+    return /** @type {InstanceType<B>} */ (new this.#Sqlite(this.database(name, { stale }), options));
   }
 
   /**
@@ -89,6 +87,7 @@ const start = async (directory, { sqlite, signal, timeout, ...options } = {}) =>
   const named = Object.entries(options).map(([name, value]) => [name.replace(/[A-Z]/g, "-$&").toLowerCase(), value]);
   const json = JSON.stringify({ ...Object.fromEntries(named), timeout: seconds("timeout", timeout) });
   const library = new Library(Sqlite);
+  reportFailedCommits(Sqlite);
   return new Node(Sqlite, library, await library.callAsync("start", [directory, json], signal));
 };
 

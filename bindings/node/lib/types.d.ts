@@ -61,10 +61,7 @@ export interface Node<B extends Binding = typeof DatabaseSync> extends AsyncDisp
   readonly attached: boolean;
   /** Opens a database, and creates it on first use. Options other than `stale` go to the binding. */
   connect(name: string, options?: DatabaseOptions & NonNullable<ConstructorParameters<B>[1]>): InstanceType<B>;
-  /**
-   * The path under which the binding opens a database in this process. A copy of that file is not a backup.
-   * On such a connection, use `all()` or a transaction for writes with RETURNING: `get()` hides a failed commit.
-   */
+  /** The path under which the binding opens a database in this process. A copy of that file is not a backup. */
   database(name: string, options?: DatabaseOptions): string;
   /** Waits until the node has a leader, has caught up and has its role. */
   waitUntilReady(options?: WaitOptions): Promise<void>;

@@ -67,6 +67,8 @@ test("get() reports the failed commit of a write with RETURNING", async () => {
   assert.equal(insert.get(1, null).a, 1);
   assert.throws(() => insert.get(2, 99), /FOREIGN KEY/);
   assert.throws(() => insert.run(2, 99), /FOREIGN KEY/);
+  const byPath = new db.constructor(node.database("app"));
+  assert.throws(() => byPath.prepare("INSERT INTO t VALUES(2, 99) RETURNING a").get(), /FOREIGN KEY/);
   assert.deepEqual(values(db), [1]);
   await node.stop();
 });
