@@ -35,9 +35,9 @@ check: deps
 		then 'fmt test' 'crate-test check-scenarios install-test' 'deny lint go-test ffi-test'
 
 PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster embed loadable node protocol replica resolver vfs-core wire)
-BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) -p dqlite-node
-# With the packages of their tests, so that both share a build.
-BUILD_EXAMPLES = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) $(PROGRAM_CRATES) --bins --examples
+# With the packages of their tests, so that all share a build.
+BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) $(PROGRAM_CRATES) --bins
+BUILD_EXAMPLES = $(BUILD_NODE) --examples
 TEST := test --locked $(PLATFORM_FEATURES)
 
 fmt:
