@@ -20,8 +20,7 @@ fn world_with_programs(count: u64, access: Access, deltas: bool) -> World {
     world
 }
 
-/// The holder of the lock commits, and the next program gets it.
-fn commit(world: &mut World, number: u64) {
+fn send_commit(world: &mut World, conn: ConnectionId) {
     let commit = PagesRequest::Commit {
         id: [0; 16],
         n_pages: 1,
@@ -29,9 +28,14 @@ fn commit(world: &mut World, number: u64) {
         images: Vec::new(),
         keeps_lock: false,
     };
-    world.take(ConnectionId(number), usize::MAX);
-    world.send(ConnectionId(number), &Request::Pages { body: &commit.encode() });
+    world.take(conn, usize::MAX);
+    world.send(conn, &Request::Pages { body: &commit.encode() });
     world.run_write(false);
+}
+
+/// The holder of the lock commits, and the next program gets it.
+fn commit(world: &mut World, number: u64) {
+    send_commit(world, ConnectionId(number));
     if !world.jobs.is_empty() {
         world.run_write(true);
     }
@@ -79,16 +83,7 @@ fn a_commit_waits_neither_without_a_queue_nor_for_an_explicit_transaction_or_an_
 #[test]
 fn a_commit_does_not_wait_for_a_program_that_waits_for_it() {
     let mut world = world_with_programs(8, AUTOCOMMIT, true);
-    let commit = PagesRequest::Commit {
-        id: [0; 16],
-        n_pages: 1,
-        pages: Vec::new(),
-        images: Vec::new(),
-        keeps_lock: false,
-    };
-    world.take(A, usize::MAX);
-    world.send(A, &Request::Pages { body: &commit.encode() });
-    world.run_write(false);
+    send_commit(&mut world, A);
     assert_eq!(world.commands(), 0);
     // As after a change of the schema.
     let read_seq = Some(world.databases[&A].head_seq());
