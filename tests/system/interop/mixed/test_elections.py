@@ -11,6 +11,8 @@ from interop.mixed.tapped import eventually
 
 # How much longer than promised things may take on a busy machine. Limits are in heartbeats and election timeouts, which grow with `latency`.
 SLACK = 2
+# For what must wait for no timer, whatever the `latency`.
+PROMPT_SECONDS = 0.12
 
 
 def new_leader(cluster, old):
@@ -59,8 +61,36 @@ def test_row_03_transfers(tapped, often):
         for turn in range(often(3, 60)):
             cluster.transfer(1 + turn % len(cluster.members))
             load.more(10)
+    for node in cluster.members:
+        if cluster.kind(node) == "ours":
+            transfer_until_prompt(cluster, node)
     load.finish()
-    given, taken, slowest = 0, 0, 0.0
+    given, delays = campaigns_on_request(cluster)
+    taken, slowest = len(delays), max((delay for _, delay in delays), default=0)
+    print(f"{taken} of {given} timeout_now obeyed, slowest {slowest * 1000:.0f} ms")
+    assert given, "the capture has no timeout_now"
+    assert taken >= given, f"{given - taken} of {given} timeout_now were not followed by a vote request that may disrupt the leader"
+    assert slowest <= cluster.heartbeat * SLACK, (
+        f"the vote request came {slowest * 1000:.0f} ms after timeout_now, a heartbeat is {cluster.heartbeat * 1000:.0f} ms"
+    )
+
+
+def transfer_until_prompt(cluster, node):
+    """A busy machine delays some campaigns, but a timer in the node would delay them all."""
+
+    def attempt():
+        if any(target == node and delay <= PROMPT_SECONDS for target, delay in campaigns_on_request(cluster)[1]):
+            return True
+        cluster.transfer(cluster.others(node)[0])
+        cluster.transfer(node)
+        return False
+
+    eventually(f"a campaign of node {node} within {PROMPT_SECONDS} s of timeout_now", 300, attempt)
+
+
+def campaigns_on_request(cluster):
+    """How many timeout_now had to be obeyed; and for each that was, its target and the seconds until that asked for votes."""
+    given, delays = 0, []
     waiting, answered = {}, collections.defaultdict(int)
     for r in sorted((r for r in cluster.tap.records() if "kind" in r), key=lambda r: r["came"]):
         if r["kind"] == "append_entries_result" and r["rejected"] == 0:
@@ -72,15 +102,9 @@ def test_row_03_transfers(tapped, often):
             waiting[r["to"]] = r
         elif r["kind"] == "request_vote" and r["source"] in waiting and r["came"] >= waiting[r["source"]]["came"]:
             if r["flags"] == 1:
-                taken += 1
-                slowest = max(slowest, r["came"] - waiting[r["source"]]["went"])
+                delays.append((r["source"], r["came"] - waiting[r["source"]]["went"]))
             del waiting[r["source"]]
-    print(f"{taken} of {given} timeout_now obeyed, slowest {slowest * 1000:.0f} ms")
-    assert given, "the capture has no timeout_now"
-    assert taken >= given, f"{given - taken} of {given} timeout_now were not followed by a vote request that may disrupt the leader"
-    assert slowest <= cluster.heartbeat * SLACK, (
-        f"the vote request came {slowest * 1000:.0f} ms after timeout_now, a heartbeat is {cluster.heartbeat * 1000:.0f} ms"
-    )
+    return given, delays
 
 
 @assignments()
