@@ -64,3 +64,8 @@ def test_long_scenarios_start_first_and_take_sizes(run):
     output = run("-v", "--size=rounds=7").stdout
     assert re.findall(r"^test_samples.py::test_(\w+)", output, re.MULTILINE) == ["longest", "failing", "long", "lacking"]
     assert "assert 7 == 6" in output and "--size=rounds=7 test_samples.py::test_long" in output
+
+
+def test_options_take_separate_values():
+    command = [sys.executable, ROOT / "tools/scenarios", "--size", "kills=50", "--seed", "7", "--libraries", "docs", "--markers"]
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
