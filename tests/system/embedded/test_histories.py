@@ -1,4 +1,7 @@
-"""Processes that are both node and writer are killed, paused, cut off and stopped. What they were told must be strictly serialisable."""
+"""Processes that are both node and writer are killed, paused, cut off and stopped, and their disks fail.
+
+What they were told must be strictly serialisable.
+"""
 
 import itertools
 import json
@@ -9,16 +12,19 @@ import shutil
 import subprocess
 import time
 from collections import Counter, defaultdict
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 from harness import ROOT, Process, free_address, require, until
+from harness.disk import Disk
 from harness.tools import TARGET
 from histories import checker
 
 # `Retry` promises that nothing was committed. `Failed` is missing: none of these transactions would fail on a file.
 OUTCOMES = {"Ok": checker.OK, "Retry": checker.FAILED, "MayHaveCommitted": checker.UNKNOWN}
 FIRST_GROUP = 60000
+SQLITE_FULL = 13
+BALLAST_TABLE, BALLAST_MEGABYTE = "CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS a;", "UPDATE t SET a = randomblob(1000000);"
 
 
 class Writer(Process):
@@ -49,8 +55,11 @@ class Writers:
             n, self.runs[process] = self.processes.index(process) % 3, next(self.next_run)
             arguments = [self.folder / f"data{n}", self.peers[n], ",".join(self.peers), self.file, str(self.runs[process])]
             wrapper = ["setpriv", "--keep-groups", f"--regid={FIRST_GROUP + n}"] if self.has_groups else []
-            process.launch([*wrapper, self.program, *arguments, str(self.threads)], self.server.environment)
+            process.launch([*wrapper, self.program, *arguments, str(self.threads)], self.environment(n))
         self.wait_for_commits(without)
+
+    def environment(self, _n):
+        return self.server.environment
 
     def events(self, offset=0):
         with self.file.open() as file:
@@ -131,7 +140,7 @@ class Writers:
         servers = ",".join(peer for peer, process in zip(self.peers, self.processes) if process is not follower)
 
         def outgrow_log():
-            self.server.sql(servers, "CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS a;" + "UPDATE t SET a = randomblob(1000000);" * 70, "ballast")
+            self.server.sql(servers, BALLAST_TABLE + BALLAST_MEGABYTE * 70, "ballast")
             self.wait_for_commits(without=[follower])
 
         self.pause([follower], outgrow_log)
@@ -172,17 +181,55 @@ class Writers:
         return any(event.get("outcome") == "MayHaveCommitted" for event in self.events())
 
 
-def transactions(events):
-    """A transaction without an end was in a process that was killed."""
+class WritersOnDisks(Writers):
+    """Each directory is a file system that can hang or fill up."""
+
+    def __init__(self, disks, shim, *arguments):
+        super().__init__(*arguments, threads=5)
+        self.disks, self.shim = disks, shim
+
+    def environment(self, n):
+        return self.server.environment | {"LD_PRELOAD": str(self.shim), "DISK_HANGS": str(self.folder / f"hangs{n}")}
+
+    def reports(self, n, problem):
+        time.sleep(0.2)
+        return any(self.peers[n] in line and problem in line for line in self.server.status(self.peers)["problems"])
+
+    def hang_disk(self, process):
+        n = self.processes.index(process)
+        (self.folder / f"hangs{n}").touch()
+        until("the report of a disk that hangs", lambda: self.reports(n, "has a disk that hangs"))
+        self.wait_for_commits()
+        (self.folder / f"hangs{n}").unlink()
+        self.wait_for_commits()
+
+    def fill_disk(self, process):
+        n = self.processes.index(process)
+
+        def is_full():
+            # The node frees what it can, and its log has space allocated ahead.
+            self.disks[n].fill()
+            self.server.run("sql", "--servers", ",".join(self.peers), "ballast", BALLAST_TABLE + BALLAST_MEGABYTE)
+            return self.reports(n, "cannot store entries")
+
+        until("the report of a full disk", is_full, 300)
+        self.wait_for_commits()
+        self.disks[n].release()
+        self.wait_for_commits()
+
+
+def transactions(events, refusals=()):
+    """A transaction without an end was in a process that was killed. `refusals` are further codes, which must commit nothing."""
     ends = {event["id"]: (at, event) for at, event in enumerate(events) if "outcome" in event}
     for begin, event in enumerate(events):
         if "appends" in event:
             end, result = ends.get(event["id"], (math.inf, {"outcome": "MayHaveCommitted"}))
-            assert result["outcome"] in OUTCOMES and result.get("by_pragma", result["outcome"]) == result["outcome"], result
+            outcome = checker.FAILED if result.get("code") in refusals else OUTCOMES.get(result["outcome"])
+            assert outcome is not None and result.get("by_pragma", result["outcome"]) == result["outcome"], result
             facts = [("list", key, tuple(values)) for key, values in result.get("lists", ())]
             facts += [("append", key, event["id"]) for key in event["appends"]]
             stale = f"of run {event['run']}" if event["stale"] else None
-            yield checker.Transaction(event["run"], -math.inf if stale else begin, end, OUTCOMES[result["outcome"]], facts, connection=stale)
+            yield checker.Transaction(event["run"], -math.inf if stale else begin, end, outcome, facts, connection=stale)
 
 
 def test_histories_of_embedded_writers_are_strictly_serialisable(examples, server, folder, seed, chance):
@@ -217,6 +264,22 @@ def test_local_reads_are_linearizable_through_cuts_snapshots_and_restores(exampl
         check_history(writers, chance.sample(faults, len(faults)))
 
 
+@pytest.mark.soak
+def test_all_processes_go_on_while_one_disk_hangs_or_is_full(examples, server, folder, seed, chance, disk_faults):
+    with ExitStack() as stack:
+        disks = [stack.enter_context(closing(Disk(folder / f"data{n}", 192, "tmpfs"))) for n in range(3)]
+        writers = stack.enter_context(closing(WritersOnDisks(disks, disk_faults, examples / "history_writer", server, folder, seed)))
+        writers.start(writers.processes)
+        faults = [
+            lambda: writers.hang_disk(writers.at_leader()[0]),
+            lambda: writers.hang_disk(writers.at_follower()),
+            lambda: writers.fill_disk(writers.at_leader()[0]),
+            lambda: writers.fill_disk(writers.at_follower()),
+        ]
+        # The last step comes once all nodes have recovered from the last fault.
+        check_history(writers, [*chance.sample(faults, len(faults)), writers.wait_for_commits], refusals=[SQLITE_FULL])
+
+
 @pytest.fixture(scope="session")
 def seeded_writer(online):
     target = TARGET / "seeded-embed"
@@ -243,7 +306,7 @@ def test_the_checker_finds_a_seeded_bug_of_local_reads(seeded_writer, server, fo
         print(until("a stale read", find, 600)[0])
 
 
-def check_history(writers, faults):
+def check_history(writers, faults, refusals=()):
     server = writers.server
     for fault in faults:
         server.wait_until_healthy(writers.peers)
@@ -259,7 +322,7 @@ def check_history(writers, faults):
     assert not any("panicked" in process.log() for process in writers.processes)
 
     events = list(writers.events())
-    history = list(transactions(events))
+    history = list(transactions(events, refusals))
     keys = {key for event in events for key in event.get("appends", ())}
     last_read = checker.Transaction(0, before_last_read, len(events), checker.OK, [("list", key, tuple(lists[key])) for key in keys])
     print(Counter(event["outcome"] for event in events if "outcome" in event))
