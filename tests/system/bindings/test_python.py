@@ -104,6 +104,27 @@ def test_health_names_a_leader_that_serves_no_database(python):
     """)
 
 
+@pytest.mark.soak
+def test_health_of_a_single_node_says_that_its_disk_hangs(python, folder, disk_faults):
+    program = """
+        node = Node("data")
+        db = node.connect("app", check_same_thread=False)
+        db.execute("CREATE TABLE t(a)")
+        writer = threading.Thread(target=db.executescript, args=["INSERT INTO t VALUES(1)"])
+        open("hangs", "w").close()
+        try:
+            writer.start()
+            until(lambda: "this node has a disk that hangs" in node.health().problems)
+            assert writer.is_alive() and not node.health().ready
+        finally:
+            os.remove("hangs")
+        writer.join()
+        until(lambda: node.health().healthy)
+        assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
+    """
+    python(program, LD_PRELOAD=str(disk_faults), DISK_HANGS=str(folder / "hangs"))
+
+
 def test_root_runs_a_node_in_the_directory_of_another_user_with_one_warning(python, folder):
     if os.geteuid():
         pytest.skip("needs root")
