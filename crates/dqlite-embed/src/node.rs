@@ -99,6 +99,7 @@ impl Node {
     }
 
     /// The problems that this node and its leader know. `dqlite-node status` asks all members, and may find more.
+    /// A call also starts a probe of the disk, whose result later calls report.
     pub fn health(&self) -> Result<Health, Error> {
         self.ask(|route| status::health(route, &self.directory))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dqlite_archive::ownership::shell_word;
 use dqlite_protocol::health::Problem;
-use dqlite_protocol::report::{Report, item};
+use dqlite_protocol::report::{Report, check, item};
 use dqlite_wire::{Connection, Error, Server};
 
 use super::route::Route;
@@ -64,7 +64,8 @@ pub(super) fn unready(route: &Route, limit: Duration) -> Result<Option<String>, 
 }
 
 pub(super) fn health(route: &Route, directory: &Path) -> Result<Health, Error> {
-    let own = route.own(ANSWER_TIMEOUTS.1)?.node_report()?;
+    // Only the probe finds the hanging disk of a node that is idle or alone. As for `/readyz`, a later call has its result.
+    let own = route.own(ANSWER_TIMEOUTS.1)?.checked_report(check::DISK)?;
     let mut problems: Vec<_> = own.health().own.iter().map(|it| format!("this node {it}")).collect();
     match route.cluster().leader(LEADER_TIMEOUT).and_then(|it| findings_of_leader(it, &own, directory)) {
         Ok(found) => problems.extend(found),
