@@ -89,7 +89,8 @@ impl Stream for Socket {
 
 /// Makes connections to servers, by the addresses that the cluster's member list has.
 pub trait Connector: Send + Sync {
-    /// Connects to `address`, a `HOST:PORT`, within `timeout`, TLS handshake included.
+    /// Connects to `address`, a `HOST:PORT`, within `timeout`, TLS handshake included. `ResourceBusy` means that the
+    /// server was not dialled, because too many other dials are running.
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>>;
 
     /// How long a dial may have to wait for others before it begins.

@@ -23,6 +23,9 @@ const LEADER_CHECKS: u32 = 20;
 /// Replaces [`SHORT`] for the local member, and for a server that it no longer follows.
 const BRIEF: Duration = Duration::from_secs(1);
 
+/// The pause before a dial is repeated for which the connector was too busy.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+
 /// How long to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
@@ -137,7 +140,15 @@ impl WaitingStream {
             io::Write::write_all(&mut other, &request)?;
             io::Read::read_exact(&mut other, &mut [0; WORD])
         };
-        ask().map_err(|error| {
+        let mut asked = ask();
+        // Connections that began to wait together also check together.
+        while asked.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
+            && Instant::now() + BUSY_PAUSE < deadline
+        {
+            std::thread::park_timeout(BUSY_PAUSE);
+            asked = ask();
+        }
+        asked.map_err(|error| {
             io::Error::new(error.kind(), format!("the server does not answer any more ({error})"))
         })
     }

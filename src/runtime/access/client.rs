@@ -130,7 +130,10 @@ fn request(socket: UnixStream, file: &AccessFile, address: &str, timeout: Durati
         Some(AccessAnswer::WrongToken) => Err("the local node refuses the token: restart it to get a new one"),
         Some(AccessAnswer::NotAMember) => Err("the local node knows no member with this address"),
         Some(AccessAnswer::Unreachable) => Err("the local node cannot connect to it"),
-        Some(AccessAnswer::Busy) => Err("the local node is stopping, or has too many connection attempts"),
+        Some(AccessAnswer::Busy) => {
+            let text = "the local node is stopping, or has too many connection attempts";
+            return Err(io::Error::new(ErrorKind::ResourceBusy, text));
+        }
         None => Err("the local node has closed the connection"),
     };
     let connected = connected.map_err(io::Error::other)?;

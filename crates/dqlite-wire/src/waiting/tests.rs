@@ -1,7 +1,7 @@
 //! Waits for servers that are slow, frozen or replaced.
 
 use std::io::{Read, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use super::*;
 
@@ -129,4 +129,23 @@ fn a_slow_server_that_answers_others_is_awaited_whoever_leads() {
     for leader in [b'a', b'b', 0] {
         assert_eq!(read_beside(leader, 3 * LEADER_CHECKS, true).unwrap(), 1);
     }
+}
+
+/// Is too busy for its second and third dial.
+#[derive(Default)]
+struct Crowded(AtomicU32);
+
+impl Connector for Crowded {
+    fn connect(&self, _: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+        match self.0.fetch_add(1, Ordering::Relaxed) {
+            1 | 2 => Err(ErrorKind::ResourceBusy.into()),
+            _ => Ok(Box::new(Slow(0, io::Cursor::new(vec![0; WORD])))),
+        }
+    }
+}
+
+#[test]
+fn a_busy_connector_does_not_mean_that_the_server_is_lost() {
+    let connector: Arc<dyn Connector> = Arc::<Crowded>::default();
+    WaitingStream::connect(&connector, "a", Instant::now() + SHORT).unwrap().check_alive().unwrap();
 }
