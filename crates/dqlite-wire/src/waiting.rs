@@ -145,7 +145,7 @@ impl WaitingStream {
         while asked.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
             && Instant::now() + BUSY_PAUSE < deadline
         {
-            std::thread::park_timeout(BUSY_PAUSE);
+            crate::pause(BUSY_PAUSE);
             asked = ask();
         }
         asked.map_err(|error| {
