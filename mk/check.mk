@@ -192,7 +192,7 @@ operator-test: shared
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/operations -m shipped
 
-LAST_RELEASE := 711fc406
+LAST_RELEASE := c2a455fc
 soak-operator: SEEDS := 20
 soak-operator: shared
 	$(BUILD_NODE)

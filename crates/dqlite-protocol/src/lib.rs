@@ -41,7 +41,7 @@ pub use value::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};
 
 /// The number of this project's release, which the report has. `make release` raises it. The version of the crates is
 /// another thing: that of the C library whose API this one has.
-pub const RELEASE: u32 = 6;
+pub const RELEASE: u32 = 7;
 
 /// The first word of a client of the current protocol.
 pub const VERSION: u64 = 1;
