@@ -177,10 +177,29 @@ const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
 
 const SERVER_SOURCES: &str = "crates/dqlite-node/src";
 
+const SHARED_SOURCES: &str = "crates/dqlite-server/src";
+
 const EMBED_SOURCES: &str = "crates/dqlite-embed/src";
 
 /// The modules of each crate of the server, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
+    (
+        SHARED_SOURCES,
+        &[
+            "platform",
+            "files",
+            "messages",
+            "settings",
+            "directory",
+            "error",
+            "archive",
+            "sources",
+            "connect",
+            "server",
+            "lib",
+        ],
+    ),
+    // This and the next have the modules that they take from `dqlite-server`.
     (
         EMBED_SOURCES,
         &[
@@ -198,7 +217,6 @@ const SERVER: Layout = &[
             "lib",
         ],
     ),
-    // With those that it takes from `dqlite-embed`.
     (
         SERVER_SOURCES,
         &[
@@ -221,7 +239,7 @@ const SERVER: Layout = &[
     ),
 ];
 
-/// What belongs to the program, and so must not appear in `dqlite-embed`.
+/// What belongs to the program, and so must not appear in `dqlite-server` or `dqlite-embed`.
 const PROCESS_WORDS: &str = "\
     exit _exit signal sigaction global_allocator set_hook set_logger install_log log_output set_var set_current_dir \
     stdout stderr println eprintln disable_memory_statistics";
@@ -776,7 +794,9 @@ fn an_embedded_node_leaves_the_process_to_the_program() {
     };
     assert_eq!(found(&Source::new(Path::new("src/a.rs"), "use tokio::signal::unix; // exit")).len(), 1);
 
-    assert_none(&sources_in(Path::new(EMBED_SOURCES)).iter().flat_map(found).collect::<Vec<_>>());
+    for root in [SHARED_SOURCES, EMBED_SOURCES] {
+        assert_none(&sources_in(Path::new(root)).iter().flat_map(found).collect::<Vec<_>>());
+    }
 }
 
 #[test]

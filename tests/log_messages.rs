@@ -19,6 +19,7 @@ const CALLS: &[&str] = &["warn!(", "error!(", ".warn(", "notes.push("];
 const SERVER: &[&str] = &[
     "crates/dqlite-node/src",
     "crates/dqlite-embed/src",
+    "crates/dqlite-server/src",
     "crates/dqlite-archive/src",
     "crates/dqlite-wire/src/tls",
 ];
@@ -40,8 +41,8 @@ const SERVER_CALLS: &[&str] = &[
 /// Modules of `dqlite-node` without log messages: commands answer their user, and `terminal` only writes.
 const NOT_LOGGING: &[&str] = &["commands", "connect", "terminal"];
 
-/// The module of `dqlite-embed` that only writes.
-const WRITER: &str = "crates/dqlite-embed/src/messages";
+/// The module of `dqlite-server` that only writes.
+const WRITER: &str = "crates/dqlite-server/src/messages";
 
 /// Fixed characters that an abbreviated message needs, so that it does not cover unrelated ones.
 const ABBREVIATION_MIN: usize = 20;
@@ -76,14 +77,14 @@ const INDIRECT: &[(&str, &[&str])] = &[
         ],
     ),
     ("crates/dqlite-archive/src/store/s3/tls.rs", &["REQUESTS_CA"]),
-    ("crates/dqlite-embed/src/archive.rs", FORWARDED),
-    ("crates/dqlite-embed/src/archive/location.rs", FORWARDED),
-    ("crates/dqlite-embed/src/archive/location.rs", FORWARDED),
+    ("crates/dqlite-server/src/archive.rs", FORWARDED),
+    ("crates/dqlite-server/src/archive/location.rs", FORWARDED),
+    ("crates/dqlite-server/src/archive/location.rs", FORWARDED),
     ("crates/dqlite-embed/src/node/route.rs", OF_VFS),
-    ("crates/dqlite-embed/src/server.rs", &["... is the loopback address"]),
-    ("crates/dqlite-embed/src/server/stopping.rs", EXIT),
-    ("crates/dqlite-embed/src/settings/origins.rs", &["... is no longer in"]),
-    ("crates/dqlite-embed/src/settings/tls.rs", FORWARDED),
+    ("crates/dqlite-server/src/server.rs", &["... is the loopback address"]),
+    ("crates/dqlite-server/src/server/stopping.rs", EXIT),
+    ("crates/dqlite-server/src/settings/origins.rs", &["... is no longer in"]),
+    ("crates/dqlite-server/src/settings/tls.rs", FORWARDED),
     ("crates/dqlite-node/src/service.rs", EXIT),
     ("crates/dqlite-wire/src/tls/configs.rs", &["every certificate of the CA", "its extendedKeyUsage"]),
     ("crates/dqlite-wire/src/tls/identity.rs", &["the last certificate stays"]),

@@ -105,31 +105,14 @@
 // The process belongs to the program.
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
-mod error;
 mod node;
 
+use dqlite_server::error;
 pub use dqlite_vfs_core::Outcome;
+#[doc(inline)]
 pub use error::{Error, ErrorKind};
 pub use node::{Builder, Cancellation, Health, Member, Node, Role};
 
-// For `dqlite-node` alone. These modules change in any release.
+// Paths that release 6 has. What is in these modules changes in any release.
 #[doc(hidden)]
-pub mod archive;
-#[doc(hidden)]
-pub mod connect;
-#[doc(hidden)]
-pub mod directory;
-#[doc(hidden)]
-pub mod files;
-#[doc(hidden)]
-pub mod messages;
-#[doc(hidden)]
-#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
-#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
-pub mod platform;
-#[doc(hidden)]
-pub mod server;
-#[doc(hidden)]
-pub mod settings;
-#[doc(hidden)]
-pub mod sources;
+pub use dqlite_server::{archive, connect, directory, files, messages, platform, server, settings, sources};

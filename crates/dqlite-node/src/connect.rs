@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-pub use dqlite_embed::connect::catching_up;
-use dqlite_embed::connect::local;
+pub use dqlite_server::connect::catching_up;
+use dqlite_server::connect::local;
 use dqlite_settings::Unit;
 use dqlite_wire::{Cluster, Connection, Error, Server};
 

@@ -1,6 +1,6 @@
 //! A dqlite cluster without writing a program: runs a node, and looks after a cluster from outside.
 //!
-//! The node itself is in `dqlite_embed`. Of the library this uses `dqlite::admin` and the client protocol (`dqlite_wire`), nothing else.
+//! The node itself is in `dqlite_server`. Of the library this uses `dqlite::admin` and the client protocol (`dqlite_wire`), nothing else.
 //! `cli` has the command line; each subcommand has a module in `commands`. `docs/internals/architecture.md` has the layers.
 
 // They panic where nobody reads: see `terminal`.
@@ -16,7 +16,7 @@ mod terminal;
 
 use std::process::ExitCode;
 
-use dqlite_embed::{archive, directory, files, platform, server, settings};
+use dqlite_server::{archive, directory, files, platform, server, settings};
 
 /// The program.
 pub fn main() -> ExitCode {

@@ -3,4 +3,4 @@
 pub mod backup;
 pub mod import;
 
-pub use dqlite_embed::sources::{archive, restore};
+pub use dqlite_server::sources::{archive, restore};

@@ -15,7 +15,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::{LazyLock, Once};
 
 use dqlite::admin::{WhenFull, log_output};
-use dqlite_embed::messages::{MessageKind, Sink, escape};
+use dqlite_server::messages::{MessageKind, Sink, escape};
 
 /// Completed once messages go through the library's queue.
 static QUEUED: Once = Once::new();
@@ -110,9 +110,9 @@ pub fn visible(text: impl AsRef<[u8]>) -> String {
     escape(text.as_ref(), &[])
 }
 
-/// From now on the messages of `dqlite_embed` go to the standard error.
+/// From now on the messages of `dqlite_server` go to the standard error.
 pub fn install() {
-    dqlite_embed::messages::install(&Stderr);
+    dqlite_server::messages::install(&Stderr);
 }
 
 struct Stderr;
@@ -132,7 +132,7 @@ impl Sink for Stderr {
         }
     }
 
-    fn progress(&self, what: &'static str) -> Box<dyn dqlite_embed::messages::progress::Progress> {
+    fn progress(&self, what: &'static str) -> Box<dyn dqlite_server::messages::progress::Progress> {
         Box::new(progress::Progress::show(what))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dqlite_embed::messages::progress::Progress as Reported;
+use dqlite_server::messages::progress::Progress as Reported;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::terminal::print_error;

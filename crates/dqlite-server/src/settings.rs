@@ -114,7 +114,7 @@ impl Settings {
     }
 
     /// The keys of a configuration file.
-    pub(crate) fn keys() -> Vec<String> {
+    pub fn keys() -> Vec<String> {
         let options = Self::augment_args(Command::new("dqlite-node"));
         options.get_arguments().filter_map(|argument| argument.get_long()).map(str::to_owned).collect()
     }

@@ -20,7 +20,7 @@ const EXPECTS_DATA: &str = "expects-data";
 
 impl Options {
     /// Checks what needs no directory. The paths become absolute, since the node may start much later.
-    pub(crate) fn embedded(settings: Settings, config: Option<&Path>) -> anyhow::Result<Self> {
+    pub fn embedded(settings: Settings, config: Option<&Path>) -> anyhow::Result<Self> {
         let (settings, config) =
             (absolute(settings.checked()?)?, config.map(std::path::absolute).transpose()?);
         let options = Self { new_cluster: false, config, settings, is_embedded: true };
@@ -28,7 +28,7 @@ impl Options {
         Ok(options)
     }
 
-    pub(crate) fn set_directory(&mut self, directory: PathBuf) {
+    pub fn set_directory(&mut self, directory: PathBuf) {
         self.settings.data = Some(directory);
     }
 
@@ -48,7 +48,7 @@ impl Options {
     }
 
     /// The names of the given options for which the node that runs in `directory` has other values.
-    pub(crate) fn differences(&self, directory: &Path) -> anyhow::Result<Vec<String>> {
+    pub fn differences(&self, directory: &Path) -> anyhow::Result<Vec<String>> {
         let kept = Settings::read(&directory.join(KEPT), true)?;
         let wanted = absolute(self.given()?)?.or(kept.clone());
         let nodes = |of: &Settings| -> BTreeSet<String> {

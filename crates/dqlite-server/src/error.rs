@@ -1,4 +1,4 @@
-//! The errors of the API.
+//! The errors of the API of `dqlite-embed`. The server gives them their kinds.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -20,7 +20,7 @@ pub enum ErrorKind {
     Removed,
     /// The time limit has passed. The message says what was awaited.
     TimedOut,
-    /// The start was [cancelled](crate::Cancellation).
+    /// The start was cancelled through its `Cancellation`.
     Cancelled,
     /// The node does not answer now, as during a takeover.
     Unavailable,
@@ -28,7 +28,7 @@ pub enum ErrorKind {
     Failed,
 }
 
-/// A failure of a [`Node`](crate::Node). Its message is for people, and spells options as `dqlite-node` does.
+/// A failure of a node. Its message is for people, and spells options as `dqlite-node` does.
 #[derive(Clone, Debug)]
 pub struct Error {
     kind: ErrorKind,
@@ -42,12 +42,14 @@ impl Error {
         self.kind
     }
 
-    pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Self {
+    #[doc(hidden)]
+    pub fn new(kind: ErrorKind, message: impl Display) -> Self {
         Self { kind, message: format!("{message:#}") }
     }
 
     /// An error of the server. `kind` applies unless it has one already.
-    pub(crate) fn of(error: &anyhow::Error, kind: ErrorKind) -> Self {
+    #[doc(hidden)]
+    pub fn of(error: &anyhow::Error, kind: ErrorKind) -> Self {
         Self::new(kind_of(error).unwrap_or(kind), error)
     }
 }
@@ -60,7 +62,7 @@ impl Display for Error {
 
 impl std::error::Error for Error {}
 
-pub(crate) trait Classify {
+pub trait Classify {
     /// Gives an error a kind unless it has one, and keeps its text.
     fn classify(self, kind: ErrorKind) -> Self;
 }

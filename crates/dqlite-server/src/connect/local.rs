@@ -16,7 +16,7 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A Go host dials one address at a time, and takes 5 s for a silent one. With this a dial outlasts two of those.
 const QUEUE_TIME: Duration = Duration::from_secs(7);
 
-pub(crate) struct ThroughNode(pub LocalNode);
+pub struct ThroughNode(pub LocalNode);
 
 impl Connector for ThroughNode {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {

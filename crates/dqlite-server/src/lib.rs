@@ -1,0 +1,20 @@
+//! The running server, which `dqlite-node` and `dqlite-embed` share: options, the data directory, the network and the
+//! hosted archiver.
+//!
+//! This crate is internal, and changes in any release. Programs use `dqlite-embed`.
+
+// The process belongs to the program.
+#![deny(clippy::print_stderr, clippy::print_stdout)]
+
+pub mod archive;
+pub mod connect;
+pub mod directory;
+pub mod error;
+pub mod files;
+pub mod messages;
+#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
+#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
+pub mod platform;
+pub mod server;
+pub mod settings;
+pub mod sources;
