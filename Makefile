@@ -4,8 +4,9 @@
 # SYSTEM=macos (ARCH=arm64 or amd64) and SYSTEM=freebsd build for that system on Linux, in dist/macos-arm64 and so on.
 # PLATFORM=portable builds the code of those systems for Linux, in dist/portable: for tests.
 # ARCH=arm64 (i386, armhf, s390x, ppc64el) builds for that architecture, in dist/arm64: make, make install, make deb.
-# PROFILE=dev (or DEBUG=1) builds fast and unoptimised, in dist/dev.  SQLITE=bundled compiles SQLite into the
-# library: for private builds only, since a process must have one SQLite.
+# PROFILE=dev (or DEBUG=1) builds fast and unoptimised, in dist/dev. PROFILE=quick optimises, and rebuilds only what changed.
+# PROFILE=test takes everything from the build of the Rust tests, which has seeded bugs: never ship dist/test.
+# SQLITE=bundled compiles SQLite into the library: for private builds only, since a process must have one SQLite.
 
 PREFIX     ?= /usr/local
 LIBDIR     ?= $(PREFIX)/lib
@@ -37,15 +38,25 @@ endif
 
 include mk/system.mk
 DIST  ?= dist$(if $(filter-out release,$(PROFILE)),/$(PROFILE))
-BUILT := $(BUILT)/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
-
-# dqlite-node and libdqlitevfs.so are built in a folder of their own: cargo locks it, and the library compiles meanwhile.
-# The library's own tests, with their seeded bugs, are never built there.
-PROGRAMS_TARGET  := $(TARGET)/crates
 PROGRAMS_PROFILE := $(patsubst release,program,$(PROFILE))
-PROGRAMS_BUILT   := $(PROGRAMS_TARGET)/$(if $(CROSS),$(CARGO_BUILD_TARGET)/)$(patsubst dev,debug,$(PROGRAMS_PROFILE))
-PROGRAM_CARGO     = CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' $(CARGO)
-VFS_CARGO         = cd crates/dqlite-vfs && CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' $(CARGO)
+UNOPTIMISED      := $(filter dev test,$(PROFILE))
+PROGRAMS_BUILT   := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROGRAMS_PROFILE))
+BUILT            := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROFILE))
+
+# Cargo unifies features among the selected packages, so each other selection compiles the library and many dependencies again.
+# Tests select the whole workspace; a cross build tests only the library.
+TEST_PACKAGES := $(if $(CROSS),-p dqlite,--workspace)
+BUILD = --locked $(FEATURES) $(PLATFORM_FEATURES)
+ifeq ($(PROFILE),test)
+# An example has the features of tests.
+BUILD_LIBRARY  = $(CARGO) build $(BUILD) $(TEST_PACKAGES) --example test_library
+BUILD_PROGRAMS = $(CARGO) build $(BUILD) --workspace --lib --bins --examples
+LIBRARY_ARCHIVE := $(BUILT)/examples/libtest_library.a
+else
+BUILD_LIBRARY  = $(CARGO) rustc $(BUILD) -p dqlite --lib --crate-type staticlib --profile $(PROFILE)
+BUILD_PROGRAMS = $(CARGO) build $(BUILD) -p dqlite-node -p dqlite-loadable $(1) --profile $(PROGRAMS_PROFILE)
+LIBRARY_ARCHIVE := $(BUILT)/libdqlite.a
+endif
 
 SQLITE_LIBS = $(shell $(if $(CROSS),PKG_CONFIG_LIBDIR=$(PKG_CONFIG_LIBDIR)) $(PKG_CONFIG) --libs sqlite3)
 ifeq ($(SQLITE),bundled)
@@ -91,7 +102,8 @@ Install, with PREFIX, LIBDIR, INCLUDEDIR, PKGCONFIGDIR and DESTDIR as usual.
   make uninstall          remove what these installed
 Try and test.
   make demo               three nodes, with the leader killed under load
-  make check              the tests for every change
+  make check              the Rust tests, and one end-to-end test of each product
+  make check-all          those, the system tests, go-dqlite's suite, valgrind and the linters
   make scenarios          system tests on real nodes; ONLY=EXPRESSION for some
   make clippy             the lints of all crates
   make header             write the C headers anew from src/ffi
@@ -124,12 +136,12 @@ $(DIST)/.flavour: FORCE
 $(DIST)/libdqlite.a: $(SOURCES) $(DIST)/.flavour
 	@command -v $(CARGO) >/dev/null || { echo "make: cargo not found: install Rust 1.89 or newer (https://rustup.rs)" >&2; exit 1; }
 	@$(CHECK_TOOLS)
-	$(CARGO) rustc --locked -p dqlite --lib --crate-type staticlib --profile $(PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
+	$(BUILD_LIBRARY)
 ifeq ($(SYSTEM),macos)
-	cp $(BUILT)/libdqlite.a $@
+	cp $(LIBRARY_ARCHIVE) $@
 else
 	@mkdir -p $(DIST)/static
-	$(LD) -r -o $(DIST)/static/all.o --whole-archive $(BUILT)/libdqlite.a
+	$(LD) -r -o $(DIST)/static/all.o --whole-archive $(LIBRARY_ARCHIVE)
 	$(OBJCOPY) --wildcard --remove-section=.llvmbc --remove-section=.llvmcmd --keep-global-symbol='dqlite_*' \
 		--keep-global-symbol=DW.ref.rust_eh_personality $(DIST)/static/all.o $(DIST)/static/dqlite.o
 	rm -f $@
@@ -152,10 +164,11 @@ $(DIST)/$(COWSQL_REALNAME): $(DIST)/libcowsql.a $(DIST)/$(REALNAME)
 	$(CC) -o $@ $(LDFLAGS) $(call shared_options,cowsql) $(call whole_archive,$<) $(DIST)/$(REALNAME)
 	$(call link_names,$(DIST),cowsql)
 
-# With it programs that use SQLite run on a cluster. It needs none of the libraries above.
+# With it programs that use SQLite run on a cluster. It needs none of the libraries above, and no libsqlite3: see its manifest.
+BUILD_VFS = $(CARGO) rustc --locked -p dqlitevfs --lib --crate-type cdylib
 $(DIST)/$(VFS): FORCE
 	@mkdir -p $(DIST)
-	$(VFS_CARGO) build --locked --profile $(PROGRAMS_PROFILE) $(PLATFORM_FEATURES)
+	$(BUILD_VFS) --profile $(PROGRAMS_PROFILE) $(PLATFORM_FEATURES) -- $(ONLY_USED_LIBRARIES)
 	@cmp -s $(PROGRAMS_BUILT)/$(VFS) $@ || $(INSTALL) -m 644 $(PROGRAMS_BUILT)/$(VFS) $@
 
 # Runs from here, too.
@@ -219,8 +232,8 @@ programs: server loadable
 server:
 	@$(CHECK_TOOLS)
 	@mkdir -p $(DIST)
-	$(PROGRAM_CARGO) build --locked -p dqlite-node --profile $(PROGRAMS_PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
-	$(INSTALL) -m 755 $(PROGRAMS_BUILT)/dqlite-node $(DIST)
+	$(call BUILD_PROGRAMS,--bins)
+	@cmp -s $(PROGRAMS_BUILT)/dqlite-node $(DIST)/dqlite-node || $(INSTALL) -m 755 $(PROGRAMS_BUILT)/dqlite-node $(DIST)
 
 UNITS := dqlite-node.service dqlite-node-backup.service dqlite-node-backup.timer dqlite-node-verify.service dqlite-node-verify.timer \
 	dqlite-archive@.service

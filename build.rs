@@ -1,5 +1,5 @@
-//! Refuses unsupported targets, warns of a faulty compiler, and names the shared library that cargo links; `make` links
-//! its own.
+//! Refuses unsupported targets, warns of a faulty compiler, and sets the linker's options for the shared libraries
+//! that cargo links: the example `test_library`, and that of `cargo cinstall`. `make` links its own.
 
 use std::env;
 use std::process::Command;
@@ -13,23 +13,27 @@ fn main() {
     {
         println!("cargo::warning={warning}");
     }
-    let (name, others): (&str, &[&str]) = match env::var("CARGO_CFG_TARGET_OS").unwrap_or_default().as_str() {
-        "linux" | "freebsd" => ("-soname,libdqlite.so.0", &["-z,relro,-z,now,-z,nodelete"]),
-        "macos" => ("-install_name,@rpath/libdqlite.0.dylib", &[]),
+    let system = env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
+    let options: &[&str] = match system.as_str() {
+        "linux" | "freebsd" => &["-z,relro,-z,now,-z,nodelete"],
+        "macos" => &[],
         _ => {
             let target = env::var("TARGET").unwrap_or_default();
             println!("cargo::error=libdqlite builds for Linux, macOS and FreeBSD, not for {target}.");
             return;
         }
     };
-    // Cargo passes these options to the shared libraries of dependants too.
-    if env::var_os("CARGO_FEATURE_C_API").is_none() && env::var_os("CARGO_FEATURE_EMBEDDED").is_some() {
-        return;
+    // The tests run only there.
+    if system == "linux" {
+        for option in ["-soname,libdqlite.so.0"].iter().chain(options) {
+            println!("cargo::rustc-link-arg-examples=-Wl,{option}");
+        }
     }
-    // `cargo cinstall` passes its own name; of two the build script's would win silently.
-    let name = env::var_os("CARGO_FEATURE_CAPI").is_none().then_some(name);
-    for option in name.iter().chain(others) {
-        println!("cargo::rustc-cdylib-link-arg=-Wl,{option}");
+    // `cargo cinstall` passes its own name.
+    if env::var_os("CARGO_FEATURE_CAPI").is_some() {
+        for option in options {
+            println!("cargo::rustc-cdylib-link-arg=-Wl,{option}");
+        }
     }
 }
 

@@ -24,7 +24,7 @@ ifeq ($(CROSS),)
 $(error ARCH=$(ARCH): something that this needs is missing, see above)
 endif
 CC      := $(word 2,$(ARCH_ROW))-gcc
-LD      := $(word 2,$(ARCH_ROW))-ld$(if $(filter armhf-dev,$(ARCH)-$(PROFILE)), -T mk/armhf.ld)
+LD      := $(word 2,$(ARCH_ROW))-ld$(if $(filter armhf-dev armhf-test,$(ARCH)-$(PROFILE)), -T mk/armhf.ld)
 AR      := $(word 2,$(ARCH_ROW))-ar
 OBJCOPY := $(word 2,$(ARCH_ROW))-objcopy
 export CARGO_BUILD_TARGET := $(word 3,$(ARCH_ROW))

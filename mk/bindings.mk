@@ -26,21 +26,16 @@ endif
 loadable: $(DIST)/$(LOADABLE)
 package-parts: loadable $(DIST)/crates.txt
 
-# With dqlite-node, so that all dependencies have its features and are compiled once. The feature `bundled` would compile
-# the library a second time, so SQLite is added only by the linker.
-LOADABLE_PACKAGES = -p dqlite-node -p dqlite-loadable
-ifeq ($(PROFILE),dev)
-scenario-test check-scenarios: LOADABLE_PACKAGES = $(PROGRAM_CRATES)
-endif
+# The feature `bundled` would compile the library a second time, so SQLite is added only by the linker.
 $(LOADABLE_ARCHIVE): FORCE
 	@$(CHECK_TOOLS)
-	$(PROGRAM_CARGO) build --locked $(LOADABLE_PACKAGES) --lib --profile $(PROGRAMS_PROFILE) $(FEATURES) $(PLATFORM_FEATURES)
+	$(call BUILD_PROGRAMS,--lib)
 
 $(LOADABLE_SQLITE)/sqlite3.c: Cargo.lock
 	@CARGO='$(CARGO)' tools/sqlite-source $(RUST_TARGET) $(@D)
 
 $(LOADABLE_SQLITE)/sqlite3.o: $(LOADABLE_SQLITE)/sqlite3.c mk/sqlite-options.h
-	$(CC) $(if $(filter dev,$(PROFILE)),-O0,-O2) -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -include mk/sqlite-options.h -c -o $@ $<
+	$(CC) $(if $(UNOPTIMISED),-O0,-O2) -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -include mk/sqlite-options.h -c -o $@ $<
 
 $(DIST)/$(LOADABLE): $(LOADABLE_ARCHIVE) $(LOADABLE_SQLITE)/sqlite3.o crates/dqlite-loadable/exports.map $(DIST)/.flavour
 	$(CC) -o $@ $(LDFLAGS) $(LOADABLE_OPTIONS) $(LOADABLE_SQLITE)/sqlite3.o $< $(PRIVATE_LIBS)

@@ -1,7 +1,8 @@
 # Tests, benchmarks and demos. The Makefile includes this file and defines the variables.
 #
-#   make check              the tests for every change; ends with each part's result and time. CI adds `make shipped-check`
-#   make test               of it the Rust tests; ffi-test, install-test, program-test and go-test are the rest
+#   make check              the formatter, the Rust tests, and one end-to-end test of each product; ends with each part's result and time
+#   make check-all          those, then the scenarios, go-dqlite's suite, the C API under valgrind, installation and linters
+#   make test               the Rust tests; ffi-test, install-test, program-test and go-test are other parts
 #   make scenarios          the system tests that pytest runs; ONLY=EXPRESSION for those that match, SEED=N, SEEDS=COUNT, WORKERS=COUNT
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
@@ -16,44 +17,46 @@
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
 
-.PHONY: header check fmt clippy library-clippy program-clippy fuzz-clippy demo-clippy doc library-doc program-doc deny lint \
+.PHONY: header check check-all test-build fmt clippy workspace-clippy fuzz-clippy demo-clippy doc deny lint \
 	test locked-test newest-sqlite-test bundled-test ffi-test install-test package-test program-test release-test operator-test go-test crash-test \
 	interop-test large-test format-test message-test arm64-test bench failover demo-build demo demo-programs
 
+TEST := test --locked $(PLATFORM_FEATURES) $(TEST_PACKAGES)
+# The server and the examples that the Rust tests use, whatever PROFILE is.
+NODE       := $(TARGET)/debug/dqlite-node
+BUILD_NODE := $(CARGO) build --locked $(PLATFORM_FEATURES) --workspace --bins --examples
+
+# Each commit has its own seed for random tests. Only the command line sets another: the name is common in the environment.
+SEED := $(shell tools/seed)
+
 header:
-	DQLITE_TEST_REWRITE=1 $(CARGO) test --locked -p dqlite --test header
+	DQLITE_TEST_REWRITE=1 $(CARGO) $(TEST) --test sources header::
 
 .PHONY: reference
 reference:
 	$(BUILD_NODE)
-	tools/reference $(PROGRAMS_TARGET)/debug/dqlite-node
+	tools/reference $(NODE)
 
-# The scripts on the built library mostly wait, so the Rust tests are compiled and run meanwhile. All of it without optimisation: it
-# builds in a fifth of the time, and finds overflows. To keep it short, the other tests are in `make shipped-check`.
+# Without optimisation, which builds in a fifth of the time, and finds overflows. Cargo locks its folder, so all is built first.
+CHECK = PROFILE=test GO=v3 MAKE='$(MAKE)' DQLITE_TEST_SEED=$(SEED) tools/check $@
 check: deps
-	@PROFILE=dev GO=v3 MAKE='$(MAKE)' tools/check all \
-		then 'fmt test' 'crate-test check-scenarios install-test' 'deny lint go-test ffi-test'
+	@$(CHECK) test-build then test 'fmt ffi-example-test go-example-test demo-test smoke-scenarios'
 
-PROGRAM_CRATES := $(addprefix -p dqlite-,archive changes cluster embed loadable node protocol replica resolver vfs-core wire)
-# With the packages of their tests, so that all share a build.
-BUILD_NODE = $(PROGRAM_CARGO) build --locked $(PLATFORM_FEATURES) $(PROGRAM_CRATES) --bins
-BUILD_EXAMPLES = $(BUILD_NODE) --examples
-TEST := test --locked $(PLATFORM_FEATURES)
+check-all: check
+	@$(CHECK) test-build then 'deny lint install-test ffi-suite-test' check-scenarios 'go-suite-test server-files-test seeded-history-test'
+
+test-build:
+	$(CARGO) build --locked $(PLATFORM_FEATURES) --workspace --lib --bins --examples --tests
+	@$(SUBMAKE) all programs package-parts
 
 fmt:
 	$(CARGO) fmt --all --check
-	$(VFS_CARGO) fmt --check
 	cd fuzz && $(CARGO) fmt --check
 
-CLIPPY := clippy --locked --all-targets $(PLATFORM_FEATURES)
-clippy: library-clippy program-clippy fuzz-clippy demo-clippy
+clippy: workspace-clippy fuzz-clippy demo-clippy
 
-library-clippy:
-	$(CARGO) $(CLIPPY) -p dqlite -p dqlite-btree -p dqlite-settings -- -D warnings
-
-program-clippy:
-	$(PROGRAM_CARGO) $(CLIPPY) $(PROGRAM_CRATES) -- -D warnings
-	$(VFS_CARGO) $(CLIPPY) -- -D warnings
+workspace-clippy:
+	$(CARGO) clippy --locked --workspace --all-targets $(PLATFORM_FEATURES) -- -D warnings
 
 # Nothing is linked, so libFuzzer is not built.
 fuzz-clippy:
@@ -61,50 +64,46 @@ fuzz-clippy:
 
 # dqlite-node as `make demo` builds it.
 demo-clippy:
-	$(PROGRAM_CARGO) clippy --locked -p dqlite-node --no-default-features -- -D warnings
+	$(CARGO) clippy --locked -p dqlite-node --no-default-features -- -D warnings
 
 # For contributors: with private items, and with the library's modules, which `cargo doc` hides.
-DOC := doc --locked --no-deps --lib --document-private-items
-library-doc program-doc: export RUSTDOCFLAGS := -D warnings -A rustdoc::private_intra_doc_links --cfg internal_docs
-doc: library-doc program-doc
-
-library-doc:
-	$(CARGO) $(DOC) -p dqlite -p dqlite-btree -p dqlite-settings
-
-program-doc:
-	$(PROGRAM_CARGO) $(DOC) $(PROGRAM_CRATES)
-	$(VFS_CARGO) $(DOC)
+doc: export RUSTDOCFLAGS := -D warnings -A rustdoc::private_intra_doc_links --cfg internal_docs
+doc:
+	$(CARGO) doc --locked --workspace --no-deps --lib --document-private-items
 
 # Licences, sources and security advisories of the dependencies of all crates.
 deny:
 	@tools/deny
 
-# Scripts and Go files, except those in tools/unlinted.txt; the manual's links and navigation; the Prometheus rules.
+# Scripts and Go files, except those in tools/unlinted.txt; the manual's links and navigation.
 lint:
 	@tests/system/skip_test.py
 	@tools/lint
 	@tools/check-links
 	@tools/book --check
-	@tools/scenarios -q tests/system/alerts -m check
 
-# Last, the checker of histories must find a seeded bug in the library that cargo built for the tests.
+# The variables with the first seeds of the simulations and fuzzers. The environment overrides them.
+FIRST_SEEDS := $(addprefix DQLITE_TEST_,NODE_FROM CLUSTERS_FROM PEERS_FROM ARCHIVE_FROM CHANGES_FROM FUZZ_SEED)
 test: shared
-	DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) -p dqlite -p dqlite-btree -p dqlite-settings --no-fail-fast
-	mkdir -p $(TARGET)/seeded-bugs && cp $(TARGET)/debug/deps/libdqlite.so $(TARGET)/seeded-bugs/
-	ln -sf libdqlite.so $(TARGET)/seeded-bugs/$(SONAME)
-	tests/system/histories/run '$(abspath $(TARGET))/seeded-bugs' --seconds 3 --nodes 3 --unchecked-reads
+	$(foreach name,$(FIRST_SEEDS),$(name)=$(or $($(name)),$(SEED))) \
+		DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
+
+# The checker of histories must find a seeded bug. Needs PROFILE=test.
+.PHONY: seeded-history-test
+seeded-history-test: shared
+	tests/system/histories/run '$(abspath $(DIST))' --seconds 3 --nodes 3 --unchecked-reads
 
 # Threads take turns in SQLite, as in a Go program that put it into single-thread mode.
 locked-test:
-	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) -p dqlite --test client -- --skip latency:: --skip takeover::
-	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) -p dqlite --test compat transcripts::
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test client -- --skip latency:: --skip takeover::
+	LIBDQLITE_SQLITE_THREADS=lock $(CARGO) $(TEST) --test compat transcripts::
 
 newest-sqlite-test:
 	tests/system/newest-sqlite
 
-# Releases that distributions ship. CI runs the first target, `make check` does not.
+# Releases that distributions ship. CI runs the first target, `make check-all` does not.
 .PHONY: sqlite-releases-test
-SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(PROGRAMS_TARGET)/debug/dqlite-node
+SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(NODE)
 sqlite-releases-test: shared
 	$(BUILD_NODE)
 	$(SQLITE_RELEASES) --only-load 3.34.0 3.46.1 3.53.4
@@ -112,11 +111,22 @@ sqlite-releases-test: shared
 soak-sqlite: sqlite-releases-test
 	$(SQLITE_RELEASES) 3.34.0 3.37.1 3.45.3 3.50.4
 
-# An earlier name.
+# Earlier names.
+.PHONY: library-clippy program-clippy library-doc program-doc crate-test
 bundled-test: newest-sqlite-test
+library-clippy program-clippy: workspace-clippy
+library-doc program-doc: doc
+crate-test: test server-files-test demo-test
 
+.PHONY: ffi-example-test ffi-suite-test
 ffi-test: all
 	ffi-tests/run
+
+ffi-example-test: all
+	DQLITE_TEST_ONLY=example ffi-tests/run
+
+ffi-suite-test: all
+	DQLITE_TEST_EXCEPT=example ffi-tests/run
 
 install-test: all
 	@MAKE='$(MAKE)' tests/system/install.sh
@@ -131,36 +141,41 @@ package-test: shared static vfs loadable
 # Only the command line sets these: the names are common in the environment.
 WORKERS := 5
 ONLY    :=
-SEED    := 1
 SEEDS   := 1
-SCENARIOS = tools/scenarios --libraries='$(DIST)' --program=$(PROGRAMS_TARGET)/debug/dqlite-node --seed=$(SEED) --seeds=$(SEEDS) \
+SCENARIOS = tools/scenarios --libraries='$(DIST)' --program=$(NODE) --seed=$(SEED) --seeds=$(SEEDS) \
 	--numprocesses=$(WORKERS) --maxschedchunk=1 --durations=5 -ra
 
 # Without optimisation, unless PROFILE is given.
 .PHONY: scenarios scenario-test
 scenarios:
-	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=dev) scenario-test
+	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=test) scenario-test
 
-scenario-test: all package-parts
-	$(BUILD_EXAMPLES)
+scenario-test: all programs package-parts
+	$(BUILD_NODE)
 	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
 
-# The program dqlite-node and libdqlitevfs.so.
-.PHONY: crate-test check-scenarios
-program-test: crate-test check-scenarios
-crate-test check-scenarios: export PATH := $(abspath $(PROGRAMS_TARGET)/debug):$(abspath $(DIST)):$(PATH)
+.PHONY: smoke-scenarios check-scenarios server-files-test demo-test
+program-test: crate-test smoke-scenarios check-scenarios
+server-files-test demo-test smoke-scenarios check-scenarios: export PATH := $(abspath $(dir $(NODE))):$(abspath $(DIST)):$(PATH)
 
-# On the server that the Rust tests use, which saves a build.
-check-scenarios: all package-parts
-	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --no-run
-	$(SCENARIOS) -m check
+smoke-scenarios: all package-parts
+	$(BUILD_NODE)
+	$(SCENARIOS) -m smoke --numprocesses=0
 
-crate-test: all
-	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --no-fail-fast
-	tools/reference --check $(PROGRAMS_TARGET)/debug/dqlite-node
-	crates/dqlite-node/tests/units $(PROGRAMS_TARGET)/debug/dqlite-node
+check-scenarios: all programs package-parts
+	$(BUILD_NODE)
+	$(SCENARIOS) -m 'check and not smoke'
+
+# The generated reference, and the systemd units.
+server-files-test: all
+	$(BUILD_NODE)
+	tools/reference --check $(NODE)
+	crates/dqlite-node/tests/units $(NODE)
+
+# Three servers, with the leader killed under load.
+demo-test: all
+	$(BUILD_NODE)
 	examples/demo 1
-	$(VFS_CARGO) $(TEST)
 
 # The scenarios marked `shipped`, on the programs in dist/, which CI builds with optimisation, and on the static server.
 .PHONY: built-programs-test
@@ -168,12 +183,19 @@ built-programs-test: all programs package-parts
 	@tools/deps deb musl $(MUSL_TARGET) && $(SUBMAKE) PROFILE=dev static-musl
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m shipped
 
-# The data directories and the interfaces of earlier releases.
-release-test: all
+# Some of the soak's short scenarios, which the seed chooses: about SLICE seconds for each worker.
+.PHONY: slice-test
+SLICE := 180
+slice-test: all programs package-parts
 	$(BUILD_NODE)
-	$(SCENARIOS) tests/system/releases
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' --slice=$$(($(SLICE) * $(WORKERS))) --size=long=0
 
-# Release 2 knows no client certificates, and must refuse them. This builds that release, so `make check` leaves it out.
+# The data directories and the interfaces of earlier releases.
+release-test: all programs package-parts
+	$(CARGO) $(TEST) --test rust_release_4 --test embed --no-run
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/releases
+
+# Release 2 knows no client certificates, and must refuse them. This builds that release, so `make check-all` leaves it out.
 .PHONY: earlier-tls-test
 earlier-tls-test: shared vfs
 	$(BUILD_NODE)
@@ -184,7 +206,7 @@ earlier-tls-test: shared vfs
 release:
 	@[ -z "$$(git status --porcelain)" ] || { echo 'make release: commit or remove the changes first' >&2; exit 1; }
 	$(MAKE) release-test
-	tests/system/releases/record '$(abspath $(DIST))' '$(abspath $(PROGRAMS_TARGET))/debug/dqlite-node'
+	tests/system/releases/record '$(abspath $(DIST))' '$(abspath $(DIST))/dqlite-node'
 	tools/next-release
 
 # What operators do to a cluster, in random order: for a minute, and for an hour with upgrades from the last release.
@@ -202,7 +224,7 @@ soak-operator: shared
 # Trac, and leaders killed under them; the same for a minute under small programs; Debian's programs beside dqlite-node.
 soak-vfs: shared vfs
 	@tools/deps languages
-	$(VFS_CARGO) build --locked --features divert --target-dir '$(abspath $(TARGET))/divert'
+	$(BUILD_VFS) --features divert --target-dir '$(abspath $(TARGET))/divert'
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/programs/test_*.py --size=seconds=60 --size=kills=30
 	$(SCENARIOS) tests/system/interop/test_server.py
@@ -223,11 +245,15 @@ soak-applications: shared vfs
 go-test: shared
 	go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
 
+# Its two parts.
+.PHONY: go-example-test go-suite-test
+go-example-test go-suite-test: go-%-test: shared
+	DQLITE_TEST_GO_PART=$* go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
+
 # A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be
-# (soak-identity has more cases). Each run has another seed.
+# (soak-identity has more cases).
 PAUSES ?= 6
-crash-test interop-test soak-cluster soak-sessions soak-programs: SEED = $$(date +%s)
 crash-test: shared
 	$(SCENARIOS) tests/system/crash -m shipped -k 'not small_cache' --size=pauses=$(PAUSES)
 	@$(SUBMAKE) history-test
@@ -264,13 +290,13 @@ soak-large:
 
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
 format-test: message-test
-	$(CARGO) $(TEST) -p dqlite-protocol
-	$(CARGO) $(TEST) -p dqlite --lib -- codec:: format::
-	$(CARGO) $(TEST) -p dqlite --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
+	$(CARGO) test --locked -p dqlite-protocol
+	$(CARGO) $(TEST) --lib -- codec:: format::
+	$(CARGO) $(TEST) --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
 
 # The recorded messages of clients and nodes.
 message-test:
-	$(CARGO) $(TEST) -p dqlite --test compat -- golden_client:: golden_peer:: peer_vectors::
+	$(CARGO) $(TEST) --test compat -- golden_client:: golden_peer:: peer_vectors::
 
 # The library for arm64 under qemu: recorded messages, and nodes on the recorded data directories. Says so where a tool for it cannot be had.
 arm64-test:
@@ -286,6 +312,9 @@ UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))
 soak: $(if $(UNKNOWN_PARTS),,$(PART:%=soak-%))
 	@:$(if $(UNKNOWN_PARTS),$(error PART: expected some of '$(SOAK_PARTS)', found '$(UNKNOWN_PARTS)'))
 
+# Each run has another seed.
+soak-cluster soak-sessions soak-programs: SEED = $$(date +%s)
+
 soak-list:
 	@printf '%s\n' $(SOAK_PARTS)
 
@@ -300,11 +329,11 @@ soak-machines: shared vfs
 
 # dqlite-embed: crates outside the checkout, which share a build folder; more histories; more of the oracle.
 soak-embedded: shared
-	$(BUILD_EXAMPLES)
+	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/embedded -m soak --numprocesses=1
 	$(SCENARIOS) tests/system/embedded/test_histories.py -k 'not seeded_bug' --seeds=20
 	for options in --variant=memory-budget --sqlite=$(ORACLE_OLDEST) --sqlite=$(ORACLE_NEWEST); do \
-		$(ORACLE) --embedded $(PROGRAMS_TARGET)/debug/examples/liboracle_host.so --seconds 200 $$options || exit; done
+		$(ORACLE) --embedded $(TARGET)/debug/examples/liboracle_host.so --seconds 200 $$options || exit; done
 
 # Prometheus scrapes a cluster whose majority is stopped.
 soak-alerts: shared
@@ -322,7 +351,7 @@ soak-identity: shared vfs
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/identity tests/system/crash/test_identities.py
 
-# The runbook for Kubernetes; `make check` follows the one for Compose.
+# The runbook for Kubernetes; `make check-all` follows the one for Compose.
 soak-containers: shared vfs
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/containers -m soak
@@ -330,7 +359,7 @@ soak-containers: shared vfs
 # Archives under many random faults, and in a real S3 server.
 soak-archive: shared
 	$(BUILD_NODE)
-	DQLITE_TEST_ARCHIVE_SEEDS=300 $(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib every_commit_in_the_window
+	DQLITE_TEST_ARCHIVE_SEEDS=300 $(CARGO) $(TEST) --lib every_commit_in_the_window
 	$(SCENARIOS) tests/system/archive -m check --seeds=20 --faults=20
 	$(SCENARIOS) tests/system/archive -m soak --seeds=3 --faults=9 --numprocesses=1
 
@@ -413,7 +442,7 @@ bench: deps
 
 FAILOVERS ?= 1000
 failover: deps
-	DQLITE_TEST_FAILOVERS=$(FAILOVERS) $(CARGO) $(TEST) -p dqlite --test cluster -- --nocapture --test-threads 1 liveness links::a_leader
+	DQLITE_TEST_FAILOVERS=$(FAILOVERS) $(CARGO) $(TEST) --test cluster -- --nocapture --test-threads 1 liveness links::a_leader
 
 DEMO_RUN = PATH='$(abspath $(TARGET))/demo:$(abspath dist/dev)':"$$PATH"
 demo-build:

@@ -61,7 +61,7 @@ $(MUSL_WORK)/sqlite3.h: Cargo.lock | $(MUSL_CC)
 	@tools/sqlite-source $(MUSL_TARGET) $(@D)
 
 $(MUSL_DIST)/sqlite/libsqlite3.a: tools/musl/sqlite.c mk/sqlite-options.h $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
-	$(MUSL_CC) $(MUSL_CFLAGS) $(if $(filter dev,$(PROFILE)),-O0) $(CFLAGS) -I$(MUSL_WORK) -c -o $(MUSL_WORK)/sqlite3.o $<
+	$(MUSL_CC) $(MUSL_CFLAGS) $(if $(UNOPTIMISED),-O0) $(CFLAGS) -I$(MUSL_WORK) -c -o $(MUSL_WORK)/sqlite3.o $<
 	$(INSTALL) -D -m 644 $(MUSL_WORK)/sqlite3.h $(@D)/sqlite3.h
 	printf '%s\n' 'Name: SQLite' 'Description: SQL database engine' 'Libs: -L$${pcfiledir} -lsqlite3' 'Cflags: -I$${pcfiledir}' \
 		"Version: $$(sed -n 's/^#define SQLITE_VERSION  *"\(.*\)"/\1/p' $(@D)/sqlite3.h)" > $(@D)/sqlite3.pc
@@ -77,10 +77,10 @@ $(MUSL_WORK)/program/libmemory.a: $(addprefix $(MUSL_WORK)/,malloc.o string.o sq
 
 # The archives come first on the linker's command line, before musl can supply those functions. rustc brings its own musl.
 $(MUSL_DIST)/dqlite-node: $(MUSL_WORK)/program/libmemory.a $(MUSL_DIST)/sqlite/libsqlite3.a FORCE
-	$(MUSL_CARGO) CARGO_TARGET_DIR='$(abspath $(PROGRAMS_TARGET))' DQLITE_ARCHIVES="$$(cat $(filter %.a,$^) | cksum)" \
+	$(MUSL_CARGO) DQLITE_ARCHIVES="$$(cat $(filter %.a,$^) | cksum)" \
 		$(CARGO) rustc --locked -p dqlite-node --bin dqlite-node --profile $(PROGRAMS_PROFILE) --target $(MUSL_TARGET) -- \
 		-C linker='$(CC)' -C target-feature=+crt-static -L '$(<D)' -l static:+whole-archive=memory -l static=sqlite3
-	$(INSTALL) -m 755 $(PROGRAMS_TARGET)/$(MUSL_TARGET)/$(patsubst dev,debug,$(PROGRAMS_PROFILE))/dqlite-node $@
+	$(INSTALL) -m 755 $(TARGET)/$(MUSL_TARGET)/$(notdir $(PROGRAMS_BUILT))/dqlite-node $@
 
 musl-test:
 	@$(MAKE) --no-print-directory musl-arch-test ARCH=amd64

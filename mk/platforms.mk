@@ -2,10 +2,10 @@
 #
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
-#   make shipped-check      what CI runs after `make check`: clippy, crashes, packages, an older go-dqlite, the optimised builds,
+#   make shipped-check      what CI runs after `make check-all`: clippy, crashes, packages, an older go-dqlite, the optimised builds,
 #                           large databases, mixed clusters, LXD, operators' procedures, and short tests of other platforms and SQLites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
-#   make soak-portable      `make check` and the crash tests on the portable platform layer
+#   make soak-portable      `make check-all` and the crash tests on the portable platform layer
 
 SYSTEMS       := macos-arm64 macos-amd64 freebsd-amd64
 ARCHITECTURES := i386 armhf s390x
@@ -18,7 +18,7 @@ SUBMAKE = $(MAKE) --no-print-directory
 # `macos-arm64` as variables.
 as_system = SYSTEM=$(word 1,$(subst -, ,$(1))) ARCH=$(word 2,$(subst -, ,$(1)))
 # A platform that lacks a tool fails. All tools are installed first, since apt and rustup run only once at a time.
-CHECK_PLATFORMS = CI=true PROFILE=dev CARGO_INCREMENTAL=0 MAKE='$(MAKE)' tools/check
+CHECK_PLATFORMS = CI=true PROFILE=dev CARGO_INCREMENTAL=0 MAKE='$(MAKE)' DQLITE_TEST_SEED=$(SEED) tools/check $@
 SYSTEM_TOOLS := llvm aarch64-apple-darwin x86_64-apple-darwin x86_64-unknown-freebsd
 
 platforms:
@@ -31,11 +31,15 @@ platforms-short:
 
 # One lane compiles, one tests the optimised build, and one the unoptimised build. Markers select the scenarios.
 .PHONY: shipped-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test shipped-large-test \
-	other-systems-check portable-short short-platforms-test static-test platform-tools
+	other-systems-check portable-short short-platforms-test static-test platform-tools shipped-slice-test
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
+LANE_portability := clippy doc short-platforms-test portable-short other-systems-check oldest-rust-check
+LANE_optimised   := shipped-build shipped-programs-test shipped-library-test shipped-slice-test
+LANE_faults      := crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test
+# Only the command line sets it.
+LANES := portability optimised faults
 shipped-check:
-	@$(CHECK_PLATFORMS) platform-tools all then 'clippy doc short-platforms-test portable-short other-systems-check oldest-rust-check' \
-		'shipped-build shipped-programs-test shipped-library-test' 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test'
+	@CI=true CARGO_INCREMENTAL=0 $(CHECK) platform-tools $(if $(filter faults,$(LANES)),all) then $(foreach lane,$(LANES),'$(LANE_$(lane))')
 
 # apt and rustup run only once at a time, so the tools of the second lane are installed before the first needs its own.
 platform-tools:
@@ -45,9 +49,9 @@ OLDER_GO := v2 v1 v1.20 v1.11
 older-go-test:
 	@$(SUBMAKE) go-test GO='$(OLDER_GO)'
 
-# One of them, chosen by the commit's hash.
+# One of them, chosen by the seed.
 older-go-turn:
-	@set -- $(OLDER_GO); shift $$((0x0$$(git rev-parse HEAD 2>/dev/null | cut -c 1-4) % $$#)); $(SUBMAKE) go-test GO=$$1
+	@set -- $(OLDER_GO); shift $$(($(SEED) % $$#)); $(SUBMAKE) go-test GO=$$1
 
 shipped-build:
 	@$(SHIPPED) all programs
@@ -58,12 +62,15 @@ shipped-library-test:
 shipped-programs-test:
 	@$(SHIPPED) built-programs-test
 
+shipped-slice-test:
+	@$(SHIPPED) slice-test
+
 shipped-large-test:
 	@$(SHIPPED) large-test
 
 # The checks of macOS and FreeBSD lint the same code.
 portable-short:
-	@$(SUBMAKE) PLATFORM=portable portable-run
+	@$(SUBMAKE) PLATFORM=portable PROFILE=test portable-run
 
 # The oldest compiler that Cargo.toml allows. Nothing is linked, so the C code of dependencies needs no optimisation.
 .PHONY: oldest-rust-check
@@ -71,7 +78,7 @@ OLDEST_RUST := $(shell sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
 OLDEST_CHECK = CFLAGS=-O0 rustup run $(OLDEST_RUST) cargo check --locked --target-dir '$(abspath $(TARGET))/oldest-rust'
 oldest-rust-check:
 	@if rustup run $(OLDEST_RUST) true 2>/dev/null || rustup toolchain install $(OLDEST_RUST) --profile minimal --no-self-update; then \
-		$(OLDEST_CHECK) --workspace && cd crates/dqlite-vfs && $(OLDEST_CHECK); \
+		$(OLDEST_CHECK) --workspace; \
 	else tools/skip 'the oldest compiler' 'missing: Rust $(OLDEST_RUST), which rustup cannot fetch'; fi
 
 other-systems-check:
@@ -102,16 +109,15 @@ i386-test:
 platform-musl: musl-test
 
 platform-portable:
-	@$(SUBMAKE) PLATFORM=portable portable-test
+	@$(SUBMAKE) PLATFORM=portable PROFILE=test portable-test
 
 soak-portable:
-	@$(SUBMAKE) PLATFORM=portable check
-	@$(SUBMAKE) PLATFORM=portable PROFILE=dev crash-test locked-test older-go-test
+	@$(SUBMAKE) PLATFORM=portable check-all
+	@$(SUBMAKE) PLATFORM=portable PROFILE=test crash-test locked-test older-go-test
 
 # The next ones take SYSTEM, ARCH and PLATFORM as any build does. The tests themselves compile for Linux only.
 system-clippy:
-	$(PROGRAM_CARGO) clippy --locked $(PLATFORM_FEATURES) -p dqlite $(PROGRAM_CRATES) -- -D warnings
-	$(VFS_CARGO) clippy --locked $(PLATFORM_FEATURES) -- -D warnings
+	$(CARGO) clippy --locked $(PLATFORM_FEATURES) --workspace -- -D warnings
 
 system-test: system-clippy all programs
 	MAKE='$(MAKE)' tests/system/other-system $(SYSTEM) '$(CROSS)'
@@ -120,9 +126,7 @@ portable-test: system-clippy portable-run
 
 # Each function of the platform modules, then nodes that use them: with TLS, a backup, and through `@NAME`.
 portable-run: all
-	$(CARGO) $(TEST) -p dqlite --lib -- platform:: disk:: runtime::net runtime::peers runtime::snapshot::send vfs::tests::temporary
+	$(CARGO) $(TEST) --lib -- platform:: disk:: runtime::net runtime::peers runtime::snapshot::send vfs::tests::temporary \
+		transport:: link:: file:: preload::
 	DQLITE_TEST_VALGRIND= DQLITE_TEST_ONLY=bind ffi-tests/run
-	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib -- platform:: transport::
-	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --test tls
-	$(PROGRAM_CARGO) $(TEST) $(PROGRAM_CRATES) --lib -- link:: file::
-	$(VFS_CARGO) $(TEST)
+	$(CARGO) $(TEST) --test program tls::

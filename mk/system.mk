@@ -23,7 +23,7 @@ else ifeq ($(SYSTEM),$(HOST_SYSTEM))
 ifeq ($(origin ARCH),command line)
 $(error ARCH: only Linux cross-compiles, so build without it on a machine of that architecture)
 endif
-LINUX_GOALS := $(filter deps deb tarballs check soak bench demo demo-programs platform% static-musl musl-%,$(MAKECMDGOALS))
+LINUX_GOALS := $(filter deps deb tarballs check check-all soak bench demo demo-programs platform% static-musl musl-%,$(MAKECMDGOALS))
 ifneq ($(LINUX_GOALS),)
 $(error make $(firstword $(LINUX_GOALS)) runs only on Linux)
 endif
@@ -78,6 +78,8 @@ INSTALL_NAME_TOOL ?= install_name_tool
 # A program finds a library by the install name that it was linked with. That is the path in dist/, until `make install` changes it.
 shared_options = -dynamiclib -install_name '$(abspath $@)' -compatibility_version 1 -current_version 1.1 \
 	-Wl,-headerpad_max_install_names -Wl,-exported_symbol,'_$(1)_*' -Wl,-dead_strip
+# For rustc, which passes --as-needed by itself elsewhere.
+ONLY_USED_LIBRARIES := -C link-arg=-Wl,-dead_strip_dylibs
 whole_archive  = -Wl,-force_load,$(1)
 set_install_name = $(INSTALL_NAME_TOOL) -id '$(LIBDIR)/$(2)' $(1)
 find_library_in_libdir = $(INSTALL_NAME_TOOL) -change '$(abspath $(DIST)/$(REALNAME))' '$(LIBDIR)/$(REALNAME)' $(1)

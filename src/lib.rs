@@ -4,7 +4,7 @@
 //! benches, fuzzers and the simulations reach them. They are hidden from the documentation, except from that of
 //! `make doc`.
 //!
-//! Each module may import only the modules that `MODULES` in `tests/architecture.rs` lists for it, and that test
+//! Each module may import only the modules that `MODULES` in `tests/sources/architecture.rs` lists for it, and that test
 //! fails on any other import. So the modules can be read from the bottom to the top:
 //!
 //! 1. [`base`]: ids, time, entries, limits, and other basic types

@@ -2,7 +2,7 @@
 //! time is an argument; there is no I/O.
 //!
 //! [`Core`] only routes. Each piece of state has one owner, which never calls the core: the arguments of a method are
-//! all that it may touch. `tests/architecture.rs` has the order of imports.
+//! all that it may touch. `tests/sources/architecture.rs` has the order of imports.
 //!
 //! | Owner | State | May also change |
 //! |---|---|---|

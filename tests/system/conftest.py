@@ -14,12 +14,12 @@ from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
-from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgram, compile_shim
+from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgram, compile_shim, slices
 from harness.namespaces import NetworkNamespace
 from harness.tools import TARGET
 
 STAGES = {"check", "shipped", "soak"}
-RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", "last": re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]}
+RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", 5: "711fc406", "last": re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]}
 LOG_LINES = 40
 FOLDER, FAILED = pytest.StashKey(), pytest.StashKey()
 
@@ -28,10 +28,11 @@ def pytest_addoption(parser):
     # Folders add to the group too.
     global group
     group = parser.getgroup("dqlite")
-    group.addoption("--libraries", default="dist/dev", metavar="DIR", help="the folder with the built libraries")
-    group.addoption("--program", default="target/crates/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
-    group.addoption("--seed", type=int, default=1, help="the first seed of random scenarios")
+    group.addoption("--libraries", default="dist/test", metavar="DIR", help="the folder with the built libraries")
+    group.addoption("--program", default="target/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
+    group.addoption("--seed", type=int, default=int(subprocess.check_output(ROOT / "tools/seed")), help="the first seed (default: the commit's)")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
+    group.addoption("--slice", type=int, metavar="SECONDS", help="runs only short scenarios of the soak, which the seed chooses")
     group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
     group.addoption("--size", action="append", default=[], metavar="NAME=NUMBER", help="replaces a default of the fixture `size`")
 
@@ -39,6 +40,10 @@ def pytest_addoption(parser):
 def pytest_configure():
     # Tears the fixtures down, which ends the nodes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def pytest_report_header(config):
+    return f"seed: {config.option.seed}"
 
 
 def pytest_generate_tests(metafunc):
@@ -53,11 +58,19 @@ def pytest_itemcollected(item):
 
 
 @pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     """The longest start first. A short one follows each, since a worker of xdist reserves its next scenario."""
+    if config.option.slice:
+        items[:] = slice_of(items, config.option)
     seconds = {item: marker.args[0] for item in items if (marker := item.get_closest_marker("lasts"))}
     pairs = itertools.zip_longest(sorted(seconds, key=seconds.get, reverse=True), [item for item in items if item not in seconds])
     items[:] = [item for pair in pairs for item in pair if item]
+
+
+def slice_of(items, options):
+    soak = {item.nodeid: item for item in items if STAGES & {marker.name for marker in item.iter_markers()} == {"soak"}}
+    chosen = slices.choose(slices.durations(soak, slices.SHORT_SOAK.read_text()), options.slice, options.seed)
+    return [soak[name] for name in sorted(chosen, key=chosen.get, reverse=True)]
 
 
 @pytest.hookimpl(wrapper=True)
@@ -81,7 +94,7 @@ def apply_skip_rule(item, report, reason):
 
 
 def repeating_command(item):
-    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("seeds", "size")}
+    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("seeds", "size", "slice")}
     options = {option.names()[0][2:]: value for option, value in values.items() if value not in (None, option.attrs().get("default"))}
     if "seed" in item.fixturenames:
         options.update(seed=item.callspec.params["seed"])

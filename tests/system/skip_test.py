@@ -37,7 +37,7 @@ class Skips(unittest.TestCase):
         make.write_text("#!/bin/sh\ntools/skip 'a test' 'no tool' 2>/dev/null || true\n")
         make.chmod(0o755)
         for ci, status in (("", 0), ("true", 1)):
-            done = self.start(ROOT / "tools/check", "part", ci=ci, MAKE=str(make), CARGO_TARGET_DIR=str(self.folder))
+            done = self.start(ROOT / "tools/check", "check", "part", ci=ci, MAKE=str(make), CARGO_TARGET_DIR=str(self.folder))
             self.assertEqual(done.returncode, status)
             self.assertRegex(done.stdout, r"=== skipped: 1\npart +a test: no tool")
 

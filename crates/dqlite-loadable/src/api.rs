@@ -6,46 +6,11 @@ use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr::{self, null_mut};
 use std::sync::OnceLock;
 
-use dqlite_vfs_core::Functions;
+use dqlite_vfs_core::{Functions, extension_function};
 use libsqlite3_sys::{sqlite3, sqlite3_context, sqlite3_destructor_type, sqlite3_value};
 
 /// The oldest release with all functions below.
 const VERSION_MIN: c_int = 3_034_000;
-
-/// Positions in `sqlite3_api_routines`, which only grows at its end. `libsqlite3-sys` has the fields only with a feature
-/// that would take the linked SQLite from the node.
-const POSITIONS: &[(&CStr, usize)] = &[
-    (c"sqlite3_auto_extension", 192),
-    (c"sqlite3_column_count", 22),
-    (c"sqlite3_context_db_handle", 149),
-    (c"sqlite3_create_function", 45),
-    (c"sqlite3_db_mutex", 164),
-    (c"sqlite3_errmsg", 53),
-    (c"sqlite3_exec", 55),
-    (c"sqlite3_file_control", 127),
-    (c"sqlite3_get_autocommit", 60),
-    (c"sqlite3_libversion_number", 67),
-    (c"sqlite3_malloc", 68),
-    (c"sqlite3_mprintf", 69),
-    (c"sqlite3_mutex_leave", 133),
-    (c"sqlite3_mutex_try", 134),
-    (c"sqlite3_next_stmt", 152),
-    (c"sqlite3_result_error", 80),
-    (c"sqlite3_result_int64", 83),
-    (c"sqlite3_result_text", 85),
-    (c"sqlite3_sql", 153),
-    (c"sqlite3_stmt_busy", 184),
-    (c"sqlite3_stmt_readonly", 185),
-    (c"sqlite3_txn_state", 252),
-    (c"sqlite3_uri_boolean", 187),
-    (c"sqlite3_user_data", 101),
-    (c"sqlite3_value_bytes", 103),
-    (c"sqlite3_value_double", 105),
-    (c"sqlite3_value_text", 109),
-    (c"sqlite3_value_type", 113),
-    (c"sqlite3_vfs_find", 141),
-    (c"sqlite3_vfs_register", 142),
-];
 
 static API: OnceLock<Api> = OnceLock::new();
 
@@ -68,9 +33,7 @@ impl Source {
         // SAFETY: by the contract above.
         let found = unsafe {
             let address = match self {
-                Self::Table(table) => {
-                    POSITIONS.iter().find(|it| it.0 == name).map_or(null_mut(), |it| table.add(it.1).read())
-                }
+                Self::Table(table) => extension_function(table, name),
                 Self::Library(handle) => libc::dlsym(handle, name.as_ptr()),
             };
             (!address.is_null()).then(|| std::mem::transmute_copy(&address))

@@ -18,6 +18,7 @@ mod attached_commits;
 mod cache;
 mod certificate;
 mod cookie;
+mod extension_table;
 mod file;
 mod functions;
 mod host;
@@ -41,6 +42,7 @@ mod turn;
 mod version;
 mod vfs;
 
+pub use extension_table::extension_function;
 pub use functions::Functions;
 pub use host::Host;
 #[cfg(feature = "linked")]

@@ -1,7 +1,7 @@
 //! The library as a loadable extension, which registers the VFS at once.
 #![expect(unsafe_code, reason = "SQLite calls it with pointers")]
 
-use std::ffi::{c_char, c_int};
+use std::ffi::{c_char, c_int, c_void};
 
 use dqlite_vfs_core::{self as vfs, Functions};
 use libsqlite3_sys as ffi;
@@ -15,18 +15,11 @@ use libsqlite3_sys as ffi;
 pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
     _db: *mut ffi::sqlite3,
     _error: *mut *mut c_char,
-    table: *mut ffi::sqlite3_api_routines,
+    table: *const *mut c_void,
 ) -> c_int {
-    macro_rules! copy {
-        ($($field:ident)*) => {
-            // SAFETY: SQLite gives its table. That of an older release is shorter, but has these fields.
-            unsafe { Functions { $($field: (*table).$field),* } }
-        };
-    }
-    let functions = copy!(
-        vfs_find vfs_register malloc exec errmsg file_control uri_boolean db_mutex mutex_try mutex_leave
-        next_stmt stmt_busy stmt_readonly sql get_autocommit column_count
-    );
+    // SAFETY: SQLite gives its table. That of an older release is shorter, but has these functions.
+    let functions = unsafe { Functions::by_name(|name| vfs::extension_function(table, name)) };
+    let Some(functions) = functions else { return ffi::SQLITE_ERROR };
     // SAFETY: they are those of the calling SQLite, which stays.
     if !unsafe { vfs::set_table(functions) } {
         vfs::print("one SQLite in a process expected, found a second one: only the first opens stubs");

@@ -1,6 +1,7 @@
 //! `libdqlitevfs.so`: adds the VFS of `dqlite-vfs-core` to the SQLite of a program that was built without it.
 //!
 //! The program loads it as an `extension`, or gets it by `preload`.
+#![deny(clippy::print_stderr)]
 
 #[cfg(feature = "divert")]
 mod divert;

@@ -1,7 +1,8 @@
 import pytest
+from harness.tools import TARGET
 
 
 @pytest.fixture(scope="session")
-def examples(program_path):
-    """The folder with the examples of dqlite-embed, which cargo builds beside the server."""
-    return program_path.parent / "examples"
+def examples():
+    """The folder with the examples of dqlite-embed, which cargo builds with the tests, and so with the seeded bugs."""
+    return TARGET / "debug/examples"

@@ -6,7 +6,6 @@ What they were told must be strictly serialisable.
 import itertools
 import json
 import math
-import os
 import re
 import shutil
 import subprocess
@@ -15,9 +14,8 @@ from collections import Counter, defaultdict
 from contextlib import ExitStack, closing, suppress
 
 import pytest
-from harness import ROOT, Process, free_address, require, until
+from harness import Process, free_address, require, until
 from harness.disk import Disk
-from harness.tools import TARGET
 from histories import checker
 
 # `Retry` promises that nothing was committed. `Failed` is missing: none of these transactions would fail on a file.
@@ -280,20 +278,11 @@ def test_all_processes_go_on_while_one_disk_hangs_or_is_full(examples, server, f
         check_history(writers, [*chance.sample(faults, len(faults)), writers.wait_for_commits], refusals=[SQLITE_FULL])
 
 
-@pytest.fixture(scope="session")
-def seeded_writer(online):
-    target = TARGET / "seeded-embed"
-    command = ["cargo", "build", "--locked", "-p", "dqlite-embed", "--features=dqlite/seeded-bugs", "--example=history_writer"]
-    with online():
-        subprocess.run(command, cwd=ROOT, env=os.environ | {"CARGO_TARGET_DIR": str(target)}, check=True, timeout=3600)
-    return target / "debug/examples/history_writer"
-
-
 @pytest.mark.soak
 @pytest.mark.parametrize("bug", ["LEASE", "WAIT"])
-def test_the_checker_finds_a_seeded_bug_of_local_reads(seeded_writer, server, folder, bug):
+def test_the_checker_finds_a_seeded_bug_of_local_reads(examples, server, folder, bug):
     server.environment[f"LIBDQLITE_TEST_LOCAL_{bug}"] = "1"
-    with closing(Writers(seeded_writer, server, folder, 1, threads=4)) as writers:
+    with closing(Writers(examples / "history_writer", server, folder, 1, threads=4)) as writers:
         writers.start(writers.processes)
 
         def find():

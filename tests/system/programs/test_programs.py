@@ -11,6 +11,7 @@ from programs.support import HERE, finish
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
 
 
+@pytest.mark.smoke
 def test_the_shell_works_as_on_a_file(three, programs, folder):
     def shell(*words, **more):
         return programs.run("sqlite3", *words, **more).stdout

@@ -8,4 +8,7 @@ mod directories;
 mod outcomes;
 mod processes;
 mod reads;
+#[rustfmt::skip]
+#[allow(dead_code, clippy::all, reason = "a released program, which is only compiled")]
+mod release_6;
 mod support;

@@ -1,0 +1,155 @@
+//! Exports from the directories of stopped nodes.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use tempfile::TempDir;
+
+use super::{first, on, sql, stderr, stdout};
+use crate::support::{Node, address, program};
+
+fn export(directory: &Path, database: &str, file: &Path, more: &[&str]) -> Output {
+    program().args(["export", "--from"]).arg(directory).arg(database).arg(file).args(more).output().unwrap()
+}
+
+/// Checks the exit status, and a part of the errors.
+fn assert_says(output: &Output, part: &str) {
+    assert!(output.status.code() == Some(1) && stderr(output).contains(part), "{part}: {output:?}");
+}
+
+fn position(output: &Output) -> u64 {
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    text.split(" at position ").nth(1).unwrap().split([',', '\n']).next().unwrap().parse().unwrap()
+}
+
+/// The rows of `t` in a file that SQLite finds intact.
+fn rows(file: &Path) -> i64 {
+    let database = rusqlite::Connection::open(file).unwrap();
+    let text = |sql| database.query_row(sql, [], |row| row.get::<_, String>(0)).unwrap();
+    assert_eq!([text("PRAGMA integrity_check"), text("PRAGMA journal_mode")], ["ok", "delete"]);
+    database.query_row("SELECT count(*) FROM t", [], |row| row.get(0)).unwrap()
+}
+
+fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+/// Changes the first `text` in the first file of the directory that has it.
+fn damage(directory: &Path, text: &[u8]) {
+    let find = |(path, bytes): (PathBuf, Vec<u8>)| {
+        Some((path, bytes.windows(text.len()).position(|it| it == text)?))
+    };
+    let (path, at) = files(directory).into_iter().find_map(find).unwrap();
+    fs::File::options().write(true).open(path).unwrap().write_all_at(b"?", at as u64).unwrap();
+}
+
+#[test]
+fn a_stopped_node_gives_each_state_of_its_log_and_stays_as_it_is() {
+    let place = TempDir::new().unwrap();
+    let (node, file) = (first(&place), place.path().join("app.db"));
+    stdout(&on(&node, "sql", &["gone", "CREATE TABLE t(a)"]));
+    stdout(&on(&node, "sql", &["gone", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT"]));
+    sql(&node, "CREATE TABLE t(a); CREATE TABLE big AS SELECT zeroblob(100000); DROP TABLE big; VACUUM");
+    for value in ["first row", "second row", "third row"] {
+        sql(&node, &format!("INSERT INTO t VALUES('{value}')"));
+    }
+    sql(&node, "DELETE FROM t");
+    let directory = node.directory.clone();
+    assert_says(&export(&directory, "app", &file, &[]), "is in use");
+    node.stop();
+
+    let before = files(&directory);
+    let whole = export(&directory, "app", &file, &[]);
+    let last = position(&whole);
+    assert!(stdout(&whole).ends_with(&format!("app.db: 8192 bytes at position {last}\n")));
+    assert_eq!(rows(&file), 0);
+    let at = |position: u64| export(&directory, "app", &file, &["--position", &position.to_string()]);
+    for (back, expected) in [(3, 1), (1, 3)] {
+        stdout(&at(last - back));
+        assert_eq!(rows(&file), expected);
+    }
+    assert_says(&at(last + 1), &format!("the log ends at {last}"));
+    assert_says(
+        &export(&directory, "gone", &file, &[]),
+        &format!("no database 'gone' at position {last}; found 'app'"),
+    );
+    assert_says(
+        &export(place.path(), "app", &directory.join("x"), &[]),
+        "the data directory of a node expected",
+    );
+    assert_says(&export(&directory, "app", &directory.join("x"), &[]), "outside the data directory");
+    assert_eq!(rows(&file), 3, "a failure keeps the older file");
+    assert!(files(&directory) == before);
+
+    damage(&directory, b"second row");
+    let damaged = export(&directory, "app", &file, &[]);
+    assert_says(&damaged, &format!("the entries {} to {last} are missing", last - 2));
+    assert_eq!((position(&damaged), rows(&file)), (last - 3, 1));
+    assert_eq!(stderr(&at(last - 3)), "");
+}
+
+/// A node that was restored from a database with so many rows of 1 MiB, and has a further table in its log.
+fn restored(place: &Path, mib: u32, program: fn() -> Command) -> PathBuf {
+    let (source, directory) = (place.join("source.db"), place.join("node"));
+    let fill = format!(
+        "CREATE TABLE t(a); INSERT INTO t VALUES('a row of the backup'); \
+         WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {mib}) INSERT INTO t SELECT zeroblob(1 << 20) FROM n"
+    );
+    rusqlite::Connection::open(&source).unwrap().execute_batch(&fill).unwrap();
+    let mut restore = program();
+    restore.args(["restore", "--address", &address(), "--new"]).arg(&directory);
+    stdout(&restore.arg(format!("app={}", source.display())).output().unwrap());
+    let node = Node::start_as(program(), &directory, &[]);
+    sql(&node, "CREATE TABLE u AS SELECT 'a row of the log'");
+    node.stop();
+    directory
+}
+
+#[test]
+fn a_database_is_exported_with_less_memory_than_its_size() {
+    let place = TempDir::new().unwrap();
+    let (directory, file) = (restored(place.path(), 48, program), place.path().join("app.db"));
+    let mut limited = Command::new("sh");
+    limited.args([
+        "-c",
+        "ulimit -d 32768 && exec \"$@\"",
+        "sh",
+        env!("CARGO_BIN_EXE_dqlite-node"),
+        "export",
+        "--from",
+    ]);
+    stdout(&limited.arg(&directory).arg("app").arg(&file).output().unwrap());
+    assert_eq!(rows(&file), 49);
+}
+
+#[test]
+fn pages_come_from_the_page_file_and_a_damaged_one_is_named() {
+    fn with_page_tables() -> Command {
+        let mut program = program();
+        program.env("LIBDQLITE_TEST_CACHE_PAGES", "16");
+        program
+    }
+    let place = TempDir::new().unwrap();
+    let (directory, file) = (restored(place.path(), 1, with_page_tables), place.path().join("app.db"));
+    stdout(&export(&directory, "app", &file, &[]));
+    assert_eq!(rows(&file), 2);
+    let pages = fs::File::options().write(true).open(directory.join("pages")).unwrap();
+    pages.write_all_at(b"damage", 100 * 4096 + 2000).unwrap();
+    assert_says(
+        &export(&directory, "app", &file, &[]),
+        "these pages are missing, and are zeros in the file: 10",
+    );
+}
+
+#[test]
+fn the_only_snapshot_is_used_although_it_is_damaged() {
+    let place = TempDir::new().unwrap();
+    let (directory, file) = (restored(place.path(), 1, program), place.path().join("app.db"));
+    damage(&directory, b"of the backup");
+    assert_says(&export(&directory, "app", &file, &[]), "its pages were used unchecked");
+    assert_eq!(rows(&file), 2);
+}

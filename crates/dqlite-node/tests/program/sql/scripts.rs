@@ -1,0 +1,180 @@
+//! Scripts as people save them.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use tempfile::TempDir;
+
+use super::{Scene, quiet, refused, utf16, warned};
+use crate::support::{Node, address, wait_for};
+
+#[test]
+fn a_script_gives_the_same_however_it_was_saved() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(a)");
+    let script = "CREATE TRIGGER g AFTER INSERT ON t BEGIN\n  SELECT 1;\nEND;\n.format json\n\
+                  INSERT INTO t VALUES('é;\n.b') RETURNING a; DROP TRIGGER g -- no semicolon";
+    let windows = script.replace('\n', "\r\n");
+    for saved in [script.into(), format!("\u{feff}{windows}").into(), utf16(&windows)] {
+        assert_eq!(quiet(&scene.script("app", saved)), "[{\"a\":\"é;\\n.b\"}]\n");
+    }
+    let latin = File::open(scene.write("latin", b"SELECT 'caf\xe9' AS a, 1 AS b")).unwrap();
+    let mut command = scene.command("sql", &["--format", "csv", "--encoding", "windows-1252", "app"]);
+    assert_eq!(quiet(&command.stdin(latin).output().unwrap()), "a,b\ncafé,1\n");
+    assert_eq!(scene.csv("SELECT 1;\r\nSELECT hex('\r\n') AS a"), "1\n1\na\n0D0A\n", "an argument is exact");
+}
+
+#[test]
+fn errors_name_the_file_the_line_and_the_cause() {
+    let scene = Scene::new();
+    scene.write("a b.sql", "SELECT 1;\n\nSELEC;");
+    scene.write("loop.sql", ".read loop.sql");
+    for (script, expected) in [
+        (&b"SELECT 1; -- a\n/* b\n*/\n\nSELEC\n1;"[..], "line 5: near \"SELEC\""),
+        (b"SELECT 1;\nSELECT\n'caf\xe9';", "line 3: UTF-8 expected, found byte E9"),
+        (b"\nPRAGMA main.journal_mode=WAL;", "line 2: leave out PRAGMA journal_mode"),
+        (b"\n.read 'a b.sql'", "line 2: a b.sql: line 3: near \"SELEC\""),
+        (b".read missing.sql", "line 1: missing.sql: No such file"),
+        (b".read loop.sql", "at most 25 nested"),
+        (b".separator x", "line 1: .separator: no such command"),
+        (b".format xml", "line 1: .format: invalid value 'xml'"),
+        (b"SQLite format 3\0", "line 1: text expected, found a NUL"),
+    ] {
+        let error = refused(&scene.script("app", script));
+        assert!(error.contains(expected), "{error}");
+    }
+    warned(&scene.script("app", "/* a\nSELECT 1;"), "ends inside a comment");
+}
+
+#[test]
+fn input_that_ends_inside_a_transaction_fails_and_leaves_nothing() {
+    let scene = Scene::new();
+    for script in ["BEGIN;\nCREATE TABLE t(a);\n", "SAVEPOINT a; CREATE TABLE t(a);\n.quit\nRELEASE a;"] {
+        for output in [scene.script("app", script), scene.print("csv", script)] {
+            assert!(refused(&output).contains("ends inside a transaction"));
+        }
+    }
+    let cut_dump = "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n";
+    assert!(refused(&scene.script("app", cut_dump)).contains("ends inside a transaction"));
+    assert_eq!(scene.csv(".tables"), "name,type\n");
+}
+
+#[test]
+fn a_transaction_that_only_reads_needs_no_commit() {
+    let scene = Scene::new();
+    for script in [
+        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t(a); INSERT INTO t VALUES(7); COMMIT; BEGIN; SELECT a FROM t",
+        "BEGIN IMMEDIATE; WITH r AS (SELECT a FROM t) SELECT * FROM r",
+        "SAVEPOINT a; DELETE FROM t; ROLLBACK TO a; SELECT a FROM t",
+    ] {
+        assert_eq!(quiet(&scene.script("app", script)), "a\n7\n");
+    }
+}
+
+/// A dump with the keys 1 to 1000 on lines 4 to 1003, in which `line` stands before key 500.
+fn dump_with(line: &str) -> String {
+    let row = |key| {
+        format!("{}INSERT INTO t VALUES({key},unistr('\\u000a'));\n", if key == 500 { line } else { "" })
+    };
+    let rows: String = (1..=1000).map(row).collect();
+    format!(
+        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t(k INTEGER PRIMARY KEY, v);\n{rows}COMMIT;\n"
+    )
+}
+
+#[test]
+fn a_dump_takes_far_fewer_requests_than_it_has_rows() {
+    let (own, inside) = (address(), address());
+    let (relay, place) = (TcpListener::bind(&own).unwrap(), TempDir::new().unwrap());
+    let (requests, target) = (Arc::new(AtomicUsize::new(0)), inside.clone());
+    let counted = Arc::clone(&requests);
+    thread::spawn(move || {
+        for client in relay.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(&target) else { continue };
+            let (mut from_server, mut to_client) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from_server, &mut to_client));
+            let counted = Arc::clone(&counted);
+            thread::spawn(move || count_requests(client, server, &counted));
+        }
+    });
+    let node =
+        Node::start(&place.path().join("data"), &["--address", &own, "--bind", &inside, "--new-cluster"]);
+    let scene = Scene { node, place };
+    quiet(&scene.script("app", dump_with("")));
+    assert!(requests.load(Ordering::Relaxed) < 100, "{requests:?}");
+    assert_eq!(scene.csv("SELECT count(*) AS n, hex(v) AS v FROM t GROUP BY v"), "n,v\n1000,0A\n");
+}
+
+/// Forwards a client's requests until it closes the connection.
+fn count_requests(mut client: TcpStream, mut server: TcpStream, count: &AtomicUsize) -> io::Result<()> {
+    io::copy(&mut (&client).take(8), &mut server)?;
+    let mut header = [0; 8];
+    while client.read_exact(&mut header).is_ok() {
+        count.fetch_add(1, Ordering::Relaxed);
+        let mut body = vec![0; 8 * u32::from_le_bytes(*header.first_chunk().unwrap()) as usize];
+        client.read_exact(&mut body)?;
+        server.write_all(&[&header, &body[..]].concat())?;
+    }
+    server.shutdown(Shutdown::Both)
+}
+
+#[test]
+fn the_statements_of_a_dump_keep_their_order_their_rows_and_their_lines() {
+    let scene = Scene::new();
+    for (line, expected) in [
+        ("INSERT INTO t VALUES(499,0);\n", "line 503: UNIQUE constraint failed"),
+        ("INSERT INTO t VALUES(;\n", "line 503: near"),
+        ("INSERT INTO t VALUES(1,0);\n\0", "line 503: UNIQUE constraint failed"),
+        ("INSERT OR ROLLBACK INTO t VALUES(499,0);\n", ": UNIQUE constraint failed"),
+    ] {
+        let error = refused(&scene.script("app", dump_with(line)));
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(scene.csv(".tables"), "name,type\n");
+    }
+    let lines = "INSERT INTO t VALUES(-1,last_insert_rowid()); INSERT INTO t SELECT -2,v FROM t WHERE k=-1 RETURNING v;";
+    assert_eq!(quiet(&scene.script("app", dump_with(lines))), "v\n499\n");
+}
+
+/// With work that grows with the square of the length, neither script would end while the test waits.
+#[test]
+fn long_lines_and_many_semicolons_take_linear_time() {
+    let scene = Scene::new();
+    // Empty statements need no round trip, which takes long on a busy machine.
+    let one_line = "SELECT 1 AS a; ".repeat(20) + &"; ".repeat(100_000) + "/*" + &"x".repeat(4 << 20) + "*/";
+    let semicolons = format!("SELECT length('{}') AS a;", ";\n".repeat(2 << 20));
+    for (script, expected) in [(one_line, "a\n1\n".repeat(20)), (semicolons, "a\n4194304\n".to_owned())] {
+        let printed = scene.write("printed", "");
+        let mut command = scene.command("sql", &["--format", "csv", "app"]);
+        command
+            .stdin(File::open(scene.write("script", script)).unwrap())
+            .stdout(File::create(&printed).unwrap());
+        let mut child = command.spawn().unwrap();
+        let status =
+            wait_for("the end of the script", || child.try_wait().unwrap().ok_or("it runs".to_owned()));
+        assert!(status.success() && fs::read_to_string(printed).unwrap() == expected);
+    }
+}
+
+#[test]
+fn an_endless_statement_is_refused_when_the_memory_ends() {
+    let error = Scene::new().refusal_of_endless("tr '\\0' x </dev/zero", None);
+    assert!(error.starts_with("dqlite-node: line 1: a statement of more than"), "{error}");
+}
+
+#[test]
+fn the_schema_and_the_databases_are_listed() {
+    let scene = Scene::new();
+    let schema = "CREATE TABLE t(\n  a INTEGER PRIMARY KEY AUTOINCREMENT\n);\nCREATE TABLE sqliteish(a);\n\
+                  CREATE INDEX i ON t(a);\nCREATE VIEW v AS SELECT 1 -- one\n;\n";
+    quiet(&scene.script("app", schema));
+    quiet(&scene.script("a,%2C", "CREATE TABLE t(a)"));
+    assert_eq!(scene.csv(".schema"), schema);
+    assert_eq!(scene.csv(".schema t").lines().last(), Some("CREATE INDEX i ON t(a);"));
+    assert_eq!(scene.csv(".tables"), "name,type\nsqliteish,table\nt,table\nv,view\n");
+    assert_eq!(scene.csv("CREATE TEMP TABLE s(a);\n.tables s%"), "name,type\ns,table\nsqliteish,table\n");
+    assert_eq!(quiet(&scene.script("unwritten", ".tables\n.databases")), "name,type\nname\n\"a,%2C\"\napp\n");
+}

@@ -1,0 +1,951 @@
+//! Architecture test on the text of the source: which module may import which, where `unsafe` may stand, how
+//! large a file or a type may be, and which leftovers are forbidden. Each check is first shown to fail on a sample
+//! that breaks it.
+
+#![allow(clippy::disallowed_methods, reason = "reads the source files of the package")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Names, each with the others that it may import.
+type Layout = &'static [(&'static str, &'static [&'static str])];
+
+/// The import rules: the modules that each module may import.
+const MODULES: Layout = &[
+    ("base", &[]),
+    ("codec", &["base"]),
+    ("format", &["base", "codec"]),
+    ("platform", &["base"]),
+    ("disk", &["base", "platform"]),
+    ("pages", &["base"]),
+    ("storage", &["base", "codec", "format", "disk", "pages"]),
+    ("vfs", &["base", "platform", "pages"]),
+    ("sqlite", &["base", "platform", "pages", "vfs"]),
+    ("consensus", &["base", "codec"]),
+    ("roles", &["base"]),
+    ("session", &["base", "codec"]),
+    ("engine", &["base", "codec", "pages", "session"]),
+    ("node", &["base", "codec", "format", "pages", "consensus", "roles", "session", "engine"]),
+    (
+        "runtime",
+        &[
+            "base",
+            "codec",
+            "format",
+            "platform",
+            "disk",
+            "storage",
+            "pages",
+            "vfs",
+            "sqlite",
+            "consensus",
+            "roles",
+            "session",
+            "engine",
+            "node",
+        ],
+    ),
+    (
+        "admin",
+        &[
+            "base", "codec", "format", "disk", "storage", "pages", "vfs", "sqlite", "session", "engine",
+            "node", "runtime",
+        ],
+    ),
+    ("ffi", &["base", "runtime", "admin"]),
+];
+
+/// External crates, and the only modules that may use them.
+const CRATES: &[(&str, &[&str])] = &[
+    ("crc32fast", &["base"]),
+    ("crossbeam_channel", &["runtime"]),
+    ("dqlite_btree", &["codec", "format", "pages", "runtime", "admin"]),
+    ("dqlite_cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
+    ("dqlite_protocol", &["base", "codec"]),
+    ("dqlite_resolver", &["runtime"]),
+    ("getrandom", &["platform", "vfs", "sqlite", "runtime", "admin"]),
+    ("libc", &["platform", "ffi", "sqlite"]),
+    ("libsqlite3_sys", &["vfs", "sqlite"]),
+    ("lz4_flex", &["format"]),
+    ("mimalloc", &["platform"]),
+    ("mio", &["runtime"]),
+    ("psm", &["sqlite"]),
+    ("raft", &["consensus"]),
+    ("rustix", &["platform", "disk", "vfs", "runtime"]),
+    ("sha1", &["admin"]),
+    ("slog", &["consensus"]),
+];
+
+/// What each folder and file of `src/runtime` may import of the others.
+const RUNTIME: Layout = &[
+    ("os", &[]),
+    ("logging", &[]),
+    ("net", &["os"]),
+    ("settings", &["net"]),
+    ("sql", &["os"]),
+    ("verify", &["os"]),
+    ("local_reads", &["os"]),
+    ("snapshot", &["net", "os"]),
+    ("metrics", &["logging", "net", "os"]),
+    ("log_writer", &["metrics", "os"]),
+    ("peers", &["net", "os"]),
+    ("cluster", &["net", "os"]),
+    ("access", &["cluster", "net", "os"]),
+    (
+        "event_loop",
+        &[
+            "access",
+            "cluster",
+            "local_reads",
+            "log_writer",
+            "logging",
+            "metrics",
+            "net",
+            "os",
+            "page_file",
+            "peers",
+            "settings",
+            "snapshot",
+            "sql",
+            "verify",
+        ],
+    ),
+    ("handover", &["cluster", "event_loop"]),
+    ("page_file", &["os"]),
+    ("load", &["page_file", "settings", "snapshot"]),
+    (
+        "node",
+        &[
+            "access",
+            "cluster",
+            "event_loop",
+            "handover",
+            "load",
+            "local_reads",
+            "log_writer",
+            "metrics",
+            "net",
+            "os",
+            "page_file",
+            "peers",
+            "settings",
+            "snapshot",
+            "sql",
+        ],
+    ),
+];
+
+/// The same for `src/node`. Nothing imports `core`, so the owners of state meet only there.
+const NODE: Layout = &[
+    ("effect", &[]),
+    ("logged", &[]),
+    ("stats", &[]),
+    ("shortage", &["logged"]),
+    ("verification", &["effect"]),
+    ("quarantine", &["effect"]),
+    ("last_writes", &[]),
+    ("replica", &["effect", "last_writes", "quarantine", "shortage", "verification"]),
+    ("disk_space", &["effect"]),
+    ("memory_budget", &["disk_space", "effect", "logged"]),
+    ("snapshots", &["disk_space", "effect", "replica", "stats"]),
+    ("config", &["snapshots"]),
+    ("status", &["config", "replica"]),
+    ("cluster", &["config", "effect", "logged", "replica", "stats", "status"]),
+    ("clients", &["config", "effect", "replica", "stats"]),
+    (
+        "core",
+        &[
+            "clients",
+            "cluster",
+            "config",
+            "effect",
+            "last_writes",
+            "memory_budget",
+            "quarantine",
+            "replica",
+            "snapshots",
+            "stats",
+            "status",
+        ],
+    ),
+];
+
+/// The modules whose folders and files have an order of their own.
+const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
+
+const SERVER_SOURCES: &str = "crates/dqlite-node/src";
+
+const SHARED_SOURCES: &str = "crates/dqlite-server/src";
+
+const EMBED_SOURCES: &str = "crates/dqlite-embed/src";
+
+/// The modules of each crate of the server, from the bottom up. Each may import those before it.
+const SERVER: Layout = &[
+    (
+        SHARED_SOURCES,
+        &[
+            "platform",
+            "files",
+            "messages",
+            "settings",
+            "directory",
+            "error",
+            "archive",
+            "sources",
+            "connect",
+            "server",
+            "lib",
+        ],
+    ),
+    // This and the next have the modules that they take from `dqlite-server`.
+    (
+        EMBED_SOURCES,
+        &[
+            "platform",
+            "files",
+            "messages",
+            "settings",
+            "directory",
+            "error",
+            "archive",
+            "sources",
+            "connect",
+            "server",
+            "node",
+            "lib",
+        ],
+    ),
+    (
+        SERVER_SOURCES,
+        &[
+            "platform",
+            "files",
+            "terminal",
+            "sqlite",
+            "settings",
+            "directory",
+            "archive",
+            "sources",
+            "connect",
+            "server",
+            "service",
+            "commands",
+            "cli",
+            "lib",
+            "main",
+        ],
+    ),
+];
+
+/// What belongs to the program, and so must not appear in `dqlite-server` or `dqlite-embed`.
+const PROCESS_WORDS: &str = "\
+    exit _exit signal sigaction global_allocator set_hook set_logger install_log log_output set_var set_current_dir \
+    stdout stderr println eprintln disable_memory_statistics";
+
+/// The state machines, in which each type owns a piece of state that a reader can keep in mind.
+const STATE_MACHINES: &[&str] = &["consensus", "node"];
+const FIELDS_MAX: usize = 12;
+const IMPL_FILES_MAX: usize = 5;
+
+/// Words of our own for things that have a name in the field.
+const OWN_WORDS: &[&str] = &[
+    "Shell",
+    "Desk",
+    "Duty",
+    "Lone",
+    "Habits",
+    "Nudge",
+    "Inquiry",
+    "Storing",
+    "Hub",
+    "Teller",
+    "Guest",
+    "Waste",
+    "Veto",
+    "Unsendable",
+    "Standing",
+    "Rival",
+    "Storm",
+    "Planted",
+];
+
+/// Public types with one name that are always written with their module, as in `consensus::Effect`.
+const SHARED_NAMES: &[&str] = &["Effect", "Message"];
+
+const UNSAFE_MODULES: &[&str] = &["platform", "ffi", "vfs", "sqlite"];
+
+/// Names of calls that only Linux has, or that mean something else on macOS or FreeBSD, and of the conditions that
+/// choose between systems. Only `platform` uses them.
+const PLATFORM_WORDS: &str = "\
+    linux target_os target_env target_vendor \
+    fadvise fallocate posix_fallocate preadv2 pwritev2 O_TMPFILE TMPFILE O_DIRECT DIRECT renameat_with statx \
+    memfd_create sendfile splice fsync fdatasync syncfs \
+    abstract_name as_abstract_name from_abstract_name new_abstract_name new_unnamed netdevice \
+    accept_with socket_with SocketFlags SendFlags NOSIGNAL sendmsg socket_domain socket_peercred \
+    set_tcp_user_timeout set_tcp_keepidle set_tcp_quickack epoll eventfd timerfd_create \
+    ClockId clock_gettime nice setpriority_process getrlimit prlimit prctl gettid sched_setaffinity \
+    malloc_trim mallopt madvise mremap";
+
+/// Syncs of the standard library, paths that only Linux has, and the switch between the implementations.
+const PLATFORM_TEXTS: &[&str] =
+    &[".sync_all(", ".sync_data(", "\"/proc", "\"/sys/", "\"/dev/shm", "feature = \"portable\""];
+
+/// House style asks for about 400 lines; beyond this a file has become two concepts.
+const FILE_LINES_MAX: usize = 500;
+
+/// Strings that must not stay in any file.
+const LEFTOVERS: &[&str] =
+    &["todo!(", "unimplemented!(", "dbg!(", "#[ignore", "#[should_panic", "TODO", "FIXME", "XXX"];
+
+/// Strings that the library must not contain beside these. It shares its process with the program, so it
+/// neither prints nor exits. And a lint that no longer applies must show, which `expect` does and `allow`
+/// does not.
+const LEFTOVERS_OF_THE_LIBRARY: &[&str] =
+    &["println!(", " print!(", "process::exit", "process::abort", "allow(unsafe_code", "allow(dead_code"];
+
+struct Source {
+    path: PathBuf,
+    module: String,
+    /// Without the unit tests at the end.
+    text: String,
+    /// `text` without comments and string contents.
+    code: String,
+}
+
+impl Source {
+    fn new(path: &Path, text: &str) -> Self {
+        let inside = path.strip_prefix("src").unwrap_or(path);
+        let module = inside.components().next().unwrap().as_os_str().to_string_lossy().replace(".rs", "");
+        let text = without_unit_tests(text).to_owned();
+        let code = without_comments_and_strings(&text);
+        Self { path: path.to_owned(), module, text, code }
+    }
+}
+
+/// Cuts off the unit tests at the end of a file, in `mod tests`: their imports and length do not count.
+fn without_unit_tests(text: &str) -> &str {
+    text.split_once("\n#[cfg(test)]\nmod tests {").map_or(text, |(before, _)| before)
+}
+
+/// Replaces comments, string and character literals by nothing, lines kept.
+fn without_comments_and_strings(text: &str) -> String {
+    let bytes = text.as_bytes();
+    let mut code = String::with_capacity(text.len());
+    let mut at = 0;
+    while at < bytes.len() {
+        let rest = &text[at..];
+        if rest.starts_with("//") {
+            at += rest.find('\n').unwrap_or(rest.len());
+        } else if rest.starts_with("/*") {
+            at += rest.find("*/").map_or(rest.len(), |end| end + 2);
+        } else if let Some(hashes) = raw_string(&code, rest) {
+            let close = format!("\"{}", "#".repeat(hashes));
+            let open = rest.find('"').unwrap() + 1;
+            at += rest[open..].find(&close).map_or(rest.len(), |end| open + end + close.len());
+        } else if rest.starts_with('"') {
+            at += quoted_length(rest, b'"');
+        } else if rest.starts_with("'\\") || (rest.starts_with('\'') && is_char_literal(rest)) {
+            at += quoted_length(rest, b'\'');
+        } else {
+            let character = rest.chars().next().unwrap();
+            code.push(character);
+            at += character.len_utf8();
+        }
+    }
+    code
+}
+
+/// The number of `#` of a raw string that begins here.
+fn raw_string(before: &str, rest: &str) -> Option<usize> {
+    let body = rest.strip_prefix('r')?;
+    if before.ends_with(|c: char| c.is_alphanumeric() && c != 'b' && c != 'c' || c == '_') {
+        return None;
+    }
+    let hashes = body.len() - body.trim_start_matches('#').len();
+    body[hashes..].starts_with('"').then_some(hashes)
+}
+
+fn is_char_literal(rest: &str) -> bool {
+    let mut characters = rest.chars().skip(1);
+    characters.next().is_some_and(|c| c != '\'') && characters.next() == Some('\'')
+}
+
+fn quoted_length(rest: &str, quote: u8) -> usize {
+    let bytes = rest.as_bytes();
+    let mut at = 1;
+    while at < bytes.len() && bytes[at] != quote {
+        at += if bytes[at] == b'\\' { 2 } else { 1 };
+    }
+    (at + 1).min(rest.len())
+}
+
+fn word_at(text: &str) -> &str {
+    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
+    &text[..end]
+}
+
+/// The path segment after every `prefix`, such as `crate::`, groups included.
+fn imports_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let mut found = Vec::new();
+    for (at, _) in code.match_indices(prefix) {
+        let before = &code[..at];
+        if before.ends_with(|c: char| c.is_alphanumeric() || matches!(c, '_' | '$')) || before.ends_with("::")
+        {
+            continue;
+        }
+        let rest = &code[at + prefix.len()..];
+        let Some(group) = rest.strip_prefix('{') else {
+            found.push(word_at(rest));
+            continue;
+        };
+        let (mut depth, mut start) = (1, true);
+        for (offset, character) in group.char_indices() {
+            match character {
+                '{' => depth += 1,
+                '}' => depth -= 1,
+                ',' if depth == 1 => start = true,
+                c if start && !c.is_whitespace() => {
+                    found.push(word_at(&group[offset..]));
+                    start = false;
+                }
+                _ => {}
+            }
+            if depth == 0 {
+                break;
+            }
+        }
+    }
+    found
+}
+
+/// Whether `word` stands in `code` as a whole word followed by one of `::` or ` as`, or after `use `.
+fn mentions_crate(code: &str, word: &str) -> bool {
+    code.match_indices(word).any(|(at, _)| {
+        let before = &code[..at];
+        let after = &code[at + word.len()..];
+        !before.ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':' || c == '.')
+            && (after.starts_with("::") || (before.ends_with("use ") && after.starts_with(';')))
+    })
+}
+
+fn has_word(code: &str, word: &str) -> bool {
+    code.match_indices(word).any(|(at, _)| {
+        let around = |c: char| c.is_alphanumeric() || c == '_';
+        !code[..at].ends_with(around) && !code[at + word.len()..].starts_with(around)
+    })
+}
+
+fn wrong_imports(source: &Source) -> Vec<String> {
+    if source.path == Path::new("src/lib.rs") {
+        return Vec::new();
+    }
+    let place = source.path.display();
+    let Some((_, allowed)) = MODULES.iter().find(|(name, _)| *name == source.module) else {
+        return vec![format!("{place}: module '{}' is not in the layout", source.module)];
+    };
+    let own = imports_after(&source.code, "crate::")
+        .into_iter()
+        .filter(|name| *name != source.module && !allowed.contains(name))
+        .map(|name| format!("{place}: '{}' must not import '{name}'", source.module));
+    let external = CRATES
+        .iter()
+        .filter(|(name, users)| {
+            mentions_crate(&source.code, name) && !users.contains(&source.module.as_str())
+        })
+        .map(|(name, users)| format!("{place}: only {users:?} may use the crate '{name}'"));
+    own.chain(external).collect()
+}
+
+/// Imports within a module of [`LAYOUTS`] that point upwards or sideways.
+fn wrong_inner_imports(source: &Source) -> Vec<String> {
+    let Some((module, layout)) = LAYOUTS.iter().find(|(name, _)| *name == source.module) else {
+        return Vec::new();
+    };
+    let inside = source.path.strip_prefix(Path::new("src").join(module)).unwrap();
+    let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
+    let depth = parts.len() - usize::from(parts.last().is_some_and(|last| last == "mod"));
+    let Some(own) = parts.first().filter(|_| depth > 0) else { return Vec::new() };
+    let Some((_, allowed)) = layout.iter().find(|(name, _)| name == own) else {
+        return vec![format!("{}: '{own}' is not in the layout of {module}", source.path.display())];
+    };
+    let prefixes = [format!("crate::{module}::"), "super::".repeat(depth)];
+    let imports = prefixes.map(|prefix| imports_after(&source.code, &prefix));
+    imports
+        .into_iter()
+        .flatten()
+        .filter(|name| {
+            // A type that the module exports again would hide where it comes from.
+            let is_part = layout.iter().any(|(known, _)| known == name)
+                || (*module == "node" && name.starts_with(char::is_uppercase));
+            is_part && name != own && !allowed.contains(name)
+        })
+        .map(|name| format!("{}: '{own}' must not import '{name}'", source.path.display()))
+        .collect()
+}
+
+/// Imports in the server that point upwards, from one command to another, or into the library past `admin`.
+fn wrong_server_imports(source: &Source) -> Vec<String> {
+    let (root, layers) = SERVER.iter().find(|(root, _)| source.path.starts_with(root)).unwrap();
+    let (place, inside) = (source.path.display(), source.path.strip_prefix(root).unwrap());
+    let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
+    let Some(layer) = layers.iter().position(|name| *name == parts[0]) else {
+        return vec![format!("{place}: module '{}' is not in the layout", parts[0])];
+    };
+    let imports = |absolute: &str, levels: usize| {
+        [absolute, &"super::".repeat(levels)].map(|prefix| imports_after(&source.code, prefix)).concat()
+    };
+    let mut wrong = imports("crate::", parts.len());
+    wrong.retain(|name| !layers[..=layer].contains(name));
+    wrong.extend(imports_after(&source.code, "dqlite::").into_iter().filter(|name| *name != "admin"));
+    if let [module, own, ..] = &parts[..]
+        && module == "commands"
+    {
+        wrong.extend(imports("crate::commands::", parts.len() - 1).into_iter().filter(|name| name != own));
+        wrong.extend(imports_after(&source.code, "commands::"));
+    }
+    wrong.iter().map(|name| format!("{place}: must not import '{name}'")).collect()
+}
+
+/// The entries of a layout that may import one that does not stand before them. Without any there is no circle.
+fn forward_imports(layout: Layout) -> Vec<String> {
+    let mut found = Vec::new();
+    for (at, (name, allowed)) in layout.iter().enumerate() {
+        let later =
+            allowed.iter().filter(|import| !layout[..at].iter().any(|(earlier, _)| earlier == *import));
+        found.extend(
+            later.map(|import| format!("'{name}' may import '{import}', which does not stand before it")),
+        );
+    }
+    found
+}
+
+/// Structs with too many fields. Those whose fields are all public own no state: they only carry values.
+fn too_many_fields(source: &Source) -> Vec<String> {
+    let mut found = Vec::new();
+    for rest in source.code.split("struct ").skip(1) {
+        let Some((_, body)) = rest.split_once('{').filter(|(head, _)| !head.contains(';')) else { continue };
+        // Formatted code has one field on a line, after one level of indentation.
+        let lines = body.split("\n}").next().unwrap().lines().filter_map(|line| line.strip_prefix("    "));
+        let fields: Vec<_> = lines.filter(|line| line.starts_with(char::is_alphabetic)).collect();
+        if fields.len() > FIELDS_MAX && !fields.iter().all(|field| field.starts_with("pub ")) {
+            let (place, name, count) = (source.path.display(), word_at(rest), fields.len());
+            found.push(format!("{place}: at most {FIELDS_MAX} fields in {name}, found {count}"));
+        }
+    }
+    found
+}
+
+/// Types whose methods are spread over too many files. Implementations of traits do not count.
+fn too_many_impl_files(sources: &[Source]) -> Vec<String> {
+    let mut files = BTreeMap::<(&str, &str), BTreeSet<&Path>>::new();
+    for source in sources {
+        let heads = source.code.lines().filter(|line| word_at(line) == "impl" && !has_word(line, "for"));
+        for head in heads {
+            let path =
+                head.strip_prefix("impl ").or_else(|| Some(head.split_once("> ")?.1)).unwrap_or_default();
+            let name = path.split(['<', ' ']).next().unwrap().rsplit("::").next().unwrap();
+            files.entry((&source.module, name)).or_default().insert(&source.path);
+        }
+    }
+    let spread = files.iter().filter(|(_, paths)| paths.len() > IMPL_FILES_MAX);
+    spread
+        .map(|((_, name), paths)| {
+            format!("at most {IMPL_FILES_MAX} files with `impl {name}`, found {paths:?}")
+        })
+        .collect()
+}
+
+fn words_of_our_own(path: &Path, text: &str) -> Vec<String> {
+    let code = without_comments_and_strings(text);
+    let types = OWN_WORDS.iter().filter(|word| has_word(&code, word)).map(|word| (*word).to_owned());
+    let comments = text.lines().filter_map(|line| line.split_once("//").map(|(_, comment)| comment));
+    let pronoun = comments.filter(|comment| has_word(&comment.to_lowercase(), "whoever")).map(str::to_owned);
+    types
+        .chain(pronoun)
+        .map(|found| format!("{}: a technical term expected: {found}", path.display()))
+        .collect()
+}
+
+/// Doc comments of fields and variants that say no more than their name.
+fn filler(source: &Source) -> Vec<String> {
+    const ITEMS: &[&str] = &[
+        "fn",
+        "const",
+        "static",
+        "type",
+        "mod",
+        "use",
+        "struct",
+        "enum",
+        "trait",
+        "impl",
+        "unsafe",
+        "extern",
+        "macro_rules",
+        "async",
+        "let",
+    ];
+    let lines: Vec<_> = source.text.lines().map(str::trim).collect();
+    let is_doc = |line: &str| line.starts_with("///");
+    let mut found = Vec::new();
+    for (at, window) in lines.windows(3).enumerate() {
+        let &[before, doc, below] = window else { continue };
+        let Some(comment) = doc.strip_prefix("///") else { continue };
+        if is_doc(before) || is_doc(below) || below.starts_with('#') || comment.split_whitespace().count() > 3
+        {
+            continue;
+        }
+        let item = below
+            .strip_prefix("pub")
+            .map_or(below, |rest| rest.split_once(' ').map_or(rest, |(_, item)| item));
+        if !ITEMS.contains(&word_at(item)) {
+            found.push(format!("{}:{}: says no more than the name:{comment}", source.path.display(), at + 2));
+        }
+    }
+    found
+}
+
+/// Public types that stand for two things.
+fn shared_names(sources: &[Source]) -> Vec<String> {
+    let mut places = BTreeMap::<&str, Vec<String>>::new();
+    for source in sources {
+        for line in source.code.lines() {
+            for kind in ["pub struct ", "pub enum ", "pub trait ", "pub type "] {
+                if let Some(rest) = line.strip_prefix(kind) {
+                    places.entry(word_at(rest)).or_default().push(source.path.display().to_string());
+                }
+            }
+        }
+    }
+    let twice = places.iter().filter(|(name, places)| places.len() > 1 && !SHARED_NAMES.contains(name));
+    twice.map(|(name, places)| format!("{name} is the name of {} types: {places:?}", places.len())).collect()
+}
+
+fn misplaced_unsafe(source: &Source) -> Option<String> {
+    let may = UNSAFE_MODULES.contains(&source.module.as_str());
+    (!may && has_word(&source.code, "unsafe"))
+        .then(|| format!("{}: `unsafe` outside {UNSAFE_MODULES:?}", source.path.display()))
+}
+
+fn misplaced_platform_calls(source: &Source) -> Vec<String> {
+    if source.module == "platform" {
+        return Vec::new();
+    }
+    let words = PLATFORM_WORDS.split_whitespace().filter(|word| has_word(&source.code, word));
+    let found = words.chain(PLATFORM_TEXTS.iter().copied().filter(|text| source.text.contains(text)));
+    found.map(|call| format!("{}: `{call}` outside src/platform", source.path.display())).collect()
+}
+
+fn too_long(source: &Source) -> Option<String> {
+    let lines = source.text.lines().count();
+    (lines > FILE_LINES_MAX).then(|| {
+        format!("{}: at most {FILE_LINES_MAX} lines without tests, found {lines}", source.path.display())
+    })
+}
+
+fn leftovers(path: &Path, text: &str) -> Vec<String> {
+    let library = if path.starts_with("src") { LEFTOVERS_OF_THE_LIBRARY } else { &[] };
+    let mut found = Vec::new();
+    for (number, line) in text.lines().enumerate() {
+        for marker in LEFTOVERS.iter().chain(library).filter(|marker| line.contains(*marker)) {
+            found.push(format!("{}:{}: left behind: {marker}", path.display(), number + 1));
+        }
+    }
+    found
+}
+
+fn rust_files(folder: &Path, found: &mut Vec<PathBuf>) {
+    let mut entries: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    entries.sort();
+    for path in entries {
+        if path.is_dir() {
+            rust_files(&path, found);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            found.push(path);
+        }
+    }
+}
+
+const ARCHITECTURE: &str = "docs/internals/architecture.md";
+
+/// What stands in backquotes.
+fn quoted(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// The functions that the section "Find your way" names, each with the file before it.
+fn signposts(page: &str) -> Vec<(&str, &str)> {
+    let section = page.split("\n## Find your way\n").nth(1).unwrap_or_default();
+    let section = section.split("\n## ").next().unwrap_or_default();
+    let (mut file, mut found) = ("", Vec::new());
+    for code in quoted(section) {
+        // Names of threads stand there, too.
+        if code.contains('/') {
+            file = code;
+        } else if !code.contains('-') {
+            found.push((file, code));
+        }
+    }
+    found
+}
+
+fn has_function(file: &str, function: &str) -> bool {
+    let text = fs::read_to_string(file).unwrap_or_default();
+    text.contains(&format!("fn {function}(")) || text.contains(&format!("fn {function}<"))
+}
+
+/// Files and functions that the page names and that do not exist.
+fn wrong_signposts(page: &str) -> Vec<String> {
+    let files =
+        quoted(page).filter(|code| ["src/", "tests/", "crates/"].iter().any(|top| code.starts_with(top)));
+    let missing = files
+        .filter(|file| !Path::new(file).exists())
+        .map(|file| format!("{ARCHITECTURE}: there is no '{file}'"));
+    let unknown = signposts(page)
+        .into_iter()
+        .filter(|(file, function)| !has_function(file, function))
+        .map(|(file, function)| format!("{ARCHITECTURE}: '{file}' has no function '{function}'"));
+    missing.chain(unknown).collect()
+}
+
+/// The library's source files.
+fn sources() -> Vec<Source> {
+    let sources = sources_in(Path::new("src"));
+    assert!(sources.len() > 10, "the tests run in the folder of the package");
+    sources
+}
+
+/// Every source file but the ones that hold unit tests only.
+fn sources_in(folder: &Path) -> Vec<Source> {
+    let mut paths = Vec::new();
+    rust_files(folder, &mut paths);
+    paths
+        .iter()
+        .filter(|path| {
+            !path.ends_with("tests.rs") && !path.components().any(|part| part.as_os_str() == "tests")
+        })
+        .map(|path| Source::new(path, &fs::read_to_string(path).unwrap()))
+        .collect()
+}
+
+fn assert_none(found: &[String]) {
+    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+}
+
+#[test]
+fn modules_import_only_what_the_layout_allows() {
+    let sample = |path: &str, text: &str| wrong_imports(&Source::new(Path::new(path), text));
+    assert_eq!(sample("src/pages/store.rs", "use crate::base::Index;\nuse crate::pages::Page;"), [""; 0]);
+    assert_eq!(sample("src/pages/store.rs", "// crate::vfs\nlet a = \"crate::vfs\";"), [""; 0]);
+    assert_eq!(sample("src/pages/store.rs", "use crate::{base::Index, vfs::{a, b}};").len(), 1);
+    assert_eq!(sample("src/vfs/mod.rs", "use crate::sqlite::Conn;").len(), 1);
+    assert_eq!(sample("src/vfs/mod.rs", "fn f() { mio::net::f(); }").len(), 1);
+    assert_eq!(sample("src/vfs/mod.rs", "use crate::base::raft::f;"), [""; 0]);
+    assert_eq!(sample("src/elsewhere/mod.rs", "").len(), 1);
+
+    assert_none(&sources().iter().flat_map(wrong_imports).collect::<Vec<_>>());
+}
+
+#[test]
+fn runtime_and_node_import_downwards() {
+    let sample = |path: &str, text: &str| wrong_inner_imports(&Source::new(Path::new(path), text)).len();
+    assert_eq!(sample("src/runtime/sql/pool.rs", "use super::cost::A;\nuse crate::runtime::os::clock;"), 0);
+    assert_eq!(sample("src/runtime/sql/pool.rs", "use crate::runtime::event_loop::Message;"), 1);
+    assert_eq!(sample("src/runtime/sql/pool.rs", "use crate::runtime::{event_loop::Message, os};"), 1);
+    assert_eq!(sample("src/runtime/sql/mod.rs", "use super::event_loop::Message;"), 1);
+    assert_eq!(sample("src/runtime/sql/pool.rs", "use super::super::event_loop::Message;"), 1);
+    assert_eq!(sample("src/runtime/elsewhere.rs", ""), 1);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::effect::Effect;"), 0);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::core::Core;"), 1);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::Core;"), 1);
+    assert_eq!(sample("src/node/clients/dump.rs", "use crate::node::cluster::peers::Peers;"), 1);
+    assert_eq!(forward_imports(&[("a", &["b"]), ("b", &["a"])]).len(), 1);
+
+    assert_none(&forward_imports(NODE));
+    assert_none(&sources().iter().flat_map(wrong_inner_imports).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_server_imports_downwards_and_no_command_imports_another() {
+    let sample = |path: &str, text: &str| {
+        wrong_server_imports(&Source::new(&Path::new(SERVER_SOURCES).join(path), text)).len()
+    };
+    assert_eq!(sample("commands/sql/dump.rs", "use super::literal;\nuse crate::{connect, files};"), 0);
+    assert_eq!(sample("commands/sql/dump.rs", "use crate::commands::sql::literal;"), 0);
+    assert_eq!(sample("commands/export.rs", "use crate::commands::backup::damage;"), 1);
+    assert_eq!(sample("commands/export.rs", "use crate::{commands::backup, files};"), 1);
+    assert_eq!(sample("commands/export.rs", "use super::backup;"), 1);
+    assert_eq!(sample("directory.rs", "use crate::server::Plan;"), 1);
+    assert_eq!(sample("directory/journal.rs", "use super::super::server::Plan;"), 1);
+    assert_eq!(sample("server.rs", "use dqlite::{admin::Node, runtime::RunningNode};"), 1);
+    assert_eq!(sample("elsewhere.rs", ""), 1);
+
+    let sources: Vec<_> = SERVER.iter().flat_map(|(root, _)| sources_in(Path::new(root))).collect();
+    assert_none(&sources.iter().flat_map(wrong_server_imports).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_embedded_node_leaves_the_process_to_the_program() {
+    let found = |source: &Source| -> Vec<String> {
+        let words = PROCESS_WORDS.split_whitespace().filter(|word| has_word(&source.code, word));
+        words.map(|word| format!("{}: '{word}' belongs in dqlite-node", source.path.display())).collect()
+    };
+    assert_eq!(found(&Source::new(Path::new("src/a.rs"), "use tokio::signal::unix; // exit")).len(), 1);
+
+    for root in [SHARED_SOURCES, EMBED_SOURCES] {
+        assert_none(&sources_in(Path::new(root)).iter().flat_map(found).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn things_have_the_names_of_the_field() {
+    let sample = |text: &str| words_of_our_own(Path::new("src/a.rs"), text).len();
+    assert_eq!(sample("struct Desktop; // the desk"), 0);
+    assert_eq!(sample("struct Desk;"), 1);
+    assert_eq!(sample("// Whoever comes first."), 1);
+
+    let mut paths = Vec::new();
+    for folder in ["src", "tests"] {
+        rust_files(Path::new(folder), &mut paths);
+    }
+    let texts = paths.iter().filter(|path| !path.ends_with("architecture.rs"));
+    let found: Vec<_> =
+        texts.flat_map(|path| words_of_our_own(path, &fs::read_to_string(path).unwrap())).collect();
+    assert_none(&found);
+}
+
+#[test]
+fn a_public_type_has_a_name_of_its_own() {
+    let source = |path: &str| Source::new(Path::new(path), "pub struct Twice;\nstruct Private;");
+    assert_eq!(shared_names(&[source("src/a.rs")]), [""; 0]);
+    assert_eq!(shared_names(&[source("src/a.rs"), source("src/b.rs")]).len(), 1);
+
+    assert_none(&shared_names(&sources()));
+}
+
+#[test]
+fn comments_say_more_than_names() {
+    let sample = |text: &str| filler(&Source::new(Path::new("src/a.rs"), text)).len();
+    assert_eq!(sample("enum A {\n    /// The work.\n    Work,"), 1);
+    assert_eq!(sample("struct A {\n    /// Whose.\n    pub conn: B,"), 1);
+    assert_eq!(sample("struct A {\n    /// In milliseconds, zero for ever.\n    pub timeout: u64,"), 0);
+    assert_eq!(sample("\n/// One client.\npub struct Client {"), 0);
+
+    let sources = sources();
+    let inner = sources.iter().filter(|source| source.module != "ffi");
+    assert_none(&inner.flat_map(filler).collect::<Vec<_>>());
+}
+
+#[test]
+fn unsafe_code_stays_in_the_modules_that_may_hold_it() {
+    let sample = |path: &str, text: &str| misplaced_unsafe(&Source::new(Path::new(path), text));
+    assert_eq!(sample("src/ffi/node.rs", "unsafe { f() }"), None);
+    assert_eq!(sample("src/disk/real.rs", "// unsafe\nfn unsafely() {}"), None);
+    assert!(sample("src/disk/real.rs", "let x = 'a'; unsafe { f() }").is_some());
+
+    assert_none(&sources().iter().filter_map(misplaced_unsafe).collect::<Vec<_>>());
+}
+
+#[test]
+fn what_differs_between_systems_stays_in_the_platform_layer() {
+    let sample = |path: &str, text: &str| misplaced_platform_calls(&Source::new(Path::new(path), text)).len();
+    for text in [
+        "use std::os::linux::net::SocketAddrExt;",
+        "rustix::process::nice(1)",
+        "file.sync_data()",
+        "read(format!(\"/proc/{pid}\"))",
+        "#[cfg(target_os = \"macos\")]",
+        "cfg!(feature = \"portable\")",
+    ] {
+        assert_eq!((sample("src/disk/real.rs", text), sample("src/platform/a.rs", text)), (1, 0), "{text}");
+    }
+    assert_eq!(sample("src/disk/real.rs", "// nice\nplatform::sync_data(file)"), 0);
+
+    assert_none(&sources().iter().flat_map(misplaced_platform_calls).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_file_is_one_concept() {
+    let long = "line\n".repeat(FILE_LINES_MAX + 1);
+    assert!(too_long(&Source::new(Path::new("src/base/a.rs"), &long)).is_some());
+    let tested = format!("fn a() {{}}\n#[cfg(test)]\nmod tests {{\n{long}}}\n");
+    assert_eq!(too_long(&Source::new(Path::new("src/base/a.rs"), &tested)), None);
+
+    let crates = fs::read_dir("crates").unwrap().map(|entry| entry.unwrap().path().join("src"));
+    let others = crates.filter(|folder| folder.is_dir()).flat_map(|folder| sources_in(&folder));
+    let all: Vec<_> = sources().into_iter().chain(others).collect();
+    assert_none(&all.iter().filter_map(too_long).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_type_of_a_state_machine_has_few_fields_and_few_files() {
+    let source = |file: usize, text: &str| Source::new(Path::new(&format!("src/node/{file}.rs")), text);
+    let fields = |count, field: &str| {
+        let text =
+            format!("struct Unit;\nstruct A<'a> {{\n{}}}\nfn f() {{\n    g();\n}}\n", field.repeat(count));
+        too_many_fields(&source(0, &text)).len()
+    };
+    assert_eq!(fields(FIELDS_MAX, "    /// A: b, c.\n    a: Map<\n        B,\n    >,\n"), 0);
+    assert_eq!(fields(FIELDS_MAX + 1, "    a: B,\n"), 1);
+    assert_eq!(fields(FIELDS_MAX + 1, "    pub(super) a: B,\n"), 1);
+    assert_eq!(fields(FIELDS_MAX + 1, "    pub a: B,\n"), 0);
+    let files = |count, text| {
+        too_many_impl_files(&(0..count).map(|file| source(file, text)).collect::<Vec<_>>()).len()
+    };
+    assert_eq!(files(IMPL_FILES_MAX, "impl A {}\nimpl A {}"), 0);
+    assert_eq!(files(IMPL_FILES_MAX + 1, "impl<'a> super::A<'a> {}"), 1);
+    assert_eq!(files(IMPL_FILES_MAX + 1, "impl Drop for A {}"), 0);
+
+    let mut sources = sources();
+    sources.retain(|source| STATE_MACHINES.contains(&source.module.as_str()));
+    assert_none(
+        &sources.iter().flat_map(too_many_fields).chain(too_many_impl_files(&sources)).collect::<Vec<_>>(),
+    );
+}
+
+#[test]
+fn nothing_is_left_behind() {
+    let sample =
+        |path: &str, marker: &str| leftovers(Path::new(path), &format!("fn a() {{ {marker}) }}")).len();
+    assert_eq!(sample("src/base/a.rs", LEFTOVERS[0]), 1);
+    assert_eq!(sample("tests/a.rs", LEFTOVERS[0]), 1);
+    assert_eq!(sample("src/base/a.rs", LEFTOVERS_OF_THE_LIBRARY[0]), 1);
+    assert_eq!(sample("tests/a.rs", LEFTOVERS_OF_THE_LIBRARY[0]), 0);
+
+    let mut paths = Vec::new();
+    for folder in ["src", "tests"] {
+        rust_files(Path::new(folder), &mut paths);
+    }
+    let found: Vec<_> = paths
+        .iter()
+        .filter(|path| !path.ends_with("architecture.rs"))
+        .flat_map(|path| leftovers(path, &fs::read_to_string(path).unwrap()))
+        .collect();
+    assert_none(&found);
+}
+
+#[test]
+fn the_architecture_page_names_files_and_functions_that_exist() {
+    let sample = |text: &str| wrong_signposts(&format!("# A\n\n## Find your way\n\n{text}\n")).len();
+    assert_eq!(sample("`src/lib.rs`, `src/base`, and the thread `dqlite-disk`"), 0);
+    assert_eq!(sample("`src/base/ids.rs` and `src/no_such_file.rs`"), 1);
+    assert_eq!(sample("`src/base/crc.rs` `no_such_function`"), 1);
+
+    let page = fs::read_to_string(ARCHITECTURE).unwrap();
+    assert!(signposts(&page).len() >= 10, "ten questions with an answer each");
+    assert_none(&wrong_signposts(&page));
+}
+
+#[test]
+fn the_examples_of_the_manual_are_those_that_are_tried() {
+    let page = fs::read_to_string("docs/libdqlite.md").unwrap();
+    for (language, path) in [("go", "examples/go/main.go"), ("c", "examples/node.c")] {
+        let (_, block) = page.split_once(&format!("```{language}\n")).expect("a block in this language");
+        let (shown, _) = block.split_once("```").expect("its end");
+        assert!(
+            fs::read_to_string(path).unwrap().contains(shown.trim_end()),
+            "{path} differs from docs/libdqlite.md"
+        );
+    }
+}

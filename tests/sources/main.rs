@@ -1,0 +1,10 @@
+//! Checks of the sources, the manifests and the built library, which start no node.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
+
+mod abi;
+mod architecture;
+mod build_script;
+mod header;
+mod log_messages;
+mod workspace;
