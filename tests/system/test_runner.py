@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from harness import ROOT
+from harness import ROOT, Failure, Unavailable, retry, slices, until
 
 SAMPLES = """
 import pytest
@@ -69,3 +69,45 @@ def test_long_scenarios_start_first_and_take_sizes(run):
 def test_options_take_separate_values():
     command = [sys.executable, ROOT / "tools/scenarios", "--size", "kills=50", "--seed", "7", "--libraries", "docs", "--markers"]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+
+
+def test_the_seed_comes_from_the_commit(folder):
+    tool = shutil.copy(ROOT / "tools/seed", folder)
+
+    def output(*command, **variables):
+        return subprocess.check_output(command, cwd=folder, env={"PATH": os.environ["PATH"], **variables}, text=True)
+
+    assert output(tool) == "1\n"
+    output("git", "init", "--quiet")
+    output("git", "-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "--allow-empty", "--message=first")
+    assert int(output(tool)) == int(output("git", "rev-parse", "HEAD")[:6], 16)
+    assert output(tool, DQLITE_TEST_SEED="7") == "7\n"
+
+
+def test_slices_keep_their_size_and_together_reach_every_short_scenario():
+    short = [f"tests/system/short.py::test_{number}" for number in range(30)]
+    durations = slices.durations([*short, "tests/system/long.py::test"], "# A comment.\n20 short.py::test_0\n10 short.py::*\n")
+    chosen = [slices.choose(durations, 50, seed) for seed in range(60)]
+    assert all(sum(it.values()) in (50, 60) for it in chosen)
+    assert set().union(*chosen) == set(short)
+    assert slices.choose(dict(reversed(durations.items())), 50, 0) == chosen[0]
+    with pytest.raises(Failure, match="renamed.py"):
+        slices.durations(short, "10 renamed.py::*")
+
+
+def test_a_wait_takes_no_empty_result_for_success():
+    results = iter([False, None, 0, [], "", [0]])
+    assert until("a row", lambda: next(results)) == [0]
+
+
+def test_a_retry_ends_with_any_result_but_refuses_a_condition():
+    failures = [Unavailable("no leader")] * 2
+
+    def action():
+        if failures:
+            raise failures.pop()
+        return []
+
+    assert retry("a query", action) == [] and not failures
+    with pytest.raises(TypeError):
+        retry("a condition", lambda: False)

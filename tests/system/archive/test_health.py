@@ -10,7 +10,7 @@ from pathlib import Path
 
 from archive.chaos import Run
 from archive.commands import shim
-from harness import until
+from harness import retry, until
 from harness.waiting import Unavailable
 
 DAY = 86400
@@ -126,4 +126,4 @@ def test_healthy_means_restorable(cluster, archive, chance, pytestconfig):
         run.store_a_commit()
         fault()
         run.commit()
-        until("the rule", run.check_rule)
+        retry("the rule", run.check_rule)

@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 import pytest
-from harness import ROOT, free_address, until
+from harness import ROOT, free_address, retry, until
 
 KEY_FILE = ROOT / "crates/dqlite-archive/recorded/key"
 RESTORE = "--restore-if-empty"
@@ -46,7 +46,7 @@ class Site:
         return done.stdout + done.stderr
 
     def sql(self, text):
-        return until(text, lambda: self.program.attempt("sql", "--servers", ",".join(self.addresses), "app", text))
+        return retry(text, lambda: self.program.attempt("sql", "--servers", ",".join(self.addresses), "app", text))
 
     def commit(self, word, *options):
         """Returns once the archive has the row."""

@@ -7,7 +7,7 @@ import urllib.request
 from pathlib import Path
 
 from archive.stores import in_each_store
-from harness import ROOT, free_address, until
+from harness import ROOT, free_address, retry, until
 from harness.basics import first_node, now
 
 ALL_ROWS = "SELECT * FROM t"
@@ -43,7 +43,7 @@ def test_a_mistake_is_undone_and_a_lost_site_restored(cluster, archive):
     output = archive.run("restore", "--new", "restored", "--address", address, "--from", location)
     assert "2 databases" in output and "position" in output, output
     restored = cluster.serve("restored", address, *hosted)
-    assert until("the rows", lambda: restored.open("app").query(ALL_ROWS)) == rows, "the restored node has other rows"
+    assert retry("the rows", lambda: restored.open("app").query(ALL_ROWS)) == rows, "the restored node has other rows"
     assert restored.open("other").query("SELECT a FROM u") == [[7]], "the second database differs"
     restored.open("app").execute("DELETE FROM t WHERE id > 0")
     archive.wait_for_rows([[-1, "last"]])
@@ -101,7 +101,7 @@ def test_a_restart_loses_times_and_a_copied_directory_adds_nothing(cluster, arch
     node.stop()
     shutil.copytree(cluster.folder / "node", cluster.folder / "copy")
     cluster.start(node)
-    until("a commit", lambda: node.open("app").execute("REPLACE INTO t VALUES(2, 'original')"))
+    retry("a commit", lambda: node.open("app").execute("REPLACE INTO t VALUES(2, 'original')"))
     archiver = archive.archiver(node.address)
     rows = [[1, "unarchived"], [2, "original"]]
     archive.wait_for_rows(rows)
@@ -111,7 +111,7 @@ def test_a_restart_loses_times_and_a_copied_directory_adds_nothing(cluster, arch
     archiver.stop()
     node.stop()
     copy = cluster.serve("copy", node.address)
-    until("a commit", lambda: copy.open("app").execute("REPLACE INTO t VALUES(2, 'copy')"))
+    retry("a commit", lambda: copy.open("app").execute("REPLACE INTO t VALUES(2, 'copy')"))
     archive.archiver(copy.address).wait_for("this cluster never had")
     assert archive.export()[1] == rows, "the copy has written into the archive"
 

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from archive.commands import shim
-from harness import Node, free_address, until
+from harness import Node, free_address, retry, until
 from harness.basics import first_node, now
 
 LOAD_SECONDS = 12
@@ -20,7 +20,7 @@ def hosted(archive) -> tuple[str, ...]:
 def store_row(archive, node: Node, word: str, *options: str) -> str:
     """Makes this the only row. Returns its position."""
     sql = f"CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a); REPLACE INTO t VALUES(1, '{word}')"
-    until("a commit", lambda: node.open("app").execute(sql))
+    retry("a commit", lambda: node.open("app").execute(sql))
     return archive.wait_for_rows([[1, word]], *options)
 
 
@@ -99,7 +99,7 @@ def test_an_embedded_cluster_that_began_empty_is_degraded(cluster, archive, c_ho
         assert "began empty" not in archiver.output(), "a warning about the first cluster"
     cluster.empty(node)
     with cluster.start(node), archive.archiver(node.address) as archiver:
-        until("a commit", lambda: node.open("app").execute("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a)"))
+        retry("a commit", lambda: node.open("app").execute("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a)"))
         archiver.wait_for("began empty")
         store_row(archive, node, "new", "--timeline", re.findall(r"confirm --timeline (\w+)", archiver.output())[-1])
         until("a degraded cluster", lambda: "archive" in str(cluster.status(node)["problems"]))
@@ -114,7 +114,7 @@ def test_a_leader_that_loses_each_race_backs_off(cluster, archive) -> None:
     until("three voters", lambda: cluster.program.outcome("status", "--servers", node.address)[1].count(" voter ") == 3)
     leader, began = others[0], time.monotonic()
     archive.run("transfer", "--servers", node.address, leader.address)
-    db = until("the new leader", lambda: leader.open("app"))
+    db = retry("the new leader", lambda: leader.open("app"))
     while time.monotonic() - began < LOAD_SECONDS:
         db.execute("REPLACE INTO t VALUES(1, random())")
         time.sleep(0.01)

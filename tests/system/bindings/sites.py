@@ -16,7 +16,7 @@ from collections import Counter
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 
-from harness import Process, Unavailable, until
+from harness import Process, Unavailable, retry, until
 from harness.waiting import TIMEOUT
 
 
@@ -55,7 +55,7 @@ class Site(Process):
             self.require_running()
             return json.loads(request(HTTPConnection(self.address, timeout=TIMEOUT), "GET", "/"))
 
-        return until(f"an answer of {self.address}", attempt, 3 * TIMEOUT)
+        return retry(f"an answer of {self.address}", attempt, 3 * TIMEOUT)
 
     def _has_only_zombies(self):
         threads = subprocess.run(["ps", "-L", "-o", "state=", "--sid", str(self.pid)], capture_output=True, text=True)

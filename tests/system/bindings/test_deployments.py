@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from bindings.applications import Django, Drizzle
 from bindings.sites import Load, Site, anomalies
-from harness import free_address, until
+from harness import free_address, retry, until
 from harness.disk import Disk
 from harness.lan import SUBNET, Lan
 
@@ -37,7 +37,7 @@ def require_intact(sites, loads):
 
 def require_migrated(server, site):
     query = """SELECT "notnull", integrity_check FROM pragma_table_info('notes_note'), pragma_integrity_check WHERE name = 'text'"""
-    answer = until("an answer", lambda: server.attempt("sql", "--data", site.data, "--format", "csv", "app", query))
+    answer = retry("an answer", lambda: server.attempt("sql", "--data", site.data, "--format", "csv", "app", query))
     assert answer.split()[1:] == ["1,ok"]
 
 
@@ -133,7 +133,7 @@ def test_no_row_is_lost_or_doubled_when_one_of_three_hosts_is_switched_off(appli
             hosts.wait_until_healthy()
         require_intact(list(hosts.sites.values()), all_loads)
         require_migrated(hosts.server_on(1), hosts.sites[1])
-        until("equal replicas", lambda: hosts.server_on(1).attempt("verify", "--data", hosts.sites[1].data))
+        retry("equal replicas", lambda: hosts.server_on(1).attempt("verify", "--data", hosts.sites[1].data))
 
 
 @pytest.mark.soak

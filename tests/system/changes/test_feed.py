@@ -7,7 +7,7 @@ import sqlite3
 from contextlib import closing
 
 from changes.feeds import POSITION_LOST, changes, follow, insert
-from harness import free_address, until
+from harness import free_address, retry, until
 from harness.basics import first_node, now
 from harness.waiting import TIMEOUT
 
@@ -214,7 +214,7 @@ def test_an_archive_gives_the_same_lines(cluster):
     live.commit()
     db.execute("INSERT INTO t VALUES(0, 'before')")
     live.commit()
-    until("the first copy", lambda: archived("--after", live.position))
+    retry("the first copy", lambda: archived("--after", live.position))
     start, since = live.position, now()
     db.execute("INSERT INTO t VALUES(1, 'a'), (2, 'b')")
     node.open("other").execute("CREATE TABLE u(a)")

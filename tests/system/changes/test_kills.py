@@ -5,7 +5,7 @@ import sys
 from contextlib import closing
 
 from changes.feeds import follow, start_piped
-from harness import ROOT, until
+from harness import ROOT, retry, until
 from harness.basics import first_node
 from harness.waiting import Unavailable
 
@@ -31,7 +31,7 @@ def test_a_consumer_sees_each_change_once(cluster, chance):
             position, feed = feed.position, follow(cluster, servers, "--after", feed.position)
             assert (feed.commit(), feed.position) == ([], position), "the first line"
         elif fault == "transfer":
-            until("a transfer", lambda: cluster.program.attempt("transfer", "--servers", servers))
+            retry("a transfer", lambda: cluster.program.attempt("transfer", "--servers", servers))
         elif fault == "leader":
             cluster.leader().kill()
 

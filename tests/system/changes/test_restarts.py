@@ -5,7 +5,7 @@ import shutil
 import signal
 
 from changes.feeds import POSITION_LOST, changes, follow, insert, start_piped
-from harness import until
+from harness import retry, until
 from harness.basics import first_node
 
 ARCHIVE = ("--archive", "archive", "--archive-interval", "100ms")
@@ -114,7 +114,7 @@ def test_a_restarted_node_marks_the_times_that_it_has_forgotten(cluster):
     db.execute("INSERT INTO t VALUES(1, 'before')")
     node.stop()
     cluster.start(node)
-    until("a leader", lambda: node.open("app").query("SELECT * FROM t"))
+    retry("a leader", lambda: node.open("app").query("SELECT * FROM t"))
     feed = follow(cluster, node.address, "--after", position)
     assert [feed.event().get("time_uncertain") for _ in range(3)][2] is True, "the mark of an old commit"
     node.open("app").execute("INSERT INTO t VALUES(2, 'after')")
@@ -129,7 +129,7 @@ def test_a_replaced_timeline_ends_with_its_status(cluster):
     node.stop()
     cluster.program.require("restore", "--new", "restored", "--address", node.address, "--from", "archive")
     node = cluster.serve("restored", node.address, *ARCHIVE)
-    until("a leader", lambda: node.open("app").execute("REPLACE INTO t VALUES(2, 'new')"))
+    retry("a leader", lambda: node.open("app").execute("REPLACE INTO t VALUES(2, 'new')"))
     wait_for_archive(cluster, node)
     events = changes(cluster, "--from", "archive", "--after", position, "app").fails(POSITION_LOST, "replaced")
     assert events[1:-1] == [insert(1, "old")], "the rows of the old timeline"

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-from harness import Client, Failure, until
+from harness import Client, Failure, retry
 
 WRITERS = 4
 SIZES = (10, 100, 1000, 5000, 40000)
@@ -54,7 +54,7 @@ class Ledger:
     def start(self, database):
         self._launch()
         self._cluster.wait_until_ready(self.node)
-        return until("a leader", lambda: self.node.open(database))
+        return retry("a leader", lambda: self.node.open(database))
 
     def run(self, cycles, after_kill=lambda: None):
         for _ in range(cycles):

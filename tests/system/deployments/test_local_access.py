@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from deployments.tunnels import FILE, expect_refusal, sql, start_host, tunnelled
-from harness import ROOT, Library, Node, NodeProgram, Process, free_address, make_voter, on_leader, require, until
+from harness import ROOT, Library, Node, NodeProgram, Process, free_address, make_voter, on_leader, require, retry
 
 
 def archiver_of_the_unit(data: Path, store: Path) -> list[str]:
@@ -23,7 +23,7 @@ def test_local_access_outlasts_the_leader_and_the_host(cluster) -> None:
     with ExitStack() as stack:
 
         def run(command: str, *words: str | Path) -> str:
-            return until(command, lambda: cluster.program.attempt(command, "--data", data, *words))
+            return retry(command, lambda: cluster.program.attempt(command, "--data", data, *words))
 
         def launch(*words: str | Path) -> Process:
             return stack.enter_context(Process([*cluster.program.command, *words], cluster.program.environment, cluster.folder / f"{words[0]}.log"))

@@ -3,7 +3,7 @@
 import sys
 from pathlib import Path
 
-from harness import Node, NodeProgram, free_address, until
+from harness import Node, NodeProgram, free_address, retry
 
 FILE = "dqlite-access"
 
@@ -23,7 +23,7 @@ def start_host(cluster, node_id: int = 1, bind: str = "", address: str = "", **v
 
 def sql(cluster, data: Path, text: str = "SELECT 1") -> list[str]:
     """The text must be safe to repeat, since the leader may change."""
-    return until(text, lambda: cluster.program.attempt("sql", "--data", data, "--format", "csv", "app", text)).splitlines()[1:]
+    return retry(text, lambda: cluster.program.attempt("sql", "--data", data, "--format", "csv", "app", text)).splitlines()[1:]
 
 
 def expect_refusal(program: NodeProgram, data: Path, reason: str) -> None:

@@ -10,7 +10,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
-from harness import Failure, until
+from harness import Failure, Unavailable, retry, until
 
 # Random letters stand literally in a compressed file.
 VALUE = "".join(random.Random(1).choices("bcdefghijklmnopqrstuvwxy", k=60))
@@ -29,7 +29,7 @@ class Source:
 
     def start(self, *options, **variables):
         self._cluster.start(self.node, *options, environment=variables)
-        self.db = until("a leader", lambda: self.node.open("app"))
+        self.db = retry("a leader", lambda: self.node.open("app"))
         self.db.execute("CREATE TABLE IF NOT EXISTS kept(v); CREATE TABLE IF NOT EXISTS other(a)")
 
     def write_snapshots(self, *options, **variables):
@@ -86,9 +86,11 @@ class Source:
 
             def stored():
                 values = self._written("export", "--from", self.folder / "archive")
-                return values if values or (is_empty and values == []) or UNREADABLE in archiver.output() else False
+                if values or (is_empty and values == []) or UNREADABLE in archiver.output():
+                    return values
+                raise Unavailable("nothing is stored yet")
 
-            return until("the archive", stored)
+            return retry("the archive", stored)
 
     def peer(self):
         peer = self.start_peer()

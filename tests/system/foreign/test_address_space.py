@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import Failure, until
+from harness import Failure, retry
 
 ROWS, ROW_BYTES = 270, 16 << 20
 LONG = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 100000) SELECT count(*) FROM n"
@@ -26,7 +26,7 @@ def test_more_than_4_gib(cluster, foreign):
     node.kill()
     assert (node.directory / "pages").stat().st_size > 1 << 32
     cluster.start(node)
-    client = until("a leader", lambda: node.open("db"))
+    client = retry("a leader", lambda: node.open("db"))
     assert client.query("SELECT mark, length(data) FROM t") == [[f"row {row}", ROW_BYTES] for row in range(ROWS)]
     for row in 0, ROWS // 2, ROWS - 10, ROWS - 1:
         assert client.query(f"SELECT data = zeroblob({ROW_BYTES}) FROM t WHERE id = {row}") == [[1]]

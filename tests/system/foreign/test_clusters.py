@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 from foreign.builds import Foreign
-from harness import Failure, until
+from harness import Failure, retry
 
 pytestmark = pytest.mark.soak
 
@@ -40,7 +40,7 @@ def form(cluster, hosts, trailing=SNAPSHOT_EVERY):
     for node_id in IDS:
         cluster.new("latency=100").id = node_id
     first, rows = start(cluster, 1, hosts[0], trailing), []
-    client = until("the first leader", lambda: first.open("db"))
+    client = retry("the first leader", lambda: first.open("db"))
     client.execute("CREATE TABLE t(id INTEGER PRIMARY KEY, a, b, c, d, e); CREATE TABLE counter AS SELECT 0 AS n")
     for _ in range(trailing + 4 * SNAPSHOT_EVERY):
         client.execute("UPDATE counter SET n = n + 1")

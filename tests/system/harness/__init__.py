@@ -32,7 +32,7 @@ from .relays import Relays
 from .servers import NodeProgram
 from .skips import require, skip
 from .tools import ROOT
-from .waiting import Failure, Missing, Unavailable, until
+from .waiting import Failure, Missing, Unavailable, retry, until
 
 __all__ = [
     "ROOT",
@@ -59,6 +59,7 @@ __all__ = [
     "on_leader",
     "require",
     "require_free",
+    "retry",
     "skip",
     "until",
     "workspace",

@@ -21,7 +21,7 @@ from .probes import metrics
 from .process import Process
 from .relays import Relays
 from .servers import NodeProgram
-from .waiting import TIMEOUT, Failure, Unavailable, until
+from .waiting import TIMEOUT, Failure, Unavailable, repeat, until
 
 T = TypeVar("T")
 
@@ -157,7 +157,7 @@ class Cluster(ExitStack):
                     reason = str(error)
             raise Unavailable(reason)
 
-        return until("work on the leader", attempt, self.patience)
+        return repeat("work on the leader", attempt, lambda result: result is not False, self.patience)
 
     def leads(self, which: Which) -> bool:
         """Whether the node runs and takes itself for the leader."""

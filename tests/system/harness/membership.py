@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from .node import Node
-from .waiting import Failure, Unavailable, until
+from .waiting import Failure, Unavailable, repeat
 
 T = TypeVar("T")
 
@@ -26,7 +26,7 @@ def on_leader(nodes: Mapping[int, Node], work: Callable[[Node], T], retry: type[
                     raise Unavailable(str(error)) from None
         raise Unavailable("none of them leads")
 
-    return until(f"the leader among nodes {list(nodes)}", attempt)
+    return repeat(f"the leader among nodes {list(nodes)}", attempt, lambda result: result is not False)
 
 
 def make_voter(node_id: int, address: str, nodes: Mapping[int, Node]) -> None:

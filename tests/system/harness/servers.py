@@ -10,7 +10,7 @@ from typing import Any
 
 from .lan import SUBNET
 from .node import Node
-from .waiting import TIMEOUT, Failure, Unavailable, until
+from .waiting import TIMEOUT, Failure, Unavailable, retry
 
 
 class NodeProgram:
@@ -70,7 +70,7 @@ class NodeProgram:
             if status["state"] != "healthy" or sum(member["role"] == "voter" for member in status["members"]) != min(len(addresses), 3):
                 raise Unavailable(json.dumps(status))
 
-        until("a healthy cluster", attempt)
+        retry("a healthy cluster", attempt)
 
     def serve(
         self,

@@ -25,13 +25,25 @@ class Missing(Exception):
     """The machine lacks a tool or a permission. This skips a scenario, under the rule of `tools/skip`."""
 
 
-def until(what: str, attempt: Callable[[], T], seconds: float = TIMEOUT) -> T:
-    """Repeats `attempt` while it returns False or raises `Unavailable`. Returns its result."""
+def until(what: str, condition: Callable[[], T], seconds: float = TIMEOUT) -> T:
+    """Waits until `condition` returns a true value, and returns that. None, 0, an empty result and `Unavailable` mean not yet."""
+    return repeat(what, condition, bool, seconds)
+
+
+def retry(what: str, action: Callable[[], T], seconds: float = TIMEOUT) -> T:
+    """Repeats `action` while it raises `Unavailable`, and returns its result."""
+    result = repeat(what, action, lambda _: True, seconds)
+    if result is False:
+        raise TypeError(f"{what}: a condition needs `until`, not `retry`")
+    return result
+
+
+def repeat(what: str, attempt: Callable[[], T], is_done: Callable[[T], bool], seconds: float = TIMEOUT) -> T:
+    """Repeats `attempt` until it has a result that `is_done` accepts."""
     deadline, reason = time.monotonic() + seconds, ""
     while time.monotonic() < deadline:
         try:
-            result = attempt()
-            if result is not False:
+            if is_done(result := attempt()):
                 return result
         except Unavailable as error:
             reason = f": {error}"

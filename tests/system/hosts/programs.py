@@ -11,7 +11,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
-from harness import Failure, Process, free_address, until
+from harness import Failure, Process, free_address, retry
 from harness.chroot import LIBRARIES, OFFLINE, confined
 from harness.waiting import TIMEOUT, Unavailable
 
@@ -79,7 +79,7 @@ class Host(ABC):
             process.require_running()
             self.has("anything")
 
-        until(f"an answer of {self.name}", answers)
+        retry(f"an answer of {self.name}", answers)
         if f"{LIBRARIES}/libdqlite" not in Path(f"/proc/{process.pid}/maps").read_text():
             raise Failure(f"{self.name} does not run on the library under test")
 

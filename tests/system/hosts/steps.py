@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness import Failure, NodeProgram, Process, until
+from harness import Failure, NodeProgram, Process, retry, until
 from harness.waiting import Unavailable
 from hosts.programs import Host
 
@@ -42,7 +42,7 @@ class Administrator:
             self._launch("changes", "--state", self._folder / "state", "--table", self._host.TABLE, self._host.DATABASE) as feed,
         ):
             export = ("export", "--from", self._archive, self._host.DATABASE, self._folder / "base.db")
-            until("a base in the archive", lambda: self._program.attempt(*export))
+            retry("a base in the archive", lambda: self._program.attempt(*export))
             feed.wait_for('"start":true')
             before = self._insertions_in_top()
             self._create("watched")
@@ -103,7 +103,7 @@ class Administrator:
                 time.sleep(0.5)
                 raise Unavailable(done.stdout + done.stderr)
 
-        until(f"a healthy cluster ({name})", all_vote)
+        retry(f"a healthy cluster ({name})", all_vote)
         self._create(name)
         for member in self._members:
             if missing := [name for name in self._names if not member.has(name)]:

@@ -4,7 +4,7 @@ import re
 import struct
 from contextlib import closing
 
-from harness import Client, Unavailable, until
+from harness import Client, Unavailable, retry
 
 CLIENT, REPORT = 1, 64
 FOREIGN = "another cluster"
@@ -33,4 +33,4 @@ def common_identity(nodes):
             raise Unavailable(str(found))
         return found.pop()
 
-    return until("one identity", attempt)
+    return retry("one identity", attempt)

@@ -14,7 +14,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
-from harness import ROOT, Unavailable, free_address, until
+from harness import ROOT, Unavailable, free_address, retry, until
 from harness.waiting import TIMEOUT
 from identity.identities import FOREIGN, common_identity, identity
 
@@ -43,7 +43,7 @@ def wait_for_status(cluster, node, holds):
             raise Unavailable(json.dumps(status))
         return status
 
-    return until(f"the status at {node.address}", attempt)
+    return retry(f"the status at {node.address}", attempt)
 
 
 def documented(start, node, **addresses):

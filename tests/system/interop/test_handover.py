@@ -3,7 +3,7 @@
 import sqlite3
 
 import pytest
-from harness import until
+from harness import retry
 
 DATABASES = ("first", "second.db")
 # With two databases and snapshots, 1.18.1 serves wrong rows, fails queries or aborts even after its own restart.
@@ -64,7 +64,7 @@ def compare(client, model, name):
 
 
 def read_and_write(node, model, name, transactions):
-    client = until("a leader", lambda: node.open(name))
+    client = retry("a leader", lambda: node.open(name))
     compare(client, model, name)
     for _ in range(transactions):
         write(client, model, name)

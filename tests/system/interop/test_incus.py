@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from harness import Process, Unavailable, chroot, until
+from harness import Process, Unavailable, chroot, retry, until
 from harness.namespaces import ip
 from harness.waiting import TIMEOUT
 
@@ -35,7 +35,7 @@ class Daemon(Process):
         self.kill()
         libraries = {"LD_LIBRARY_PATH": chroot.LIBRARIES} if kind == "ours" else {}
         self.launch(["chroot", self._root, "/usr/libexec/incus/incusd", "--group", "root"], {**self._environment, **libraries})
-        until(f"the start of {self.name}", lambda: self.incus("info"), START_SECONDS)
+        retry(f"the start of {self.name}", lambda: self.incus("info"), START_SECONDS)
         assert (f"{chroot.LIBRARIES}/libcowsql" in Path(f"/proc/{self.pid}/maps").read_text()) == (kind == "ours")
 
     def incus(self, *words, text=""):
@@ -86,7 +86,7 @@ def leader_among(daemons):
 
 
 def create_during_failover(daemon, profile):
-    until(f"a write of {daemon.name}", lambda: profile in daemon.profiles() or daemon.create(profile), FAILOVER_SECONDS)
+    retry(f"a write of {daemon.name}", lambda: profile in daemon.profiles() or daemon.create(profile), FAILOVER_SECONDS)
 
 
 @pytest.mark.parametrize("kinds", ["ours-ours-ours", "ours-cowsql-ours", "cowsql-ours-cowsql"])

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 
 import pytest
-from harness import Busy, Client, Failure, Unavailable, until
+from harness import Busy, Client, Failure, Unavailable, retry, until
 from harness.client import LEADER_CHANGED, SQLITE_BUSY
 from harness.probes import peak_of, status_mib
 from harness.tools import wire_client
@@ -142,7 +142,8 @@ def lag_at_an_election(cluster, step):
     def rewrite(first):
         with suppress(Busy):
             sql = "UPDATE attachment SET content = CAST(randomblob(15999) || '=' AS BLOB) WHERE message BETWEEN ?1 AND ?1 + 63"
-            return cluster.execute(sql, [first], "mail")
+            cluster.execute(sql, [first], "mail")
+            return True
         return False
 
     for mib in range(LAG_MIB):
@@ -222,7 +223,7 @@ def test_a_database_larger_than_memory(cluster, server, folder, size, chance):
             lag_at_an_election(cluster, step)
         with step("node 2 is replaced by an empty one"):
             step.kill(2)
-            until("its removal", lambda: server.attempt("remove", "--servers", cluster.servers(1, 3, 4), cluster[2].address), 120)
+            retry("its removal", lambda: server.attempt("remove", "--servers", cluster.servers(1, 3, 4), cluster[2].address), 120)
             cluster.empty(2)
             join(cluster, 2, memory)
         with step("nodes are killed in turn"):

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 import pytest
-from harness import Failure, until
+from harness import Failure, retry, until
 from limits.mounts import private_mounts
 
 
@@ -42,7 +42,7 @@ def test_node_starts_on_full_disk(cluster, kind, options):
     for step in ("stop", "write and kill", "read"):
         disk.fill()
         with cluster.start(node):
-            client = until("a connection", lambda: node.open("app"))
+            client = retry("a connection", lambda: node.open("app"))
             assert client.query("SELECT count(*) FROM t") == [[rows + 1]], "rows on the full disk"
             if step == "write and kill":
                 # The next start has to cut a segment whose last block is partly used.

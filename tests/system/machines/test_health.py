@@ -7,7 +7,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
-from harness import Unavailable, free_address, until
+from harness import Unavailable, free_address, retry, until
 
 # The time to notice a fault that the manual states.
 NOTICE_SECONDS = 10
@@ -39,7 +39,7 @@ def wait_for_problem(cluster, text, on=None):
         if done.returncode != 1 or text not in done.stdout:
             raise Unavailable(done.stdout)
 
-    until(f"degraded: {text}", attempt, seconds=120)
+    retry(f"degraded: {text}", attempt, seconds=120)
 
 
 def test_a_hung_disk_shows_everywhere_and_only_its_node_is_not_ready(machines):
@@ -162,7 +162,7 @@ def test_a_wrong_path_is_not_called_an_outage(server, options):
 def test_a_node_that_waits_for_its_peers_has_metrics(cluster):
     own, metrics = free_address(), free_address()
     cluster.start(cluster.new("--peers", f"{own},{free_address()}", "--metrics", metrics, address=own), wait=False)
-    status, page = until("the metrics", lambda: get(metrics, "/metrics"))
+    status, page = retry("the metrics", lambda: get(metrics, "/metrics"))
     assert status == 200 and 'dqlite_up{node="0"} 0\n' in page
     assert problems(metrics) == ["no_cluster"]
     assert [get(metrics, path)[0] for path in ("/livez", "/readyz")] == [200, 503]

@@ -3,7 +3,7 @@
 import json
 import socket
 
-from harness import until
+from harness import retry, until
 
 MIB = 1 << 20
 CONNECT = 11
@@ -50,7 +50,7 @@ def test_a_feed_and_an_archiver_resume_from_a_member_that_has_the_log(cluster, c
     changes, archive = ("changes", "--state", folder / "state", "app"), ("archive", "--to", folder / "archive")
     with cluster.launch(*changes) as feed, cluster.launch(*archive) as archiver:
         feed.wait_for("}\n")
-        until("a first copy", lambda: cluster.program.attempt("history", folder / "archive"))
+        retry("a first copy", lambda: cluster.program.attempt("history", folder / "archive"))
         archiver.stop()
     position = next(json.loads(line)["position"] for line in feed.output().splitlines() if '"position"' in line)
     cluster.execute("INSERT INTO t VALUES('missed')")

@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from harness import compile_shim, until
+from harness import compile_shim, retry, until
 
 ROW = "CREATE TABLE IF NOT EXISTS t(a PRIMARY KEY); REPLACE INTO t VALUES(1)"
 QUICK = {"LIBDQLITE_SERVER_REFRESH_MS": "200"}
@@ -71,7 +71,7 @@ def test_a_spare_finds_its_cluster_through_join_after_all_members_were_replaced(
     cluster.restart(first, "--never-vote")
     until("a new sole voter", lambda: cluster.roles(last)[1] != "voter")
     first.stop()
-    until("the removal", lambda: server.attempt("remove", "--servers", last.address, first.address))
+    retry("the removal", lambda: server.attempt("remove", "--servers", last.address, first.address))
     cluster.start(spare, "--join", last.address)
     until("a current list", lambda: last.address in (spare.directory / "node-store").read_text())
     assert cluster.run("sql", "app", ROW, on=spare).returncode == 0

@@ -3,7 +3,7 @@
 import json
 import re
 
-from harness import Client, NodeProgram, until
+from harness import Client, NodeProgram, retry
 
 FIRST = "127.0.0.1:9001"
 
@@ -47,7 +47,7 @@ class Examples:
 
     def retry(self, name):
         line = self.left[name].pop(0)
-        return until(line, lambda: self._bash.attempt(line))
+        return retry(line, lambda: self._bash.attempt(line))
 
     def start(self, name, awaited):
         process = self._cluster.spawn(name, "bash", "-c", "exec " + self.left[name].pop(0).removesuffix("&"))
@@ -74,7 +74,7 @@ def use_one_node(examples, server, folder):
 def use_an_archive(examples, server):
     """Returns the time of its newest commit."""
     archiver = examples.start("archive", "archiving to ")
-    until("the first copy", lambda: server.attempt("history", "archive"))
+    retry("the first copy", lambda: server.attempt("history", "archive"))
     server.sql(FIRST, "INSERT INTO users VALUES(2, 'Grace')")
     examples.retry("verify")
     archiver.stop()

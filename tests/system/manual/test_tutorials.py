@@ -14,7 +14,7 @@ import subprocess
 from contextlib import ExitStack, suppress
 
 import pytest
-from harness import ROOT, Failure, Installation, require, until
+from harness import ROOT, Failure, Installation, require, retry, until
 from harness.waiting import TIMEOUT, Unavailable
 
 EXAMPLES = ROOT / "examples/clients"
@@ -94,8 +94,6 @@ def lock_example():
 def first_cluster(with_downloads):
     """The tutorial, and then the other pages on its cluster. Those that count the databases come before those that add some."""
     tutorial = (ROOT / "docs/first-cluster.md").read_text()
-    if not shutil.which("sqlite3"):
-        return tutorial
     backups, shell, trouble = (sections(f"docs/{page}.md") for page in ("backup-files", "sql-shell", "troubleshooting"))
     settled = commands("until [ $(dqlite-node status | grep -cE ' voter |^healthy') = 4 ]; do sleep 0.2; done")
     return "\n".join([
@@ -183,7 +181,7 @@ class Shell:
         started = next((line for start, line in STARTED.items() if command.startswith(start) and command.endswith("&")), None)
         logged = len(self._log.read_text())
         if command.startswith(REPEATED):
-            until(command, lambda: self._compare(command, expected, Unavailable))
+            retry(command, lambda: self._compare(command, expected, Unavailable))
         else:
             self._compare(command, expected, Failure)
         if started:
@@ -273,9 +271,8 @@ def install(dist, program, folder, with_downloads):
 )
 @pytest.mark.parametrize("name", tutorials(False))
 def test_tutorial(name, with_downloads, dist, program_path, folder, private_network, online):
+    if name == "first-cluster":
+        require("sqlite3")
     with online():
         environment = install(dist, program_path, folder, with_downloads)
     follow(tutorials(with_downloads)[name], folder, environment)
-    if name == "first-cluster":
-        # Without it, only the first page was followed.
-        require("sqlite3")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import dataclass
 
-from harness import Client, Cluster, Failure, Node, NodeProgram, until
+from harness import Client, Cluster, Failure, Node, NodeProgram, retry
 from harness.waiting import Unavailable
 
 VOTER = 0
@@ -45,7 +45,7 @@ class Machine:
     def start(self, *options: str) -> None:
         """Launches the node, and waits until it answers."""
         self.launch(*options)
-        until(f"an answer of {self}", self._answer)
+        retry(f"an answer of {self}", self._answer)
 
     def stop(self) -> None:
         if self.started:

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from harness import Failure, NodeProgram, until
+from harness import Failure, NodeProgram, retry, until
 
 PAUSE_SECONDS = 0.2
 
@@ -57,11 +57,11 @@ class Rows:
         self._acknowledged = set(rows)
 
     def read(self) -> frozenset[int]:
-        return frozenset(map(int, until("a read", lambda: self._sql("SELECT a FROM t")).split()[1:]))
+        return frozenset(map(int, retry("a read", lambda: self._sql("SELECT a FROM t")).split()[1:]))
 
     def check(self) -> None:
         """Waits for a write, then looks for every acknowledged row."""
-        until("a write", self._write)
+        retry("a write", self._write)
         owed = self.acknowledged()
         if lost := owed - self.read():
             raise Failure(f"{len(lost)} acknowledged rows are lost: {sorted(lost)[:10]}")

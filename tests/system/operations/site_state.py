@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from harness import Cluster, Failure, NodeProgram, until
+from harness import Cluster, Failure, NodeProgram, retry, until
 from harness.waiting import Unavailable
 from operations.machines import Machine, View
 from operations.rows import Rows
@@ -52,7 +52,7 @@ class Site:
             return False
         if len(self.members) <= VOTERS or self.is_whole():
             return True
-        views = [until(f"the view of {machine}", machine.view) for machine in self.running()]
+        views = [retry(f"the view of {machine}", machine.view) for machine in self.running()]
         return all(2 * len(view.voters & running) > len(view.voters) for view in views)
 
     def leader_view(self) -> View:
@@ -63,7 +63,7 @@ class Site:
                     return view
             raise Unavailable("no member leads")
 
-        return until(f"a leader among {len(self.running())} of {len(self.members)} members", ask)
+        return retry(f"a leader among {len(self.running())} of {len(self.members)} members", ask)
 
     def settle(self) -> None:
         """Waits, as an operator does after a change of the members, until the cluster lists them and has its voters."""
@@ -83,7 +83,7 @@ class Site:
             if self.is_upgraded() and len(voters) < min(VOTERS, len(self.members)):
                 raise Failure(f"only {len(voters)} of {len(self.members)} members vote")
             self.rows.check()
-            until("a complete verification", self._verify)
+            retry("a complete verification", self._verify)
         for machine in self.running()[:1] + [stray for stray in self.strays if stray.started]:
             self._check_status(machine)
 

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import Failure, NodeProgram, free_address, until
+from harness import Failure, NodeProgram, free_address, retry, until
 from operations.machines import Machine, View
 from operations.offline import Fault, Recovery, copy_log_as_documented, damage_log
 from operations.site_state import VOTERS, Site
@@ -142,7 +142,7 @@ class Operator:
         if not site.must_have_leader():
             return None
         rows, folder = site.rows.acknowledged(), site.folder / f"backup{len(self._backups)}"
-        until("a backup", lambda: site.release.attempt("backup", "--servers", site.servers(), "--all", folder))
+        retry("a backup", lambda: site.release.attempt("backup", "--servers", site.servers(), "--all", folder))
         self._backups.append((folder, rows))
         return f"write {folder.name}"
 

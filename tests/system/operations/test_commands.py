@@ -12,7 +12,7 @@ import subprocess
 from contextlib import closing
 
 import pytest
-from harness import until
+from harness import retry, until
 from operations.offline import KILL, STEPS, Fault, damage_log, has_strace
 
 
@@ -136,7 +136,7 @@ def test_lost_entries_are_named_when_there_is_no_leader(cluster, server, c_host,
     node = members[0]
     damage_log(node.directory)
     cluster.start(node, wait=False)
-    until("an answer", lambda: node.call("leader"))
+    retry("an answer", lambda: node.call("leader"))
     assert f"{node.address} has lost its log entries up to" in server.run("status", "--servers", node.address, "--timeout", "1").stdout
     node.kill()
 

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from harness import Missing, Unavailable, until
+from harness import Missing, Unavailable, retry, until
 from packages.systems import ENVIRONMENT, Demo
 
 HOME = "/var/lib/dqlite"
@@ -58,7 +58,7 @@ class Service:
                 raise Unavailable(said)
             return [int(voters[node.address]) for node in self.nodes]
 
-        return until("a healthy cluster", attempt, 120)
+        return retry("a healthy cluster", attempt, 120)
 
     def write(self, commits):
         """So many through the protocol, and one more through the VFS."""

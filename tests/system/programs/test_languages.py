@@ -12,7 +12,7 @@ import sys
 import urllib.request
 
 import pytest
-from harness import Unavailable, free_address, require, until
+from harness import Unavailable, free_address, require, retry
 from harness.tools import TARGET
 from programs.support import BUILD, HERE, prepare
 
@@ -100,7 +100,7 @@ def test_php_in_servers_that_fork(programs, folder):
         # Apache ends all processes of its group.
         with subprocess.Popen([*command, config], env=programs.environment(), start_new_session=True, stdin=subprocess.DEVNULL) as server:
             try:
-                until(f"an answer of {name}", lambda name=name: visit(name))
+                retry(f"an answer of {name}", lambda name=name: visit(name))
                 for _ in range(3):
                     visit(name)
             finally:

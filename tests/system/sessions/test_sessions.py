@@ -11,7 +11,7 @@ import time
 from contextlib import suppress
 
 import pytest
-from harness import Failure, Library, until
+from harness import Failure, Library, retry, until
 from harness.tools import wire_client
 from sessions import differences, generator
 
@@ -33,7 +33,7 @@ class Side:
         self.hung = False
         self.cluster.empty(self.node)
         self.cluster.start(self.node)
-        until("a leader", lambda: self.node.open("ready")).close()
+        retry("a leader", lambda: self.node.open("ready")).close()
 
     def connect(self):
         return wire_client.Conn(self.node.address, timeout=SILENCE)

@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from harness import Client, Library, until
+from harness import Client, Library, retry, until
 
 # Random letters stand literally in a compressed file.
 VALUE = bytes(random.Random(1).choices(b"bcdefghijklmnopqrstuvwxy", k=60))
@@ -121,7 +121,7 @@ def kept(cluster):
 
 
 def metric(cluster, number, name):
-    return until(name, lambda: cluster.metrics(number).get(name, False))
+    return until(name, lambda: name in (metrics := cluster.metrics(number)) and metrics)[name]
 
 
 def test_a_replica_that_differs_is_named_until_a_comparison_clears_it(cluster, add):
@@ -239,7 +239,7 @@ def test_an_archive_that_differs_or_is_damaged_is_found(cluster, add):
     add()
     store = cluster.folder / "store"
     with cluster.launch("archive", "--to", store, "--interval", "100ms"):
-        until("a first copy", lambda: cluster.program.attempt("history", store))
+        retry("a first copy", lambda: cluster.program.attempt("history", store))
         with writes(cluster, *CHURN):
             assert verify(cluster, 0, "--from", store)["checked"]["archive"], "the archive is compared"
         verify(cluster, 0, "--from", store)

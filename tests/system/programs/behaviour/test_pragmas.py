@@ -1,6 +1,6 @@
 """PRAGMAs and URI parameters."""
 
-from harness import free_address, until
+from harness import free_address, retry
 from programs.behaviour.support import Case
 
 
@@ -91,7 +91,7 @@ class Exclusive(Case):
             said.append(program.stdout.readline())
             node.stop()
             node = self.enter(self.serve(directory, address))
-            until("the leader", lambda: node.open("app").execute(sql))  # noqa: B023
+            retry("the leader", lambda: node.open("app").execute(sql))  # noqa: B023
             print(file=program.stdin, flush=True)
         self.assertEqual([line.strip() for line in [*said, self.finish(program)[0]]], ["exclusive ok", "", "ok", "disk I/O error"])
 

@@ -1,7 +1,7 @@
 """Transactions that last, cross a fork, or meet a planned change of the leader."""
 
 
-from harness import free_address, until
+from harness import free_address, retry, until
 from programs.behaviour.support import Case
 
 
@@ -80,7 +80,7 @@ class Handovers(Case):
             return cluster.query("SELECT count(DISTINCT a), count(*) FROM t")[0]
 
         def wait_for_writes():
-            before = until("the rows", rows)[1]
+            before = retry("the rows", rows)[1]
             until("more rows", lambda: any(it.poll() is not None for it in programs) or (found := rows())[0] == 4 and found[1] > before)
 
         stub = self.stub(f"dqlite://{servers}/app")
@@ -105,4 +105,4 @@ class Handovers(Case):
         wait_for_writes()
         (self.folder / "stop").touch()
         done = [int(self.finish(program)[0]) for program in programs]
-        self.assertEqual(until("the rows", rows), [4, sum(done[:4])])
+        self.assertEqual(retry("the rows", rows), [4, sum(done[:4])])
