@@ -23,7 +23,8 @@ class Installation:
         self._environment.pop("MAKEFLAGS", None)
         # Without cargo, make installs the folder as it is and builds nothing.
         places = [f"PREFIX={prefix}", f"LIBDIR={prefix}/lib", f"INCLUDEDIR={prefix}/include", "DESTDIR="]
-        self.run("make", "-C", ROOT, "install", "CARGO=/nonexistent", f"DIST={dist.resolve()}", *places)
+        goals = ["install", *(["install-loadable"] if (dist / "libdqliteembed.so").exists() else [])]
+        self.run("make", "-C", ROOT, *goals, "CARGO=/nonexistent", f"DIST={dist.resolve()}", *places)
         self.node_program = prefix / "bin/dqlite-node"
         self.node_program.symlink_to(node_program.resolve())
         self.program = NodeProgram([self.node_program], self._environment)

@@ -10,14 +10,13 @@ if it is encrypted. The description has these keys:
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
-import sqlite3
 from collections.abc import Iterator, Mapping
-from contextlib import closing
 from pathlib import Path
 
-from harness import Failure, Installation, NodeProgram, until
+from harness import Failure, Installation, NodeProgram, retry, until
 from releases import samples
 from releases.samples import ADDRESS, NAMES, NEW_DATABASE, Made, Queries, Sample
 
@@ -43,8 +42,7 @@ class Archive:
 
     def compare(self, database: str, queries: Queries, *moment: str) -> None:
         self.program.require("export", "--from", "store", *self.key, *moment, database, self._exported)
-        with closing(sqlite3.connect(self._exported)) as connection:
-            samples.compare(f"{database} at {moment[-1]}", lambda sql: connection.execute(sql).fetchall(), queries)
+        samples.compare_file(" ".join([database, *moment]), self._exported, queries)
 
     def wait_for(self, database: str, *timeline: str) -> tuple[str, str]:
         """The time and position of the newest moment, once that has the database. The clock may be behind the sample's."""
@@ -107,10 +105,33 @@ class MarksSample(Sample):
         archive.compare("app", moment["databases"]["app"], "--at", moment["time"])
         shutil.copytree(directory / "store", directory / "copy")
         with program.serve(directory / "new", address, "--new-cluster", "--address", address, "--archive", "copy", "--restore-if-empty") as node:
-            until("the restored cluster", lambda: program.attempt("sql", "--servers", address, "app", "SELECT 1"))
+            retry("the restored cluster", lambda: program.attempt("sql", "--servers", address, "app", "SELECT 1"))
             samples.compare("--restore-if-empty", node.open("app").query, self._info["databases"]["app"])
         with program.serve(directory / "node", address, *NODE_OPTIONS, environment=environment):
             until("the request to confirm", lambda: "confirm" in program.run("status", "--servers", address).stdout)
+
+
+class ClaimsSample(Sample):
+    """The kind `archive-claims`: of its `timelines`, that of the node `owner` owns the archive, and that of `rival` does not."""
+
+    def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
+        archive, address, timelines = Archive(self._installation, directory, None), self._info["address"], self._info["timelines"]
+        program, owner = archive.program, self._info["owner"]
+        if json.loads(program.require("history", "--verify", "--json", "store"))["owner"] != owner:
+            raise Failure("the archive has another owner")
+        for timeline, databases in timelines.items():
+            archive.compare("app", databases["app"], "--timeline", timeline)
+        archive.compare("app", timelines[owner]["app"])
+        with program.serve(directory / "owner", address, environment=environment) as node:
+            node.wait_for_leader()
+            node.open(NEW_DATABASE).execute("CREATE TABLE t(a)")
+            until("the owner's new commit", lambda: archive.exports(NEW_DATABASE))
+            program.wait_until_healthy([address])
+            node.stop()
+        with program.serve(directory / "rival", address, environment=environment) as node:
+            until("the request to confirm", lambda: "confirm" in program.run("status", "--servers", address).stdout)
+            node.stop()
+        archive.compare("app", timelines[owner]["app"])
 
 
 def _bounds(history: str) -> list[tuple[str, str]]:

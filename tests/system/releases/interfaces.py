@@ -15,7 +15,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-from harness import ROOT, Failure, Installation, Node, free_address, until
+from harness import ROOT, Failure, Installation, Node, free_address, retry, until
 from harness.membership import advance_to_role
 from harness.waiting import TIMEOUT
 
@@ -55,7 +55,7 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
         node.wait_for_leader()
         client = node.open("x")
         client.execute("CREATE TABLE t(a)")
-        until("the archive", lambda: installation.program.attempt("export", "--from", scratch / "store", "x", scratch / "exported.db"))
+        retry("the archive", lambda: installation.program.attempt("export", "--from", scratch / "store", "x", scratch / "exported.db"))
         found.update(_keys("history", json.loads(installation.program.run("history", "--json", scratch / "store").stdout)))
         # Before the requests, one of which replaces the archiver's report.
         found |= _collect(lambda: _status(installation, node), ARCHIVER_KEYS)

@@ -11,10 +11,19 @@ from pathlib import Path
 from unittest import mock
 
 from harness import Failure, Installation
-from releases import archives, feeds, interfaces, samples
+from releases import archives, embedded, feeds, interfaces, samples
 
 RECORDED = Path(__file__).resolve().with_name("recorded")
-KINDS = {"archive": archives.ArchiveSample, "archive-marks": archives.MarksSample, "feed": feeds.FeedSample, "feed-buffer": feeds.BufferSample}
+KINDS = {
+    "archive": archives.ArchiveSample,
+    "archive-claims": archives.ClaimsSample,
+    "archive-marks": archives.MarksSample,
+    "diverged": samples.DivergedSample,
+    "embedded": embedded.EmbeddedSample,
+    "embedded-waiting": embedded.EmbeddedSample,
+    "feed": feeds.FeedSample,
+    "feed-buffer": feeds.BufferSample,
+}
 
 
 def without_settings():
@@ -51,7 +60,7 @@ def record_samples(release: str, installation: Installation, scratch: Path) -> P
     """Returns a new folder with the samples of this build, each of which has been opened once."""
     folder = scratch / "recorded"
     folder.mkdir()
-    for make in (samples.make, archives.make, feeds.make):
+    for make in (samples.make, archives.make, feeds.make, embedded.make):
         samples.record(release, installation, make(installation, scratch), folder)
     for name in descriptions(folder):
         sample = load(folder, name, installation, scratch)
@@ -59,12 +68,16 @@ def record_samples(release: str, installation: Installation, scratch: Path) -> P
     return folder
 
 
+def offered(installation: Installation, scratch: Path) -> set[str]:
+    return interfaces.offered(installation, scratch, interfaces.recorded(RECORDED)) | embedded.offered(installation, scratch)
+
+
 def record(installation: Installation, scratch: Path) -> None:
     release = release_name(installation)
     if (RECORDED / f"interfaces-{release}.txt").exists():
         raise Failure(f"{release} is already recorded")
     folder = record_samples(release, installation, scratch)
-    lines = sorted(interfaces.offered(installation, scratch, interfaces.recorded(RECORDED)))
+    lines = sorted(offered(installation, scratch))
     (folder / f"interfaces-{release}.txt").write_text("".join(f"{line}\n" for line in lines))
     for path in sorted(folder.iterdir()):
         print(shutil.copy(path, RECORDED))

@@ -11,17 +11,19 @@ A sample is NAME.tar.gz, a data directory or a backup, and NAME.json, which has 
     finding       optional: what a verification found at the time `verified`; the node also expects an archive
     extension     optional: the C source of answer.so, which the node loads
 
-archives.py and feeds.py describe more kinds.
+archives.py, embedded.py and feeds.py describe more kinds.
 """
 
 import json
 import re
+import sqlite3
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from harness import Cluster, Failure, Installation, Network, Node, NodeProgram, Value, require_free, until
+from harness import Cluster, Failure, Installation, Network, Node, NodeProgram, Value, require_free, retry, until
 from releases.interfaces import http_get
 
 Queries = dict[str, list[list[object]]]
@@ -57,7 +59,8 @@ class Sample:
     def unpack(self) -> Path:
         """A new data directory with the content of the sample."""
         for key in self._info.keys() & {"address", "metrics"}:
-            require_free(self._info[key])
+            if not self._info[key].startswith("@"):
+                require_free(self._info[key])
         unpacked = Path(tempfile.mkdtemp(prefix=f"{self.name}-", dir=self._scratch))
         self._installation.run("tar", "-xzf", self._archive, "--no-same-owner", "-C", unpacked)
         if self.kind != "backup":
@@ -140,9 +143,21 @@ class Sample:
         folder = _working_directory(directory)
         (folder / "identity").write_text(self._info["identity"])
         program, export = program_in(self._installation, folder), ["export", "--from", "store", "nulls", "nulls.db"]
-        until("the kept archive", lambda: program.attempt(*export, "--identity", "identity"))
+        retry("the kept archive", lambda: program.attempt(*export, "--identity", "identity"))
         if program.run(*export).returncode == 0:
             raise Failure("--archive-recipient was not kept")
+
+
+class DivergedSample(Sample):
+    """The kind `diverged`: a node that gave up because it has a write which its cluster lacks."""
+
+    def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
+        """It stays down, and its rows can be exported."""
+        program, exported = self._installation.program, _working_directory(directory) / "app.db"
+        if program.run("--data", directory).returncode == 0:
+            raise Failure("the diverged node runs")
+        program.require("export", "--from", directory, "app", exported)
+        compare_file("the export", exported, self._info["databases"]["app"])
 
 
 def program_in(installation: Installation, folder: Path) -> NodeProgram:
@@ -156,6 +171,11 @@ def compare(what: str, query: Callable[[str], list[list[Value]]], queries: Queri
         # As text, since 1 == 1.0 in Python.
         if json.dumps(found) != json.dumps(expected):
             raise Failure(f"{what}: {sql}: the rows differ (found {len(found)}, recorded {len(expected)})")
+
+
+def compare_file(what: str, file: Path, queries: Queries) -> None:
+    with closing(sqlite3.connect(file)) as connection:
+        compare(what, lambda sql: connection.execute(sql).fetchall(), queries)
 
 
 def _working_directory(data: Path) -> Path:

@@ -5,7 +5,7 @@ import fcntl
 import pytest
 from harness import Failure, Installation
 from releases import interfaces
-from releases.recordings import RECORDED, descriptions, load, record_samples, release_name, without_settings
+from releases.recordings import RECORDED, descriptions, load, offered, record_samples, release_name, without_settings
 
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
 
@@ -46,14 +46,26 @@ def test_the_last_release_is_recorded(installation):
     assert (RECORDED / f"interfaces-{name}.txt").exists() and any(RECORDED.glob(f"{name}-*.tar.gz")), "only make release may raise the number"
 
 
-def test_the_build_has_no_seeded_bugs(dist, program_path):
-    assert not [path for path in (dist / "libdqlite.so.0", program_path) if b"LIBDQLITE_TEST_UNCHECKED_READS" in path.read_bytes()]
+def test_only_the_build_for_tests_has_seeded_bugs(dist):
+    """That build is the control: it shows that the search finds them."""
+    files = [dist / name for name in ("libdqlite.so.0", "libdqlite.a", "libdqliteembed.so", "dqlite-node")]
+    profile = (dist / ".flavour").read_text().split()[0]
+    assert [path for path in files if b"LIBDQLITE_TEST_UNCHECKED_READS" in path.read_bytes()] == (files if profile == "test" else [])
+
+
+def test_the_vfs_needs_no_libsqlite3(installation):
+    def imports(name):
+        path = installation.prefix / "lib" / name
+        return [installation.run("readelf", "--dynamic", path), installation.run("nm", "--dynamic", "--undefined-only", path)]
+
+    assert all("sqlite3" in text for text in imports("libdqlite.so.0"))
+    assert not any("sqlite3" in text for text in imports("libdqlitevfs.so"))
 
 
 def test_all_recorded_interfaces_exist(installation, folder):
     wanted = interfaces.recorded(RECORDED)
     assert wanted
-    gone = sorted(wanted - interfaces.offered(installation, folder, wanted))
+    gone = sorted(wanted - offered(installation, folder))
     assert not gone, "\n".join(gone)
 
 
@@ -67,7 +79,7 @@ def test_a_sample_replicates_to_new_nodes(sample):
     sample.check_replicates()
 
 
-@pytest.mark.parametrize("name", [of_kind(kind)[0] for kind in ("library", "archive", "feed", "feed-buffer")])
+@pytest.mark.parametrize("name", [of_kind(kind)[0] for kind in ("library", "archive", "feed", "feed-buffer", "embedded")])
 def test_files_lost_from_a_sample_are_noticed(sample):
     directory = sample.unpack()
     for path in directory.glob(sample.LOSABLE):
