@@ -38,7 +38,8 @@ endif
 
 include mk/system.mk
 DIST  ?= dist$(if $(filter-out release,$(PROFILE)),/$(PROFILE))
-PROGRAMS_PROFILE := $(patsubst release,program,$(PROFILE))
+LIBRARY_PROFILE  := $(patsubst test,dev,$(PROFILE))
+PROGRAMS_PROFILE := $(patsubst release,program,$(LIBRARY_PROFILE))
 UNOPTIMISED      := $(filter dev test,$(PROFILE))
 PROGRAMS_BUILT   := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROGRAMS_PROFILE))
 BUILT            := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROFILE))
@@ -53,7 +54,7 @@ BUILD_LIBRARY  = $(CARGO) build $(BUILD) $(TEST_PACKAGES) --example test_library
 BUILD_PROGRAMS = $(CARGO) build $(BUILD) --workspace --lib --bins --examples
 LIBRARY_ARCHIVE := $(BUILT)/examples/libtest_library.a
 else
-BUILD_LIBRARY  = $(CARGO) rustc $(BUILD) -p dqlite --lib --crate-type staticlib --profile $(PROFILE)
+BUILD_LIBRARY  = $(CARGO) rustc $(BUILD) -p dqlite --lib --crate-type staticlib --profile $(LIBRARY_PROFILE)
 BUILD_PROGRAMS = $(CARGO) build $(BUILD) -p dqlite-node -p dqlite-loadable $(1) --profile $(PROGRAMS_PROFILE)
 LIBRARY_ARCHIVE := $(BUILT)/libdqlite.a
 endif
