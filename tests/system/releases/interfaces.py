@@ -21,10 +21,10 @@ from harness.waiting import TIMEOUT
 
 FILES = ("bin/*", "include/*.h", "lib/*.so", "lib/*.so.0", "lib/*.a", "lib/pkgconfig/*.pc")
 NODE_FILES = ("lib/systemd/system/*", "lib/*.d/*.conf", "share/dqlite-node/*/*")
-LIBRARIES = ("libdqlite.so.0", "libcowsql.so.0", "libdqlitevfs.so", "libdqlite.a", "libcowsql.a")
+LIBRARIES = ("libdqlite.so.0", "libcowsql.so.0", "libdqlitevfs.so", "libdqliteembed.so", "libdqlite.a", "libcowsql.a")
 SHELLS = ("bash", "elvish", "fish", "powershell", "zsh")
 # Labels with a fixed set of values, which queries name.
-ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role", "check")
+ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role", "check", "problem")
 # During its first copy an archiver reports only the first of these.
 ARCHIVER_KEYS = {f"status-key members[].report.archive_{name}" for name in ("writer", "commit", "complete")}
 
@@ -219,6 +219,8 @@ def _stubs(installation: Installation, scratch: Path, address: str) -> Iterator[
     code = f"c = sqlite3.connect('dqlite://{address}/x'); c.execute('SELECT * FROM t'); print(*c.execute('PRAGMA dqlite_status'))"
     if address in installation.run_python(code):
         yield "pragma dqlite-run dqlite_status"
+    if re.search(r"\(.+,\)", installation.run_python(code.replace("dqlite_status", "dqlite_last_code"))):
+        yield "pragma dqlite-run dqlite_last_code"
 
 
 def _shell(installation: Installation, address: str) -> Iterator[str]:
@@ -273,4 +275,6 @@ def _routes(address: str, candidates: set[str]) -> Iterator[str]:
             name = sample if sample in types else sample.rpartition("_")[0]
             for label, value in re.findall(r'(\w+)="(.*?)"', labels):
                 if label != "le":
-                    yield f"metric-label {name} {label}" + (f"={value}" if label in ENUMERATED_LABELS else "")
+                    yield f"metric-label {name} {label}"
+                if label in ENUMERATED_LABELS:
+                    yield f"metric-label {name} {label}={value}"
