@@ -23,10 +23,10 @@ fn main() {
             return;
         }
     };
-    // The tests run only there.
-    if system == "linux" {
+    // Cargo has no narrower way to reach an example that is a library.
+    if system == "linux" && env::var_os("CARGO_FEATURE_SEEDED_BUGS").is_some() {
         for option in ["-soname,libdqlite.so.0"].iter().chain(options) {
-            println!("cargo::rustc-link-arg-examples=-Wl,{option}");
+            println!("cargo::rustc-link-arg=-Wl,{option}");
         }
     }
     // `cargo cinstall` passes its own name.
