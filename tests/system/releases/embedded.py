@@ -9,6 +9,7 @@ The kind `embedded` has `address` and `databases`, as in samples.py, and these k
 The kind `embedded-waiting` has never reached its peers.
 """
 
+import functools
 import json
 import os
 import subprocess
@@ -23,6 +24,8 @@ from releases.samples import Made, Sample
 
 
 class EmbeddedSample(Sample):
+    LOSABLE = "0000000000000002-*"
+
     def check_opens(self, directory: Path, environment: Mapping[str, str]) -> None:
         """Old and new stubs have all rows. A write survives a kill."""
         for step in ("write", "read"):
@@ -35,13 +38,19 @@ def make(installation: Installation, scratch: Path) -> Iterator[Made]:
     yield "embedded", directory, {"kind": "embedded", "about": "A Python program's node without an address, killed.", **info}
 
 
-def offered(installation: Installation, scratch: Path) -> set[str]:
-    """The names of the SQL functions and of both packages, as lines for a list of interfaces."""
+@functools.cache
+def path_with_node() -> str:
+    """The first call may install Node.js, so it needs the network."""
     if not (path := node_packages.search_path()):
         raise Missing("neither Node.js 22.13 with npm nor micromamba was found")
+    return path
+
+
+def offered(installation: Installation, scratch: Path) -> set[str]:
+    """The names of the SQL functions and of both packages, as lines for a list of interfaces."""
     folder = scratch / "embedding-names"
     folder.mkdir()
-    return set(_run(installation, folder, "embedding_names", PATH=path).splitlines())
+    return set(_run(installation, folder, "embedding_names", PATH=path_with_node()).splitlines())
 
 
 def _run(installation: Installation, folder: Path, module: str, *arguments: str, text: str = "", **variables: str) -> str:

@@ -4,7 +4,7 @@ import fcntl
 
 import pytest
 from harness import Failure, Installation
-from releases import interfaces
+from releases import embedded, interfaces
 from releases.recordings import RECORDED, descriptions, load, offered, record_samples, release_name, without_settings
 
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
@@ -62,7 +62,9 @@ def test_the_vfs_needs_no_libsqlite3(installation):
     assert not any("sqlite3" in text for text in imports("libdqlitevfs.so"))
 
 
-def test_all_recorded_interfaces_exist(installation, folder):
+def test_all_recorded_interfaces_exist(installation, folder, online):
+    with online():
+        embedded.path_with_node()
     wanted = interfaces.recorded(RECORDED)
     assert wanted
     gone = sorted(wanted - offered(installation, folder))
