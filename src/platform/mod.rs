@@ -24,9 +24,7 @@ mod implementation;
 #[cfg(test)]
 mod tests;
 
-pub use access_socket::{
-    access_socket_name, peer_user, receive_descriptor, remove_stale_access_socket, send_descriptor,
-};
+pub use access_socket::{access_socket_name, remove_stale_access_socket, send_descriptor};
 pub use address_space::{MAP_UNRESERVED, address_space_limit};
 pub use allocator::{Heap, trim_heap};
 pub use bound_socket::BoundSocket;

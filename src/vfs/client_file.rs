@@ -147,6 +147,27 @@ impl ClientFile {
         self.publish(id, n_pages, pages, images).inspect_err(|_| self.end())
     }
 
+    /// Deletes the database and releases the write lock.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub fn delete(&mut self) -> Result<(), CommitError> {
+        let pin = self
+            .control
+            .pin()
+            .kept()
+            .filter(|_| self.control.holds_lock())
+            .ok_or(CommitError::NoWriteLock)?;
+        let (database, who) = (Arc::clone(self.control.database()), self.control.who());
+        let deleted = database.check_commit(who, pin.page_size().into()).map(|()| {
+            let version = database.publish_delete(who, pin);
+            self.set_pin(Arc::clone(&version));
+            self.control.note_published(&version);
+        });
+        self.end();
+        deleted.map_err(CommitError::Denied)
+    }
+
     fn publish(
         &mut self,
         id: CommitId,

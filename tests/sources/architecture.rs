@@ -60,6 +60,7 @@ const MODULES: Layout = &[
 const CRATES: &[(&str, &[&str])] = &[
     ("crc32fast", &["base"]),
     ("crossbeam_channel", &["runtime"]),
+    ("dqlite_access", &["platform", "runtime"]),
     ("dqlite_btree", &["codec", "format", "pages", "runtime", "admin"]),
     ("dqlite_cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
     ("dqlite_protocol", &["base", "codec"]),
@@ -194,6 +195,7 @@ const SERVER: Layout = &[
             "archive",
             "sources",
             "connect",
+            "health",
             "server",
             "lib",
         ],

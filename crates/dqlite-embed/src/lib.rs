@@ -18,7 +18,7 @@
 //! # A cluster
 //!
 //! Give each node its address, the same peers and a certificate. One of them may have run alone before, and keeps its
-//! data; the others begin empty. `dqlite-node --pages write` can be a member too.
+//! data; the others must have no tables. `dqlite-node --pages write` can be a member too.
 //!
 //! ```no_run
 //! # use std::time::Duration;
@@ -67,7 +67,7 @@
 //!
 //! A second start on a directory attaches to the node that runs there, and warns if its options differ. When that node
 //! ends, even if it is a `dqlite-node`, an attached handle takes over with its own options, and open connections go on.
-//! The processes must share their network namespace.
+//! The processes may be in different containers. One with [`Builder::attach_only`] never runs the node.
 //!
 //! ```
 //! # use dqlite_embed::Node;

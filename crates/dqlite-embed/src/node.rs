@@ -1,10 +1,11 @@
 //! The handle of an embedded node.
 //!
 //! Every handle is a client of the node in its directory, through local access (`route`), whichever process runs that.
-//! Its `supervisor` thread runs the node whenever no other does.
+//! The directory's `supervisor` thread runs the node whenever no other does.
 
 mod builder;
 mod commit_mark;
+mod databases;
 mod folder;
 mod fork;
 mod replica;
@@ -13,7 +14,8 @@ mod status;
 mod supervisor;
 
 use std::fmt::{self, Debug, Formatter};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, ErrorKind};
@@ -70,6 +72,19 @@ impl Node {
         folder::stub(&self.directory, name, options)
     }
 
+    /// The names of the cluster's databases, sorted. A database exists from its first write.
+    pub fn databases(&self) -> Result<Vec<String>, Error> {
+        self.ask(databases::list)
+    }
+
+    /// Deletes a database on all members, if it exists. Open connections and later ones find it empty.
+    ///
+    /// Removing a database's path deletes no data. After an error the database may be deleted or not: call this again.
+    pub fn delete_database(&self, name: &str) -> Result<(), Error> {
+        folder::check_name(name)?;
+        self.ask(|route| databases::delete(route, name))
+    }
+
     /// Waits until the node has a leader, has caught up and has its role, as `/readyz` reports it.
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
         let Some(reason) = self.unready_after(timeout)? else { return Ok(()) };
@@ -98,8 +113,8 @@ impl Node {
         }
     }
 
-    /// The problems that this node and its leader know. `dqlite-node status` asks all members, and may find more.
-    /// A call also starts a probe of the disk, whose result later calls report.
+    /// The problems of the cluster, by the same checks as `dqlite-node status`.
+    /// A call also starts probes of the disks and links. Later calls report those that take long.
     pub fn health(&self) -> Result<Health, Error> {
         self.ask(|route| status::health(route, &self.directory))
     }
@@ -128,13 +143,8 @@ impl Node {
         self.supervisor.stop()
     }
 
-    fn start(directory: &Path, mut options: Options, patience: Patience<'_>) -> Result<Self, Error> {
-        patience("it had not begun")?;
-        dqlite::admin::leave_log_to_program();
-        let directory =
-            folder::prepare(directory).map_err(|error| Error::of(&error, ErrorKind::Directory))?;
-        options.set_directory(directory.clone());
-        let supervisor = Supervisor::start(&directory, options, patience)?;
+    fn start(directory: PathBuf, options: Option<Options>, patience: Patience<'_>) -> Result<Self, Error> {
+        let supervisor = Supervisor::start(&directory, options.map(Arc::new), patience)?;
         // Not before: the library configures SQLite if nothing has used that yet.
         route::register().map_err(|text| Error::new(ErrorKind::Failed, text))?;
         Ok(Self { directory, supervisor })

@@ -14,10 +14,13 @@ use crate::{messages, nodes, options};
 const READY_STEP: Duration = Duration::from_millis(100);
 
 /// The names after `dqlite_`, with their parameters.
-pub const FUNCTIONS: [(&str, &str); 11] = [
+pub const FUNCTIONS: [(&str, &str); 14] = [
     ("start", "directory [, options]"),
     ("database", "node, name [, options]"),
+    ("databases", "node"),
+    ("delete_database", "node, name"),
     ("attached", "node"),
+    ("detach_with_thread", "node"),
     ("health", "node"),
     ("members", "node"),
     ("leader", "node"),
@@ -36,11 +39,13 @@ pub fn call(name: &str, arguments: &[Argument]) -> Result<Answer, Failure> {
             Ok(Answer::Text(path.into_os_string().into_vec()))
         }
         ("attached", [node]) => Ok(nodes::get(node.id("node")?)?.is_attached().into()),
+        ("detach_with_thread", [node]) => nodes::detach_with_thread(node.id("node")?).map(|()| true.into()),
         ("async", [function, rest @ ..]) => {
             let function = function.text("function")?;
             let work = blocking(function, rest)?.ok_or_else(|| {
                 Failure::Misuse(format!(
-                    "start, stop, health, members, leader or ready with its arguments expected, found {function:?} with {}",
+                    "start, stop, health, members, leader, ready, databases or delete_database with its arguments expected, \
+                     found {function:?} with {}",
                     rest.len()
                 ))
             })?;
@@ -72,6 +77,11 @@ fn blocking(name: &str, arguments: &[Argument]) -> Result<Option<Work>, Failure>
             let health = node.health()?;
             Ok(json!({"healthy": health.is_healthy(), "ready": health.is_ready, "problems": health.problems}))
         })?,
+        ("databases", [node]) => question(node, |node| Ok(node.databases()?.into()))?,
+        ("delete_database", [node, name]) => {
+            let (node, name) = (node.id("node")?, name.text("name")?.to_owned());
+            Box::new(move |_| Ok(nodes::get(node)?.delete_database(&name).map(|()| true.into())?))
+        }
         ("members", [node]) => question(node, |node| Ok(node.members()?.iter().map(member).collect()))?,
         ("leader", [node]) => question(node, |node| Ok(node.leader()?.as_ref().map(member).into()))?,
         _ => return Ok(None),

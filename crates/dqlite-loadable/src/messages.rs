@@ -1,6 +1,8 @@
 //! The log, on the standard error: the program cannot reach this library's `log` crate.
 
 use std::fmt::Display;
+use std::sync::Once;
+use std::{io, panic};
 
 use dqlite::admin::{LogFormat, install_log};
 use dqlite_embed::messages::progress::Progress;
@@ -14,6 +16,22 @@ const WARN: u64 = 3;
 pub fn install() {
     install_log(std::env::var_os("LIBDQLITE_TRACE").is_none().then_some(WARN), LogFormat::Plain);
     dqlite_embed::messages::install(&LibraryLog);
+    static HOOK: Once = Once::new();
+    HOOK.call_once(explain_closed_descriptors);
+}
+
+/// uWSGI closes all descriptors before it executes itself again, and tokio panics if its poll is among them. The hook
+/// belongs to this library's own copy of the standard library.
+fn explain_closed_descriptors() {
+    let usual = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        let is_closed = io::Error::last_os_error().raw_os_error() == Some(libc::EBADF);
+        if is_closed && std::thread::current().name() == Some("dqlite-network") {
+            log::warn!(target: "dqlite", "the program has closed the node's file descriptors, which ends it like a crash");
+        } else {
+            usual(info);
+        }
+    }));
 }
 
 struct LibraryLog;

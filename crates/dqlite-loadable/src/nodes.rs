@@ -2,6 +2,7 @@
 //!
 //! Invariant: a node is listed from before its start until after its stop, so the exit can wait for both.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::process;
 use std::sync::Arc;
@@ -87,6 +88,28 @@ pub fn stop_all() {
         // The node logs its errors.
         let _ = stop(id);
     }
+}
+
+/// Stops the handle when the calling thread ends, unless it runs the node then: other threads may use its paths.
+pub fn detach_with_thread(id: i64) -> Result<(), Failure> {
+    struct Handles(Vec<i64>);
+    impl Drop for Handles {
+        fn drop(&mut self) {
+            for id in self.0.drain(..).filter(|id| get(*id).is_ok_and(|node| node.is_attached())) {
+                // The node logs its errors.
+                let _ = stop(id);
+            }
+        }
+    }
+    thread_local! {
+        static HANDLES: RefCell<Handles> = const { RefCell::new(Handles(Vec::new())) };
+    }
+    get(id)?;
+    HANDLES.with_borrow_mut(|Handles(ids)| {
+        ids.retain(|id| get(*id).is_ok());
+        ids.push(id);
+    });
+    Ok(())
 }
 
 fn remove(id: i64) {

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
+use dqlite_embed::settings::NamedOptions;
 use dqlite_embed::{Builder, ErrorKind, Node};
 use serde_json::{Map, Value};
 
@@ -13,13 +14,16 @@ pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Build
     let directory = std::path::absolute(OsStr::from_bytes(directory.bytes("directory")?))
         .map_err(|error| Failure::Node(ErrorKind::Directory, format!("cannot use the directory: {error}")))?;
     entries(options)?.try_fold(Node::builder(directory), |builder, (name, value)| {
-        Ok(match name.as_str() {
+        Ok(match NamedOptions::key_of(&name).as_str() {
             "timeout" => {
                 let limit = value.as_f64().and_then(duration);
                 builder.timeout(
                     limit.ok_or_else(|| invalid(format!("timeout: seconds expected, found {value}")))?,
                 )
             }
+            "attach-only" => builder.attach_only(
+                value.as_bool().ok_or_else(|| invalid(format!("{name}: true or false expected")))?,
+            ),
             "config" => builder.config(text(&name, &value)?),
             _ => builder.option(&name, text(&name, &value)?),
         })
@@ -35,7 +39,7 @@ pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
     Ok(entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?.join("&"))
 }
 
-/// Those that have a value, named as on the command line.
+/// Those that have a value. An empty list of peers stays, since it gets a warning.
 fn entries(options: Option<&Argument>) -> Result<impl Iterator<Item = (String, Value)>, Failure> {
     let object = match options {
         None | Some(Argument::Null) => Map::new(),
@@ -43,10 +47,7 @@ fn entries(options: Option<&Argument>) -> Result<impl Iterator<Item = (String, V
             .map_err(|error| invalid(format!("options: a JSON object expected: {error}")))?,
     };
     let has_value = |value: &Value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
-    Ok(object
-        .into_iter()
-        .filter(move |it| has_value(&it.1))
-        .map(|(name, value)| (name.replace('_', "-"), value)))
+    Ok(object.into_iter().filter(move |it| has_value(&it.1) || (it.0 == "peers" && it.1.is_array())))
 }
 
 fn text(name: &str, value: &Value) -> Result<String, Failure> {
@@ -57,7 +58,8 @@ fn text(name: &str, value: &Value) -> Result<String, Failure> {
             Ok(items.iter().map(|it| text(name, it)).collect::<Result<Vec<_>, _>>()?.join(","))
         }
         Value::Null | Value::Object(_) => {
-            Err(invalid(format!("{name}: text, a number, a boolean or a list expected, found {value}")))
+            // It is not shown: Node.js turns a buffer with a key into an object.
+            Err(invalid(format!("{name}: text, a number, a boolean or a list of those expected")))
         }
     }
 }

@@ -1,14 +1,15 @@
 //! How the subcommands reach a cluster.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use clap::Args;
-pub use dqlite_server::connect::catching_up;
 use dqlite_server::connect::local;
+pub use dqlite_server::connect::{catching_up, explain_search, member};
+use dqlite_server::health;
 use dqlite_settings::Unit;
-use dqlite_wire::{Cluster, Connection, Error, Server};
+use dqlite_wire::{Cluster, Connection, Error};
 
 use crate::directory;
 use crate::settings::Settings;
@@ -82,6 +83,15 @@ impl Options {
         self.timeout
     }
 
+    pub fn for_health(&self) -> health::Options {
+        health::Options {
+            patience: self.timeout,
+            arguments: self.arguments(),
+            directory: self.data.clone(),
+            is_brief: false,
+        }
+    }
+
     /// Connects to the leader.
     pub fn leader(&self) -> anyhow::Result<Connection> {
         leader(&self.cluster()?, self.patience())
@@ -91,48 +101,6 @@ impl Options {
 /// Connects to the leader; the error says what a cluster needs to have one.
 pub fn leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connection> {
     cluster.leader(patience).map_err(|error| explain_search(error, patience))
-}
-
-/// Connects to a member: at its own address, or else at a given one that leads to it, such as a forwarded port.
-pub fn member(cluster: &Cluster, members: &[Server], wanted: &Server) -> Result<Connection, Error> {
-    cluster.connect(&wanted.address).or_else(|error| {
-        let mut aliases =
-            cluster.servers().iter().filter(|given| members.iter().all(|it| it.address != **given));
-        aliases
-            .find_map(|alias| member_behind(cluster, alias, wanted, DIALS_PER_MEMBER * members.len()))
-            .ok_or(error)
-    })
-}
-
-/// Limits for dialling an address that leads to other members. A load balancer that chooses at random misses the wanted
-/// one less than once in 2,000 searches.
-const DIALS_PER_MEMBER: usize = 8;
-const REDIAL_TIME: Duration = Duration::from_secs(3);
-
-/// Dials `alias` again while other nodes answer, since it may be a load balancer.
-fn member_behind(cluster: &Cluster, alias: &str, wanted: &Server, dials: usize) -> Option<Connection> {
-    let begun = Instant::now();
-    for _ in (0..dials).take_while(|_| begun.elapsed() < REDIAL_TIME) {
-        let mut connection = cluster.connect(alias).ok()?;
-        // The first nodes of all clusters have the same ID.
-        let is_wanted = |it: &Server| (it.id, &it.address) == (wanted.id, &wanted.address);
-        if connection.node_id().ok()?? == wanted.id && connection.servers().ok()?.iter().any(is_wanted) {
-            return Some(connection);
-        }
-    }
-    None
-}
-
-/// The failure of a search for the leader, for users.
-pub fn explain_search(error: Error, patience: Duration) -> anyhow::Error {
-    match error {
-        Error::NoLeader(reports) => anyhow!(
-            "no leader found in {} s, for which more than half of the voters must run and reach each other: {}",
-            patience.as_secs_f64(),
-            reports.join("; ")
-        ),
-        other => other.into(),
-    }
 }
 
 /// Says what failed, and that it may have been done all the same where nobody can know.

@@ -5,9 +5,9 @@
 //! show those as escapes, since logs end up on terminals too. Data is exact in files and pipes.
 
 pub mod cancel;
-pub mod elapsed;
 pub mod log;
 pub mod progress;
+pub mod signal;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
@@ -15,6 +15,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::{LazyLock, Once};
 
 use dqlite::admin::{WhenFull, log_output};
+pub use dqlite_server::messages::elapsed;
 use dqlite_server::messages::{MessageKind, Sink, escape};
 
 /// Completed once messages go through the library's queue.

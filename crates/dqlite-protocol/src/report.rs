@@ -27,6 +27,7 @@ pub mod item {
     pub const SQLITE: Item<String> = Item::new("sqlite");
     pub const SQLITE_EXTENSIONS: Item<String> = Item::new("sqlite_extensions");
     pub const PAGES: Item<String> = Item::new("pages");
+    pub const EMBEDDED: Item<bool> = Item::new("embedded");
     pub const ID: Item<u64> = Item::new("id");
     pub const ROLE: Item<String> = Item::new("role");
     pub const AVAILABLE: Item<bool> = Item::new("available");

@@ -7,6 +7,7 @@ pub mod journal;
 pub mod offline;
 pub mod renumbering;
 pub mod restoration;
+pub mod unused;
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -37,7 +38,10 @@ const ROLES: [Role; 3] = [Role::Voter, Role::StandBy, Role::Spare];
 pub const LOCK: &str = "dqlite-lock";
 
 /// The subdirectory of programs that embed the node. It has no data, and may be there before the node.
-pub const EMBED: &str = "dqlite-embed";
+pub const EMBED: &str = dqlite_access::folder::NAME;
+
+/// Files that keep an empty directory in version control.
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
 
 /// The file that says that the node was removed from its cluster.
 pub const REMOVED: &str = "removed";
@@ -238,7 +242,9 @@ pub fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
     Ok(names
         .with_context(place)?
         .into_iter()
-        .filter(|name| !files::is_of_system(name) && name != EMBED)
+        .filter(|name| {
+            !files::is_of_system(name) && name != EMBED && PLACEHOLDERS.iter().all(|it| name != it)
+        })
         .collect())
 }
 

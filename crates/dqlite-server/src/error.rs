@@ -28,7 +28,7 @@ pub enum ErrorKind {
     Failed,
 }
 
-/// A failure of a node. Its message is for people, and spells options as `dqlite-node` does.
+/// A failure of a node. Its message is for people.
 #[derive(Clone, Debug)]
 pub struct Error {
     kind: ErrorKind,

@@ -11,6 +11,7 @@ pub mod connect;
 pub mod directory;
 pub mod error;
 pub mod files;
+pub mod health;
 pub mod messages;
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
 #[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]

@@ -1,5 +1,6 @@
 //! Messages for people. They go to the `log` crate, unless the program has installed a [`Sink`].
 
+pub mod elapsed;
 pub mod log;
 pub mod progress;
 

@@ -11,6 +11,7 @@ mod extensions;
 mod founding;
 mod host;
 mod identity;
+mod inheritance;
 mod memory;
 mod names;
 mod network;
@@ -18,7 +19,9 @@ mod peers;
 mod policy;
 mod restore_source;
 mod running;
+mod solitary;
 mod stopping;
+mod takeover;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -30,7 +33,7 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
-use crate::directory::{self, Content, FirstStart};
+use crate::directory::{self, Content, FirstStart, renumbering};
 use crate::error::{Classify, ErrorKind};
 use crate::messages::log;
 use crate::settings::addresses::{self, NO_ADDRESS, check_address};
@@ -68,9 +71,17 @@ enum Start {
     Again,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Start,
+    /// Only the options are checked, while another process may run the node.
+    Rehearsal,
+}
+
 /// All that a start needs, checked as far as that is possible without a change.
 struct Plan {
     directory: PathBuf,
+    is_embedded: bool,
     address: String,
     /// The address to listen on.
     bind: String,
@@ -100,6 +111,10 @@ pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
     host.prepare(&plan.places())?;
     extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))
         .classify(ErrorKind::InvalidOption)?;
+    if solitary::give_way(options, &plan).classify(ErrorKind::Directory)? {
+        return run(options, host);
+    }
+    solitary::check_peers(&plan)?;
     // Before the node listens: its old address may lead to the same socket.
     copies::check_move(&plan).classify(ErrorKind::Directory)?;
     let listener = (plan.address != NO_ADDRESS).then(|| listen(&plan)).transpose()?;
@@ -143,21 +158,29 @@ impl Plan {
     }
 
     fn new(options: &Options) -> anyhow::Result<Self> {
+        Self::for_purpose(options, Purpose::Start)
+    }
+
+    fn for_purpose(options: &Options, purpose: Purpose) -> anyhow::Result<Self> {
         let file = options.config.as_deref().map(|path| Settings::read(path, false)).transpose()?;
         let command_line = &options.settings.clone().checked()?;
         let in_environment = &|option: &str| !options.is_embedded && variables::sets(option);
         let sources = Sources { command_line, file: file.as_ref(), in_environment };
         let directory = data_directory(options, &sources)?;
-        let content = content(&directory, &sources).classify(ErrorKind::Directory)?;
+        let content = content(&directory, &sources, purpose).classify(ErrorKind::Directory)?;
         let kept = Settings::read(&directory.join(KEPT), true)?;
         let (mut settings, mut notes) = sources.merge(&kept)?;
+        if options.is_embedded || kept.home.is_some() {
+            inheritance::apply(&mut settings, &sources.given(), &kept, &directory)?;
+        }
         let ended_archive = archiver::ended_location(&settings, &kept);
         if !settings.peers.is_empty() {
             settings.join.clone_from(&settings.peers);
         }
         let new_cluster = options.complete(&mut settings, &content);
         let known = content.identity().map(|(_, address)| address.to_owned());
-        let content = directory::renumbering::moved(&directory, content, settings.address.as_deref())?;
+        let moved = if purpose == Purpose::Start { renumbering::moved } else { renumbering::would_move };
+        let content = moved(&directory, content, settings.address.as_deref())?;
         let start = start(new_cluster, &settings, &directory, &content)?;
         let address = address(&settings, &directory, &content)?;
         embedded::check_address(&settings, &address)?;
@@ -189,6 +212,7 @@ impl Plan {
         let settings = Settings { address: Some(address.clone()), ..settings };
         Ok(Self {
             directory,
+            is_embedded: options.is_embedded,
             address,
             bind,
             start,
@@ -218,7 +242,11 @@ fn data_directory(options: &Options, sources: &Sources<'_>) -> anyhow::Result<Pa
     Ok(directory)
 }
 
-fn content(directory: &Path, sources: &Sources<'_>) -> anyhow::Result<Content> {
+fn content(directory: &Path, sources: &Sources<'_>, purpose: Purpose) -> anyhow::Result<Content> {
+    if purpose == Purpose::Rehearsal {
+        return Content::of(directory);
+    }
+    directory::unused::finish_discard(directory)?;
     if restore_source::option(&sources.given().options).is_some() {
         directory::restoration::discard_unfinished(directory)?;
     }
@@ -261,6 +289,11 @@ fn address(settings: &Settings, directory: &Path, content: &Content) -> anyhow::
         Content::App { own, .. } => Some(&own.address),
     };
     match (known, &settings.address) {
+        (Some(known), Some(given)) if known != given && given == NO_ADDRESS => bail!(
+            "{0} has a member of a cluster, which needs its address {known}. If it is a copy, make it independent first: \
+             dqlite-node recover {0}",
+            directory.display()
+        ),
         (Some(known), Some(given)) if known != given => bail!(
             "{} has the node {known}, not {given}: to move it, remove it from the cluster (dqlite-node remove {known}) \
              and join again with an empty directory and --address {given}; to move a stopped cluster, use dqlite-node renumber. \

@@ -3,7 +3,9 @@
 
 pub mod addresses;
 mod durations;
+mod home;
 mod later;
+mod named;
 mod options;
 mod origins;
 pub mod tls;
@@ -20,7 +22,9 @@ use toml::{Spanned, Table, Value};
 
 use crate::files;
 use crate::files::text_file;
+pub use home::Home;
 use later::LaterOptions;
+pub use named::NamedOptions;
 pub use options::Options;
 use origins::Origins;
 pub use origins::Sources;
@@ -55,6 +59,9 @@ pub struct Settings {
     #[arg(skip)]
     #[serde(skip)]
     pub later: LaterOptions,
+    #[arg(skip)]
+    #[serde(skip)]
+    pub home: Option<Home>,
     /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,7 +117,7 @@ impl Settings {
                 .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
         }
         let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
-        Self { origins: Origins::parse(text), later, ..settings }.checked()
+        Self { origins: Origins::parse(text), later, home: Home::parse(text), ..settings }.checked()
     }
 
     /// The keys of a configuration file.
@@ -139,6 +146,7 @@ impl Settings {
             peers,
             origins: self.origins,
             later: self.later,
+            home: self.home,
             address: self.address.or(other.address),
             bind: self.bind.or(other.bind),
             tls: if self.tls.is_empty() { other.tls } else { self.tls },
@@ -157,7 +165,8 @@ impl Settings {
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
         let options = self.options.stored_lines()? + self.later.stored_lines();
-        let text = format!("{HEAD}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
+        let home = self.home.map(Home::comment).unwrap_or_default();
+        let text = format!("{HEAD}{home}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
         if text_file::read(&path).is_ok_and(|before| before == text) {
             return Ok(());

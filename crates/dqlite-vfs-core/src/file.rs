@@ -4,6 +4,7 @@
 //! and grows when the version in hand is not the one that it saw last.
 
 mod convert;
+mod deletion;
 mod exclusive;
 mod lineage;
 mod local;
@@ -113,6 +114,8 @@ pub struct MainFile {
     journal_mode: Option<&'static str>,
     /// With `PRAGMA locking_mode=EXCLUSIVE`.
     exclusive: Option<Exclusive>,
+    /// From `PRAGMA delete_database` to the end of its transaction.
+    deletion_mark: Option<u32>,
 }
 
 impl MainFile {
@@ -142,6 +145,7 @@ impl MainFile {
             is_watched: false,
             journal_mode: Some("wal"),
             exclusive: None,
+            deletion_mark: None,
         }
     }
 
@@ -366,7 +370,9 @@ impl MainFile {
         let is_as_presented = !is_converted && first.get(header::FORMATS..header::RESERVED) == Some(&[1, 1]);
         // SQLite cuts the file after the commit: its new size is in page 1.
         let n_pages = field(first, header::PAGE_COUNT);
-        if let Some((writes, notice)) = converted {
+        if self.is_deletion(writes)? {
+            self.cut(0);
+        } else if let Some((writes, notice)) = converted {
             trouble::print(&notice);
             (self.writes, self.failure.0) = (Some(writes), notice);
         } else if n_pages > 0 && n_pages < writes.n_pages {
@@ -398,8 +404,8 @@ impl MainFile {
     }
 
     fn send_commit(&mut self, n_pages: u32, pages: BTreeMap<u32, Box<[u8]>>) -> Result<(), Trouble> {
-        let link = self.link()?;
-        let committed = link.commit(n_pages, pages);
+        let (deletes, link) = (self.deletion_mark.is_some(), self.link()?);
+        let committed = if n_pages == 0 && deletes { link.delete() } else { link.commit(n_pages, pages) };
         // A statement with RETURNING may commit when it is reset, and Rust's bindings discard that result.
         if let (Err(trouble), Some(_)) = (&committed, &link.target().directory) {
             trouble::print(format_args!(

@@ -1,6 +1,7 @@
 //! Host: the code that embeds nodes in the program. It connects the VFS to them, and takes its messages.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dqlite_wire::Cluster;
@@ -18,6 +19,13 @@ pub struct Host {
 
 static HOST: OnceLock<Host> = OnceLock::new();
 
+static STARTS: AtomicU64 = AtomicU64::new(0);
+
+/// How often the host has registered, which it does after each start of a handle.
+pub fn starts() -> u64 {
+    STARTS.load(Ordering::Acquire)
+}
+
 /// `None` in `libdqlitevfs.so`.
 pub fn get() -> Option<&'static Host> {
     HOST.get()
@@ -32,6 +40,7 @@ pub fn register_linked(host: Host) -> Result<(), String> {
     static REGISTERING: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _held_even_if_poisoned = REGISTERING.lock();
     HOST.get_or_init(|| host);
+    STARTS.fetch_add(1, Ordering::Release);
     // SAFETY: the linker has bound these functions for the life of the process.
     if crate::sqlite::table().is_none() && !unsafe { crate::set_table(crate::Functions::linked()) } {
         return Err("one SQLite in a process expected, found a second one".to_owned());

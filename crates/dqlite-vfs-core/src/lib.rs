@@ -24,8 +24,10 @@ mod functions;
 mod host;
 mod journal;
 mod link;
+mod local_access;
 mod marker;
 mod names;
+mod node_folder;
 mod outcome;
 mod own_node;
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
@@ -47,6 +49,7 @@ pub use functions::Functions;
 pub use host::Host;
 #[cfg(feature = "linked")]
 pub use host::register_linked;
+pub use node_folder::{EmbeddedStub, STEM_BYTES_MAX};
 pub use outcome::Outcome;
 pub use own_node::OwnNode;
 pub use replica::{Replica, ReplicaReader, ReplicaVersion};

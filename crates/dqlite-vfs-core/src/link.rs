@@ -9,6 +9,7 @@ mod connect;
 mod early;
 mod idle;
 mod line;
+mod node_run;
 mod replica;
 mod trail;
 mod turns;
@@ -32,6 +33,7 @@ use connect::is_another_leaders;
 use early::Forecast;
 use line::Line;
 pub use line::Probe;
+use node_run::NodeRun;
 use replica::OwnPages;
 use turns::Turns;
 use wait::WaitConnection;
@@ -82,6 +84,7 @@ pub struct Link {
     /// One of the two names that the target may stand for.
     database: String,
     cluster: Cluster,
+    run: NodeRun,
     line: Line,
     waits: Option<WaitConnection>,
     version: Option<Version>,
@@ -127,6 +130,7 @@ impl Link {
             // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
             target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
             cluster: cluster.with_brief_check(),
+            run: NodeRun::of(target),
             database: target.database.clone(),
             line: Line::new(pid),
             waits: None,

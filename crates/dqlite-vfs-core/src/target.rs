@@ -13,9 +13,9 @@ use dqlite_wire::Cluster;
 use percent_encoding::percent_decode_str;
 
 use crate::certificate::Certificate;
-use crate::host;
 use crate::stub::{self, SCHEME};
 use crate::trouble::code;
+use crate::{host, local_access};
 
 const EMBEDDED: &str = "@..";
 
@@ -88,10 +88,11 @@ impl Target {
     /// The way to the cluster, and whether it allows only reads.
     pub fn cluster(&self) -> Result<(Cluster, bool), String> {
         if let Some(directory) = &self.directory {
-            let host = host::get().ok_or(
-                "only a program that embeds the node opens this stub: use dqlite-node sql --data, or a stub with addresses",
-            )?;
-            return Ok(((host.cluster_of)(directory)?, false));
+            let cluster = match host::get() {
+                Some(host) => (host.cluster_of)(directory)?,
+                None => local_access::cluster(directory).map_err(|error| error.to_string())?,
+            };
+            return Ok((cluster, false));
         }
         let (connector, only_reads) = self.certificate.clone().or_environment().connector()?;
         Ok((Cluster::new(connector, &self.servers), only_reads))

@@ -13,7 +13,7 @@ use crate::file::MainFile;
 use crate::journal::Journal;
 use crate::target::Target;
 use crate::trouble;
-use crate::{host, marker, names, sqlite, stub};
+use crate::{host, marker, names, node_folder, sqlite, stub};
 
 mod below;
 mod methods;
@@ -164,6 +164,7 @@ unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
 /// What a main file stands for; `None` if it is an ordinary one.
 fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
     let path = path_of(name);
+    node_folder::prepare(path).map_err(|trouble| trouble.text)?;
     if host::get().is_some() {
         // The program has not asked for other stubs: a file of its users must not make it dial.
         if let Some(content) = stub::read(path)
@@ -178,8 +179,12 @@ fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
         return Target::parse(&String::from_utf8_lossy(name), Path::new("")).map(Some);
     } else if let Some(content) = stub::read(path) {
         // Before the cluster is asked: programs take its absence for a damaged file.
-        marker::note_stub(path, &content);
-        return Target::parse(&stub::decode(&content), path.parent().unwrap_or(path)).map(Some);
+        let target = Target::parse(&stub::decode(&content), path.parent().unwrap_or(path));
+        match &target {
+            Ok(Target { directory: Some(_), .. }) => _ = marker::record(path, &content),
+            _ => marker::note_stub(path, &content),
+        }
+        return target.map(Some);
     }
     marker::check_local(path)?;
     // Its journal would be taken for one of ours.
@@ -263,7 +268,9 @@ unsafe extern "C" fn full_pathname(
     }
     let _must_not_reach_c = catch_unwind(|| marker::note_link(path_of(text)));
     // SAFETY: as SQLite called.
-    unsafe { below::full_pathname(vfs, name, room, out) }
+    let code = unsafe { below::full_pathname(vfs, name, room, out) };
+    let advice = (code & 0xff != ffi::SQLITE_OK).then(|| node_folder::explain_denial(path_of(text)));
+    advice.flatten().map_or(code, |advice| refuse(text, advice))
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! New readers go on while a transaction from before the request is open, since that transaction may need them.
 //! Clients that send SQL are not held up. A leader's own removal or demotion counts as a planned transfer. A leader that hands
 //! over because of its disk does not wait: there the transactions may never finish.
+//!
+//! A node that stops while it leads drains in the same way, and never resumes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,18 +81,22 @@ pub(super) enum Drain {
     Transferring {
         until: Time,
     },
+    /// The thread that stops the node polls, and has the time limit.
+    Stopping {
+        admits_readers: bool,
+    },
 }
 
 impl Drain {
     pub fn poll_timeout(&self) -> Option<Time> {
         match self {
-            Self::None => None,
+            Self::None | Self::Stopping { .. } => None,
             Self::Waiting { check: at, .. } | Self::Transferring { until: at } => Some(*at),
         }
     }
 
     pub fn is_waiting(&self) -> bool {
-        matches!(self, Self::Waiting { .. })
+        matches!(self, Self::Waiting { .. } | Self::Stopping { .. })
     }
 
     /// Whether the request has to wait: it begins a program's transaction.
@@ -99,8 +105,11 @@ impl Drain {
         match (self, access) {
             (Self::None, _)
             | (_, Access::Upgrade)
-            | (Self::Waiting { admits_readers: true, .. }, Access::Read) => false,
-            (Self::Waiting { .. } | Self::Transferring { .. }, _) => true,
+            | (
+                Self::Waiting { admits_readers: true, .. } | Self::Stopping { admits_readers: true },
+                Access::Read,
+            ) => false,
+            (Self::Waiting { .. } | Self::Transferring { .. } | Self::Stopping { .. }, _) => true,
         }
     }
 
@@ -127,9 +136,21 @@ impl Drain {
                     None => Self::transferring(node),
                 };
             }
-            Self::None | Self::Transferring { .. } => {}
+            Self::None | Self::Transferring { .. } | Self::Stopping { .. } => {}
         }
         self.is_waiting()
+    }
+
+    /// Holds new transactions until the node stops. Returns whether open ones are still worth waiting for.
+    pub fn defers_stop(&mut self, clients: &BTreeMap<ConnectionId, Client>, node: &Context<'_>) -> bool {
+        if !node.replica.is_ready() {
+            return false;
+        }
+        let is_busy = |with_late_readers| {
+            programs_busy_until(node.now.after(DRAIN_MAX), with_late_readers, clients, node).is_some()
+        };
+        *self = Self::Stopping { admits_readers: is_busy(false) };
+        is_busy(true)
     }
 
     /// Checks whether the transactions or the transfer have ended.
@@ -139,7 +160,7 @@ impl Drain {
         node: &Context<'_>,
     ) -> Option<DrainStep> {
         match self {
-            Self::None => None,
+            Self::None | Self::Stopping { .. } => None,
             Self::Waiting { requests, admits_readers, check, until } => {
                 let early = programs_busy_until(*until, false, clients, node);
                 let busy = early.or_else(|| programs_busy_until(*until, true, clients, node));

@@ -21,6 +21,8 @@ pub struct DirectorySpace {
     pub free: Option<u64>,
     /// Bytes of the files in the data directory.
     pub used: Option<u64>,
+    /// The directory has the folder of programs that embed the node.
+    pub is_embedded: bool,
 }
 
 /// What a report is made of.
@@ -119,6 +121,7 @@ impl NodeReport<'_> {
             report.add(item::CLUSTER_ORIGIN, own.origin.name().to_owned());
             report.add(item::CLUSTER_RECORD, own.clone());
         }
+        report.add(item::EMBEDDED, space.is_embedded.then_some(true));
         report.add(item::DIRECTORY_BYTES, space.used);
         report.add(item::FREE_BYTES, space.free);
         let Expiry { certificate, ca, renew_by } = stats.dates.expiry;

@@ -172,6 +172,10 @@ impl Clients {
         self.drain.defers(transfer, &self.connected, node)
     }
 
+    pub fn defers_stop(&mut self, node: &Context<'_>) -> bool {
+        self.drain.defers_stop(&self.connected, node)
+    }
+
     pub fn advance_drain(&mut self, node: &Context<'_>) -> Option<DrainStep> {
         self.drain.advance(&self.connected, node)
     }

@@ -32,6 +32,9 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// are remembered.
 const ASKED_MAX: usize = 8;
 
+/// How long a call of another cluster counts as a problem: several times the longest pause between its dials.
+const CALL_MEMORY: Duration = Duration::from_secs(30);
+
 /// What the directory knows of its cluster beside the log.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterFiles {
@@ -58,6 +61,8 @@ pub(super) struct ClusterAdmission {
     confirmed: VecDeque<NodeId>,
     /// The peers about which the members were asked in the last interval.
     asked: Vec<(NodeId, Time)>,
+    /// The last refused peer of another cluster: its address, its cluster and the time.
+    foreign_call: Option<(String, ClusterId, Time)>,
 }
 
 impl ClusterAdmission {
@@ -84,6 +89,19 @@ impl ClusterAdmission {
 
     pub fn relation(&self, theirs: Option<&ClusterIdentity>, id: NodeId, node: NodeStatus<'_>) -> Relation {
         ClusterIdentity::relation((self.identity(), node.config.id()), (theirs, id))
+    }
+
+    /// The evidence that this node has founded a cluster at the address of another one's member, as after the loss of its
+    /// disk. A restore or a recovery does that on purpose.
+    pub fn former_cluster(&self, consensus: &Consensus, now: Time) -> Option<String> {
+        let (address, cluster, at) = self.foreign_call.as_ref()?;
+        let is_alone = consensus.configuration().servers.len() == 1 && !self.identity()?.replaces_another();
+        (is_alone && now.since(*at) < CALL_MEMORY).then(|| {
+            format!(
+                "{address} of cluster {cluster} takes it for a member. If it has lost its data, stop it, move its \
+                 directory away, and start it with the option peers"
+            )
+        })
     }
 
     /// Whether messages of peers can no longer change the identity.
@@ -143,6 +161,7 @@ impl ClusterAdmission {
         match PeerAdmission::of((own, node.config.id()), (theirs, id), node.consensus.is_only_voter()) {
             PeerAdmission::Never => {
                 let other = theirs.map_or(cluster, |theirs| theirs.id);
+                self.foreign_call = Some((address.to_owned(), other, node.now));
                 Err(format!(
                     "node {id} at {address} belongs to another cluster: to {other}, and this node to {cluster}"
                 ))

@@ -88,6 +88,10 @@ impl Peers {
         self.admission.identity()
     }
 
+    pub fn former_cluster(&self, consensus: &crate::consensus::Consensus, now: Time) -> Option<String> {
+        self.admission.former_cluster(consensus, now)
+    }
+
     pub fn set_cluster_files(&mut self, files: &ClusterFiles, founds: bool, node: NodeStatus<'_>) {
         self.admission = ClusterAdmission::new(files, founds, node);
     }

@@ -59,6 +59,11 @@ impl Core {
         self.run_until_idle(now);
     }
 
+    /// Programs begin no further transactions at this leader. Returns whether the stop should wait for open ones.
+    pub fn defers_stop(&mut self, now: Time) -> bool {
+        self.with_clients(now, |clients, node| clients.defers_stop(node))
+    }
+
     /// No further transaction enters the log through this node. It still replicates, and streams its log to archivers.
     pub fn end_writes(&mut self) {
         self.replica.end_writes();

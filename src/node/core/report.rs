@@ -133,6 +133,9 @@ impl Core {
         found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
         found.extend(self.consensus.other_leader(now).map(|text| ProblemKind::OtherLeader.with(text)));
         found.extend(self.replica.quarantine().describe().map(|text| ProblemKind::Damaged.with(text)));
+        found.extend(
+            self.peers.former_cluster(&self.consensus, now).map(|text| ProblemKind::OtherLeader.with(text)),
+        );
         found.extend(self.readiness(now).check(listed).err());
         found
     }

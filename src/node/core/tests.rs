@@ -223,7 +223,7 @@ impl World {
                 Effect::Handover(step) => self.handover.push(step),
                 Effect::Drop(garbage) => self.garbage.push(garbage),
                 Effect::MeasureSpace { conn, .. } => {
-                    let space = DirectorySpace { free: Some(5), used: Some(6) };
+                    let space = DirectorySpace { free: Some(5), used: Some(6), is_embedded: false };
                     self.core.handle_space(conn, space, self.core.health(None, self.now), self.now);
                 }
                 Effect::Close { conn } => {

@@ -1,17 +1,15 @@
 //! The command's side of local access. Each error says what the user can do.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dqlite_access::caller;
 use dqlite_cluster::names::ACCESS;
-use rustix::io::{Errno, ioctl_fionbio, retry_on_intr};
 
 use super::file::{AccessFile, open_regular};
-use super::message::AccessAnswer;
 use super::stored_members;
 use crate::format::names::{FileName, LOCK, METADATA};
 use crate::platform;
@@ -19,8 +17,6 @@ use crate::platform;
 /// Limits of the search below a directory without a node: its levels, and the entries read of each directory.
 const SEARCH_DEPTH: usize = 2;
 const SEARCH_ENTRIES_MAX: usize = 256;
-
-const RIGHTS_HINT: &str = "run the command as root or as the node's user";
 
 /// The node that runs in a data directory. Each connection reads the access file anew, so the host may restart.
 pub struct LocalNode {
@@ -34,8 +30,9 @@ impl LocalNode {
     /// # Errors
     /// No node with local access runs there, or it refuses.
     pub fn find(directory: &Path, timeout: Duration) -> io::Result<Self> {
-        let (socket, file) = open(directory)?.ok_or_else(|| io::Error::other(explain_absence(directory)))?;
-        request(socket, &file, "", timeout)?;
+        let (socket, file) =
+            caller::open(directory)?.ok_or_else(|| io::Error::other(explain_absence(directory)))?;
+        caller::request(socket, &file, "", timeout)?;
         Ok(Self { directory: directory.to_owned(), address: file.address })
     }
 
@@ -62,84 +59,10 @@ impl LocalNode {
     /// # Errors
     /// The node has stopped, refuses, or cannot reach the member.
     pub fn connect(&self, address: &str, timeout: Duration) -> io::Result<OwnedFd> {
-        let stopped = || io::Error::other(format!("the node in {} is not running", self.directory.display()));
-        let (socket, file) = open(&self.directory)?.ok_or_else(stopped)?;
-        let is_own = address == self.address || address == file.address;
-        request(socket, &file, if is_own { "" } else { address }, timeout)
+        let connected = caller::connect(&self.directory, &self.address, address, timeout)?;
+        platform::adopt_socket(connected.as_fd())?;
+        Ok(connected)
     }
-}
-
-/// Connects to the access socket, and checks that it may have the token. `None` if there is no such socket.
-fn open(directory: &Path) -> io::Result<Option<(UnixStream, AccessFile)>> {
-    let place = directory.display();
-    let failed = |what: &str, error: io::Error| match error.kind() {
-        // A power failure may leave the file without its bytes.
-        ErrorKind::NotFound
-        | ErrorKind::NotADirectory
-        | ErrorKind::ConnectionRefused
-        | ErrorKind::InvalidData => Ok(None),
-        ErrorKind::PermissionDenied => {
-            Err(io::Error::other(format!("no permission to {what} {place}/{ACCESS}: {RIGHTS_HINT}")))
-        }
-        _ => Err(io::Error::other(format!("cannot {what} {place}/{ACCESS}: {error}"))),
-    };
-    let (file, owner) = match AccessFile::read(directory) {
-        Ok(found) => found,
-        Err(error) => return failed("read", error),
-    };
-    // Without blocking: the queue of a frozen node may be full.
-    let address = platform::local_address(file.socket.as_bytes());
-    let socket = match address.and_then(|address| mio::net::UnixStream::connect_addr(&address)) {
-        Ok(socket) => UnixStream::from(OwnedFd::from(socket)),
-        Err(error) => return failed("connect to the socket in", error),
-    };
-    // After a crash any user can bind the name.
-    let user = platform::peer_user(socket.as_fd())?;
-    if user != owner {
-        return Err(io::Error::other(format!(
-            "{place}/{ACCESS} belongs to user {owner}, but its socket to user {user}: restart the node, or if this is a \
-             copy, name the original"
-        )));
-    }
-    if !file.belongs_to(directory)? {
-        return Err(io::Error::other(format!(
-            "{place} is a copy of a running node's directory: name the original, or read the copy with dqlite-node export"
-        )));
-    }
-    Ok(Some((socket, file)))
-}
-
-fn request(socket: UnixStream, file: &AccessFile, address: &str, timeout: Duration) -> io::Result<OwnedFd> {
-    let request = file.token.request(address).ok_or_else(|| io::Error::other("the address is too long"))?;
-    // A new socket takes all of it. The node may have refused already; then its answer says why.
-    let _ = platform::send(socket.as_fd(), &request);
-    // macOS sets no option on a connection that has ended, where nothing needs to wait.
-    socket.set_nonblocking(socket.set_read_timeout(Some(timeout)).is_err())?;
-    let (byte, passed) = match retry_on_intr(|| platform::receive_descriptor(socket.as_fd())) {
-        Err(Errno::AGAIN) => return Err(io::Error::new(ErrorKind::TimedOut, "no answer in time")),
-        received => received?,
-    };
-    let connected = match byte.and_then(AccessAnswer::decode) {
-        Some(AccessAnswer::Served) => Ok(socket.into()),
-        Some(AccessAnswer::Passed) => passed.ok_or(
-            "the connection did not arrive from the local node: check the limit for open files, and AppArmor or SELinux",
-        ),
-        Some(AccessAnswer::WrongUser) => {
-            return Err(io::Error::other(format!("the local node refuses this user: {RIGHTS_HINT}")));
-        }
-        Some(AccessAnswer::WrongToken) => Err("the local node refuses the token: restart it to get a new one"),
-        Some(AccessAnswer::NotAMember) => Err("the local node knows no member with this address"),
-        Some(AccessAnswer::Unreachable) => Err("the local node cannot connect to it"),
-        Some(AccessAnswer::Busy) => {
-            let text = "the local node is stopping, or has too many connection attempts";
-            return Err(io::Error::new(ErrorKind::ResourceBusy, text));
-        }
-        None => Err("the local node has closed the connection"),
-    };
-    let connected = connected.map_err(io::Error::other)?;
-    ioctl_fionbio(&connected, false)?;
-    platform::adopt_socket(connected.as_fd())?;
-    Ok(connected)
 }
 
 /// Why a directory has no access socket. This never takes the lock, which would make a starting node fail.

@@ -5,20 +5,22 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
 use std::time::Duration;
 
+use dqlite_access::platform::peer_user;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, recv};
+use rustix::net::{AddressFamily, RecvFlags, listen, recv};
 
 use super::dialer::{AccessDialer, KnownMembers};
 use super::file::AccessFile;
 use super::message::{AccessAnswer, AccessToken, REQUEST_BYTES_MAX};
 use crate::base::Time;
-use crate::platform;
-use crate::runtime::net::listener::Listener;
+use crate::platform::{self, SocketFile};
+use crate::runtime::net::listener::{BACKLOG, Listener};
 use crate::runtime::net::{ACCEPT_RETRY, Acceptor, Stream};
 
 /// Callers without a complete request. One more replaces the oldest: a command sends its request at once.
@@ -32,6 +34,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
 /// The listening socket, and the callers that have not shown the token yet.
 pub struct AccessListener {
     acceptor: Acceptor,
+    /// Listens at the socket file, if there is one.
+    file_socket: Option<OwnedFd>,
     /// Stands for all these sockets in the poll.
     poll_token: Token,
     token: AccessToken,
@@ -55,7 +59,17 @@ impl AccessListener {
         registry.register(acceptor.source(), poll_token, Interest::READABLE)?;
         let (token, user) = (file.token.clone(), rustix::process::geteuid().as_raw());
         let waiting = VecDeque::with_capacity(WAITING_MAX);
-        Ok(Self { acceptor, poll_token, token, user, dialer, waiting, accept_again: None })
+        Ok(Self { acceptor, file_socket: None, poll_token, token, user, dialer, waiting, accept_again: None })
+    }
+
+    /// Also listens at a socket file, with the same checks of callers.
+    pub(super) fn bind_file(&mut self, path: &Path, registry: &Registry) -> io::Result<SocketFile> {
+        let socket = platform::stream_socket(AddressFamily::UNIX)?;
+        let file = SocketFile::bind(socket.as_fd(), path)?;
+        listen(&socket, BACKLOG)?;
+        registry.register(&mut SourceFd(&socket.as_raw_fd()), self.poll_token, Interest::READABLE)?;
+        self.file_socket = Some(socket);
+        Ok(file)
     }
 
     /// When [`Self::serve`] is due without an event of the poll.
@@ -86,14 +100,14 @@ impl AccessListener {
             return admitted;
         }
         for _ in 0..ACCEPTS_PER_TURN {
-            let caller = match self.acceptor.accept_any() {
+            let caller = match self.accept() {
                 Ok(Some(caller)) => caller,
                 ended => {
                     self.accept_again = ended.is_err().then(|| now.after(ACCEPT_RETRY));
                     return admitted;
                 }
             };
-            if !platform::peer_user(caller.fd()).is_ok_and(|user| user == 0 || user == self.user) {
+            if !peer_user(caller.fd()).is_ok_and(|user| user == 0 || user == self.user) {
                 AccessAnswer::WrongUser.send(caller.fd());
             } else if let Some(request) = self.read_request(&caller) {
                 admitted.extend(self.answer(caller, request, &members));
@@ -103,6 +117,13 @@ impl AccessListener {
         }
         self.accept_again = Some(now.after(ACCEPT_PAUSE));
         admitted
+    }
+
+    fn accept(&self) -> io::Result<Option<Stream>> {
+        match self.file_socket.as_ref().map(|socket| platform::accept(socket.as_fd())) {
+            None | Some(Err(Errno::AGAIN)) => self.acceptor.accept_any(),
+            Some(accepted) => Ok(Some(Stream::Unix(accepted?.into()))),
+        }
     }
 
     fn wait_for_request(&mut self, caller: Stream, registry: &Registry, now: Time) {

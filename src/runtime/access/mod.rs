@@ -4,25 +4,26 @@
 //! A `client` presents the token and an address. The `listener` checks the caller, and either serves it as a client
 //! of this node, or lets the `dialer` pass it a connection that the host's connect function made.
 //!
-//! No socket file lies in the directory: LXD and Incus copy it, and would fail.
+//! Only the folder of embedding programs also gets a socket file: LXD and Incus copy their directories, and would fail.
 
 mod client;
 mod dialer;
-pub mod file;
 mod listener;
-pub mod message;
-pub mod stored_members;
 
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 
+use dqlite_access::folder;
+pub use dqlite_access::{file, message, stored_members};
+use dqlite_cluster::names::ACCESS;
 use mio::{Registry, Token};
 
 use super::net::connector::Connector;
 use crate::base::lock;
-use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
+use crate::disk::{DirectoryLock, Disk};
+use crate::platform::{self, SocketFile};
 pub use client::{LocalNode, unlocked_writer};
 use dialer::AccessDialer;
 pub use dialer::KnownMembers;
@@ -37,6 +38,7 @@ pub struct LocalAccess {
     directory_lock: Weak<DirectoryLock>,
     /// `None` without a socket.
     offer: Option<(AccessFile, AccessDialer)>,
+    socket_file: Mutex<Option<SocketFile>>,
 }
 
 impl LocalAccess {
@@ -45,10 +47,15 @@ impl LocalAccess {
     pub fn new(path: &Path, disk: &RealDisk, directory_lock: &Arc<DirectoryLock>) -> Self {
         let mut disk = disk.clone();
         if let Ok((stale, _)) = AccessFile::read(path) {
-            crate::platform::remove_stale_access_socket(&stale.socket);
+            platform::remove_stale_access_socket(&stale.socket);
         }
-        AccessFile::remove(&mut disk);
-        Self { disk: Mutex::new(Some(disk)), directory_lock: Arc::downgrade(directory_lock), offer: None }
+        remove_file(&mut disk);
+        Self {
+            disk: Mutex::new(Some(disk)),
+            directory_lock: Arc::downgrade(directory_lock),
+            offer: None,
+            socket_file: Mutex::default(),
+        }
     }
 
     /// Creates the socket for the node with this directory and address. If that fails, the node runs without it.
@@ -58,9 +65,16 @@ impl LocalAccess {
         connector: &Connector,
         (registry, token): (&Registry, Token),
     ) -> Option<AccessListener> {
-        let listening = AccessFile::new(path, address).and_then(|file| {
+        let listening = message::random_hex().and_then(|digits| {
+            let file = AccessFile::new(path, platform::access_socket_name(&digits), address)?;
             let dialer = AccessDialer::new(connector.clone(), std::path::absolute(path)?);
-            let listener = AccessListener::bind(&file, dialer.clone(), registry, token)?;
+            let mut listener = AccessListener::bind(&file, dialer.clone(), registry, token)?;
+            if path.join(folder::NAME).is_dir() {
+                match listener.bind_file(&path.join(folder::SOCKET), registry) {
+                    Ok(bound) => *lock(&self.socket_file) = Some(bound),
+                    Err(error) => log::info!("no local access from other containers: {error}"),
+                }
+            }
             self.offer = Some((file, dialer));
             Ok(listener)
         });
@@ -72,7 +86,7 @@ impl LocalAccess {
     pub fn published(self) -> Self {
         if let (Some((file, _)), Some(_held)) = (&self.offer, self.directory_lock.upgrade())
             && let Some(disk) = lock(&self.disk).as_mut()
-            && let Err(error) = file.write(disk)
+            && let Err(error) = write_file(file, disk)
         {
             warn("file", &error);
         }
@@ -82,12 +96,27 @@ impl LocalAccess {
     /// Deletes the file and prevents further calls of the connect function. Waits a moment for running ones.
     pub fn stop(&self) {
         let Some(mut disk) = lock(&self.disk).take() else { return };
+        lock(&self.socket_file).take();
         if let Some(_held) = self.directory_lock.upgrade() {
-            AccessFile::remove(&mut disk);
+            remove_file(&mut disk);
         }
         if let Some((_, dialer)) = &self.offer {
             dialer.stop();
         }
+    }
+}
+
+/// Creates the file, for its owner alone. It needs no sync: it means nothing once the process has ended.
+fn write_file(content: &AccessFile, disk: &mut RealDisk) -> io::Result<()> {
+    let mut file = disk.create(ACCESS)?;
+    disk.write_at(&mut file, 0, content.encode().as_bytes()).inspect_err(|_| remove_file(disk))
+}
+
+fn remove_file(disk: &mut RealDisk) {
+    if let Err(error) = disk.unlink(ACCESS)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        log::debug!("{ACCESS} was not deleted: {error}");
     }
 }
 

@@ -175,6 +175,8 @@ pub enum Message {
     Stats(Sender<StatsReport>),
     /// The node is about to stop, and must take no more writes.
     EndWrites(Sender<crate::node::LastWrites>),
+    /// The node is about to stop. The reply says whether programs still have transactions.
+    Drain(Sender<bool>),
     Replica(ReplicaRequest),
     Stop,
 }
@@ -388,6 +390,7 @@ impl EventLoop {
             Message::Scrub(query) => self.answer_scrub(query, now),
             // The requester's timeout may have passed.
             Message::Stats(reply) => _ = reply.try_send(self.report()),
+            Message::Drain(reply) => _ = reply.try_send(self.core.defers_stop(now)),
             Message::EndWrites(reply) => self.end_writes(&reply),
             Message::Replica(request) => self.serve_replica(request, now),
             Message::Stop => self.begin_stop(now),

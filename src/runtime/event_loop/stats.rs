@@ -102,7 +102,8 @@ impl EventLoop {
         let measure = move || {
             let used = directory.list().map(|files| files.iter().map(|(_, bytes)| bytes).sum());
             let free = directory.free_bytes().ok().filter(|free| *free < u64::MAX);
-            let space = DirectorySpace { free, used: used.ok() };
+            let is_embedded = directory.open(dqlite_access::folder::LOCK).is_ok();
+            let space = DirectorySpace { free, used: used.ok(), is_embedded };
             handle.deliver(Message::Space(space));
         };
         if let Err(error) = threads::start("dqlite-space", measure) {

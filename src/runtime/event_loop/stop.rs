@@ -26,6 +26,14 @@ impl WriteGate {
         Self(Some(handle))
     }
 
+    /// Holds new transactions of programs for good, and returns whether open ones remain. `None` as for [`Self::close`].
+    #[must_use]
+    pub fn drain(&self, limit: Duration) -> Option<bool> {
+        let (reply, is_busy) = bounded(1);
+        self.0.as_ref()?.mailbox.post(Message::Drain(reply));
+        is_busy.recv_timeout(limit).ok()
+    }
+
     /// Ends the writes for good, and may be repeated. `None` if the node does not answer within `limit`.
     #[must_use]
     pub fn close(&self, limit: Duration) -> Option<LastWrites> {

@@ -11,7 +11,7 @@ use super::address::{AddressError, BindAddress, parse_bind};
 use crate::platform::{self, BoundSocket};
 
 /// Length of the queue of connections to accept, as in C.
-const BACKLOG: i32 = 128;
+pub const BACKLOG: i32 = 128;
 
 /// A bound, close-on-exec, non-blocking socket. Dropping it closes it.
 #[derive(Debug)]

@@ -68,6 +68,9 @@ impl SqlConn {
                 load::load(file, load, self.defensive)
             }
             PagesRequest::Read { pages } => read(file, &pages),
+            PagesRequest::Commit { n_pages: 0, pages, keeps_lock: false, .. } if pages.is_empty() => {
+                file.delete().map_err(commit_failure).and_then(|()| read(file, &[]))
+            }
             PagesRequest::Commit { id, n_pages, pages, images, keeps_lock } => {
                 let commit = if keeps_lock { ClientFile::flush } else { ClientFile::commit };
                 commit(file, id, n_pages, &pages, &images)

@@ -1,43 +1,55 @@
 //! The options of a start.
 
-use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::cell::Cell;
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, ensure};
-use clap::{Args, Command, FromArgMatches};
+use dqlite::admin::LocalNode;
 
 use super::Node;
+use super::folder::{self, TransitionLock};
+use super::supervisor::{ATTACH_TIMEOUT, POLL, Patience};
 use crate::error::{Error, ErrorKind};
+use crate::messages::log;
 use crate::server::Options;
-use crate::settings::Settings;
+use crate::settings::NamedOptions;
+
+/// When a start that waits first logs its reason, and how often it does so again.
+const FIRST_NOTICE: Duration = Duration::from_secs(3);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a start that only attaches, and has no timeout, waits for another process to take over.
+const TAKEOVER_GRACE: Duration = Duration::from_secs(2);
 
 /// The options of a [`Node`], which are those of `dqlite-node`.
 ///
 /// The directory keeps them: an option that a later start leaves out keeps its value, the address included. Give all
 /// processes on a directory the same options, since any of them may be the first. `DQLITE_NODE_*` variables are not read.
+///
+/// A copy of a directory inherits neither the archive nor the address: give them again, or as `off`.
 #[derive(Clone, Debug)]
 #[must_use = "only `start` starts the node"]
 pub struct Builder {
     directory: PathBuf,
-    options: BTreeMap<String, OsString>,
+    options: NamedOptions,
     config: Option<PathBuf>,
-    timeout: Duration,
+    timeout: Option<Duration>,
+    only_attaches: bool,
     cancellation: Cancellation,
 }
 
 impl Builder {
     pub(super) fn new(directory: PathBuf) -> Self {
         let (options, cancellation) = Default::default();
-        Self { directory, options, config: None, timeout: Duration::MAX, cancellation }
+        Self { directory, options, config: None, timeout: None, only_attaches: false, cancellation }
     }
 
     /// The `HOST:PORT` at which other nodes and clients reach this node. Unless it is a loopback address, it needs
-    /// [`tls`](Self::tls). A node that never had an address opens no port.
+    /// [`tls`](Self::tls). A node that never had an address opens no port, and `off` takes it back.
     pub fn address(self, address: impl Into<String>) -> Self {
         self.set("address", address.into())
     }
@@ -90,9 +102,16 @@ impl Builder {
         self.set(name, value.to_string())
     }
 
+    /// Makes a handle that never creates a cluster, runs the node or takes over, as for scripts and cron jobs. If no process
+    /// runs the node, the start fails with [`ErrorKind::Unavailable`]; with a [`timeout`](Self::timeout) it waits for one.
+    pub fn attach_only(mut self, only_attaches: bool) -> Self {
+        self.only_attaches = only_attaches;
+        self
+    }
+
     /// Limits how long [`start`](Self::start) waits; there is no limit by default. Giving up takes up to a second more.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = Some(timeout);
         self
     }
 
@@ -105,49 +124,73 @@ impl Builder {
     /// Starts the node, or attaches to the one that runs in the directory. Blocks until it is a member of a cluster, which
     /// may have no leader yet: see [`Node::wait_until_ready`].
     pub fn start(self) -> Result<Node, Error> {
-        let begun = Instant::now();
-        let options = self.parse().map_err(|error| Error::new(ErrorKind::InvalidOption, error))?;
-        Node::start(&self.directory, options, &|reason| {
+        let (begun, notice) = (Instant::now(), Cell::new(FIRST_NOTICE));
+        let started = self.start_with(&|awaited| {
+            let reason = awaited.unwrap_or("it is still starting");
             if self.cancellation.is_cancelled() {
                 return Err(Error::new(
                     ErrorKind::Cancelled,
                     format_args!("the start was cancelled: {reason}"),
                 ));
             }
-            if begun.elapsed() >= self.timeout {
-                let text = format!("the node has not started within {:?}: {reason}", self.timeout);
+            if let Some(limit) = self.timeout.filter(|limit| begun.elapsed() >= *limit) {
+                let text = format!("the node has not started within {limit:?}: {reason}");
                 return Err(Error::new(ErrorKind::TimedOut, text));
             }
+            if awaited.is_some() && begun.elapsed() >= notice.get() {
+                notice.set(begun.elapsed() + NOTICE_INTERVAL);
+                log::warn(format_args!("the start in {} is waiting: {reason}", self.directory.display()));
+            }
             Ok(())
-        })
+        });
+        started.map_err(|error| Error::new(error.kind(), self.options.respell(&error.to_string())))
     }
 
     fn set(mut self, name: &str, value: impl Into<OsString>) -> Self {
-        self.options.insert(name.to_owned(), value.into());
+        self.options.set(name, value.into());
         self
     }
 
-    /// Uses the parser of the command line, so that both accept the same values.
-    fn parse(&self) -> anyhow::Result<Options> {
-        let known = Settings::keys();
-        for name in self.options.keys() {
-            ensure!(known.contains(name), "one of the options {} expected, found {name:?}", known.join(", "));
-            ensure!(name != "data", "data: the directory is the argument of Node::builder");
+    fn start_with(&self, patience: Patience<'_>) -> Result<Node, Error> {
+        let mut options = self.parse().map_err(|error| Error::new(ErrorKind::InvalidOption, error))?;
+        patience(Some("it had not begun"))?;
+        dqlite::admin::leave_log_to_program();
+        if self.only_attaches {
+            self.wait_for_other_process(patience)?;
         }
-        let arguments = self
-            .options
-            .iter()
-            .map(|(name, value)| OsString::from_iter([OsStr::new(&format!("--{name}=")), value]));
-        let matches =
-            Settings::augment_args(Command::new("").no_binary_name(true)).try_get_matches_from(arguments);
-        let settings = matches.and_then(|matches| Settings::from_arg_matches(&matches)).map_err(|error| {
-            // Further paragraphs explain the command line.
-            let text = error.to_string();
-            let lines =
-                text.trim_start_matches("error: ").lines().map(str::trim).take_while(|line| !line.is_empty());
-            anyhow!(lines.collect::<Vec<_>>().join(" "))
-        })?;
-        Options::embedded(settings, self.config.as_deref())
+        let directory =
+            folder::prepare(&self.directory).map_err(|error| Error::of(&error, ErrorKind::Directory))?;
+        options.set_directory(directory.clone());
+        Node::start(directory, (!self.only_attaches).then_some(options), patience)
+    }
+
+    fn parse(&self) -> anyhow::Result<Options> {
+        let settings = self.options.parse()?;
+        if self.options.has("peers") && settings.peers.is_empty() {
+            log::warn("the list of peers is blank, so an empty directory gets a cluster of its own");
+        }
+        let options = Options::embedded(settings, self.config.as_deref())?;
+        if !self.only_attaches {
+            options.check_files()?;
+        }
+        Ok(options)
+    }
+
+    /// Creates nothing meanwhile, not even the directory.
+    fn wait_for_other_process(&self, patience: Patience<'_>) -> Result<(), Error> {
+        let mut last_seen = Instant::now();
+        while let Err(error) = LocalNode::find(&self.directory, ATTACH_TIMEOUT) {
+            let reason = format!("this start only attaches, and finds no node: {error}");
+            let is_starting = matches!(TransitionLock::try_take(&self.directory), Ok(None));
+            if is_starting || error.kind() == std::io::ErrorKind::TimedOut {
+                last_seen = Instant::now();
+            } else if self.timeout.is_none() && last_seen.elapsed() >= TAKEOVER_GRACE {
+                return Err(Error::new(ErrorKind::Unavailable, reason));
+            }
+            patience(Some(&reason))?;
+            dqlite_wire::pause(POLL);
+        }
+        Ok(())
     }
 }
 

@@ -11,20 +11,11 @@ use std::sync::Arc;
 use dqlite::admin::{CommitMark, LocalReplica};
 use twox_hash::XxHash3_64;
 
-use crate::directory::EMBED;
 use crate::files;
 use crate::messages::log;
 
 /// More than the longest mark.
 const BYTES_MAX: u64 = 128;
-
-/// Makes the directory's node keep a mark, whichever process runs it.
-pub fn request(data: &Path) -> io::Result<()> {
-    match File::create_new(path(data)) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        _ => Ok(()),
-    }
-}
 
 /// Stores the marks of one run of a node.
 pub struct MarkKeeper {
@@ -56,7 +47,7 @@ impl MarkKeeper {
 }
 
 fn path(data: &Path) -> PathBuf {
-    data.join(EMBED).join("committed")
+    data.join(dqlite_access::folder::COMMIT_MARK)
 }
 
 /// With a checksum: a wrong index would commit entries that the cluster may have dropped.

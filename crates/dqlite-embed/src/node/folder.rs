@@ -1,20 +1,15 @@
 //! The subdirectory of embedding programs: a stub for each database, and the lock for starts and stops.
 
-use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::unix::fs::{MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
-use twox_hash::XxHash3_64;
+use anyhow::Context;
+use dqlite_vfs_core::{EmbeddedStub, STEM_BYTES_MAX, check_embedded_stub};
 
-use super::commit_mark;
 use crate::directory::{self, Content, EMBED, LOCK};
 use crate::error::{Error, ErrorKind};
-use crate::{files, platform};
-
-/// Limit for an escaped name: file systems take 255 bytes, and the VFS adds a suffix for its marker.
-const NAME_BYTES_MAX: usize = 240;
 
 /// Creates what is missing, and returns the data directory as SQLite resolves it.
 pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
@@ -40,17 +35,11 @@ pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
     Ok(data)
 }
 
-/// The path of a database's stub, which is written if it is missing.
-pub fn stub(data: &Path, name: &str, options: &str) -> Result<PathBuf, Error> {
-    // Capitals too: some file systems ignore case.
-    let escape = |byte: u8| match byte {
-        b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
-        _ => format!("%{byte:02x}"),
-    };
-    let escaped: String = name.bytes().map(escape).collect();
-    if escaped.len() > NAME_BYTES_MAX {
+pub fn check_name(name: &str) -> Result<(), Error> {
+    let escaped = dqlite_access::folder::stem_of(name);
+    if escaped.len() > STEM_BYTES_MAX {
         let text = format!(
-            "a database name of at most {NAME_BYTES_MAX} bytes expected, found {} with escapes",
+            "a database name of at most {STEM_BYTES_MAX} bytes expected, found {} with escapes",
             escaped.len()
         );
         return Err(Error::new(ErrorKind::InvalidName, text));
@@ -59,40 +48,15 @@ pub fn stub(data: &Path, name: &str, options: &str) -> Result<PathBuf, Error> {
         let text = format!("a database name without a special meaning to SQLite expected, found {name:?}");
         return Err(Error::new(ErrorKind::InvalidName, text));
     }
-    // Bindings that take the path as a URL would decode a percent sign.
-    let (mut stem, mut text) = (escaped.replace('%', "="), format!("dqlite://@../{escaped}\n"));
-    if !options.is_empty() {
-        text = format!("dqlite://@../{escaped}?{options}\n");
-        // No escaped name has a dot.
-        let suffix = format!(".{:016x}", XxHash3_64::oneshot(text.as_bytes()));
-        stem.truncate(NAME_BYTES_MAX - suffix.len());
-        stem.push_str(&suffix);
-    }
-    let needs_mark = dqlite_vfs_core::check_embedded_stub(&text)
-        .map_err(|text| Error::new(ErrorKind::InvalidOption, text))?;
-    let path = data.join(EMBED).join(stem + ".db");
-    write_stub(&path, &text)
-        .and_then(|()| if needs_mark { Ok(commit_mark::request(data)?) } else { Ok(()) })
-        .map_err(|error| Error::new(ErrorKind::Directory, format_args!("{}: {error}", path.display())))?;
-    Ok(path)
+    Ok(())
 }
 
-fn write_stub(path: &Path, text: &str) -> anyhow::Result<()> {
-    if let Some(bytes) = path.metadata().ok().map(|found| found.len()).filter(|bytes| *bytes > 0) {
-        ensure!(
-            bytes == text.len() as u64 && fs::read(path)? == text.as_bytes(),
-            "the database's stub expected, found another file: move it away; dqlite-node load imports SQLite files"
-        );
-        return Ok(());
-    }
-    // Several processes may do this at once.
-    let mut file = tempfile::NamedTempFile::new_in(files::parent(path))?;
-    file.write_all(text.as_bytes())?;
-    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
-    // Before the rename: else a crash can leave the name with other bytes.
-    platform::sync(file.as_file())?;
-    file.persist(path)?;
-    Ok(())
+/// The path of a database's stub, which is written if it is missing.
+pub fn stub(data: &Path, name: &str, options: &str) -> Result<PathBuf, Error> {
+    check_name(name)?;
+    let stub = EmbeddedStub::new(name, options);
+    check_embedded_stub(&stub.text()).map_err(|text| Error::new(ErrorKind::InvalidOption, text))?;
+    stub.write(data).map_err(|error| Error::new(ErrorKind::Directory, error))
 }
 
 /// Held while a node starts or stops, and to look whether one runs. The library's lock comes too late in a start to keep
@@ -103,7 +67,7 @@ pub struct TransitionLock {
 
 impl TransitionLock {
     pub fn path(data: &Path) -> PathBuf {
-        data.join(EMBED).join("lock")
+        data.join(dqlite_access::folder::LOCK)
     }
 
     /// `None` while another handle has it. The file is not created, so a deleted directory gets no new cluster.

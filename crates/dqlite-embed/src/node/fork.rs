@@ -2,6 +2,7 @@
 //!
 //! A child has copies of all descriptors, but none of the threads. If it kept the locks and the listening sockets, no
 //! process could take over while it lives. If it kept accepted connections, clients would not see the node's end.
+//! If it kept dialled ones, the leader would not see the parent's end.
 //! A mutex that one of those threads had would stay locked, so the forking thread takes all that the child may need.
 #![expect(unsafe_code, reason = "the standard library has no fork handlers")]
 
@@ -22,6 +23,7 @@ use rustix::net::{SocketAddrUnix, SocketType, getsockname, sockopt};
 use rustix::process::{Resource, getrlimit};
 
 use super::folder::TransitionLock;
+use crate::connect::sockets;
 use crate::directory::LOCK;
 use crate::platform;
 
@@ -161,7 +163,7 @@ extern "C" fn in_child() {
 fn give_up(fd: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io::Result<()> {
     let found = fstat(fd)?;
     let substitute = if FileType::from_raw_mode(found.st_mode) == FileType::Socket {
-        is_of_node(fd, handles)?.then_some(c"/dev/null")
+        (sockets::is_recorded(fd) || is_of_node(fd, handles)?).then_some(c"/dev/null")
     } else {
         // The same file without the lock: the program may have opened the directory itself.
         let mut locked = handles.iter().flat_map(|it| &it.locked).map(CString::as_c_str);

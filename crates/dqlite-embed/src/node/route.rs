@@ -24,8 +24,10 @@ pub fn register() -> Result<(), String> {
     })
 }
 
+#[derive(Clone)]
 pub struct Route {
-    connector: Arc<dyn Connector>,
+    directory: PathBuf,
+    dial_limit: Duration,
     own: String,
     /// Further members to ask for the leader.
     others: Vec<String>,
@@ -43,29 +45,43 @@ impl Route {
         }
         members.sort_by_key(|it| it.role);
         let others = members.into_iter().map(|it| it.address).filter(|it| *it != own).collect();
-        let node = ThroughNode(LocalNode::at(directory, &own));
-        Self { connector: Arc::new(Dialer { node, directory: directory.to_owned() }), own, others }
+        Self { directory: directory.to_owned(), dial_limit: Duration::MAX, own, others }
+    }
+
+    /// The same route, on which a machine that is switched off costs only this time.
+    pub fn with_dial_limit(&self, dial_limit: Duration) -> Self {
+        Self { dial_limit, ..self.clone() }
+    }
+
+    pub fn own_address(&self) -> &str {
+        &self.own
+    }
+
+    fn connector(&self) -> Arc<dyn Connector> {
+        let node = ThroughNode(LocalNode::at(&self.directory, &self.own));
+        Arc::new(Dialer { node, directory: self.directory.clone(), limit: self.dial_limit })
     }
 
     pub fn cluster(&self) -> Cluster {
         let servers = [std::slice::from_ref(&self.own), &self.others].concat();
-        Cluster::new(Arc::clone(&self.connector), &servers).with_brief_check()
+        Cluster::new(self.connector(), &servers).with_brief_check()
     }
 
     /// A connection to the directory's node, which fails after `limit`.
     pub fn own(&self, limit: Duration) -> Result<Connection, Error> {
-        Connection::connect(&self.connector, &self.own, Instant::now() + limit)
+        Connection::connect(&self.connector(), &self.own, Instant::now() + limit)
     }
 }
 
 struct Dialer {
     node: ThroughNode,
+    limit: Duration,
     directory: PathBuf,
 }
 
 impl Connector for Dialer {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        self.node.connect(address, timeout).map_err(|error| {
+        self.node.connect(address, timeout.min(self.limit)).map_err(|error| {
             // Without a handle this process starts no node again. This kind ends the search for a leader at once.
             if fork::has_handle(&self.directory) {
                 error

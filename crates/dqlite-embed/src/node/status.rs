@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use dqlite_archive::ownership::shell_word;
 use dqlite_protocol::health::Problem;
-use dqlite_protocol::report::{Report, check, item};
+use dqlite_protocol::report::{Report, item};
+use dqlite_server::health;
 use dqlite_wire::{Connection, Error, Server};
 
 use super::route::Route;
-use crate::archive::ArchiveState;
 
 /// The least and the longest time for the answers of the own node.
 const ANSWER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -64,14 +64,23 @@ pub(super) fn unready(route: &Route, limit: Duration) -> Result<Option<String>, 
 }
 
 pub(super) fn health(route: &Route, directory: &Path) -> Result<Health, Error> {
-    // Only the probe finds the hanging disk of a node that is idle or alone. As for `/readyz`, a later call has its result.
-    let own = route.own(ANSWER_TIMEOUTS.1)?.checked_report(check::DISK)?;
-    let mut problems: Vec<_> = own.health().own.iter().map(|it| format!("this node {it}")).collect();
-    match route.cluster().leader(LEADER_TIMEOUT).and_then(|it| findings_of_leader(it, &own, directory)) {
-        Ok(found) => problems.extend(found),
-        Err(error) => problems.push(error.to_string()),
+    let unready = unready(route, ANSWER_TIMEOUTS.1)?;
+    let arguments = format!(" --data {}", shell_word(&directory.to_string_lossy()));
+    let options = health::Options {
+        patience: LEADER_TIMEOUT,
+        arguments,
+        directory: Some(directory.to_owned()),
+        is_brief: true,
+    };
+    let status = health::Status::ask(&route.with_dial_limit(LEADER_TIMEOUT).cluster(), &options);
+    let own = format!("{} ", route.own_address());
+    let reword =
+        |text: &String| text.strip_prefix(&own).map_or_else(|| text.clone(), |it| format!("this node {it}"));
+    let mut problems: Vec<_> = status.problems.iter().map(reword).collect();
+    if problems.is_empty() {
+        problems.extend(unready.iter().map(|reason| format!("this node is not ready: {reason}")));
     }
-    Ok(Health { is_ready: unready_by(&own).is_none(), problems })
+    Ok(Health { is_ready: unready.is_none(), problems })
 }
 
 pub(super) fn leader(route: &Route) -> Result<Option<Member>, Error> {
@@ -102,28 +111,4 @@ fn member(Server { id, address, role }: Server) -> Member {
 
 fn unready_by(report: &Report) -> Option<String> {
     report.health().unready(report.get(item::LEADER) == report.get(item::ID)).map(Problem::reason)
-}
-
-fn findings_of_leader(mut leader: Connection, own: &Report, directory: &Path) -> Result<Vec<String>, Error> {
-    let (report, members) = (leader.node_report()?, leader.servers()?);
-    let (health, mut found) = (report.health(), Vec::new());
-    if report.get(item::ID) != own.get(item::ID) {
-        found.extend(health.own.iter().map(|problem| format!("the leader {problem}")));
-    }
-    // Before release 6, nodes do not report the option.
-    match report.get(item::PAGES).filter(|pages| pages != "write") {
-        Some(pages) => {
-            found.push(format!("the leader runs with --pages {pages}, and programs need --pages write"))
-        }
-        None if leader.has_extensions()? => {}
-        None => {
-            found.push("the leader is a node of the C library, which serves no pages to programs".to_owned())
-        }
-    }
-    for (id, problem) in &health.members {
-        found.extend(members.iter().find(|it| it.id == *id).map(|it| format!("{} {problem}", it.address)));
-    }
-    let arguments = format!(" --data {}", shell_word(&directory.to_string_lossy()));
-    found.extend(ArchiveState::of([own, &report]).iter().flat_map(|it| it.problems(&arguments)));
-    Ok(found)
 }

@@ -86,7 +86,8 @@ fn each_name_has_a_database_of_its_own_inside_the_directory() {
         assert_eq!(node.database(name).unwrap_err().kind(), ErrorKind::InvalidName, "{name}");
     }
     // Neither overwritten, nor used without replication.
-    insert(&Connection::open(folder.join("copied.db")).unwrap(), 1);
+    insert(&Connection::open(folder.join("local")).unwrap(), 1);
+    fs::rename(folder.join("local"), folder.join("copied.db")).unwrap();
     assert_eq!(node.database("copied").unwrap_err().kind(), ErrorKind::Directory);
 }
 
@@ -101,9 +102,9 @@ fn a_refused_start_names_its_cause() {
         (builder().option("adress", "a"), InvalidOption, "found \"adress\""),
         (builder().option("reads", "fast"), InvalidOption, "quorum"),
         (builder().config(config), InvalidOption, "line 2: voters"),
-        (builder().peers([address()]), InvalidOption, "--address"),
-        (builder().bind(address()), InvalidOption, "--address"),
-        (builder().address(address()).bind("0.0.0.0:0"), InvalidOption, "--insecure"),
+        (builder().peers([address()]), InvalidOption, "(address HOST"),
+        (builder().bind(address()), InvalidOption, "(address HOST"),
+        (builder().address(address()).bind("0.0.0.0:0"), InvalidOption, "or insecure"),
         (builder().address(address()).tls("no.crt", "no.key"), InvalidOption, "no.crt"),
         (builder().address(taken.local_addr().unwrap().to_string()), Listen, "cannot listen"),
         (Node::builder(other.path()), Directory, "has other files"),

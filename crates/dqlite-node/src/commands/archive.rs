@@ -10,13 +10,13 @@ use dqlite_archive::{Archiver, ArchiverOptions, Host, forget_archive};
 use dqlite_protocol::report::item;
 use dqlite_settings::Unit;
 use dqlite_wire::Cluster;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::archive::{
     CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients, write_log,
 };
 use crate::connect;
 use crate::terminal::print;
+use crate::terminal::signal::{Signal, signal};
 
 /// How long the last commits may take to be stored after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,7 +80,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let [mut terminate, mut interrupt] = {
         let _context = runtime.enter();
-        [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]
+        [signal(Signal::TERM)?, signal(Signal::INT)?]
     };
     let archiver = Archiver::start(store, cluster.clone(), archiving, Host::Command, write_log)?;
     // Only the wait is asynchronous: an S3 store has a runtime of its own, which must not end within another.

@@ -7,8 +7,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
+
+use crate::terminal::signal::{Signal, signal};
 
 /// Reports the signals to the node once it serves.
 static REPORT: OnceLock<Sender<()>> = OnceLock::new();
@@ -21,7 +22,7 @@ pub fn survive_hangups() -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _context = runtime.enter();
     // The handler stays for the life of the process.
-    signal(SignalKind::hangup()).map(drop)
+    signal(Signal::HUP).map(drop)
 }
 
 /// From now on a signal ends the process at once, which is as safe as a power cut.
@@ -29,7 +30,7 @@ pub fn install() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut terminate, mut interrupt, mut hangup) = {
         let _context = runtime.enter();
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?)
+        (signal(Signal::TERM)?, signal(Signal::INT)?, signal(Signal::HUP)?)
     };
     let watch = async move {
         loop {

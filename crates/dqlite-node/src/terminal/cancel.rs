@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::bail;
-use tokio::signal::unix::{SignalKind, signal};
+
+use crate::terminal::signal::{Signal, signal};
 
 /// Runs `work` on a thread of its own. A signal that ends the program makes this fail, so that what is unfinished is
 /// deleted as after any other failure.
@@ -13,8 +14,7 @@ pub fn until_signal<T: Send + 'static>(
 ) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(async {
-        let [mut terminate, mut interrupt] =
-            [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        let [mut terminate, mut interrupt] = [signal(Signal::TERM)?, signal(Signal::INT)?];
         tokio::select! {
             done = tokio::task::spawn_blocking(work) => done?,
             _ = terminate.recv() => bail!("cancelled; nothing was kept"),
@@ -31,7 +31,7 @@ pub fn interrupt_flag() -> anyhow::Result<Arc<AtomicBool>> {
     /// What shells report for a program that SIGINT has ended.
     const INTERRUPTED: i32 = 130;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+    let mut interrupt = runtime.block_on(async { signal(Signal::INT) })?;
     let flag = Arc::new(AtomicBool::new(false));
     let shared = Arc::clone(&flag);
     std::thread::Builder::new().name("interrupt".to_owned()).spawn(move || {

@@ -22,6 +22,7 @@ impl Connector for ThroughNode {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
         // Reads and writes are the same for a Unix socket, which has no IP address.
         let socket = TcpStream::from(self.0.connect(address, timeout)?);
+        super::sockets::record(&socket);
         if socket.local_addr().is_ok() {
             prepare_client(&socket)?;
         }

@@ -26,6 +26,20 @@ pub fn moved(directory: &Path, content: Content, address: Option<&str>) -> anyho
     if known == address || !is_alone() {
         return Ok(content);
     }
+    alone_at(id, address)
+}
+
+/// As [`moved`] for a node that may be running, by the list of members beside its log.
+pub fn would_move(directory: &Path, content: Content, address: Option<&str>) -> anyhow::Result<Content> {
+    match content.identity().zip(address) {
+        Some(((id, known), address)) if known != address && content.members(directory).len() <= 1 => {
+            alone_at(id, address)
+        }
+        _ => Ok(content),
+    }
+}
+
+fn alone_at(id: u64, address: &str) -> anyhow::Result<Content> {
     check_new(address)?;
     let own = Member { id, address: address.to_owned(), role: 0 };
     Ok(Content::App { own: own.clone(), members: vec![own] })

@@ -1,10 +1,11 @@
 //! The options of a node that a program embeds: its defaults, and the comparison with a node that runs already.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use dqlite_settings::{ARCHIVE, PAGES};
 
 use super::{Options, Plan, Start, restore_source};
@@ -26,6 +27,17 @@ impl Options {
         let options = Self { new_cluster: false, config, settings, is_embedded: true };
         options.given()?.options.check()?;
         Ok(options)
+    }
+
+    /// Checks that the given files of TLS exist. The value of `key` is never shown, since it may be the key itself.
+    pub fn check_files(&self) -> anyhow::Result<()> {
+        for (name, path) in self.given()?.tls.paths() {
+            let Some(path) = path else { continue };
+            let is_shown = name != "key" && !path.to_string_lossy().contains('\n');
+            let file = if is_shown { path.to_string_lossy() } else { "the file of that name".into() };
+            path.metadata().with_context(|| format!("--{name}: cannot read {file}"))?;
+        }
+        Ok(())
     }
 
     pub fn set_directory(&mut self, directory: PathBuf) {
@@ -91,10 +103,43 @@ pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
             plan.directory.display(),
             marker.display()
         ),
-        Start::NewCluster | Start::Join => files::replace(&marker, b"", 0o600)?,
+        Start::NewCluster | Start::Join => expect_data(&plan.directory)?,
         Start::TakeOver(..) | Start::Again => {}
     }
     Ok(())
+}
+
+pub(super) fn expect_data(directory: &Path) -> anyhow::Result<()> {
+    files::replace(&directory.join(EMBED).join(EXPECTS_DATA), b"", 0o600)
+}
+
+/// Options that are stored ahead of a restart, since other processes write as soon as the library runs. Dropping this
+/// brings the earlier ones back.
+pub(super) struct EarlyOptions(Option<(PathBuf, Vec<u8>)>);
+
+impl EarlyOptions {
+    /// Only the host of an embedded node knows that no other node runs in the directory.
+    pub(super) fn store(plan: &Plan) -> Self {
+        let path = plan.directory.join(KEPT);
+        let (before, restarts) =
+            (fs::read(&path).ok(), matches!(plan.start, Start::Again | Start::TakeOver(..)));
+        // A node must start on a full disk. It reports this failure then, and tries again.
+        let is_stored = plan.is_embedded && restarts && plan.settings.keep(&plan.directory).is_ok();
+        Self(before.filter(|_| is_stored).map(|before| (path, before)))
+    }
+
+    pub(super) fn confirm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for EarlyOptions {
+    fn drop(&mut self) {
+        if let Some((path, before)) = &self.0 {
+            // The error of the start says more.
+            let _ = files::replace(path, before, 0o600);
+        }
+    }
 }
 
 /// Only a warning: root in a container often gets a mounted directory of another user.
@@ -116,6 +161,7 @@ pub fn check_address(settings: &Settings, address: &str) -> anyhow::Result<()> {
 }
 
 fn absolute(mut settings: Settings) -> anyhow::Result<Settings> {
+    settings.address = settings.address.map(|it| if it == "off" { NO_ADDRESS.to_owned() } else { it });
     settings.tls.make_absolute()?;
     if let Some(text) = settings.options.text(&ARCHIVE).filter(|it| *it != "off")
         && let Ok(Location::Directory(path)) = Location::parse(text.as_ref())

@@ -30,6 +30,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::connect::sockets;
 use crate::messages::log;
 use crate::platform;
 pub use front_end::Refusals;
@@ -159,10 +160,12 @@ impl Network {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 seconds");
         let addresses = super::names::resolve(place).await?;
         let tcp = timeout(CONNECT_TIMEOUT, connect_any(addresses)).await.map_err(late)??;
+        sockets::record(&tcp);
         prepare(&tcp)?;
         limit_silence(&SockRef::from(&tcp), SILENCE_MAX)?;
         let Some(identity) = &self.identity else { return Ok(tcp.into_std()?.into()) };
         let socket = SockRef::from(&tcp).try_clone()?;
+        sockets::record(&socket);
         let handle_backlog = move |has_backlog| {
             // Else the other limit stays.
             let _ = limit_silence(
@@ -176,6 +179,7 @@ impl Network {
         let tls = timeout(CONNECT_TIMEOUT, handshake).await.map_err(late)?.map_err(explained)?;
         let (near, far) = StdUnixStream::pair()?;
         [&near, &far].into_iter().for_each(platform::enlarge_buffers);
+        [&near, &far].into_iter().for_each(sockets::record);
         far.set_nonblocking(true)?;
         let far = UnixStream::from_std(far)?;
         tokio::spawn(relay(tls, far, CLOSE_TIMEOUT, handle_backlog));

@@ -93,12 +93,17 @@ pub fn run(
         // The library takes the address itself.
         (.., listener) => drop(listener),
     }
+    let early_options = super::embedded::EarlyOptions::store(&plan);
     let mut server = loop {
         match start(&plan, values, &network) {
             Err(error) if is_not_added(&error) && cluster::wait_for_catch_up(&plan, host)? => {}
             started => break started?,
         }
     };
+    if !matches!(plan.start, Start::NewCluster | Start::Join) {
+        super::solitary::check_peers(&plan)?;
+    }
+    early_options.confirm();
     // Not before: the directory may be that of a node that runs.
     let kept = plan.settings.keep(&plan.directory).inspect_err(|error| {
         log::warn(format_args!(

@@ -21,6 +21,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(9);
 /// When writes end although the handover has not. It waits up to 5 s for the transactions of programs.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(5500);
 
+/// Until when a node that still leads waits for the transactions of programs, and how long for each of its own answers.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Until when writes that are in the log may take to be committed or dropped.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -52,6 +56,7 @@ pub fn stop(
         }
         // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
         let _ = hands_over.then(|| server.handover());
+        drain(&server.write_gate(), begun);
         drop(handing_over);
     });
     network.close();
@@ -61,6 +66,13 @@ pub fn stop(
         Err(error) => log::error(error),
     }
     failure.into_inner().map_or(stopped.map_err(anyhow::Error::msg), Err)
+}
+
+/// Without a successor there is no handover to wait for programs, which go on when the node runs again.
+fn drain(gate: &WriteGate, begun: Instant) {
+    while begun.elapsed() < DRAIN_TIMEOUT && gate.drain(ANSWER_TIMEOUT) == Some(true) {
+        dqlite_wire::pause(POLL);
+    }
 }
 
 /// Says what is at risk when [`stop`] has not returned within [`TIMEOUT`].

@@ -64,6 +64,7 @@ impl MainFile {
     fn begin_transaction(&mut self, program: &mut dyn Program) -> Result<(), Trouble> {
         (self.failure.1, self.is_vacuum) = (false, false);
         self.unreported.take().map_or(Ok(()), Err)?;
+        self.link()?.leave_earlier_node()?;
         let intent = if self.is_read_only { Intent::Read } else { program.intent() };
         if !matches!(intent, Intent::Write { .. }) {
             self.ask_exclusive(program, Exclusive::admit_reader)?;
@@ -155,7 +156,7 @@ impl MainFile {
 
     pub fn unlock(&mut self, level: Lock) {
         if level <= Lock::Shared {
-            (self.writes, self.ignores_writes) = (None, false);
+            (self.writes, self.ignores_writes, self.deletion_mark) = (None, false, None);
             // SQLite has rolled back, most likely since a constraint failed, and will say just that.
             if let Err(trouble) = self.end_write() {
                 let text = format!("the last statement failed on a version that is lost: {}", trouble.text);

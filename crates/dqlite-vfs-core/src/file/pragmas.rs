@@ -20,6 +20,8 @@ pub enum Answer {
     PassZero,
     /// SQLite runs it once it has read the header again.
     PassReloaded,
+    /// SQLite runs `PRAGMA user_version` in its place.
+    SetUserVersion(u32),
     Text(String),
     /// The answer is `wal`, and attached files get that mode.
     Wal,
@@ -38,6 +40,7 @@ impl MainFile {
             ("locking_mode", value) => self.set_locking_mode(value),
             ("page_size", Some(value)) => self.set_page_size(value),
             ("auto_vacuum", Some(value)) => self.set_auto_vacuum(value, program)?,
+            ("delete_database", None) => self.request_deletion()?,
             ("dqlite_wait", value) => self.wait(value.unwrap_or_default(), program)?,
             ("dqlite_last_code", _) => Answer::Text(self.siblings.take_last_code().to_string()),
             ("dqlite_status", _) => Answer::Text(self.status()),

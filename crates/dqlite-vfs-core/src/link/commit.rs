@@ -24,6 +24,26 @@ impl Link {
         self.send_commit(n_pages, pages, false)
     }
 
+    /// Deletes the database. It is not offered again: no leader keeps the commit IDs of a deleted database.
+    pub fn delete(&mut self) -> Result<(), Trouble> {
+        self.check_own()?;
+        let asked = now();
+        self.access = Access::Read;
+        let answer = self.line.ask(|leader| leader.commit_pages([0; 16], 0, std::iter::empty()));
+        let deleted = answer.ok_or_else(|| self.lost())?.map(|set| {
+            self.take(&set);
+            self.note_commit(asked);
+        });
+        // The leader forgets the name with its last connection.
+        self.drop_connection();
+        deleted.map_err(|error| match error.is_in_doubt() {
+            true => {
+                self.failed(Trouble::new(self.target.code_in_doubt(), format!("deletion in doubt: {error}")))
+            }
+            false => self.failed(error.into()),
+        })
+    }
+
     /// Commits on the link's own connection. Even with `keeps_lock`, the lock may be lost with the leader.
     pub(super) fn send_commit(
         &mut self,

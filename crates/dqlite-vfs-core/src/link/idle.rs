@@ -1,8 +1,9 @@
 //! Idle links: those of closed databases, kept with their pages for the next open in the same process.
 
+use std::cell::LazyCell;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::Link;
+use super::{Link, NodeRun};
 use crate::target::Target;
 
 /// Links that a process keeps for later connections.
@@ -21,6 +22,8 @@ pub(super) fn links() -> MutexGuard<'static, Vec<Link>> {
 impl Link {
     /// The idle link to the target that was closed last: older ones may have given up their pages.
     pub(super) fn take_from(idle: &mut Vec<Self>, target: &Target) -> Option<Self> {
+        let run = LazyCell::new(|| NodeRun::of(target));
+        idle.retain(|link| link.target != *target || link.run.is_same_as(&run));
         let at = idle.iter().rposition(|link| link.target == *target)?;
         Some(idle.remove(at))
     }

@@ -36,6 +36,20 @@ pub unsafe fn finish(
                 }
                 return ffi::SQLITE_NOTFOUND;
             }
+            Answer::SetUserVersion(version) => {
+                let schema =
+                    sqlite::schemas(db).into_iter().find(|schema| sqlite::has_file(db, schema, file));
+                match schema.map(|schema| sqlite::run_pragma(db, &schema, &format!("user_version={version}")))
+                {
+                    // SQLite ignores a PRAGMA that it does not know.
+                    Some(Ok(())) => return ffi::SQLITE_NOTFOUND,
+                    Some(Err(failure)) => failure,
+                    None => (
+                        ffi::SQLITE_ERROR,
+                        "this SQLite hides its connection: use dqlite-node sql".to_owned(),
+                    ),
+                }
+            }
             Answer::Text(text) => (ffi::SQLITE_OK, text),
             Answer::Wal => {
                 set_wal_in_attached(db, file).err().unwrap_or_else(|| (ffi::SQLITE_OK, "wal".to_owned()))

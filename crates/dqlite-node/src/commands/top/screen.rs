@@ -17,10 +17,10 @@ use ratatui::termion::screen::IntoAlternateScreen;
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Borders, List, ListState, Paragraph, Wrap};
 use ratatui::{Frame, Terminal};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::tables::{self, Column};
 use super::{Sample, Sampler};
+use crate::terminal::signal::{Signal, signal};
 use crate::terminal::visible;
 use pager::Pager;
 
@@ -116,8 +116,8 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
 fn forward_signals(events: SyncSender<Event>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listen = |kind| runtime.block_on(async { signal(kind) });
-    let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    let mut resize = listen(SignalKind::window_change())?;
+    let (mut terminate, mut interrupt) = (listen(Signal::TERM)?, listen(Signal::INT)?);
+    let mut resize = listen(Signal::WINCH)?;
     let mut next = move || {
         runtime.block_on(async {
             tokio::select! {

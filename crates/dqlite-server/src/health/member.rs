@@ -10,7 +10,7 @@ use dqlite_protocol::report::{Item, ItemValue, Report, check, item};
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 
-use super::statements;
+use super::{BRIEF_WAIT, statements};
 
 /// Entries that a member may lack before that is a problem: more than are on their way under load.
 const LAG_MAX: u64 = 10_000;
@@ -35,6 +35,8 @@ pub struct Member {
     judged: Vec<Problem>,
     /// Kept for further questions, since a dial through a node can take seconds.
     connection: Option<Connection>,
+    /// Whether a report counts although its checks have not ended.
+    is_brief: bool,
 }
 
 /// What nodes of all libraries tell.
@@ -47,13 +49,13 @@ pub struct View {
 impl Member {
     pub fn new(server: Server, answer: Result<Report, String>) -> Self {
         let (view, foreign, connections, lag, judged, connection) = Default::default();
-        Self { server, answer, view, foreign, connections, lag, judged, connection }
+        Self { server, answer, view, foreign, connections, lag, judged, connection, is_brief: false }
     }
 
     /// Asks the member over its connection, and has it check its disk.
-    pub fn of(server: Server, connection: Result<Connection, Error>) -> Self {
+    pub fn of(server: Server, connection: Result<Connection, Error>, is_brief: bool) -> Self {
         let ask = |mut connection: Connection| {
-            let answer = checked_report(&mut connection, check::DISK);
+            let answer = checked_report(&mut connection, check::DISK, is_brief);
             if answer.is_err() {
                 return Ok(Self::new(server.clone(), answer));
             }
@@ -64,6 +66,7 @@ impl Member {
                     servers: connection.servers()?,
                 }),
                 connection: Some(connection),
+                is_brief,
                 ..Self::new(server.clone(), answer)
             })
         };
@@ -73,7 +76,7 @@ impl Member {
     /// Replaces the report by one after these checks.
     pub fn ask_again(&mut self, checks: u64) {
         if let Some(connection) = self.connection.as_mut().filter(|_| self.answer.is_ok()) {
-            self.answer = checked_report(connection, checks);
+            self.answer = checked_report(connection, checks, self.is_brief);
         }
     }
 
@@ -200,12 +203,15 @@ impl Member {
 }
 
 /// Starts the checks, and returns the first report with their results.
-fn checked_report(connection: &mut Connection, mut checks: u64) -> Result<Report, String> {
+fn checked_report(connection: &mut Connection, mut checks: u64, is_brief: bool) -> Result<Report, String> {
     let begun = Instant::now();
     while begun.elapsed() < CHECK_TIMEOUT {
         let report = connection.checked_report(std::mem::take(&mut checks)).map_err(|it| it.to_string())?;
         let health = report.health();
-        if !health.is_checking || health.has(ProblemKind::DiskStalled) {
+        if !health.is_checking
+            || health.has(ProblemKind::DiskStalled)
+            || (is_brief && begun.elapsed() >= BRIEF_WAIT)
+        {
             return Ok(report);
         }
         dqlite_wire::pause(CHECK_POLL.max(begun.elapsed() / 16));

@@ -7,8 +7,10 @@ use std::hint::black_box;
 use std::io;
 use std::os::fd::BorrowedFd;
 
-use crate::base::limits::ADDRESS_BYTES_MAX;
 use crate::platform;
+
+/// The longest address that nodes accept from each other.
+const ADDRESS_BYTES_MAX: usize = 4096;
 
 const TOKEN_BYTES: usize = 32;
 const HEADER_BYTES: usize = TOKEN_BYTES + 2;

@@ -9,10 +9,7 @@ use std::path::Path;
 use dqlite_cluster::names::ACCESS;
 use rustix::fs::{Mode, OFlags};
 
-use super::message::{AccessToken, random_hex};
-use crate::disk::Disk;
-use crate::disk::real::RealDisk;
-use crate::platform;
+use super::message::AccessToken;
 
 const VERSION: &str = "dqlite-access 1";
 
@@ -30,10 +27,10 @@ pub struct AccessFile {
 }
 
 impl AccessFile {
-    /// Contents with a new name and a new token.
-    pub fn new(directory: &Path, address: &str) -> io::Result<Self> {
+    /// Contents with a new token.
+    pub fn new(directory: &Path, socket: String, address: &str) -> io::Result<Self> {
         Ok(Self {
-            socket: platform::access_socket_name(&random_hex()?),
+            socket,
             token: AccessToken::random()?,
             directory: identity(directory)?,
             address: address.to_owned(),
@@ -62,20 +59,9 @@ impl AccessFile {
         Ok(identity(directory)? == self.directory)
     }
 
-    /// Creates the file, for its owner alone. It needs no sync: it means nothing once the process has ended.
-    pub fn write(&self, disk: &mut RealDisk) -> io::Result<()> {
+    pub fn encode(&self) -> String {
         let Self { socket, token, directory, address } = self;
-        let text = format!("{VERSION}\n{socket}\n{}\n{directory}\n{address}\n", token.as_str());
-        let mut file = disk.create(ACCESS)?;
-        disk.write_at(&mut file, 0, text.as_bytes()).inspect_err(|_| Self::remove(disk))
-    }
-
-    pub fn remove(disk: &mut RealDisk) {
-        if let Err(error) = disk.unlink(ACCESS)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            log::debug!("{ACCESS} was not deleted: {error}");
-        }
+        format!("{VERSION}\n{socket}\n{}\n{directory}\n{address}\n", token.as_str())
     }
 }
 

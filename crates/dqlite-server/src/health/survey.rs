@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::thread;
 
-use dqlite_protocol::report::check;
+use dqlite_protocol::report::{check, item};
 use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
 use super::member::Member;
 use super::unlisted::{self, Unlisted};
-use super::{agreement, expiry, extensions, statements, verification};
+use super::{Options, agreement, embedded, expiry, extensions, statements, verification};
 use crate::archive::ArchiveState;
 use crate::connect;
 
@@ -21,13 +21,14 @@ pub struct Survey {
     stranger: Option<String>,
     /// The options with which a remedy reaches the cluster.
     arguments: String,
+    local_files: Vec<String>,
 }
 
 impl Survey {
     /// The leader is asked first: a member that is asked later and has as many entries does not lag.
     pub fn ask(
         cluster: &Cluster,
-        options: &connect::Options,
+        options: &Options,
         leader: Option<FoundLeader>,
         servers: &[Server],
     ) -> Self {
@@ -40,13 +41,20 @@ impl Survey {
                 && others.iter().all(|it| it.address != **given)
         };
         let given: Vec<_> = cluster.servers().iter().filter(is_unlisted).collect();
-        let mut members =
-            Vec::from_iter(first.into_iter().zip(leader).map(|(it, leader)| Member::of(it, Ok(leader))));
+        let mut members = Vec::from_iter(
+            first.into_iter().zip(leader).map(|(it, leader)| Member::of(it, Ok(leader), options.is_brief)),
+        );
         let report = members.first().and_then(|leader| leader.answer.clone().ok()).unwrap_or_default();
+        let heard = report.get(item::IN_CONTACT);
+        let is_silent =
+            |it: &Server| it.role != Role::Spare && heard.as_ref().is_some_and(|ids| !ids.contains(&it.id));
         let unlisted = thread::scope(|scope| {
             let asked: Vec<_> = given.iter().map(|it| scope.spawn(|| Unlisted::ask(cluster, it))).collect();
             members.extend(together(&others, |it| {
-                Member::of(it.clone(), connect::member(cluster, servers, it))
+                if options.is_brief && is_silent(it) {
+                    return Member::new(it.clone(), Err("the leader has no contact with it".to_owned()));
+                }
+                Member::of(it.clone(), connect::member(cluster, servers, it), options.is_brief)
             }));
             asked.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
         });
@@ -57,7 +65,8 @@ impl Survey {
             members,
             unlisted,
             stranger: stranger.map(|it| it.to_string()),
-            arguments: options.arguments(),
+            arguments: options.arguments.clone(),
+            local_files: options.directory.as_deref().map(embedded::local_files).unwrap_or_default(),
         }
     }
 
@@ -79,6 +88,8 @@ impl Survey {
         let mut problems: Vec<String> = sorted.into_iter().flat_map(Member::problems).collect();
         problems.extend(verification::problems(members));
         problems.extend(statements::problems(members));
+        problems.extend(embedded::missing_pages(members).filter(|_| self.leader.is_some()));
+        problems.extend(self.local_files.iter().cloned());
         problems.extend(expiry::problems(members));
         problems.extend(extensions::problems(members, self.leader.as_deref()));
         problems.extend(

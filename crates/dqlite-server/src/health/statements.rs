@@ -4,8 +4,8 @@ use dqlite_protocol::activity::{ActiveConnection, State};
 use dqlite_wire::{Connection, Error, code};
 
 use super::member::Member;
-use crate::terminal::elapsed::elapsed;
-use crate::terminal::visible;
+use crate::messages::elapsed::elapsed;
+use crate::messages::escape;
 
 const LONG_NS: u64 = 5_000_000_000;
 
@@ -28,7 +28,7 @@ pub fn ask(member: &mut Connection) -> Result<Vec<ActiveConnection>, Error> {
 pub fn problems(members: &[Member]) -> Vec<String> {
     lines(members, |it| {
         let time = elapsed(it.blocking_ns.filter(|ns| *ns > LONG_NS)?);
-        let (database, state) = (visible(&it.database), it.state.name());
+        let (database, state) = (escape(&it.database, &[]), it.state.name());
         Some(format!("({state}) has blocked writers of {database} for {time}{}", quoted(&it.lock_sql)))
     })
 }
@@ -39,7 +39,7 @@ pub fn slow(members: &[Member]) -> Vec<String> {
         (matches!(it.state, State::Running | State::Sending) && it.age_ns > LONG_NS).then(|| {
             format!(
                 "has run a statement on {} for {}{}",
-                visible(&it.database),
+                escape(&it.database, &[]),
                 elapsed(it.age_ns),
                 quoted(&it.sql)
             )

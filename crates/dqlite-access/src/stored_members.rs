@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use dqlite_cluster::Role;
 use dqlite_cluster::names::NODE_STORE;
 use dqlite_cluster::server_files::decode_store;
 
 use super::file::read_regular;
-use crate::base::Role;
 
 /// The list of go-dqlite's `app` package.
 const APP_STORE: &str = "cluster.yaml";

@@ -1,0 +1,84 @@
+//! The calls on Unix sockets that differ between operating systems.
+#![expect(unsafe_code, reason = "rustix cannot tell the user of every peer")]
+
+use std::io::{self, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::SocketAddr;
+
+use rustix::io::{FdFlags, Result, fcntl_setfd};
+use rustix::net::{self, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags};
+
+/// The address for the name in an access file: a path, or an abstract name.
+pub(crate) fn address_of(name: &str) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if !name.starts_with('/') {
+        return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(name)
+}
+
+/// Writes once, without raising SIGPIPE. On macOS an option of the socket does that.
+pub(crate) fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
+    #[cfg(target_vendor = "apple")]
+    let flags = SendFlags::empty();
+    #[cfg(not(target_vendor = "apple"))]
+    let flags = SendFlags::NOSIGNAL;
+    net::send(socket, bytes, flags)
+}
+
+/// The effective user at the other end of a Unix socket.
+///
+/// # Errors
+/// The system's error.
+#[cfg(target_os = "linux")]
+pub fn peer_user(socket: BorrowedFd<'_>) -> io::Result<u32> {
+    Ok(peer_credentials(socket)?.uid)
+}
+
+/// `SO_PEERCRED`. A peer outside this PID namespace has the PID 0, which rustix's type cannot hold.
+#[cfg(target_os = "linux")]
+pub fn peer_credentials(socket: BorrowedFd<'_>) -> Result<libc::ucred> {
+    use rustix::io::Errno;
+
+    let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
+    let mut len = libc::socklen_t::try_from(size_of_val(&peer)).map_err(|_| Errno::INVAL)?;
+    let (fd, place) = (socket.as_raw_fd(), (&raw mut peer).cast());
+    // SAFETY: the system writes at most `len` bytes into a local, which consists of numbers.
+    let returned = unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_PEERCRED, place, &raw mut len) };
+    if returned == 0 {
+        Ok(peer)
+    } else {
+        Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO))
+    }
+}
+
+/// The effective user at the other end of a Unix socket.
+///
+/// # Errors
+/// The system's error.
+#[cfg(not(target_os = "linux"))]
+pub fn peer_user(socket: BorrowedFd<'_>) -> io::Result<u32> {
+    let (mut user, mut group) = (u32::MAX, u32::MAX);
+    // SAFETY: the system writes two numbers into locals.
+    let returned = unsafe { libc::getpeereid(socket.as_raw_fd(), &raw mut user, &raw mut group) };
+    if returned == 0 { Ok(user) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Receives a byte, unless the stream has ended, and the descriptor that came with it.
+///
+/// # Errors
+/// The system's error.
+pub fn receive_descriptor(socket: BorrowedFd<'_>) -> Result<(Option<u8>, Option<OwnedFd>)> {
+    let (mut byte, mut space) = ([0], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let received = net::recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::empty())?;
+    let descriptor = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+        _ => None,
+    });
+    if let Some(descriptor) = &descriptor {
+        fcntl_setfd(descriptor, FdFlags::CLOEXEC)?;
+    }
+    Ok((byte.first().copied().filter(|_| received.bytes > 0), descriptor))
+}

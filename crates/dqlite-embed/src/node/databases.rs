@@ -1,0 +1,56 @@
+//! Listing and deleting the databases of the cluster.
+
+use std::time::{Duration, Instant};
+
+use dqlite_protocol::report::item;
+use dqlite_wire::{Connection, Error, code};
+
+use super::route::Route;
+use super::supervisor::POLL;
+
+/// How long to look for a leader, as for a connection.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Any name will do: a read creates no database.
+const PROBE: &str = "dqlite-embed";
+
+pub fn list(route: &Route) -> Result<Vec<String>, Error> {
+    let report = with_leader(route, PROBE, |mut leader| {
+        // After a read, the node is known to lead and to have applied all commits.
+        let mut rows = leader.query("SELECT count(*) FROM sqlite_master")?;
+        while rows.next_row()?.is_some() {}
+        drop(rows);
+        leader.node_report()
+    })?;
+    let unknown = || Error::Invalid("the leader does not list its databases: upgrade it".to_owned());
+    let listed = report.get(item::DATABASES).ok_or_else(unknown)?;
+    let mut names: Vec<_> =
+        listed.split_terminator(',').map(|it| it.replace("%2C", ",").replace("%25", "%")).collect();
+    names.sort();
+    Ok(names)
+}
+
+pub fn delete(route: &Route, name: &str) -> Result<(), Error> {
+    let mut leader =
+        with_leader(route, name, |mut leader| leader.execute("BEGIN IMMEDIATE").map(|_| leader))?;
+    // Not repeated: another program may have made the database anew by then.
+    leader.execute("PRAGMA delete_database; COMMIT").map(drop)
+}
+
+/// Repeats a request that changes nothing while leaders change.
+fn with_leader<T>(
+    route: &Route,
+    database: &str,
+    request: impl Fn(Connection) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let begun = Instant::now();
+    let passes =
+        |error: &Error| error.is_in_doubt() || matches!(error, Error::Refused { code: code::NOT_LEADER, .. });
+    loop {
+        let mut leader = route.cluster().leader(LEADER_TIMEOUT.saturating_sub(begun.elapsed()))?;
+        match leader.open(database).and_then(|()| request(leader)) {
+            Err(error) if passes(&error) && begun.elapsed() < LEADER_TIMEOUT => dqlite_wire::pause(POLL),
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The sockets that this process has dialled for its nodes and their clients. A forked child must give up its copies:
+//! they would hide the parent's end from the leader, which would keep the parent's write lock.
+//!
+//! The table has each socket's inode under its descriptor, so it needs neither a lock nor removals.
+
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Higher descriptors are not recorded.
+const DESCRIPTORS_MAX: usize = 1 << 16;
+
+static INODES: [AtomicU64; DESCRIPTORS_MAX] = [const { AtomicU64::new(0) }; DESCRIPTORS_MAX];
+
+pub fn record(socket: impl AsFd) {
+    entry(socket.as_fd()).into_iter().for_each(|(slot, inode)| slot.store(inode, Ordering::Release));
+}
+
+/// This allocates nothing, so a forked child may call it.
+pub fn is_recorded(socket: BorrowedFd<'_>) -> bool {
+    entry(socket).is_some_and(|(slot, inode)| slot.load(Ordering::Acquire) == inode)
+}
+
+/// `None` also where the system gives the socket no inode.
+fn entry(socket: BorrowedFd<'_>) -> Option<(&'static AtomicU64, u64)> {
+    let inode =
+        u64::try_from(u128::from(rustix::fs::fstat(socket).ok()?.st_ino)).ok().filter(|inode| *inode != 0)?;
+    Some((INODES.get(usize::try_from(socket.as_raw_fd()).ok()?)?, inode))
+}

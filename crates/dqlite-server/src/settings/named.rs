@@ -1,0 +1,128 @@
+//! Options as a program gives them: a text for each name, which may be spelled `log-level`, `log_level` or `logLevel`.
+//! Each is read by its row in the table. No error shows a value that may be a key.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt::{self, Debug, Formatter};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use dqlite_settings::{ALL, Setting, Values};
+use toml::{Table, Value};
+
+use super::Settings;
+use crate::files::text_file::excerpt;
+
+/// Parts of keys in PEM, in PEM that is encoded with Base64, and in the format of age.
+const KEY_MARKS: [&str; 4] = ["-----BEGIN", "PRIVATE KEY", "LS0tLS1CRUdJT", "AGE-SECRET-KEY-"];
+
+/// The caller's spelling and the value, by the key of the configuration file.
+#[derive(Clone, Default)]
+pub struct NamedOptions(BTreeMap<String, (String, OsString)>);
+
+impl NamedOptions {
+    /// The name as the configuration file spells it.
+    pub fn key_of(name: &str) -> String {
+        let spell = |letter: char| match letter {
+            '_' => "-".to_owned(),
+            'A'..='Z' => format!("-{}", letter.to_ascii_lowercase()),
+            _ => letter.to_string(),
+        };
+        name.chars().map(spell).collect()
+    }
+
+    pub fn set(&mut self, name: &str, value: OsString) {
+        self.0.insert(Self::key_of(name), (name.to_owned(), value));
+    }
+
+    pub fn has(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
+    pub fn parse(&self) -> anyhow::Result<Settings> {
+        let (known, mut table) = (Settings::keys(), Table::new());
+        for (key, (name, value)) in &self.0 {
+            ensure!(known.contains(key), "one of the options {} expected, found {name:?}", known.join(", "));
+            ensure!(key != "data", "data: the directory is an argument of its own");
+            let text = value.to_str().with_context(|| format!("{name}: UTF-8 expected"))?;
+            ensure!(
+                !KEY_MARKS.iter().any(|mark| text.contains(mark)),
+                "{name}: found the text of a key or a certificate: options take those only as the names of files"
+            );
+            let row = ALL.iter().find(|setting| setting.key() == key);
+            let value = row.map_or_else(|| Ok(text.into()), |row| typed(row, text));
+            let value = value.map_err(|error| anyhow!("{name}: {error}, found {}", excerpt(text)))?;
+            let entry = Table::from_iter([(key.clone(), value)]);
+            entry.clone().try_into::<Settings>().map_err(|error| anyhow!("{name}: {}", error.message()))?;
+            table.extend(entry);
+        }
+        Ok(table.try_into()?)
+    }
+
+    /// A message of the server, with each `--option` as the caller spells it. A clause with a command keeps its flags.
+    pub fn respell(&self, message: &str) -> String {
+        let (known, mut parts) = (Settings::keys(), message.split("--"));
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let key = part.split(|it: char| !it.is_ascii_lowercase() && it != '-').next().unwrap_or_default();
+            let clause = text.rsplit([';', ',', '(', ')']).next().unwrap_or_default();
+            let is_word = clause.is_empty() || clause.ends_with([' ', '`']);
+            if is_word && !clause.contains("dqlite-node ") && known.iter().any(|it| it == key) {
+                text.push_str(&part.replacen(key, self.0.get(key).map_or(key, |(name, _)| name), 1));
+            } else {
+                text.extend(["--", part]);
+            }
+        }
+        text
+    }
+}
+
+impl Debug for NamedOptions {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+/// The value as a configuration file would have it.
+fn typed(row: &Setting, text: &str) -> anyhow::Result<Value> {
+    let word = text.trim().to_ascii_lowercase();
+    Ok(match row.values {
+        Values::Switch => match word.as_str() {
+            "true" | "1" | "on" | "yes" => true.into(),
+            "false" | "0" | "off" | "no" => false.into(),
+            _ => bail!("true or false expected"),
+        },
+        Values::Odd(_) => word.parse::<u32>().ok().context("an odd number expected")?.into(),
+        Values::Words(_) => word.into(),
+        _ => text.into(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::{NamedOptions, Settings};
+
+    #[test]
+    fn each_option_takes_what_the_command_line_takes() {
+        let mut command = Settings::augment_args(Command::new("node"));
+        for key in Settings::keys().iter().filter(|key| *key != "data") {
+            for value in ["3", "true", "off", "5m", "warning", "a:1,b:1"] {
+                let Ok(line) = command.try_get_matches_from_mut(["node", &format!("--{key}={value}")]) else {
+                    continue;
+                };
+                let mut named = NamedOptions::default();
+                named.set(&key.replace('-', "_"), value.into());
+                assert_eq!(named.parse().ok(), Settings::from_arg_matches(&line).ok(), "{key}={value}");
+            }
+        }
+    }
+
+    #[test]
+    fn options_are_respelled_and_commands_and_paths_are_not() {
+        let mut named = NamedOptions::default();
+        named.set("roleGrace", "1".into());
+        let message = "--role-grace: /a--key (dqlite-node restore --address A), or --bind";
+        assert_eq!(named.respell(message), "roleGrace: /a--key (dqlite-node restore --address A), or bind");
+    }
+}
