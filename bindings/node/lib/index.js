@@ -2,6 +2,7 @@
 "use strict";
 /** @import * as api from "./types" */
 
+const { isMainThread } = require("node:worker_threads");
 const { DqliteError, Library } = require("./library");
 const { reportFailedCommits } = require("./returning");
 
@@ -35,18 +36,30 @@ class Node {
    * @param {string} name
    * @param {api.DatabaseOptions} [options]
    */
-  connect(name, { stale, ...options } = {}) {
-    return /** @type {InstanceType<B>} */ (new this.#Sqlite(this.database(name, { stale }), options));
+  connect(name, { stale, mode, wait, connect, ...options } = {}) {
+    const path = this.database(name, { stale, mode, wait, connect });
+    // The default busy handler of better-sqlite3 would take precedence over `wait`.
+    return /** @type {InstanceType<B>} */ (new this.#Sqlite(path, wait === undefined ? options : { timeout: 0, ...options }));
   }
 
   /**
    * @param {string} name
    * @param {api.DatabaseOptions} [options]
    */
-  database(name, { stale } = {}) {
-    const options = { stale: stale === Infinity ? "forever" : seconds("stale", stale) };
+  database(name, { stale, mode, wait, connect } = {}) {
+    const options = { mode, stale: duration("stale", stale), wait: duration("wait", wait), connect: duration("connect", connect) };
     checkString("name", name);
     return this.#library.call("database", this.#handle, name, JSON.stringify(options));
+  }
+
+  databases() {
+    return this.#ask("databases");
+  }
+
+  /** @param {string} name */
+  async deleteDatabase(name) {
+    checkString("name", name);
+    await this.#library.callAsync("delete_database", [this.#handle, name]);
   }
 
   /** @param {api.WaitOptions} [options] */
@@ -84,11 +97,13 @@ class Node {
 const start = async (directory, { sqlite, signal, timeout, ...options } = {}) => {
   checkString("directory", directory);
   const Sqlite = /** @type {NonNullable<typeof sqlite>} */ (sqlite ?? builtInBinding());
-  const named = Object.entries(options).map(([name, value]) => [name.replace(/[A-Z]/g, "-$&").toLowerCase(), value]);
-  const json = JSON.stringify({ ...Object.fromEntries(named), timeout: seconds("timeout", timeout) });
+  const json = JSON.stringify({ ...options, timeout: seconds("timeout", timeout) });
   const library = new Library(Sqlite);
   reportFailedCommits(Sqlite);
-  return new Node(Sqlite, library, await library.callAsync("start", [directory, json], signal));
+  const handle = await library.callAsync("start", [directory, json], signal);
+  // A worker that is terminated runs no more JavaScript.
+  if (!isMainThread) library.call("detach_with_thread", handle);
+  return new Node(Sqlite, library, handle);
 };
 
 /** @returns {api.Binding} */
@@ -121,6 +136,16 @@ function seconds(option, milliseconds) {
   }
   // JSON has no infinity.
   return Math.min(milliseconds, Number.MAX_SAFE_INTEGER) / 1000;
+}
+
+/**
+ * A duration of a database's path.
+ * @param {string} option
+ * @param {number | string | undefined} value
+ */
+function duration(option, value) {
+  if (value === Infinity && option !== "wait") return "forever";
+  return typeof value === "string" ? value : seconds(option, value);
 }
 
 module.exports = { DqliteError, start };

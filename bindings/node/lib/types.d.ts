@@ -19,7 +19,9 @@ export interface StartOptions<B extends Binding = typeof DatabaseSync> extends W
   /** The address to listen on, if it differs. */
   bind?: string;
   /** The addresses of all nodes, this one included. */
-  peers?: readonly string[];
+  peers?: readonly string[] | string;
+  /** Never create a cluster or run the node. The start fails if no process runs it, or waits for one if there is a `timeout`. */
+  attachOnly?: boolean;
   /** The file with this node's certificate. */
   cert?: string;
   /** The file with its key. */
@@ -34,9 +36,16 @@ export interface StartOptions<B extends Binding = typeof DatabaseSync> extends W
   [option: string]: unknown;
 }
 
+/** A duration is a number of milliseconds, or a text such as "5s". */
 export interface DatabaseOptions {
-  /** How many milliseconds old a read may be, or `Infinity`. By default, reads see the latest commit. */
-  stale?: number;
+  /** How old a read may be, or `Infinity`. By default, reads see the latest commit. */
+  stale?: number | string;
+  /** With "ro", the connection cannot write. */
+  mode?: "ro" | "rw";
+  /** How long to wait for the write lock on a connection without a `timeout`; 10 s by default. */
+  wait?: number | string;
+  /** How long to look for a leader, or `Infinity`; 15 s by default. */
+  connect?: number | string;
 }
 
 export interface Health {
@@ -59,10 +68,14 @@ export interface Member {
 export interface Node<B extends Binding = typeof DatabaseSync> extends AsyncDisposable {
   /** Whether another process or handle runs the node. This one takes over when that ends. */
   readonly attached: boolean;
-  /** Opens a database, and creates it on first use. Options other than `stale` go to the binding. */
+  /** Opens a database, and creates it on first use. Further options go to the binding. */
   connect(name: string, options?: DatabaseOptions & NonNullable<ConstructorParameters<B>[1]>): InstanceType<B>;
   /** The path under which the binding opens a database in this process. A copy of that file is not a backup. */
   database(name: string, options?: DatabaseOptions): string;
+  /** The names of the cluster's databases, sorted. A database exists from its first write. */
+  databases(): Promise<string[]>;
+  /** Deletes a database on all members, if it exists. Removing its path deletes no data. */
+  deleteDatabase(name: string): Promise<void>;
   /** Waits until the node has a leader, has caught up and has its role. */
   waitUntilReady(options?: WaitOptions): Promise<void>;
   health(): Promise<Health>;

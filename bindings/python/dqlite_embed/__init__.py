@@ -12,9 +12,10 @@ import math
 import os
 import sqlite3
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Literal, Union
 
 from ._library import Error, call, call_interruptibly
@@ -22,6 +23,8 @@ from ._library import Error, call, call_interruptibly
 __all__ = ["Error", "Health", "Member", "Node"]
 
 _Path = Union[str, os.PathLike[str]]
+_Duration = Union[float, str, timedelta, None]
+_Mode = Literal["ro", "rw", None]
 _running: set[int] = set()
 
 
@@ -53,44 +56,72 @@ class Node:
         directory: _Path,
         *,
         address: str | None = None,
-        peers: Sequence[str] | None = None,
+        peers: str | Iterable[str] | None = None,
         bind: str | None = None,
         cert: _Path | None = None,
         key: _Path | None = None,
         ca: _Path | None = None,
         archive: _Path | None = None,
         config: _Path | None = None,
-        timeout: float | None = None,
-        **options: _Path | float | Sequence[_Path] | None,
+        timeout: float | timedelta | None = None,
+        attach_only: bool = False,
+        **options: _Path | float | timedelta | Iterable[_Path] | None,
     ) -> None:
         """Starts the node, or attaches to the one that runs in `directory`.
 
         The options are those of `dqlite-node`, with `_` for `-`, and the directory keeps them. An empty node waits for
         its peers, for at most `timeout` seconds.
+
+        With `attach_only`, this never creates a cluster or runs the node. It fails if no process runs the node, or waits
+        for one if there is a `timeout`.
         """
         options.update(address=address, peers=peers, bind=bind, cert=cert, key=key, ca=ca, archive=archive, config=config)
-        options.update(timeout=None if timeout == math.inf else timeout)
+        options.update(timeout=None if timeout is None else _seconds(timeout), attach_only=bool(attach_only))
         self._directory = directory
-        self._number: int = call_interruptibly("start", os.fsencode(directory), json.dumps(options, default=os.fsdecode))
+        self._number: int = call_interruptibly("start", os.fsencode(directory), json.dumps(options, default=_encode))
         _running.add(self._number)
 
-    def database(self, name: str, *, stale: float | str | None = None) -> str:
+    def database(self, name: str, *, stale: _Duration = None, mode: _Mode = None, wait: _Duration = None, connect: _Duration = None) -> str:
         """The path under which `sqlite3` opens a database of the cluster. A copy of that file is not a backup.
 
-        With `stale`, in seconds or as "500ms" or "forever", reads may return data of that age.
+        Reads may return data that is `stale` old. `mode="ro"` refuses writes. `wait` limits the wait for the write lock
+        on a connection with `timeout=0`, and `connect` the search for a leader. A duration is a number of seconds, a
+        `timedelta`, or a text such as "500ms". `stale` and `connect` may be "forever".
         """
-        return os.fsdecode(call("database", self._number, name, json.dumps({"stale": "forever" if stale == math.inf else stale})))
+        given = {"stale": stale, "mode": mode, "wait": wait, "connect": connect}
+        options = {key: "forever" if value == math.inf else value for key, value in given.items()}
+        return os.fsdecode(call("database", self._number, name, json.dumps(options, default=_encode)))
 
-    def connect(self, name: str, *arguments: Any, stale: float | str | None = None, **keywords: Any) -> sqlite3.Connection:
-        """Opens a database of the cluster. Further arguments go to `sqlite3.connect`."""
-        return sqlite3.connect(self.database(name, stale=stale), *arguments, **keywords)
+    def connect(
+        self,
+        name: str,
+        *arguments: Any,
+        stale: _Duration = None,
+        mode: _Mode = None,
+        wait: _Duration = None,
+        connect: _Duration = None,
+        **keywords: Any,
+    ) -> sqlite3.Connection:
+        """Opens a database of the cluster, with the options of `database`. Further arguments go to `sqlite3.connect`."""
+        if wait is not None and not arguments:
+            # The default busy handler would take precedence.
+            keywords.setdefault("timeout", 0)
+        return sqlite3.connect(self.database(name, stale=stale, mode=mode, wait=wait, connect=connect), *arguments, **keywords)
 
-    def wait_until_ready(self, timeout: float | None = None) -> None:
+    def databases(self) -> list[str]:
+        """The names of the cluster's databases, sorted. A database exists from its first write."""
+        return json.loads(call("databases", self._number))
+
+    def delete_database(self, name: str) -> None:
+        """Deletes a database on all members, if it exists. Removing its path deletes no data."""
+        call("delete_database", self._number, name)
+
+    def wait_until_ready(self, timeout: float | timedelta | None = None) -> None:
         """Waits until the node has a leader, has caught up and has its role."""
-        call_interruptibly("ready", self._number, math.inf if timeout is None else timeout)
+        call_interruptibly("ready", self._number, math.inf if timeout is None else _seconds(timeout))
 
     def health(self) -> Health:
-        """The problems that this node and its leader know."""
+        """The problems of the cluster, by the same checks as `dqlite-node status`."""
         return Health(**json.loads(call("health", self._number)))
 
     def members(self) -> list[Member]:
@@ -123,6 +154,24 @@ class Node:
     def __reduce__(self) -> str:
         # In another process, the number would mean another node.
         raise TypeError("a Node cannot be copied or pickled: create another one on the same directory")
+
+
+def _seconds(time: float | timedelta) -> float:
+    if isinstance(time, timedelta):
+        return time.total_seconds()
+    # JSON has no infinity.
+    return sys.maxsize if time == math.inf else time
+
+
+def _encode(value: object) -> object:
+    """A value of a type that JSON lacks. A duration gets a unit, since that of a bare number depends on the option."""
+    if isinstance(value, timedelta):
+        return f"{math.ceil(value / timedelta(milliseconds=1))}ms"
+    if isinstance(value, (bytes, os.PathLike)):
+        return os.fsdecode(value)
+    if isinstance(value, Iterable):
+        return list(value)
+    raise TypeError(f"an option cannot be of the type {type(value).__name__}")
 
 
 def _member(fields: dict[str, Any]) -> Member:
