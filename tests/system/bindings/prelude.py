@@ -3,14 +3,17 @@
 
 import json
 import os
+import shutil
 import signal
 import sqlite3
 import subprocess
 import sys
 import threading
 import time
+from contextlib import closing
 
 import dqlite_embed
+from agents import Agent
 from dqlite_embed import Node
 
 # The tests may have been started with SIGINT ignored.
@@ -30,6 +33,20 @@ def until(condition):
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.02)
+
+
+def run(path, *statements):
+    """The first column of the last statement, on a new connection."""
+    with closing(sqlite3.connect(path, 120, isolation_level=None)) as db:
+        return [[row[0] for row in db.execute(statement)] for statement in statements][-1]
+
+
+def status(*arguments):
+    return json.loads(subprocess.run(["dqlite-node", "status", "--json", *arguments], capture_output=True, check=False).stdout)
+
+
+def supervisors():
+    return subprocess.run(f"cat /proc/{os.getpid()}/task/*/comm", shell=True, capture_output=True, check=False).stdout.split().count(b"dqlite-embed")
 
 
 def loading_connection():

@@ -95,3 +95,41 @@ test("errors have a kind, and name their cause", async () => {
   await assert.rejects(start("wrong", { timeout: "1m" }), { kind: "invalid-option", message: /1m/ });
   await assert.rejects(start("no/parent"), (error) => error instanceof dqlite.DqliteError && error.kind === "directory");
 });
+
+test("a worker thread that ends gives up its attached handle", async () => {
+  const node = await start("ended");
+  const code = `
+    const { parentPort } = require("node:worker_threads");
+    require("dqlite-embed").start("ended", { sqlite: ${sqlite ? `require("${binding}")` : undefined} })
+      .then(() => parentPort.on("message", () => {}).postMessage("started"));`;
+  const worker = new Worker(code, { eval: true });
+  await once(worker, "message");
+  await worker.terminate();
+  await node.stop();
+  const next = await start("ended");
+  assert.equal(next.attached, false);
+  await next.stop();
+});
+
+test("paths take options, and databases are listed and deleted", async () => {
+  const node = await start("tenants");
+  const script = await start("tenants", { attachOnly: true });
+  script.connect("a").exec("CREATE TABLE t(a)");
+  assert.throws(() => node.connect("a", { mode: "ro", wait: 100, connect: "1m" }).exec("DROP TABLE t"), /readonly/);
+  assert.deepEqual(await node.databases(), ["a"]);
+  await node.deleteDatabase("a");
+  assert.deepEqual(await node.databases(), []);
+  await assert.rejects(start("tenants", { roleGrace: "2d" }), { kind: "invalid-option", message: /^roleGrace: / });
+  await Promise.all([script.stop(), node.stop()]);
+});
+
+test("get() of a read stops at its first row, whatever words it has", () => {
+  const db = new (sqlite ?? require("node:sqlite").DatabaseSync)(":memory:");
+  let calls = 0;
+  db.function("counted", () => ++calls);
+  for (const rest of [", 'it''s returning'", 'AS "returning"', "AS [returning]", "/* returning */", "-- returning\n", "AS éreturning"]) {
+    calls = 0;
+    db.prepare(`WITH t(a) AS (VALUES (1), (2), (3)) SELECT counted() ${rest} FROM t`).get();
+    assert.equal(calls, 1, rest);
+  }
+});

@@ -1,0 +1,173 @@
+"""What a start inherits, founds, joins and refuses."""
+
+import pytest
+from harness import free_address
+
+
+def test_a_copy_inherits_neither_the_archive_nor_the_address(python):
+    program = """
+        production = {"archive": os.path.abspath("backups"), "address": sys.argv[1]}
+        with Node("data", **production) as node:
+            run(node.database("app"), "CREATE TABLE t AS SELECT 'real'")
+        for name in "copy", "moved", "unrecorded":
+            shutil.copytree("data", name)
+        for given, advice in [({}, 'archive="off" and address="off"'), ({"archive": "off"}, 'address="off"'), ({"address": "off"}, 'archive="off"')]:
+            error = failure(Node, "copy", **given)
+            assert error.kind == "invalid-option" and f"start it with {advice}." in str(error), error
+        for given in {"archive": "off", "address": "off"}, {}:
+            with Node("copy", **given) as copy:
+                run(copy.database("app"), "INSERT INTO t VALUES ('copy')")
+                until(lambda: [member.address for member in copy.members()] == ["@embedded"])
+        assert run(Node("restored", restore_from="backups").database("app"), "SELECT * FROM t") == ["real"]
+
+        os.rename("data", "renamed")
+        subprocess.run(["sed", "-i", "/^# Stored in/d", "unrecorded/dqlite-node.toml"], check=True)
+        for name, given in ("renamed", {}), ("moved", {"address": sys.argv[1]}), ("unrecorded", {}):
+            with Node(name, archive="off", **given) as node:
+                assert [member.address for member in node.members()] == sys.argv[1:]
+    """
+    python(program, free_address())
+
+
+@pytest.mark.lasts(15)
+def test_a_node_that_ran_alone_joins_unless_it_has_data(python):
+    program = """
+        peers = sys.argv[1:]
+        member = lambda n, **more: Node(str(n), address=peers[n], peers=", ".join(peers), **more)
+        for n, statement in enumerate(["CREATE TABLE t AS SELECT 0", "PRAGMA user_version=1", "CREATE VIEW own AS SELECT 2"]):
+            with Node(str(n)) as node:
+                run(node.database("app"), statement)
+        first, second = member(0), member(1)
+        run(second.database("app"), "INSERT INTO t VALUES (1)")
+        assert "cannot be merged" in str(failure(member, 2))
+        with Node("2") as node:
+            assert run(node.database("app"), "SELECT * FROM own") == [2]
+            assert "cannot be merged" in str(failure(member, 2))
+        os.rename("2", "2.old")
+        with Node("2"):
+            until(lambda: "without peers" in str(failure(member, 2, timeout=0.5)))
+        # As after a crash while the unused node was being deleted.
+        os.renames("2/server-info", "2/dqlite-embed/discarded/server-info")
+        assert run(member(2).database("app"), "SELECT * FROM t") == [0, 1]
+
+        second.stop()
+        shutil.copytree("1", "copy")
+        assert all("dqlite-node recover" in str(failure(Node, "copy", address=it)) for it in (None, "off"))
+    """
+    python(program, *(free_address() for _ in range(3)))
+
+
+@pytest.mark.soak
+@pytest.mark.lasts(10)
+def test_of_nodes_with_data_that_start_together_at_most_one_serves(python):
+    program = """
+        from concurrent.futures import ThreadPoolExecutor
+        for address in sys.argv[1:]:
+            with Node(address) as node:
+                run(node.database("app"), "CREATE TABLE t (a)")
+        pool = ThreadPoolExecutor()
+        starts = [pool.submit(Node, address, address=address, peers=sys.argv[1:]) for address in sys.argv[1:]]
+        assert sum("cannot be merged" in str(start.exception()) for start in starts) >= 2
+    """
+    python(program, *(free_address() for _ in range(3)))
+
+
+@pytest.mark.lasts(15)
+def test_a_first_node_that_lost_its_disk_is_not_healthy_until_it_joins(python):
+    program = """
+        peers = sys.argv[1:]
+        nodes = [Node(str(n), address=peers[n], join=peers[:n]) for n in range(3)]
+        run(nodes[0].database("app"), "CREATE TABLE t AS SELECT 7")
+        until(lambda: [member.role for member in nodes[0].members()] == ["voter"] * 3 and nodes[0].health().healthy)
+        nodes[0].stop()
+        os.rename("0", "lost")
+        with Node("0", address=peers[0]) as emptied:
+            until(lambda: "takes it for a member" in str(emptied.health().problems))
+            assert emptied.health().ready and status("--data", "0")["state"] == "degraded"
+        assert run(Node("0", address=peers[0], peers=peers).database("app"), "SELECT * FROM t") == [7]
+
+        shutil.copytree("lost", "copy")
+        subprocess.run(["dqlite-node", "recover", "copy"], check=True)
+        assert run(Node("copy", address="off").database("app"), "INSERT INTO t VALUES (8)", "SELECT * FROM t") == [7, 8]
+        assert run(nodes[1].database("app"), "SELECT * FROM t") == [7]
+    """
+    python(program, *(free_address() for _ in range(3)))
+
+
+def test_a_script_that_only_attaches_never_founds_or_runs_a_node(python):
+    done = python("""
+        assert failure(Node, "data", attach_only=True).kind == "unavailable"
+        assert not os.path.exists("data")
+        with Node("data"):
+            script = Node("data", attach_only=True, timeout=120)
+            run(script.database("app"), "CREATE TABLE t AS SELECT 7")
+        assert failure(Node, "data", attach_only=True, timeout=0.3).kind == "timed-out"
+        assert script.attached and not Node("data", peers=[]).attached
+        assert run(script.database("app"), "SELECT * FROM t") == [7]
+    """)
+    assert "the list of peers is blank" in done.stderr
+
+
+def test_options_are_checked_before_running_and_before_attaching(python):
+    python("""
+        from datetime import timedelta
+        os.mkdir("data")
+        open("data/.gitkeep", "w").close()
+        for attaches in False, True:
+            for options, beginning in [
+                ({"archive": "backups", "archive_keep_for": 30}, "archive_keep_for: "),
+                ({"archive": ""}, "archive: "),
+                ({"role_grace": "2d"}, "role_grace: "),
+                ({"log_level": "loud"}, "log_level: "),
+                ({"never_vote": "maybe"}, "never_vote: "),
+                ({"extension": "missing"}, "extension: "),
+                ({"peers": "127.0.0.1:1"}, "the address" if not attaches else "peers"),
+                ({"cert": "missing.crt", "key": "missing.key"}, "cert: "),
+                ({"cert": "program.py", "key": "-----BEGIN PRIVATE KEY-----hidden"}, "key: "),
+                ({"cert": "program.py", "key": b"hidden"}, "key: "),
+                ({"key": {"data": "hidden"}}, "key: "),
+                ({"archive_recipient": "AGE-SECRET-KEY-hidden"}, "archive_recipient: "),
+            ]:
+                error = failure(Node, "data", **options)
+                assert error.kind == "invalid-option" and str(error).startswith(beginning) and "hidden" not in str(error), error
+            node = Node("data", log_level="WARNING", role_grace=timedelta(minutes=2), defensive=0, timeout=timedelta(minutes=2))
+            assert node.attached == attaches and "role-grace = 120" in open("data/dqlite-node.toml").read()
+    """)
+
+
+def test_the_options_are_stored_before_another_process_can_write(python):
+    program = """
+        import socket
+        # A peer that never answers prolongs the start.
+        silent = socket.create_server(("127.0.0.1", 0))
+        peers = [sys.argv[1], "%s:%d" % silent.getsockname()]
+        with Node("data"):
+            path = Node("data", attach_only=True).database("app", connect="forever")
+            run(path, "CREATE TABLE t (a)")
+        threading.Thread(target=lambda: Node("data", address=peers[0], peers=peers, role_grace=7)).start()
+        run(path, "INSERT INTO t VALUES (1)")
+        assert "role-grace = 7" in open("data/dqlite-node.toml").read()
+    """
+    python(program, free_address())
+
+
+def test_a_start_that_waits_says_why(python):
+    program = """
+        os.dup2(os.open("start.log", os.O_WRONLY | os.O_CREAT), 2)
+        loading_connection()[1]("dqlite_async('start', 'data', ?)", json.dumps({"address": sys.argv[1], "peers": sys.argv[1:]}))
+        until(lambda: any("is waiting" in line and sys.argv[2] in line for line in open("start.log")))
+    """
+    python(program, free_address(), free_address())
+
+
+def test_health_and_status_find_the_same_problems(python):
+    program = """
+        peers = sys.argv[1:]
+        node = Node("data", address=peers[0], pages="read", voters=1)
+        Node("other", address=peers[1], join=peers[:1]).stop()
+        causes = lambda problems: [problem.split(": ")[0] for problem in problems]
+        expected = [f"{peers[1]} does not answer", "the leader runs with --pages read, and programs need --pages write"]
+        until(lambda: causes(node.health().problems) == expected and node.health().ready)
+        until(lambda: causes(status("--servers", peers[0])["problems"]) == expected)
+    """
+    python(program, free_address(), free_address())
