@@ -59,6 +59,14 @@ impl TableDatabase {
     pub fn n_pages(&self) -> u32 {
         u32::try_from(self.images.len() + self.addresses.len()).unwrap_or(u32::MAX)
     }
+
+    /// Without the pages beyond the size in page 1. Up to release 6 a table may list such, if the C library had shrunk the
+    /// database.
+    #[must_use]
+    pub fn n_pages_in_use(&self) -> u32 {
+        let stated = self.images.first().and_then(|first| dqlite_btree::header::page_count(first));
+        self.n_pages().min(stated.unwrap_or(u32::MAX))
+    }
 }
 
 impl<A: IntoIterator<Item = Option<PageAddress>, IntoIter: ExactSizeIterator>> PageTable<A> {

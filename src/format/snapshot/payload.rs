@@ -102,23 +102,24 @@ fn decode_database<R: Read, P>(
             pages.push(keep(source.page(size)?)?);
         }
     }
+    let stated = header.filter(|header| header.trusted).map(|header| header.n_pages);
     if wal_size > WAL_HEADER_BYTES {
-        pages = overlay(source, pages, wal_size, &mut page_size, keep)?;
+        pages = overlay(source, (pages, stated), wal_size, &mut page_size, keep)?;
     } else {
         source.skip(wal_size)?;
-        if let Some(header) = header.filter(|header| header.trusted) {
+        if let Some(stated) = stated {
             // A file may be longer than the database in it: SQLite goes by the header.
-            pages.truncate(usize::try_from(header.n_pages).unwrap_or(usize::MAX));
+            pages.truncate(usize::try_from(stated).unwrap_or(usize::MAX));
         }
     }
     let n_pages = u32::try_from(pages.len()).map_err(|_| format!("{} pages are too many", pages.len()))?;
     Ok(SnapshotDatabase { name: name.to_vec(), page_size: page_size.unwrap_or(4096), n_pages, pages })
 }
 
-/// Replaces pages of `main` by the frames of a WAL.
+/// Replaces pages of `main` by the frames of a WAL. `stated` is the page count in its page 1.
 fn overlay<R: Read, P>(
     source: &mut Source<R>,
-    main: Vec<P>,
+    (main, mut stated): (Vec<P>, Option<u32>),
     wal_size: u64,
     page_size: &mut Option<u32>,
     keep: &mut impl FnMut(Arc<[u8]>) -> Result<P, String>,
@@ -140,11 +141,17 @@ fn overlay<R: Read, P>(
     for _ in 0..frames {
         let header = source.bytes("frame header", FRAME_HEADER_BYTES)?;
         n_pages = header::field(&header, 4);
-        newest.insert(header::field(&header, 0), keep(source.page(size)?)?);
+        let (number, image) = (header::field(&header, 0), source.page(size)?);
+        if number == 1 {
+            stated = header::page_count(&image);
+        }
+        newest.insert(number, keep(image)?);
     }
     if n_pages == 0 {
         return Err("WAL: a commit expected as last frame, found one that is not".to_owned());
     }
+    // Up to 1.18.1 the size in a commit frame never shrinks. SQLite goes by page 1.
+    let n_pages = stated.map_or(n_pages, |stated| stated.min(n_pages));
     let mut main = main.into_iter();
     let mut pages = Vec::new();
     for number in 1..=n_pages {

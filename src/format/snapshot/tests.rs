@@ -82,6 +82,25 @@ fn frames_of_a_wal_lie_over_the_main_part_and_its_last_one_says_how_many_pages_t
 }
 
 #[test]
+fn the_newest_page_one_decides_when_the_wal_states_a_larger_size() {
+    let mut not_trusted = wal_frame(1, 3, 2);
+    not_trusted[24 + 24] ^= 1;
+    for (main, frames, expected) in [
+        (three_pages(), vec![wal_frame(1, 3, 2), wal_frame(2, 3, 0)], 2),
+        (page(1, 1), vec![wal_frame(1, 0, 3), wal_frame(2, 0, 0), wal_frame(3, 3, 0), wal_frame(1, 3, 2)], 2),
+        // A checkpoint has moved page 1 into the main part, with or without the pages beyond the end.
+        ([page(1, 2), page(2, 0), page(3, 0)].concat(), vec![wal_frame(2, 3, 0)], 2),
+        ([page(1, 2), page(2, 0)].concat(), vec![wal_frame(2, 3, 0)], 2),
+        // The database has grown again.
+        (three_pages(), vec![wal_frame(1, 3, 1), wal_frame(1, 3, 3)], 3),
+        (three_pages(), vec![wal_frame(1, 3, 1), not_trusted], 3),
+    ] {
+        let found = decode(&with_wal(&main, &[vec![0; 32], frames.concat()].concat())).unwrap();
+        assert_eq!((found[0].n_pages as usize, found[0].pages.len()), (expected, expected));
+    }
+}
+
+#[test]
 fn a_wal_that_leaves_a_page_out_or_does_not_end_with_a_commit_is_refused() {
     let wal = [vec![0; 32], wal_frame(1, 3, 3)].concat();
     let text = decode(&with_wal(&page(1, 1), &wal)).unwrap_err();

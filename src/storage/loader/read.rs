@@ -153,12 +153,33 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
 }
 
 fn from_table<P: LoadedPage>(database: TableDatabase) -> Option<SnapshotDatabase<P>> {
-    let n_pages = database.n_pages();
+    let n_pages = database.n_pages_in_use();
     let TableDatabase { name, page_size, images, addresses } = database;
     let mut pages = Vec::with_capacity(n_pages as usize);
     pages.extend(images.into_iter().map(P::held));
     for address in addresses {
         pages.push(address.map_or_else(|| Some(P::held(page_pool::copy_of(&[0; SLOT_BYTES]))), P::evicted)?);
     }
+    pages.truncate(n_pages as usize);
     Some(SnapshotDatabase { name, page_size, n_pages, pages })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{TableDatabase, from_table};
+    use crate::pages::page1;
+
+    #[test]
+    fn pages_of_a_table_beyond_the_size_in_page_one_are_dropped() {
+        for (stated, expected) in [(2, 2), (5, 5), (0, 5)] {
+            let mut first = page1::base(4096, 1).as_slice().to_vec();
+            first[31] = stated;
+            let (images, addresses) = (vec![first.into()], vec![None; 4]);
+            let table = TableDatabase { name: b"a".to_vec(), page_size: 4096, images, addresses };
+            let found = from_table::<Arc<[u8]>>(table).unwrap();
+            assert_eq!((found.n_pages as usize, found.pages.len()), (expected, expected));
+        }
+    }
 }

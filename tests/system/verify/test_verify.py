@@ -302,3 +302,16 @@ def test_a_migration_raises_no_alarm_and_names_the_other_nodes(cluster, add, c_h
         named = {it["node"] for it in result["unchecked"] if "cannot verify" in it["reason"]}
         assert named == {cluster[it].address for it in range(1, number)}, "nodes of the other library"
         assert len(result["checked"]["replicas"]) == {3: 0, 2: 2, 1: 3}[number], "compared nodes"
+
+
+@pytest.mark.soak
+@pytest.mark.lasts(20)
+@pytest.mark.parametrize("variables", [{}, PAGE_TABLES], ids=["memory", "table"])
+def test_a_database_that_an_old_c_library_has_shrunk_stays_sound(cluster, add, c_host, libraries, variables):
+    add(SNAPSHOTS, host=libraries("bookworm"), **variables)
+    sql(cluster, "INSERT INTO other VALUES(randomblob(200000))", "DELETE FROM other", "VACUUM", "INSERT INTO other VALUES(1)")
+    until("two snapshots", lambda: sql(cluster, "UPDATE other SET a = a + 1") or len(snapshots(cluster)) >= 2)
+    cluster[1].kill()
+    cluster.start(1, host=c_host)
+    sql(cluster, "UPDATE other SET a = 0")
+    assert (cluster.query("PRAGMA page_count"), cluster.query("PRAGMA integrity_check")) == ([[3]], [["ok"]])
