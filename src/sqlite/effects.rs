@@ -128,7 +128,13 @@ fn record_change(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
         | ffi::SQLITE_SAVEPOINT => {}
         ffi::SQLITE_PRAGMA => {
             let sets = second.and(first).is_some_and(|name| !Token::Word(name).is(PRAGMAS_WITHOUT_SETTING));
-            EFFECTS.with_borrow_mut(|effects| effects.changes_setting |= sets);
+            // These make edits of the schema table take effect.
+            let edits =
+                first.is_some_and(|name| Token::Word(name).is(&["schema_version", "writable_schema"]));
+            EFFECTS.with_borrow_mut(|effects| {
+                effects.changes_setting |= sets;
+                effects.changes_schema |= sets && edits;
+            });
         }
         _ => EFFECTS.with_borrow_mut(|effects| effects.changes_schema = true),
     }

@@ -188,6 +188,12 @@ impl Conn {
         self.effects(id).is_some_and(|effects| effects.goes_back)
     }
 
+    /// Whether the statement is a ROLLBACK, of the transaction or to a savepoint.
+    #[must_use]
+    pub fn rolls_back(&self, id: StmtId) -> bool {
+        self.effects(id).is_some_and(|effects| effects.rolls_back)
+    }
+
     /// Whether the statement creates an index of existing rows.
     #[must_use]
     pub fn indexes(&self, id: StmtId) -> bool {
@@ -257,7 +263,7 @@ impl Conn {
         if kind != Kind::Continued {
             self.begin_run(id);
         }
-        let rolls_back = self.effects(id).is_some_and(|effects| effects.rolls_back);
+        let rolls_back = self.rolls_back(id);
         // SAFETY: the statement is live, and `&mut` keeps others off the connection.
         let code = |conn: &Self| unsafe {
             interrupt::while_stepping(raw, &conn.shared.interrupted, rolls_back, || ffi::sqlite3_step(raw))

@@ -201,7 +201,12 @@ impl Control {
             None => self.database.schema_cookie(self.view()),
         };
         self.schema_cookie.store(cookie.into(), Ordering::Release);
-        check().inspect_err(|_| self.schema_cookie.store(NONE, Ordering::Release))
+        check().inspect_err(|_| self.forget_schema())
+    }
+
+    /// SQLite may have another schema than the remembered one.
+    pub fn forget_schema(&self) {
+        self.schema_cookie.store(NONE, Ordering::Release);
     }
 
     /// Whether SQLite has seen only the remembered schema, and a statement would see it now.

@@ -51,6 +51,9 @@ impl SqlConn {
 
     /// Outdates all statements and SQLite's schema, if the database has another schema and the next statement `needs` it.
     fn follow_schema(&mut self, needs: impl FnOnce(&Self) -> bool) -> Result<(), SqlError> {
+        if self.schema_changes.take_check(|| self.conn.in_transaction()) {
+            self.control.forget_schema();
+        }
         self.leave_old_schema()?;
         if self.control.has_same_schema() || !needs(self) {
             return Ok(());
@@ -66,13 +69,16 @@ impl SqlConn {
     /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.
     pub(super) fn leave_old_schema(&mut self) -> Result<(), SqlError> {
         let epoch = self.control.database().schema_epoch();
-        if (epoch == self.schema_epoch && !self.has_uncommitted_ddl) || self.control.pinned_seq().is_some() {
+        if (epoch == self.schema_epoch && !self.schema_changes.needs_reload())
+            || self.control.pinned_seq().is_some()
+        {
             return Ok(());
         }
         self.conn.outdate_statements();
         let mut compared = Ok(());
         if self.control.spoil_schema(|| compared = self.conn.compare_cookies()) {
-            (self.schema_epoch, self.has_uncommitted_ddl) = (epoch, false);
+            self.schema_epoch = epoch;
+            self.schema_changes.handle_reloaded();
             return Ok(());
         }
         compared

@@ -32,12 +32,14 @@ pub mod pool;
 mod query;
 mod reads;
 mod refresh;
+mod schema_changes;
 mod statement;
 mod transaction;
 pub mod yielding;
 
 use query::Rows;
 use refresh::Refresh;
+use schema_changes::SchemaChanges;
 use statement::{Halt, TooMany};
 use transaction::Began;
 
@@ -52,9 +54,7 @@ pub struct SqlConn {
     kept: BTreeMap<u32, StmtId>,
     /// The [`Database::schema_epoch`] of the schema that SQLite has.
     schema_epoch: u64,
-    /// SQLite's schema must not outlast a rollback. If SQLite reloads it within the transaction, as after a failed ALTER
-    /// TABLE, it forgets that it has changed, and later takes it for another connection's with the same cookie.
-    has_uncommitted_ddl: bool,
+    schema_changes: SchemaChanges,
     job: Option<Job>,
     /// The statement that began the client's transaction, up to the one that ends it.
     opener: Option<Boundary>,
@@ -151,7 +151,7 @@ impl SqlConn {
             control,
             kept: BTreeMap::new(),
             schema_epoch,
-            has_uncommitted_ddl: false,
+            schema_changes: SchemaChanges::default(),
             job: None,
             opener: None,
             began: Began::No,

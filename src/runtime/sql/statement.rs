@@ -2,7 +2,6 @@
 
 use super::SqlConn;
 use crate::base::Part;
-use crate::base::sql_tokens::Tokens;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
 use crate::sqlite::{SqlError, Step, StmtId, ValueRef, codes, threads};
@@ -154,12 +153,18 @@ impl SqlConn {
         if outcome.is_ok() && self.conn.goes_back(id) {
             self.control.forget_deletion();
         }
-        self.has_uncommitted_ddl |= self.conn.changes_schema(id) && self.control.holds_lock();
+        let changes_schema = self.conn.changes_schema(id) && self.conn.in_transaction();
+        if changes_schema {
+            self.schema_changes.handle_change(self.control.holds_lock());
+        }
+        if self.conn.rolls_back(id) || (changes_schema && outcome.is_err()) {
+            self.schema_changes.handle_undo();
+        }
         let turned = in_transaction.is_some_and(|before| before != self.conn.in_transaction());
         if turned {
             self.note_boundary(id);
-            if self.has_uncommitted_ddl && outcome.is_ok() && in_transaction == Some(true) {
-                self.has_uncommitted_ddl = Tokens::new(self.conn.text(id)).any(|it| it.is(&["ROLLBACK"]));
+            if outcome.is_ok() && in_transaction == Some(true) {
+                self.schema_changes.handle_end();
             }
         }
         self.record_step(id, turned && in_transaction == Some(false), &outcome);

@@ -25,6 +25,7 @@ mod refresh;
 mod schemas;
 mod sizes;
 mod transactions;
+mod undone_schemas;
 mod waiting;
 
 fn database() -> Arc<Database> {
