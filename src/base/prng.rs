@@ -20,15 +20,6 @@ impl Prng {
         z ^ (z >> 31)
     }
 
-    /// The seed whose first 64 bits are `first`. Each step of [`Self::next_u64`] has an inverse.
-    #[must_use]
-    pub fn seed_of(first: u64) -> u64 {
-        let unshift = |z: u64, by: u32| z ^ (z >> by) ^ (z >> (2 * by));
-        let z = unshift(first, 31).wrapping_mul(0x3196_42b2_d24d_8ec3);
-        let z = unshift(z, 27).wrapping_mul(0x96de_1b17_3f11_9089);
-        unshift(z, 30).wrapping_sub(0x9e37_79b9_7f4a_7c15)
-    }
-
     /// A number below `bound`; 0 when `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next_u64() % bound }

@@ -1,4 +1,4 @@
-//! The file `outvoted`: one line with the entry of the comparison, the difference of the digests, and the bytes of the
+//! The file `outvoted`: one line with the entry of the comparison, a zero, and the bytes of the
 //! database's name, all as decimal numbers.
 
 use crate::codec::client::verify::Outvoted;
@@ -6,19 +6,16 @@ use crate::codec::client::verify::Outvoted;
 #[must_use]
 pub fn encode(outvoted: &Outvoted) -> String {
     let name = outvoted.database.iter().map(|byte| u64::from(*byte));
-    let numbers = [outvoted.index, outvoted.difference].into_iter().chain(name);
+    let numbers = [outvoted.index, 0].into_iter().chain(name);
     numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(" ") + "\n"
 }
 
 #[must_use]
 pub fn decode(text: &str) -> Option<Outvoted> {
     let mut words = text.strip_suffix('\n')?.split(' ');
-    let (index, difference) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-    Some(Outvoted {
-        index,
-        difference,
-        database: words.map(|word| word.parse().ok()).collect::<Option<_>>()?,
-    })
+    // Release 6 stores the difference of the digests there, and overwrites a page unless it is zero.
+    let (index, _): (u64, u64) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    Some(Outvoted { index, database: words.map(|word| word.parse().ok()).collect::<Option<_>>()? })
 }
 
 /// The record as a finding of an offline command.
@@ -39,9 +36,9 @@ mod tests {
 
     #[test]
     fn any_name_comes_back_and_no_part_of_the_text_decodes() {
-        let (outvoted, text) =
-            (Outvoted { index: 5, difference: 6, database: b"\n\xff".to_vec() }, "5 6 10 255\n");
+        let (outvoted, text) = (Outvoted { index: 5, database: b"\n\xff".to_vec() }, "5 0 10 255\n");
         assert_eq!((encode(&outvoted).as_str(), decode(text)), (text, Some(outvoted)));
+        assert_eq!(decode("5 6 10 255\n"), decode(text), "as release 6 writes it");
         assert!((0..text.len()).all(|end| decode(&text[..end]).is_none()));
     }
 }

@@ -298,6 +298,9 @@ impl Core {
                 return self.step_down(Some(failure.to_string()), now);
             }
             self.replica.verification_mut().handle_applied(entry, &self.databases, &mut self.outbox);
+            if let Some(event) = self.replica.quarantine().replacement(entry) {
+                self.update_quarantine(event, now);
+            }
             if entry.kind == EntryKind::Change {
                 self.forget_removed_members();
                 self.membership.handle_applied(entry.index, entry.term);

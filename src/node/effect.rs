@@ -48,7 +48,6 @@ pub struct PinnedDatabases {
 pub struct RepairOrder {
     /// The databases with pages that do not match their checksums.
     pub damaged: Vec<Vec<u8>>,
-    pub outvoted: Option<Outvoted>,
     /// The addresses of the other voters and stand-bys.
     pub peers: Vec<String>,
     pub is_retry: bool,

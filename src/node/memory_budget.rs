@@ -7,7 +7,7 @@
 //!   budget. It refuses its clients if no space can be freed.
 //!
 //! The log writer never waits for the page file, so nobody takes its disk for stalled. But a leader whose page
-//! file is full or damaged hands over.
+//! file is full hands over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,9 +58,8 @@ impl Backpressure {
         }
     }
 
-    pub fn handle_damaged(&mut self, consensus: &mut Consensus, now: Time) {
+    pub fn handle_damaged(&mut self) {
         self.has_damage = true;
-        self.hand_over("a page cannot be read", consensus, now);
     }
 
     /// Whether a page could not be read since the last call.

@@ -1,10 +1,13 @@
-//! Quarantine: the databases with proven damage, what they may still do, and when a repair is tried.
+//! Quarantine: the databases that are damaged or differ, what they may still do, and when a repair is tried.
 //!
-//! | Proof | Refused | After a restart |
+//! | Finding | Refused | After a restart |
 //! |---|---|---|
 //! | a slot of the page file does not match its checksum | writes; each read of the slot fails by itself | reads still fail |
 //! | a page in memory does not match its checksum | all use | the page is loaded again |
 //! | the database differs from a majority | all use, and peers get no snapshot or earlier entry | still quarantined |
+//!
+//! Only a checksum justifies a repair. A majority proves nothing, since one fault can reach it through a snapshot. Loading or
+//! deleting the database is never refused, and ends its quarantine.
 //!
 //! The node goes on voting, and storing and applying entries: these have whole pages, so damage does not spread through them.
 
@@ -14,18 +17,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::effect::{Effect, Outbox, RepairOrder};
-use crate::base::{Index, Role, Time};
+use crate::base::{Entry, EntryKind, Index, Role, Time};
 use crate::codec::client::verify::Outvoted;
+use crate::codec::command::shared_frames;
 use crate::consensus::{self, Consensus};
 use crate::engine::Databases;
-use crate::pages::{DamagedPage, Page, PageDamage};
+use crate::pages::{DamagedPage, FailedRead, Page, PageDamage, View, page1};
 use succession::Succession;
 
 /// The pause after a repair that has left damage. It doubles, since each attempt may read all files.
 const RETRY: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
-/// News of a verification or a repair.
+/// News of a read, a verification, a repair or the log.
 #[derive(Debug)]
 pub enum DamageEvent {
     /// A page of this database does not match its checksum.
@@ -36,8 +40,8 @@ pub enum DamageEvent {
     Images(Vec<u8>, Vec<(DamagedPage, Page)>),
     /// All pages of this database match their checksums again.
     Repaired(Vec<u8>),
-    /// The snapshots have the image that has corrected an outvoted database.
-    CorrectionStored,
+    /// This entry has replaced or deleted the database.
+    Replaced(Vec<u8>, Index),
     RepairEnded,
 }
 
@@ -46,8 +50,6 @@ pub enum DamageEvent {
 pub(super) struct Quarantine {
     damaged: BTreeMap<Vec<u8>, PageDamage>,
     outvoted: Option<Outvoted>,
-    /// The outvoted database is right in memory, but perhaps not in the snapshots.
-    is_corrected: bool,
     is_repairing: bool,
     /// When the next repair begins. During one it is set only by a new finding, which that repair may have missed.
     repair_at: Option<Time>,
@@ -75,8 +77,23 @@ impl Quarantine {
         self.is_repairing
     }
 
-    pub fn is_corrected(&self) -> bool {
-        self.is_corrected
+    /// The finding that a failed read is. There is none if the page has been replaced since, or if the database awaits a repair
+    /// already: that reads the page too, and must not start itself again.
+    pub fn finding(&self, read: FailedRead, databases: &Databases) -> Option<DamageEvent> {
+        let version = databases.get(databases.find(&read.database)?)?.database.pin(View::Committed);
+        (version.address(read.no) == Some(read.address) && !self.damaged.contains_key(&read.database))
+            .then_some(DamageEvent::Found(read.database, PageDamage::File(read.error)))
+    }
+
+    /// The event for an applied entry that has all pages of its database, as a load and a deletion do.
+    pub fn replacement(&self, entry: &Entry) -> Option<DamageEvent> {
+        if !self.is_active() || entry.kind != EntryKind::Command {
+            return None;
+        }
+        let frames = shared_frames(&entry.payload).filter(|frames| frames.is_commit)?;
+        let count = page1::page_count(frames.pages.first()?.1).max(1);
+        let is_whole = frames.pages.iter().map(|(no, _)| no.0).eq(1..=count);
+        is_whole.then(|| DamageEvent::Replaced(frames.filename.to_vec(), entry.index))
     }
 
     /// The databases with pages that do not match their checksums.
@@ -113,22 +130,26 @@ impl Quarantine {
             DamageEvent::Compared(Some(outvoted)) => {
                 log::error!("{} is quarantined: it differs from the majority", subject(&outvoted.database));
                 outbox.push(Effect::StoreOutvoted(Some(outvoted.clone())));
-                (self.outvoted, self.is_corrected) = (Some(outvoted), false);
-                (self.repair_at, self.pause) = (Some(now), Duration::ZERO);
+                self.outvoted = Some(outvoted);
             }
-            DamageEvent::Compared(None) if !self.is_corrected => self.end_outvoted(outbox),
-            DamageEvent::CorrectionStored if self.is_corrected => self.end_outvoted(outbox),
-            DamageEvent::Images(name, images) if self.repair_at.is_none() => {
-                let corrects = images.iter().any(|(page, _)| page.recorded != page.right);
-                let state = databases.find(&name).and_then(|db| databases.get(db));
-                if let Some(state) = state.filter(|_| !corrects || self.outvoted.is_some()) {
+            DamageEvent::Compared(None) => self.end_outvoted(outbox),
+            DamageEvent::Images(name, images)
+                if self.repair_at.is_none() && self.damaged.contains_key(&name) =>
+            {
+                if let Some(state) = databases.find(&name).and_then(|db| databases.get(db)) {
                     // The repair checks the result, and tries again.
-                    self.is_corrected |= state.database.repair(images).is_ok() && corrects;
+                    let _ = state.database.repair(images);
                 }
             }
-            DamageEvent::Repaired(name) if self.repair_at.is_none() => {
-                log::warn!("{} is intact again", subject(&name));
-                self.damaged.remove(&name);
+            DamageEvent::Repaired(name) if self.repair_at.is_none() => self.end_damage(&name),
+            DamageEvent::Replaced(name, index) => {
+                self.end_damage(&name);
+                // A start replays the entries from before the comparison.
+                if !name.is_empty()
+                    && self.outvoted.as_ref().is_some_and(|it| it.database == name && it.index < index.0)
+                {
+                    self.end_outvoted(outbox);
+                }
             }
             DamageEvent::RepairEnded => {
                 self.is_repairing = false;
@@ -137,25 +158,27 @@ impl Quarantine {
                     self.repair_at = Some(now.after(self.pause));
                 }
             }
-            DamageEvent::Compared(None)
-            | DamageEvent::CorrectionStored
-            | DamageEvent::Images(..)
-            | DamageEvent::Repaired(_) => {}
+            DamageEvent::Images(..) | DamageEvent::Repaired(_) => {}
+        }
+    }
+
+    fn end_damage(&mut self, name: &[u8]) {
+        if self.damaged.remove(name).is_some() {
+            log::warn!("{} is intact again", subject(name));
         }
     }
 
     fn end_outvoted(&mut self, outbox: &mut Outbox) {
         if let Some(outvoted) = self.outvoted.take() {
             log::warn!("{} is intact again", subject(&outvoted.database));
-            self.is_corrected = false;
             outbox.push(Effect::StoreOutvoted(None));
         }
     }
 
     /// Brings databases and consensus in line with the last event.
     pub fn enforce(&mut self, databases: &Databases, consensus: &mut Consensus, now: Time) {
+        self.repair_at.take_if(|_| self.damaged.is_empty());
         if !self.is_active() {
-            self.repair_at = None;
             consensus.set_declines_leadership(false);
             if self.succession.take().is_none() {
                 return;
@@ -194,7 +217,6 @@ impl Quarantine {
                 .filter(|it| it.role != Role::Spare && it.id != config.id);
             outbox.push(Effect::Repair(Box::new(RepairOrder {
                 damaged: self.damaged(),
-                outvoted: self.outvoted.clone(),
                 peers: peers.map(|it| consensus.address_of(it).to_owned()).collect(),
                 is_retry: !self.pause.is_zero(),
             })));

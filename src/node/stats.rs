@@ -103,8 +103,6 @@ pub struct StoredState {
     /// The databases with pages that are known not to match their checksums.
     pub damaged: Vec<Vec<u8>>,
     pub is_repairing: bool,
-    /// An outvoted database is right in memory, but perhaps not in the snapshots.
-    pub is_corrected: bool,
 }
 
 impl StoredState {

@@ -38,6 +38,8 @@ struct WriteLock {
     who: WriterId,
     /// The versions below were discarded, for this reason: this writer can never publish.
     broken: Option<CommitDenied>,
+    /// The transaction takes no page from the versions below.
+    is_replacement: bool,
 }
 
 /// A transaction that is ready to become a version.
@@ -136,13 +138,16 @@ impl Chain {
         // SQLite will write a counter one above the one that it read. Remember it, so that it is never given
         // to another content even if this transaction ends in the middle.
         self.counter_max = self.counter_max.max(self.head().counter + 1);
-        self.lock = Some(WriteLock { who, broken: None });
+        self.lock = Some(WriteLock { who, broken: None, is_replacement: false });
         Ok(())
     }
 
     pub(super) fn check_commit(&self, who: WriterId, bytes: u64) -> Result<(), CommitDenied> {
         let lock = self.lock.as_ref().filter(|lock| lock.who == who).ok_or(CommitDenied::LeadershipLost)?;
         lock.broken.map_or(self.check_writable(), Err)?;
+        if self.is_damaged && !lock.is_replacement {
+            return Err(CommitDenied::Damaged);
+        }
         let max = self.transaction_max;
         if bytes > max { Err(CommitDenied::TooLarge { found: bytes, max }) } else { Ok(()) }
     }
@@ -168,7 +173,13 @@ impl Chain {
     }
 
     pub(super) fn check_writable(&self) -> Result<(), CommitDenied> {
-        self.writable.and(if self.is_damaged { Err(CommitDenied::Damaged) } else { Ok(()) })
+        self.writable
+    }
+
+    pub(super) fn declare_replacement(&mut self, who: WriterId) {
+        if let Some(lock) = self.lock.as_mut().filter(|lock| lock.who == who) {
+            lock.is_replacement = true;
+        }
     }
 
     pub(super) fn set_damaged(&mut self, is_damaged: bool) {
@@ -391,7 +402,8 @@ impl Chain {
     }
 
     fn break_lock(&mut self) {
-        let reason = self.check_writable().err().unwrap_or(CommitDenied::LeadershipLost);
+        let otherwise = if self.is_damaged { CommitDenied::Damaged } else { CommitDenied::LeadershipLost };
+        let reason = self.check_writable().err().unwrap_or(otherwise);
         if let Some(lock) = &mut self.lock {
             lock.broken.get_or_insert(reason);
         }

@@ -53,13 +53,6 @@ fn term(no: PageNo, checksum: u32) -> u64 {
     Prng::new(u64::from(no.0) << 32 | u64::from(checksum)).next_u64()
 }
 
-/// The checksum that a page needs in place of `found`, so that the digest grows by `difference`. If that difference has
-/// another cause, there is one for only one page in 2^32.
-pub(super) fn corrected_checksum(no: PageNo, found: u32, difference: u64) -> Option<u32> {
-    let seed = Prng::seed_of(term(no, found).wrapping_add(difference));
-    u32::try_from(seed ^ u64::from(no.0) << 32).ok().filter(|right| *right != found)
-}
-
 impl Version {
     /// Its [`content_digest`]. Only pages without a known checksum are read, so a [`super::PageScrub`] has to confirm the
     /// others. `pace` is called for each page.

@@ -15,8 +15,8 @@ use super::chain::{Chain, Finished, advanced};
 use super::pins::Pins;
 use super::tree::Tree;
 use super::{
-    ApplyError, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageStore, ReadCheck,
-    StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
+    ApplyError, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageError, PageStore,
+    ReadCheck, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
 };
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
 use crate::base::{CommitId, PageNo, lock};
@@ -91,6 +91,15 @@ impl Database {
             name,
             Version { seq: 0, n_pages, page_size, counter, changes: false, tree, access: None },
         ))
+    }
+
+    /// A database of its own with the committed pages of this one. Its readers are unknown to the node.
+    ///
+    /// # Errors
+    /// Page 1 cannot be read.
+    pub fn private_copy(self: &Arc<Self>) -> Result<Arc<Self>, PageError> {
+        let _in_memory = self.use_first_page()?;
+        Ok(Self::with(&self.name, Version::clone(&self.pin(View::Committed))))
     }
 
     fn with(name: &[u8], first: Version) -> Arc<Self> {

@@ -49,8 +49,8 @@ pub use repair::DamagedPage;
 #[cfg(feature = "test-doubles")]
 pub use store::memory_file::{MemoryFile, evicting};
 pub use store::{
-    CacheShare, Import, MemoryBudget, PageDamage, PageError, PageEvent, PageIo, PageScrub, PageStats,
-    PageStore, PageUsage, RetainedSlots, StoredPage,
+    CacheShare, FailedRead, Import, MemoryBudget, PageDamage, PageError, PageEvent, PageIo, PageScrub,
+    PageStats, PageStore, PageUsage, RetainedSlots, StoredPage,
 };
 pub use version::{PageRef, Version, prefetched_at};
 

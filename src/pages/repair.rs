@@ -1,8 +1,7 @@
 //! Repair of single pages. A page is asked for by its number and its right checksum, so its source need not be trusted,
 //! nor be at the same log entry.
 
-use super::content::corrected_checksum;
-use super::{ApplyError, Database, Page, Version, View};
+use super::{ApplyError, Database, Page, Version, View, WriterId};
 use crate::base::{PageNo, crc};
 
 /// A page that needs another image.
@@ -10,15 +9,13 @@ use crate::base::{PageNo, crc};
 pub struct DamagedPage {
     pub no: PageNo,
     /// The checksum that the database has recorded. With another one, the page has been written since.
-    pub recorded: u32,
-    /// The checksum of the right image. It differs if the page was damaged before it got one.
-    pub right: u32,
+    pub checksum: u32,
 }
 
 impl DamagedPage {
     #[must_use]
     pub fn is_repaired_by(&self, image: &[u8]) -> bool {
-        crc::page_checksum(image) == self.right
+        crc::page_checksum(image) == self.checksum
     }
 }
 
@@ -26,15 +23,7 @@ impl Version {
     /// Describes a page that does not match its checksum.
     #[must_use]
     pub fn damaged_page(&self, no: PageNo) -> Option<DamagedPage> {
-        self.tree.checksum(no).map(|sum| DamagedPage { no, recorded: sum, right: sum })
-    }
-
-    /// The pages that could each be the only reason why the content digest is too low by `difference`.
-    pub fn pages_explaining(&self, difference: u64) -> impl Iterator<Item = DamagedPage> {
-        (2..=self.n_pages).filter_map(move |no| {
-            let page = self.damaged_page(PageNo(no))?;
-            Some(DamagedPage { right: corrected_checksum(page.no, page.recorded, difference)?, ..page })
-        })
+        self.tree.checksum(no).map(|checksum| DamagedPage { no, checksum })
     }
 
     /// Whether a page in memory no longer matches its checksum. Pages without one are not read.
@@ -52,9 +41,14 @@ impl Version {
 }
 
 impl Database {
-    /// A damaged database refuses the write lock, and the commit of its holder.
+    /// A damaged database refuses every commit, except a deletion or a replacement: neither passes its pages on.
     pub fn set_damaged(&self, is_damaged: bool) {
         self.chain().set_damaged(is_damaged);
+    }
+
+    /// The transaction of `who`, who has the write lock, replaces all pages by those of a file.
+    pub fn declare_replacement(&self, who: WriterId) {
+        self.chain().declare_replacement(who);
     }
 
     /// Makes a committed version with these images, except for pages that have been written meanwhile. Only the thread
@@ -64,7 +58,7 @@ impl Database {
     /// Transactions are still being committed, or an image does not fit. Nothing has changed.
     pub fn repair(&self, mut images: Vec<(DamagedPage, Page)>) -> Result<(), ApplyError> {
         let before = self.pin(View::Committed);
-        images.retain(|(page, _)| before.tree.checksum(page.no) == Some(page.recorded));
+        images.retain(|(page, _)| before.tree.checksum(page.no) == Some(page.checksum));
         if !images.is_empty() {
             self.apply_pages(images.iter().map(|(page, image)| (page.no, image.clone())).collect())?;
         }
@@ -94,23 +88,26 @@ mod tests {
     }
 
     #[test]
-    fn the_difference_of_digests_names_one_wrong_page_but_not_two() {
+    fn a_page_that_was_written_after_the_finding_is_not_replaced() {
         let database = database();
-        let digest = || database.pin(View::Committed).content_digest(|| Ok(())).unwrap().unwrap();
-        let right = digest();
-        let wrong =
-            || Vec::from_iter(database.pin(View::Committed).pages_explaining(right.wrapping_sub(digest())));
-        assert_eq!(wrong(), []);
-        database.apply_pages(vec![(PageNo(7), page(0))]).unwrap();
-        let [found] = wrong()[..] else { panic!("{:?}", wrong()) };
-        assert!(found.no == PageNo(7) && found.is_repaired_by(page(7).as_slice()));
+        let found = database.pin(View::Committed).damaged_page(PageNo(7)).unwrap();
+        database.apply_pages(vec![(PageNo(7), page(1))]).unwrap();
         database.repair(vec![(found, page(7))]).unwrap();
-        assert_eq!(digest(), right);
+        assert_eq!(database.pin(View::Committed).held(PageNo(7)), Some(&page(1)));
+    }
 
-        database.apply_pages(vec![(PageNo(7), page(1)), (PageNo(8), page(1))]).unwrap();
-        assert_eq!(wrong(), []);
-        database.repair(vec![(found, page(7))]).unwrap();
-        assert_eq!(database.pin(View::Committed).held(PageNo(7)), Some(&page(1)), "written meanwhile");
+    #[test]
+    fn a_damaged_database_takes_only_the_transaction_that_replaces_it() {
+        let (database, who) = (database(), WriterId(1));
+        database.set_damaged(true);
+        for _ in 0..2 {
+            database.reserve(who, &database.pin(View::Head)).unwrap();
+            database.declare_replacement(WriterId(2));
+            assert_eq!(database.check_commit(who, 1), Err(CommitDenied::Damaged));
+            database.declare_replacement(who);
+            assert_eq!(database.check_commit(who, 1), Ok(()));
+            database.release(who);
+        }
     }
 
     #[test]

@@ -99,7 +99,7 @@ pub trait PageIo: fmt::Debug + Send + Sync {
     fn request_spill(&self);
 
     /// An image could not be read, or is damaged.
-    fn note_error(&self, error: &PageError);
+    fn note_error(&self, read: FailedRead);
 }
 
 /// An evicted page that cannot be read: which one, and why.
@@ -123,6 +123,15 @@ impl fmt::Display for PageError {
 
 impl std::error::Error for PageError {}
 
+/// A read of an evicted page that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedRead {
+    pub database: Vec<u8>,
+    pub no: PageNo,
+    pub address: PageAddress,
+    pub error: PageError,
+}
+
 /// News of the page file for the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PageEvent {
@@ -132,8 +141,8 @@ pub enum PageEvent {
     Released(PageUsage),
     /// Pages cannot be written, for this reason. It is tried again.
     Full(String),
-    /// A page could not be read since the last event of this kind.
-    Damaged,
+    /// The last read of a database that has failed since the previous event.
+    Damaged(FailedRead),
     /// This sync failed: evicted pages may be lost.
     Failed(String),
 }
@@ -277,7 +286,14 @@ impl PageStore {
             return Ok(page);
         }
         let page = self.load(address).map_err(|why| PageError::of(database, no, address, &why));
-        let page = page.inspect_err(|error| self.file.note_error(error))?;
+        let page = page.inspect_err(|error| {
+            self.file.note_error(FailedRead {
+                database: database.to_vec(),
+                no,
+                address,
+                error: error.clone(),
+            });
+        })?;
         if caching == Caching::Keep {
             self.cache.put(slot, page.clone());
         }

@@ -15,7 +15,7 @@ use libsqlite3_sys as ffi;
 use super::codes::{self, SqlError};
 use super::hooks::{self, Shared};
 use super::invalidation::Invalidation;
-use super::recursion::Guard;
+use super::recursion::{FORGETS_SCHEMA_SINCE, Guard};
 use super::rules;
 use super::statements::{Statements, StmtId};
 use super::threads;
@@ -159,10 +159,14 @@ impl Conn {
         unsafe { ffi::sqlite3_extended_result_codes(conn.db.as_ptr(), 1) };
         conn.load_extensions()?;
         conn.install_guard()?;
+        // An unreadable page may be repaired later, so SQLite must not keep the part of the schema that it has read.
+        let can_reset = threads::library_version() >= FORGETS_SCHEMA_SINCE;
         match conn.configure(options) {
             // Some settings need the schema. A client must be able to repair one that SQLite cannot read, or to delete
             // its database.
-            Err(error) if error.primary() == codes::CORRUPT => {
+            Err(error)
+                if error.primary() == codes::CORRUPT || (error.code == codes::IOERR_READ && can_reset) =>
+            {
                 // Apple's SQLite begins in defensive mode, which ignores the pragma. The rules set the mode again.
                 conn.switch(ffi::SQLITE_DBCONFIG_DEFENSIVE, Some(false));
                 conn.run_all(b"PRAGMA writable_schema=ON")?;

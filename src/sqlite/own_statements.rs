@@ -39,6 +39,14 @@ impl Conn {
         }
     }
 
+    /// The first complaint of `PRAGMA integrity_check`, if it has any.
+    ///
+    /// # Errors
+    /// [`SqlError`] from SQLite.
+    pub fn check_integrity(&mut self) -> Result<Option<Vec<u8>>, SqlError> {
+        Ok(self.run_all(b"PRAGMA integrity_check(1)")?.into_iter().find(|text| text != b"ok"))
+    }
+
     /// Runs one statement, and keeps it compiled for the next call. Its rows are ignored.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ use super::{Conn, interrupt, threads};
 use crate::base::limits::SQL_STACK_COMPILING_MAX;
 
 /// The first SQLite that can be told to forget its schema.
-const FORGETS_SCHEMA_SINCE: u32 = 3_035_000;
+pub(super) const FORGETS_SCHEMA_SINCE: u32 = 3_035_000;
 
 /// Older releases of libsqlite3-sys declare these as signed.
 const TRACE_STMT: c_uint = ffi::SQLITE_TRACE_STMT as _;

@@ -13,7 +13,7 @@ mod convert;
 pub(super) mod read;
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::snapshots::{self, FinishedSnapshot, SnapshotHeader};
@@ -47,8 +47,6 @@ pub struct PageFile {
     tables: Mutex<Tables>,
     /// The sync that failed.
     failure: OnceLock<String>,
-    /// The number of failed reads of which the node was told.
-    errors_reported: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -76,8 +74,8 @@ impl PageFile {
         let PageFileOptions { budget, new_id, threads, counters } = options;
         let (header, len) = read::header(disk)?;
         let file = open_or_create(disk, PAGES)?;
-        let (ended, logged) = Default::default();
-        let access = Arc::new(Access { file, threads, counters, ended, logged });
+        let (ended, logged, failed_reads) = Default::default();
+        let access = Arc::new(Access { file, threads, counters, ended, logged, failed_reads });
         let store = Arc::new(PageStore::new(Arc::clone(&access) as Arc<dyn PageIo>, budget));
         let is_worthless = header.is_some_and(|header| header.generations.is_empty());
         // Never extended: a full Btrfs would refuse that.
@@ -94,7 +92,7 @@ impl PageFile {
             let _ = access.write(0, &header.encode());
         }
         let tables = Mutex::new(Tables { header, kept: Vec::new(), found });
-        Ok(Self { store, access, tables, failure: OnceLock::new(), errors_reported: AtomicU64::new(0) })
+        Ok(Self { store, access, tables, failure: OnceLock::new() })
     }
 
     /// The loader has accepted the directory, and synced it. Reserves the slots of its page tables; all others that
@@ -210,13 +208,10 @@ impl PageFile {
         let released = self.store.release().map(PageEvent::Released);
         let full = self.store.spill().err().map(|error| PageEvent::Full(in_words(error)));
         let spilled = self.store.take_awaited().then_some(PageEvent::Spilled);
-        let errors = self.access.counters.errors.get();
-        let is_news = self.errors_reported.swap(errors, Ordering::Relaxed) < errors;
+        let damaged =
+            std::mem::take(&mut *lock(&self.access.failed_reads)).into_values().map(PageEvent::Damaged);
         let failed = self.failure.get().cloned().map(PageEvent::Failed);
-        [released, full, spilled, is_news.then_some(PageEvent::Damaged), failed]
-            .into_iter()
-            .flatten()
-            .collect()
+        [released, full, spilled].into_iter().flatten().chain(damaged).chain(failed).collect()
     }
 
     fn release_deleted<D: Disk>(&self, disk: &mut D, tables: &mut Tables) {

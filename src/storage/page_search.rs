@@ -50,31 +50,22 @@ impl<'a> PageSearch<'a> {
         }
     }
 
-    /// Reads the log up to `last`. Returns whether all of it was read, and no entry has one of the wrong images.
-    pub fn read_log<D: Disk>(&mut self, disk: &mut D, last: Index) -> bool {
-        let Ok(ranges) = stored_ranges(disk, last) else { return false };
-        let mut is_sound = true;
-        for (first, last) in ranges {
-            let entries = read_entries(disk, first, last);
-            is_sound &= entries.is_ok();
-            for entry in entries.iter().flatten().filter(|entry| entry.kind == EntryKind::Command) {
-                is_sound &= self.read_entry(entry);
+    /// Reads the log up to `last`, until no page is missing.
+    pub fn read_log<D: Disk>(&mut self, disk: &mut D, last: Index) {
+        for (first, last) in stored_ranges(disk, last).into_iter().flatten() {
+            if !self.missing().is_empty() {
+                read_entries(disk, first, last).iter().flatten().for_each(|entry| self.read_entry(entry));
             }
         }
-        is_sound
     }
 
-    fn read_entry(&mut self, entry: &Entry) -> bool {
-        let bytes = entry.payload.contiguous();
-        let pages = match Command::decode(&bytes) {
-            Ok(Command::Frames(frames)) if frames.filename == self.database => frames.pages,
-            other => return other.is_ok(),
-        };
-        pages.iter().for_each(|(no, image)| self.offer(*no, image));
-        !pages.iter().any(|(no, image)| {
-            let wrong = self.pages.get(no).filter(|(page, _)| page.recorded != page.right);
-            wrong.is_some_and(|(page, _)| page.recorded == crc::page_checksum(image))
-        })
+    fn read_entry(&mut self, entry: &Entry) {
+        if entry.kind == EntryKind::Command
+            && let Ok(Command::Frames(frames)) = Command::decode(&entry.payload.contiguous())
+            && frames.filename == self.database
+        {
+            frames.pages.iter().for_each(|(no, image)| self.offer(*no, image));
+        }
     }
 
     /// Reads snapshots until no page is missing.
@@ -89,7 +80,7 @@ impl<'a> PageSearch<'a> {
     /// `None` for a page table, or a file that cannot be decoded.
     fn read_snapshot<D: Disk>(&mut self, disk: &mut D, files: &SnapshotFiles) -> Option<()> {
         let mut by_checksum: BTreeMap<u32, Option<Arc<[u8]>>> =
-            self.missing().iter().map(|page| (page.right, None)).collect();
+            self.missing().iter().map(|page| (page.checksum, None)).collect();
         // The place of an image is known only at the end. Until then equal ones share their memory.
         let mut keep = |image: Arc<[u8]>| {
             let first =

@@ -138,23 +138,47 @@ fn a_flipped_bit_fails_its_statement_and_the_leader_hands_over() {
     assert!(matches!(cluster.leader_client("test").1.query(MARKED, &[]).code(), 266 | 10_250 | 10_506));
     wait_for("another leader", || (cluster.leader() != leader).then_some(()));
     assert_eq!(cluster.leader_client("test").1.query(MARKED, &[]).integer(), 1);
-    cluster.node(leader).stop();
+}
+
+#[test]
+fn an_inspection_finds_a_flipped_bit_in_the_page_file() {
+    let mut node = TestNode::start_with(|options| set(options, LARGE));
+    let mut client = Client::with_database(node.address(), "test");
+    fill_with_marked(&mut client);
+    write_until_snapshot(&node, &mut client);
+    node.stop();
+    damage_marked(&node);
     let mut damage = Vec::new();
     let note = |subject, text| damage.extend((subject == Subject::Damage).then_some(text));
-    assert!(inspect(cluster.node(leader).directory(), NodeId(leader as u64), note));
+    assert!(inspect(node.directory(), NodeId(1), note));
     assert!(damage.len() == 2 && damage[0].contains("page 2 of database 'test': checksum"), "{damage:?}");
+}
+
+#[test]
+fn an_only_node_repairs_the_page_that_a_statement_could_not_read() {
+    let mut node = TestNode::start_with(|options| set(options, SMALL));
+    let mut client = Client::with_database(node.address(), "test");
+    fill_with_marked(&mut client);
+    check(&mut client);
+    // A snapshot would find the damage before the statement.
+    node.change_options(|options| options.snapshots = SnapshotPolicy::Default);
+    node.restart();
+    let mut client = Client::with_database(node.address(), "test");
+    check(&mut client);
+    damage_marked(&node);
+    let failure = Client::with_database(node.address(), "test").query(MARKED, &[]).failure();
+    assert_eq!(failure, (266, "disk I/O error".to_owned()));
+    let succeeds = |answer| (!matches!(answer, Answer::Failure { code: 266, .. })).then_some(answer);
+    wait_for("a write", || succeeds(client.exec("CREATE TABLE other(a)", &[]))).ok();
+    assert_eq!(client.query(MARKED, &[]).integer(), 1);
 }
 
 #[test]
 fn small_databases_get_whole_snapshots_beside_a_damaged_page_and_a_restart_cures_it() {
     let mut node = TestNode::start_with(|options| set(options, SMALL));
-    let mut client = Client::with_database(node.address(), "test");
-    fill_with_marked(&mut client);
+    fill_with_marked(&mut Client::with_database(node.address(), "test"));
     damage_marked(&node);
-    check(&mut client);
-    let failure = Client::with_database(node.address(), "test").query(MARKED, &[]).failure();
-    assert_eq!(failure, (266, "disk I/O error".to_owned()));
-    write_until_snapshot(&node, &mut client);
+    write_until_snapshot(&node, &mut Client::with_database(node.address(), "other"));
     node.restart();
     let mut client = Client::with_database(node.address(), "test");
     assert_eq!(client.query(MARKED, &[]).integer(), 1);

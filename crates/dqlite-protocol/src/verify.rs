@@ -29,18 +29,16 @@ pub struct Outvoted {
     pub index: u64,
     /// Empty if several differ.
     pub database: Vec<u8>,
-    /// The majority's digest of that database less the replica's, wrapping; 0 unless both have one.
-    pub difference: u64,
 }
 
 impl Outvoted {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (index, difference, database) = (r.u64("index")?, r.u64("difference")?, r.text("database")?);
+        let (index, _, database) = (r.u64("index")?, r.u64("unused")?, r.text("database")?);
         let (max, found) = (DATABASE_NAME_BYTES_MAX as u64, database.len() as u64);
         if found > max {
             return Err(DecodeError::Range { field: "database", max, found });
         }
-        Ok(Self { index, database: database.to_vec(), difference })
+        Ok(Self { index, database: database.to_vec() })
     }
 }
 
@@ -92,6 +90,8 @@ pub enum VerifyRequest {
     Record { check: Check, findings: Vec<String>, outvoted: Option<Outvoted> },
     /// Asks for pages by number and checksum, for a repair.
     Fetch { database: Vec<u8>, pages: Vec<(u32, u32)> },
+    /// Checks the structure of the node's copy of a database. Releases up to 6 refuse it.
+    CheckStructure { database: Vec<u8> },
 }
 
 impl VerifyRequest {
@@ -113,12 +113,14 @@ impl VerifyRequest {
             Self::Digest { index } => w.u64(2).u64(*index),
             Self::Record { check, findings, outvoted } => {
                 let w = write_texts(w.u64(3).u64(*check as u64), findings);
-                outvoted.iter().fold(w, |w, it| w.u64(it.index).u64(it.difference).text(&it.database))
+                // Any other number than 0 would make release 6 overwrite a page with that of the majority.
+                outvoted.iter().fold(w, |w, it| w.u64(it.index).u64(0).text(&it.database))
             }
             Self::Fetch { database, pages } => {
                 let w = w.u64(4).text(database).u64(pages.len() as u64);
                 pages.iter().fold(w, |w, (number, checksum)| w.u32(*number).u32(*checksum))
             }
+            Self::CheckStructure { database } => w.u64(5).text(database),
         };
         w.into_bytes()
     }
@@ -145,7 +147,8 @@ impl VerifyRequest {
                 let pages = (0..count).map(|_| Ok((r.u32("page")?, r.u32("checksum")?)));
                 Self::Fetch { database, pages: pages.collect::<Result<_, DecodeError>>()? }
             }
-            found => return Err(DecodeError::Range { field: "task", max: 4, found }),
+            5 => Self::CheckStructure { database: r.text("database")?.to_vec() },
+            found => return Err(DecodeError::Range { field: "task", max: 5, found }),
         })
     }
 }
@@ -191,6 +194,8 @@ pub enum TaskState {
     Digested(Digests),
     /// The number and image of each requested page that has its checksum here.
     Fetched(Vec<(u32, Vec<u8>)>),
+    /// With the first damage, if there is any.
+    StructureChecked(Option<String>),
 }
 
 /// The answer to every request.
@@ -230,6 +235,9 @@ impl VerifyResponse {
                     .iter()
                     .fold(w, |w, (number, image)| w.u32(*number).u32(0).u64(image.len() as u64).bytes(image))
             }
+            TaskState::StructureChecked(damage) => {
+                w.u64(8).text(one_line(damage.as_deref().unwrap_or_default()).as_bytes())
+            }
         };
         finish(w, VERIFY, 0).unwrap_or_default()
     }
@@ -256,7 +264,8 @@ impl VerifyResponse {
                 databases: read_list(r, |r| Ok((r.text("database")?.to_vec(), r.u64("digest")?)))?,
             }),
             7 => TaskState::Fetched(read_list(r, read_page)?),
-            found => return Err(DecodeError::Range { field: "state", max: 7, found }),
+            8 => TaskState::StructureChecked(Some(read_text(r)?).filter(|text| !text.is_empty())),
+            found => return Err(DecodeError::Range { field: "state", max: 8, found }),
         };
         Ok(Self { applied, task })
     }
@@ -304,9 +313,15 @@ mod tests {
     fn messages_come_back_whole_and_no_part_of_one_decodes() {
         let record = VerifyRequest::record(Check::Archive, ["a".to_owned()].into_iter(), None);
         let fetch = VerifyRequest::Fetch { database: b"a".to_vec(), pages: vec![(2, 3)] };
-        for request in
-            [VerifyRequest::Poll, VerifyRequest::Scrub, VerifyRequest::Digest { index: 7 }, record, fetch]
-        {
+        let check = VerifyRequest::CheckStructure { database: b"a".to_vec() };
+        for request in [
+            VerifyRequest::Poll,
+            VerifyRequest::Scrub,
+            VerifyRequest::Digest { index: 7 },
+            record,
+            fetch,
+            check,
+        ] {
             let body = request.encode();
             assert_eq!(VerifyRequest::decode(&body), Ok(request));
             assert!((0..body.len()).all(|end| VerifyRequest::decode(&body[..end]).is_err()));
@@ -317,6 +332,8 @@ mod tests {
             TaskState::Waiting,
             TaskState::Running { done: 1, total: 2 },
             TaskState::Missed,
+            TaskState::StructureChecked(None),
+            TaskState::StructureChecked(Some("a".to_owned())),
             TaskState::Fetched(vec![(2, vec![7; 512])]),
             TaskState::Failed("a".to_owned()),
             TaskState::Scrubbed { findings: vec![finding], unchecked: vec!["d".to_owned()] },
@@ -327,6 +344,13 @@ mod tests {
             assert_eq!(VerifyResponse::decode(body), Ok(response));
             assert!((0..body.len()).all(|end| VerifyResponse::decode(&body[..end]).is_err()));
         }
+    }
+
+    #[test]
+    fn release_6_gets_no_difference_of_digests_to_repair_by() {
+        let outvoted = super::Outvoted { index: 9, database: b"a".to_vec() };
+        let body = VerifyRequest::record(Check::Replicas, std::iter::empty(), Some(outvoted)).encode();
+        assert_eq!(body, [3, 1, 0, 9, 0, b'a'.into()].map(u64::to_le_bytes).concat());
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::base::limits::INSPECTION_BYTES;
 use crate::base::{PageAddress, SLOT_BYTES, slot_offset};
-use crate::pages::{MemoryBudget, PageError, PageIo, PageStore, StoredPage};
+use crate::pages::{FailedRead, MemoryBudget, PageIo, PageStore, StoredPage};
 use crate::runtime::snapshot::check::check_with;
 use crate::storage::loader::LoadedSnapshot;
 use crate::vfs;
@@ -122,5 +122,5 @@ impl PageIo for Discard {
     /// Replay spills by itself.
     fn request_spill(&self) {}
 
-    fn note_error(&self, _: &PageError) {}
+    fn note_error(&self, _: FailedRead) {}
 }

@@ -43,14 +43,18 @@ impl Context<'_> {
         self.databases.get(db).is_some_and(|state| state.database.was_malformed(seq))
     }
 
+    /// Whether this node leads, and is not handing over.
+    pub fn stays_leader(&self) -> bool {
+        self.consensus.takes_proposals() || self.consensus.is_only_voter()
+    }
+
     /// Checks that none of the selected databases is quarantined. Clients look for another node, unless this one stays
     /// the leader.
     pub fn check_intact(&self, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
         if !self.replica.quarantine().hides(is_selected) {
             return Ok(());
         }
-        let stays = self.consensus.takes_proposals() || self.consensus.is_only_voter();
-        let code = if stays { failure::UNREADABLE.code } else { failure::NOT_LEADER.code };
+        let code = if self.stays_leader() { failure::UNREADABLE.code } else { failure::NOT_LEADER.code };
         Err(Failure::new(code, CommitDenied::Damaged.to_string()))
     }
 

@@ -37,7 +37,9 @@ impl Clients {
         }
         let is_hidden = |db| node.check_intact(|name| name == node.name_of(db)).is_err();
         let mut conns = self.connections();
-        conns.retain(|conn| self.database_of(*conn).is_some_and(is_hidden));
+        conns.retain(|conn| {
+            self.database_of(*conn).is_some_and(is_hidden) && !self.is(*conn, Client::only_replaces)
+        });
         self.with_each(&conns, node, |client| client.lose_database());
     }
 

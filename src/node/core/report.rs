@@ -271,7 +271,6 @@ impl Core {
             is_taking_snapshot: self.snapshots.is_running(),
             damaged: self.replica.quarantine().damaged(),
             is_repairing: self.replica.quarantine().is_repairing(),
-            is_corrected: self.replica.quarantine().is_corrected(),
         }
     }
 

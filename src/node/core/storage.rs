@@ -72,7 +72,12 @@ impl Core {
                 self.snapshots.space_mut().handle_refused();
                 self.backpressure.handle_full(&text, &self.databases, &mut self.consensus, now);
             }
-            PageEvent::Damaged => self.backpressure.handle_damaged(&mut self.consensus, now),
+            PageEvent::Damaged(read) => {
+                self.backpressure.handle_damaged();
+                if let Some(finding) = self.replica.quarantine().finding(read, &self.databases) {
+                    self.handle_damage(finding, now);
+                }
+            }
             PageEvent::Failed(text) => self.consensus.fail(&text),
         }
         self.run_until_idle(now);
@@ -131,8 +136,7 @@ impl Core {
     /// A verification or a repair has news.
     pub fn handle_damage(&mut self, event: DamageEvent, now: Time) {
         self.consensus.note_time(now);
-        self.replica.quarantine_mut().handle_event(event, &self.databases, &mut self.outbox, now);
-        self.replica.quarantine_mut().enforce(&self.databases, &mut self.consensus, now);
+        self.update_quarantine(event, now);
         self.advance_quarantine(now);
         self.with_clients(now, Clients::close_quarantined);
         self.run_until_idle(now);
@@ -142,6 +146,11 @@ impl Core {
     #[must_use]
     pub fn is_outvoted_and_alone(&self) -> bool {
         self.replica.quarantine().is_outvoted_and_alone(&self.consensus)
+    }
+
+    pub(super) fn update_quarantine(&mut self, event: DamageEvent, now: Time) {
+        self.replica.quarantine_mut().handle_event(event, &self.databases, &mut self.outbox, now);
+        self.replica.quarantine_mut().enforce(&self.databases, &mut self.consensus, now);
     }
 
     pub(super) fn advance_quarantine(&mut self, now: Time) {

@@ -88,7 +88,7 @@ impl PageIo for MemoryFile {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn note_error(&self, error: &PageError) {
-        lock(&self.errors).push(error.clone());
+    fn note_error(&self, read: super::FailedRead) {
+        lock(&self.errors).push(read.error);
     }
 }

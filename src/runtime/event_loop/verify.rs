@@ -22,8 +22,8 @@ use crate::storage::records;
 
 const THREAD: &str = "dqlite-verify";
 
-const OUTVOTED_AND_ALONE: &str = "its data differed from the majority's, and no replica is left to compare it with: restore a \
-    backup, or accept the data by deleting the file 'outvoted' and restarting the node";
+const OUTVOTED_AND_ALONE: &str = "its data differed from the majority's, and no replica is left to compare it with: load a \
+    backup with --replace, or accept the data by deleting the file 'outvoted' and restarting the node";
 
 /// Limit for tasks that run at once. Further ones fail.
 const TASKS_MAX: usize = 8;
@@ -109,6 +109,10 @@ impl EventLoop {
                     self.core.handle_damage(DamageEvent::Compared(outvoted), now);
                 }
                 self.record(conn, check, findings);
+            }
+            VerifyRequest::CheckStructure { database } => {
+                let database = self.core.stored_state().database(&database);
+                self.start_task(conn, move |pace| verify::check_structure(database, pace));
             }
             VerifyRequest::Fetch { database, pages } => {
                 let database = self.core.stored_state().database(&database);

@@ -50,6 +50,7 @@ fn replace(file: &mut ClientFile, request: LoadRequest, defensive: bool) -> Resu
     header::set_schema_cookie(&mut images, old.schema_cookie().wrapping_add(1));
     drop(old);
     let numbers: Vec<_> = (1..=n_pages).map(PageNo).collect();
+    database.declare_replacement(file.control().who());
     file.commit(request.id, n_pages, &numbers, &images).map_err(commit_failure)
 }
 

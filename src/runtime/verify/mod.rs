@@ -1,4 +1,5 @@
-//! The tasks of a verification, each on a thread of its own: the scrub, the digests of all databases, and the repair.
+//! The tasks of a verification, each on a thread of its own: the scrub, the digests of all databases, the structural check,
+//! and the repair.
 //!
 //! The scrub reads everything, and pins a version only for a few pages at a time. It leaves each page with a confirmed
 //! checksum. So the digests, which need all databases pinned at one entry, read only the pages that are new since.
@@ -9,12 +10,14 @@ mod paced_disk;
 mod repair;
 mod scrub;
 mod start_files;
+mod structure;
 
 pub use link::{LoopLink, ScrubQuery, ScrubStep};
 pub use pace::{Pace, TaskProgress};
 pub use repair::{RepairJob, intact_pages};
 pub use scrub::ScrubJob;
 pub use start_files::StartFiles;
+pub use structure::check_structure;
 
 use crate::codec::client::verify::{Digests, TaskState, UNREADABLE};
 use crate::node::effect::PinnedDatabases;

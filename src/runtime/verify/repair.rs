@@ -12,7 +12,7 @@ use super::link::{LoopLink, SNAPSHOTS_KEPT};
 use super::paced_disk::PacedDisk;
 use super::scrub::check_pages;
 use crate::base::{Index, PageNo};
-use crate::codec::client::verify::{FETCHED_PAGES_MAX, Outvoted, TaskState, VerifyRequest};
+use crate::codec::client::verify::{FETCHED_PAGES_MAX, TaskState, VerifyRequest};
 use crate::disk::RealDisk;
 use crate::node::DamageEvent;
 use crate::node::effect::RepairOrder;
@@ -54,18 +54,10 @@ impl RepairJob {
                 self.link.report(DamageEvent::Repaired(name.clone()));
             }
         }
-        if !self.link.state(&self.pace)?.damaged.is_empty() {
-            return Ok(());
-        }
-        if !self.order.damaged.is_empty() && self.page_file.as_ref().is_some_and(|file| file.has_tables()) {
+        let is_intact = self.link.state(&self.pace)?.damaged.is_empty();
+        if is_intact && self.page_file.as_ref().is_some_and(|file| file.has_tables()) {
             // They name the damaged slots. After a failure the next scrub finds that.
             self.replace_snapshots()?;
-        }
-        if let Some(outvoted) = &self.order.outvoted {
-            self.correct(outvoted)?;
-            if self.link.state(&self.pace)?.is_corrected && self.replace_snapshots()? {
-                self.link.report(DamageEvent::CorrectionStored);
-            }
         }
         Ok(())
     }
@@ -86,28 +78,10 @@ impl RepairJob {
             before = pages.len();
             for part in pages.chunks(PAGES_PER_SEARCH) {
                 let mut search = search_other_copies(&database, part);
-                if !search.missing().is_empty() {
-                    search.read_log(&mut self.disk(), state.durable);
-                }
+                search.read_log(&mut self.disk(), state.durable);
                 self.complete(search, &database)?;
             }
         }
-    }
-
-    /// Replaces the one page in which the database differs from the majority. More pages may be another history, and a log
-    /// with the wrong image would pass it on: both are left to the operator.
-    fn correct(&self, outvoted: &Outvoted) -> io::Result<()> {
-        let state = self.link.state(&self.pace)?;
-        let is_due = !state.is_corrected && state.durable >= Index(outvoted.index);
-        let Some(database) = state.database(&outvoted.database).filter(|_| is_due) else { return Ok(()) };
-        let mut search = PageSearch::new(
-            database.name(),
-            database.pin(View::Committed).pages_explaining(outvoted.difference),
-        );
-        if !search.missing().is_empty() && search.read_log(&mut self.disk(), state.durable) {
-            self.complete(search, &database)?;
-        }
-        Ok(())
     }
 
     /// Searches snapshots and peers, and has the images installed.
@@ -121,7 +95,7 @@ impl RepairJob {
 
     fn fetch(&self, search: &mut PageSearch<'_>, address: &str) {
         for part in search.missing().chunks(FETCHED_PAGES_MAX) {
-            let pages = part.iter().map(|page| (page.no.0, page.right)).collect();
+            let pages = part.iter().map(|page| (page.no.0, page.checksum)).collect();
             let answer = (self.ask_peer)(
                 address,
                 VerifyRequest::Fetch { database: search.database().to_vec(), pages },
@@ -133,17 +107,17 @@ impl RepairJob {
         }
     }
 
-    /// Returns whether no snapshot is left that began before this call.
-    fn replace_snapshots(&self) -> io::Result<bool> {
+    /// Has snapshots written until none is left that began before this call, or one fails.
+    fn replace_snapshots(&self) -> io::Result<()> {
         let state = self.link.state(&self.pace)?;
         if state.snapshot > Index(0) || state.is_taking_snapshot {
             for _ in 0..SNAPSHOTS_KEPT + usize::from(state.is_taking_snapshot) {
                 if !self.link.take_snapshot(&self.pace)? {
-                    return Ok(false);
+                    break;
                 }
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     fn disk(&self) -> PacedDisk<'_> {
@@ -154,7 +128,7 @@ impl RepairJob {
 /// Begins a search: an evicted page may be intact in the cache or in the page file.
 fn search_other_copies<'a>(database: &'a Database, pages: &[DamagedPage]) -> PageSearch<'a> {
     let mut search = PageSearch::new(database.name(), pages.iter().copied());
-    let wanted = pages.iter().map(|page| (page.no.0, page.right));
+    let wanted = pages.iter().map(|page| (page.no.0, page.checksum));
     intact_pages(database, wanted).iter().for_each(|(no, image)| search.offer(PageNo(*no), image));
     search
 }

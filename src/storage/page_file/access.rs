@@ -1,5 +1,6 @@
 //! Reads and writes of the page file for the page store: counted, and never waiting unannounced.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -9,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use crate::base::counters::PageCounters;
 use crate::base::lock;
 use crate::disk::SharedFile;
-use crate::pages::{PageError, PageIo};
+use crate::pages::{FailedRead, PageError, PageIo};
 
 /// What a page file needs of the threads around it.
 pub trait PageThreads: Send + Sync {
@@ -42,6 +43,8 @@ pub(super) struct Access {
     pub(super) ended: AtomicBool,
     /// The error that was logged last: clients that try again would fill the log with it.
     pub(super) logged: Mutex<Option<PageError>>,
+    /// For each database, the last failed read of which the node has yet to be told.
+    pub(super) failed_reads: Mutex<BTreeMap<Vec<u8>, FailedRead>>,
 }
 
 impl Access {
@@ -95,11 +98,13 @@ impl PageIo for Access {
         self.threads.wake();
     }
 
-    fn note_error(&self, error: &PageError) {
+    fn note_error(&self, read: FailedRead) {
+        let error = &read.error;
         self.counters.errors.add(1);
         if lock(&self.logged).replace(error.clone()).as_ref() != Some(error) {
             log::error!("{error}");
         }
+        lock(&self.failed_reads).insert(read.database.clone(), read);
         self.threads.wake();
     }
 }

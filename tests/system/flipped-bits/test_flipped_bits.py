@@ -191,7 +191,8 @@ def test_page_file(source):
     """The node has no other copy of the page."""
     source.write_snapshots(**PAGE_TABLES)
     source.start(**PAGE_TABLES)
-    source.flip("pages")
+    # The log may still have the page, and would repair it.
+    source.flip("*")
     source.check_copies(None)
     peer = source.start_peer()
     source.node.call("add", id=2, address=peer.address)

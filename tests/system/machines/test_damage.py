@@ -1,13 +1,14 @@
-"""A node with proven damage hands over, passes nothing on, and repairs itself."""
+"""A node with proven damage hands over, passes nothing on, and repairs itself. A difference is left to the operator."""
 
 import json
 import os
 import random
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from harness import Failure, Missing, until
+from harness import Failure, Library, Missing, until
 
 # Random letters stand literally in a compressed file.
 RIGHT = bytes(random.Random(1).choices(b"bcdefghijklmnopqrstuvwxy", k=60))
@@ -20,6 +21,8 @@ ROW, WRITE = "SELECT a FROM t WHERE rowid = 1", "INSERT INTO t VALUES('on the sa
 REFUSED, REPAIRED = "damaged on this node", "'app' is intact again"
 FOLLOWER_READS = 1
 SNAPSHOTS, PAGE_TABLES = "snapshot=16,16", {"LIBDQLITE_TEST_CACHE_PAGES": "16"}
+# Snapshots are written, but no entry is deleted, so no follower gets one.
+WHOLE_LOG = "snapshot=16,8192"
 
 
 def replace(file, start, size, old, new):
@@ -167,19 +170,150 @@ def test_voters_that_are_all_damaged_still_elect_a_leader(cluster, grow):
         cluster.execute(WRITE)
 
 
-def test_a_page_that_only_the_majority_shows_wrong_is_corrected_in_the_snapshots_too(cluster, grow):
-    grow(3, SNAPSHOTS, is_verified=False)
-    write_until(cluster, "the page on all disks", lambda: all(map(snapshots, cluster)))
-    leader = cluster.leader()
-    damage_memory(leader)
-    seen, count = snapshots(leader), len(snapshots(leader))
-    write_until(cluster, "snapshots of the wrong page", lambda: seen.update(snapshots(leader)) or len(seen) >= count + 2)
-    assert [(it["check"], it["node"]) for it in verify(cluster)["findings"]] == [("replicas", leader.address)]
-    leader.wait_for(REPAIRED)
-    leader.stop()
-    assert not seen & snapshots(leader)
-    cluster.start(leader)
-    assert (row_at(cluster, leader), verify(cluster)["result"]) == ([[RIGHT]], "verified")
+def exported(cluster, node):
+    """Stops the node. Returns a file with its copy, and the row in that."""
+    node.stop()
+    file = cluster.folder / f"{node.id}.db"
+    cluster.program.run("export", "--from", node.directory, "app", file)
+    with closing(sqlite3.connect(file)) as db:
+        return file, db.execute(ROW).fetchone()[0]
+
+
+def succeed(cluster, *words):
+    done = cluster.run(*words)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def damage_unnoticed(cluster, nodes):
+    """Changes the page before it has a checksum, and waits until the snapshots have it."""
+    for node in cluster:
+        assert row_at(cluster, node) == [[RIGHT]]
+    for node in nodes:
+        damage_memory(node)
+        seen, count = snapshots(node), len(snapshots(node))
+        write_until(cluster, "new snapshots", lambda node=node, seen=seen, count=count: seen.update(snapshots(node)) or len(seen) >= count + 3)
+
+
+@pytest.mark.parametrize("wrong", ["minority", "majority", pytest.param("majority-beside-last-release", marks=pytest.mark.soak)])
+def test_a_vote_overwrites_nothing_and_the_operator_loads_the_right_copy(cluster, grow, earlier_release, wrong):
+    single, *others = grow(3, WHOLE_LOG, is_verified=False)
+    if wrong.endswith("release"):
+        single.stop()
+        cluster.start(single, host=Library(str(earlier_release("last")), cluster.folder))
+    damaged, sound = ([single], others[0]) if wrong == "minority" else (others, single)
+    damage_unnoticed(cluster, damaged)
+    # The second run would wait for a repair.
+    for _ in range(2):
+        [finding] = verify(cluster)["findings"]
+        assert finding["node"] == single.address
+        assert "check passes on" in finding["problem"] and "fails on" not in finding["problem"]
+    assert cluster.status()["code"] != 0
+    file, row = exported(cluster, sound)
+    assert row == RIGHT
+    cluster.start(sound)
+    succeed(cluster, "load", "--replace", "app", file)
+    assert verify(cluster)["result"] == "verified"
+    cluster.wait_until_healthy()
+    assert [row_at(cluster, node) for node in cluster] == [[[RIGHT]]] * 3
+
+
+def test_a_majority_that_fails_the_structural_check_quarantines_no_node(cluster, grow):
+    sound, *damaged = grow(3, WHOLE_LOG, is_verified=False)
+    cluster.execute("CREATE INDEX IF NOT EXISTS i ON t(hex(a))")
+    damage_unnoticed(cluster, damaged)
+    findings = verify(cluster)["findings"]
+    result = f"passes on {sound.address} and fails on {', '.join(sorted(it.address for it in damaged))} (row 1 missing from index i)"
+    assert [result in it["problem"] and "load --replace" in it["action"] for it in findings] == [True] * 3, findings
+    assert row_at(cluster, sound) == [[RIGHT]]
+    succeed(cluster, "load", "--replace", "app", exported(cluster, sound)[0])
+    cluster.start(sound)
+    assert (verify(cluster)["result"], row_at(cluster, damaged[0])) == ("verified", [[RIGHT]])
+
+
+def evict(cluster, node):
+    """Leaves the pages of the database in the page file, and none in the cache."""
+    old = snapshots(node)
+    write_until(cluster, "two snapshots", lambda: len(snapshots(node) - old) >= 2)
+    cluster.restart(node)
+    cluster.query("SELECT 1 FROM t", database="other")
+
+
+@pytest.mark.parametrize("reader", ["statement", "dump"])
+def test_a_failed_read_degrades_the_node_until_it_has_repaired_the_page(cluster, grow, reader):
+    [node] = grow(1, WHOLE_LOG, **PAGE_TABLES)
+    evict(cluster, node)
+    log = {it: it.read_bytes() for it in node.directory.glob("0*-0*")}
+    change_files(node)
+    with pytest.raises(Failure):
+        cluster.query(ROW) if reader == "statement" else node.call("dump", filename="app")
+    node.wait_for("'app' is quarantined")
+    status = cluster.status()
+    assert status["code"] != 0 and "'app'" in str(status["problems"])
+    for path, content in log.items():
+        path.write_bytes(content)
+    node.wait_for(REPAIRED)
+    cluster.execute(WRITE)
+    assert cluster.query(ROW) == [[RIGHT]]
+    cluster.wait_until_healthy()
+
+
+def quarantine(cluster, grow, damage):
+    """Quarantines the database on all nodes, beyond repair."""
+    if damage == "outvoted":
+        [node] = grow(1)
+        # As release 6 leaves it after a recovery.
+        (node.directory / "outvoted").write_text(f"{verify(cluster)['index']} 12345 97 112 112\n")
+        cluster.restart(node)
+    elif damage in ("page-file", "schema"):
+        [node] = grow(1, SNAPSHOTS, **PAGE_TABLES)
+        if damage == "schema":
+            cluster.execute(f"CREATE VIEW IF NOT EXISTS long AS SELECT '{' ' * 9000}{RIGHT.decode() * 2}'")
+        evict(cluster, node)
+        change_files(node)
+    else:
+        nodes = grow(3 if damage == "all-voters" else 1)
+        for node in nodes:
+            damage_memory(node)
+            change_files(node)
+    assert verify(cluster)["result"] != "verified"
+    for sql in (ROW, f"BEGIN IMMEDIATE; PRAGMA delete_database; {WRITE}; COMMIT"):
+        with pytest.raises(Failure, match="code 266"):
+            cluster.execute(sql)
+
+
+@pytest.mark.parametrize("damage", ["memory", "page-file", "schema", "outvoted", "all-voters"])
+@pytest.mark.parametrize("remedy", ["load", "deletion"])
+def test_a_quarantine_ends_with_a_load_or_a_deletion(cluster, grow, folder, damage, remedy):
+    quarantine(cluster, grow, damage)
+    create, file = "CREATE TABLE IF NOT EXISTS t AS SELECT 'new' AS a", folder / "new.db"
+    if remedy == "load":
+        with closing(sqlite3.connect(file)) as db:
+            db.execute(create)
+        assert cluster.run("load", "app", file).returncode == 1
+        succeed(cluster, "load", "--replace", "app", file)
+    else:
+        # A handover may interrupt the transaction.
+        until("the deletion", lambda: cluster.run("sql", "app", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT").returncode == 0)
+        cluster.execute(create)
+    cluster.execute(WRITE)
+    for node in cluster:
+        assert row_at(cluster, node) == [["new"]]
+        node.stop()
+        change_files(node, WRONG, RIGHT)
+        cluster.start(node)
+    assert (cluster.query(ROW), verify(cluster)["result"]) == ([["new"]], "verified")
+
+
+def test_a_connection_from_a_quarantine_never_reads_the_damage(cluster, grow):
+    quarantine(cluster, grow, "memory")
+    early = cluster[1].open("app")
+    early.execute("BEGIN IMMEDIATE")
+    change_files(cluster[1], WRONG, RIGHT)
+    cluster[1].wait_for(REPAIRED)
+    with pytest.raises(Failure, match="not leader"):
+        early.query(ROW)
+    cluster.execute(WRITE)
+    assert cluster.query(ROW) == [[RIGHT]]
 
 
 def test_verify_reports_a_node_that_replication_keeps_out(cluster, grow):

@@ -8,6 +8,7 @@ mod nodes;
 mod outcome;
 mod owner;
 mod rendezvous;
+mod structure;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -25,6 +26,7 @@ use compare::Comparison;
 use nodes::Nodes;
 use outcome::Outcome;
 use owner::OwnerCheck;
+use structure::Structures;
 
 #[derive(Args)]
 #[group(skip)]
@@ -69,7 +71,11 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
     progress.stage("comparing", None);
     let comparison = rendezvous::digests(&mut nodes, patience, outcome).map(|(index, replicas)| {
         let expected = nodes.members().iter().filter(|it| it.role != Role::Spare).count();
-        Comparison::of(index, &replicas, expected, outcome)
+        let check = |database: &[u8], holders: &[&str]| {
+            progress.stage("checking the structure", None);
+            Structures::check(&mut nodes, database, holders)
+        };
+        Comparison::of(index, &replicas, expected, check, outcome)
     });
     nodes.record(Check::Replicas, outcome);
     // The nodes do not keep these findings: their health has the conflict for as long as it lasts.

@@ -85,6 +85,7 @@ impl ActiveClient<'_, '_> {
             access.check(request, leads)?;
         }
         let db = self.client.database.filter(|_| self.client.is_idle()).ok_or(failure::NO_DATABASE)?;
+        self.check_quarantine(db, &sql)?;
         self.client.statements.running = self.classify(db, &sql);
         let client = &mut *self.client;
         let StatementClass { writes, bounds, .. } = client.statements.running.unwrap_or_default();

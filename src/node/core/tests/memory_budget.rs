@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::follower_reads::frames;
 use super::*;
+use crate::base::PageAddress;
 use crate::codec::peer::AppendEntries;
-use crate::pages::{MemoryBudget, MemoryFile, PageEvent, PageStore};
+use crate::pages::{FailedRead, MemoryBudget, MemoryFile, PageError, PageEvent, PageStore};
 
 impl World {
     /// Sets a budget, and a database whose pages exceed it.
@@ -19,22 +20,48 @@ impl World {
 }
 
 #[test]
-fn a_leader_with_a_full_or_damaged_page_file_hands_over_and_tries_again_less_and_less_often() {
-    for event in [PageEvent::Full("no room".to_owned()), PageEvent::Damaged] {
-        let (mut world, file) = (World::with_two_voters(), MemoryFile::default());
-        let (store, _database) = world.exceed_budget(&file);
-        file.writes_left.store(1, Ordering::Relaxed);
-        store.spill().unwrap_err();
-        let hands_over = |_: &u32| {
-            world.sync();
-            world.stores_all();
-            world.sent.clear();
-            world.core.handle_page_event(event.clone(), world.now);
-            world.pass(Duration::from_secs(1));
-            world.sent.iter().any(|message| matches!(message, Message::TimeoutNow(_)))
-        };
-        assert_eq!((0..100).filter(hands_over).collect::<Vec<_>>(), [0, 30, 90]);
+fn a_leader_with_a_full_page_file_hands_over_and_tries_again_less_and_less_often() {
+    let event = PageEvent::Full("no room".to_owned());
+    let (mut world, file) = (World::with_two_voters(), MemoryFile::default());
+    let (store, _database) = world.exceed_budget(&file);
+    file.writes_left.store(1, Ordering::Relaxed);
+    store.spill().unwrap_err();
+    let hands_over = |_: &u32| {
+        world.sync();
+        world.stores_all();
+        world.sent.clear();
+        world.core.handle_page_event(event.clone(), world.now);
+        world.pass(Duration::from_secs(1));
+        world.sent.iter().any(|message| matches!(message, Message::TimeoutNow(_)))
+    };
+    assert_eq!((0..100).filter(hands_over).collect::<Vec<_>>(), [0, 30, 90]);
+}
+
+fn failed_read(address: PageAddress) -> PageEvent {
+    let error = PageError("damaged".to_owned());
+    PageEvent::Damaged(FailedRead { database: b"test".to_vec(), no: PageNo(2), address, error })
+}
+
+#[test]
+fn failed_reads_start_one_repair_unless_their_page_was_replaced() {
+    let (mut world, store) = (World::new(), Arc::new(MemoryFile::default().store(8)));
+    world.core.set_page_store(Arc::clone(&store));
+    let db = world.core.databases.open(b"test");
+    let database = Arc::clone(&world.core.databases.get(db).unwrap().database);
+    let [old, new] = [1, 2].map(|fill| {
+        let pages = (2..50).map(|no| (PageNo(no), Page::from_slice(&[fill; 4096])));
+        drop(database.apply_pages(pages.collect()).unwrap());
+        store.spill().unwrap();
+        database.pin(View::Committed).address(PageNo(2)).unwrap()
+    });
+    for (address, repairs, damaged) in [(old, 0, 0), (new, 1, 1), (new, 0, 1)] {
+        world.core.handle_page_event(failed_read(address), world.now);
+        let effects = std::iter::from_fn(|| world.core.poll_effect());
+        assert_eq!(effects.filter(|it| matches!(it, Effect::Repair(_))).count(), repairs);
+        assert_eq!(world.core.stored_state().damaged.len(), damaged);
     }
+    world.core.handle_damage(crate::node::DamageEvent::Repaired(b"test".to_vec()), world.now);
+    assert!(world.core.stored_state().damaged.is_empty());
 }
 
 #[test]
@@ -85,7 +112,7 @@ fn a_page_table_with_a_damaged_page_is_replaced_for_a_peer_if_anything_has_chang
     world.sync();
     for (is_damaged, expected) in [(false, 0), (true, 1), (true, 0)] {
         if is_damaged {
-            world.core.handle_page_event(PageEvent::Damaged, world.now);
+            world.core.handle_page_event(failed_read(PageAddress::new(1, &[]).unwrap()), world.now);
         }
         world.core.handle_snapshot_unsent(NodeId(2), false, "failed", world.now);
         world.collect();

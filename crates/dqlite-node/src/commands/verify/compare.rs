@@ -1,15 +1,23 @@
-//! Compares the digests of the replicas. For each database, what more than half of them have counts as right.
+//! Compares the digests of the replicas. A majority only decides which nodes go on serving a database: which copy is right is
+//! for the operator to say.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dqlite_protocol::verify::{Check, Digests, Finding, Outvoted, UNREADABLE};
 
 use super::outcome::Outcome;
+use super::structure::Structures;
 use crate::terminal::visible;
 
-const FOR_MINORITY: &str = "verify again; if it still differs, stop this node, keep its directory, and replace it: dqlite-node remove, then join a new one";
-const FOR_TIE: &str =
-    "no majority agrees: stop writing, keep all directories, and compare them with dqlite-node export";
+const FOR_MINORITY: &str = "the majority may be wrong too: stop writing, stop this node, and compare its dqlite-node export \
+    with a backup; then load --replace the right copy, or replace this node: dqlite-node remove, then join a new one";
+const FOR_TIE: &str = "no majority agrees: stop writing, keep all directories, and compare them with dqlite-node export; then \
+    load --replace the right copy";
+const FOR_DAMAGED_MAJORITY: &str = "the majority is damaged: stop writing, stop a node that passes, save its copy with \
+    dqlite-node export, and load --replace that";
+
+/// A replica's address, and its digest of a database unless it lacks that.
+type Vote<'a> = (&'a str, Option<u64>);
 
 /// The cluster's state at one entry.
 pub struct Comparison {
@@ -22,8 +30,15 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Adds the result for each replica to the outcome. The cluster has `expected` replicas in all.
-    pub fn of(index: u64, replicas: &[(String, Digests)], expected: usize, outcome: &mut Outcome) -> Self {
+    /// Adds the result for each replica to the outcome. The cluster has `expected` replicas in all. `check` gets each
+    /// database that differs, and the nodes that have it.
+    pub fn of(
+        index: u64,
+        replicas: &[(String, Digests)],
+        expected: usize,
+        mut check: impl FnMut(&[u8], &[&str]) -> Structures,
+        outcome: &mut Outcome,
+    ) -> Self {
         let copies: BTreeMap<&str, BTreeMap<Vec<u8>, u64>> = replicas
             .iter()
             .map(|(node, it)| (node.as_str(), it.databases.iter().cloned().collect()))
@@ -40,23 +55,27 @@ impl Comparison {
                 );
                 unreadable.insert(node);
             }
-            let digests = || votes.iter().map(|(_, digest)| *digest);
-            let majority = digests().find(|one| 2 * digests().filter(|it| it == one).count() > votes.len());
-            for (node, own) in votes.iter().filter(|(_, digest)| Some(*digest) != majority) {
-                let others: Vec<&str> =
-                    votes.iter().filter(|(_, it)| it != own).map(|(node, _)| *node).collect();
-                let text = difference(*own, &others.join(", "), index);
-                let action = if majority.is_some() { FOR_MINORITY } else { FOR_TIE }.to_owned();
-                findings.entry(node).or_default().push(Finding { database: name.clone(), text, action });
-                // Those that have answered may be a minority which shares one damaged snapshot.
-                if let Some(majority) =
-                    majority.filter(|one| 2 * digests().filter(|it| it == one).count() > expected)
-                {
-                    let difference = majority.zip(*own).map_or(0, |(right, own)| right.wrapping_sub(own));
-                    outcome.outvote(node, Outvoted { index, database: name.clone(), difference });
+            let mut digests = Vec::from_iter(votes.iter().map(|(_, digest)| *digest));
+            digests.dedup();
+            if digests.len() > 1 {
+                let holders =
+                    Vec::from_iter(votes.iter().filter_map(|(node, digest)| digest.and(Some(*node))));
+                let structures = check(name, &holders);
+                let (majority, action) = majority(&votes, &structures);
+                for (node, own) in votes.iter().filter(|(_, digest)| Some(*digest) != majority) {
+                    let others =
+                        Vec::from_iter(votes.iter().filter(|(_, it)| it != own).map(|(node, _)| *node));
+                    let text = format!("{}; {structures}", difference(*own, &others.join(", "), index));
+                    let finding = Finding { database: name.clone(), text, action: action.to_owned() };
+                    findings.entry(node).or_default().push(finding);
+                    // Those that have answered may be a minority which shares one damaged snapshot.
+                    if majority.is_some_and(|digest| 2 * count(&votes, digest) > expected) {
+                        outcome.outvote(node, Outvoted { index, database: name.clone() });
+                    }
                 }
+                digests = majority.map_or(digests, |digest| vec![digest]);
             }
-            accepted.insert(name.clone(), majority.map_or_else(|| digests().collect(), |it| vec![it]));
+            accepted.insert(name.clone(), digests);
         }
         // A result without findings clears earlier ones, so it needs a whole comparison.
         let has_peers = copies.len() - unreadable.len() >= expected.min(2);
@@ -79,6 +98,21 @@ impl Comparison {
     }
 }
 
+/// The digest that more than half have, and the operator's next step. It does not count if that copy fails the structural
+/// check and another passes: leadership must not move away from the sound one.
+fn majority(votes: &[Vote<'_>], structures: &Structures) -> (Option<Option<u64>>, &'static str) {
+    let Some(&(_, digest)) = votes.iter().find(|(_, digest)| 2 * count(votes, *digest) > votes.len()) else {
+        return (None, FOR_TIE);
+    };
+    let is_damaged = votes.iter().any(|(node, own)| *own == digest && structures.fails(node))
+        && votes.iter().any(|(node, own)| *own != digest && structures.passes(node));
+    if is_damaged { (None, FOR_DAMAGED_MAJORITY) } else { (Some(digest), FOR_MINORITY) }
+}
+
+fn count(votes: &[Vote<'_>], digest: Option<u64>) -> usize {
+    votes.iter().filter(|(_, other)| *other == digest).count()
+}
+
 /// Says that a copy with this digest is not that of `others`.
 pub fn difference(own: Option<u64>, others: &str, index: u64) -> String {
     match own {
@@ -89,10 +123,11 @@ pub fn difference(own: Option<u64>, others: &str, index: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::structure::{Structure, Structures};
     use super::{Check, Comparison, Digests, FOR_TIE, Outcome};
 
     /// One character for each replica. In: its digest, or `-` without the database. Out: `.` for cleared, `x` for outvoted,
-    /// `f` for a finding alone, `t` for a tie, `?` for no result.
+    /// `f` for a finding alone, `t` for a tie, `?` for no result. Digests 8 and 9 fail the structural check, and 7 cannot have it.
     fn verdicts(digests: &str, expected: usize) -> String {
         let replica = |(node, digest): (usize, char)| {
             let databases = Vec::from_iter(digest.to_digit(10).map(|it| (b"db".to_vec(), it.into())));
@@ -100,7 +135,16 @@ mod tests {
         };
         let (replicas, mut outcome) =
             (Vec::from_iter(digests.char_indices().map(replica)), Outcome::default());
-        Comparison::of(9, &replicas, expected, &mut outcome);
+        let structure = |node: &&str| {
+            let result = match digests.as_bytes()[node.parse::<usize>().unwrap()] {
+                b'8' | b'9' => Structure::Fails(String::new()),
+                b'7' => Structure::Unknown(String::new()),
+                _ => Structure::Passes,
+            };
+            (node.to_string(), result)
+        };
+        let check = |_: &[u8], holders: &[&str]| Structures(holders.iter().map(structure).collect());
+        Comparison::of(9, &replicas, expected, check, &mut outcome);
         let verdict =
             |(node, _): &(String, Digests)| match outcome.lines_for(Check::Replicas, node).as_deref() {
                 None => '?',
@@ -125,6 +169,15 @@ mod tests {
             ("1", "."),
         ] {
             assert_eq!(verdicts(digests, digests.len()), expected, "{digests}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_majority_does_not_outvote_a_sound_copy() {
+        for (digests, expected) in
+            [("991", "fff"), ("119", "..x"), ("998", "..x"), ("771", "..x"), ("99-", "..x")]
+        {
+            assert_eq!(verdicts(digests, 3), expected, "{digests}");
         }
     }
 

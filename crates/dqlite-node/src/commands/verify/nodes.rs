@@ -46,6 +46,10 @@ impl Node {
     pub fn send(&mut self, request: &VerifyRequest) {
         match self.connection.as_mut().map(|connection| connection.verify(request)) {
             Some(Ok(response)) => self.last = response,
+            // The connection is still needed for the findings.
+            Some(Err(Error::Refused { .. })) if matches!(request, VerifyRequest::CheckStructure { .. }) => {
+                self.last.task = TaskState::Failed("it runs an earlier release".to_owned());
+            }
             Some(Err(error)) => {
                 self.last.task = TaskState::Failed(reason(&self.server, &error.into()));
                 self.connection = None;
