@@ -21,7 +21,7 @@ use dqlite::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use dqlite::node::clients::pages::PagesAccess;
 use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::node::snapshots::policy::SnapshotPolicy;
-use dqlite::node::{Core, CoreConfig, CoreSettings, Effect};
+use dqlite::node::{Core, CoreConfig, CoreSettings, DamageEvent, Effect};
 use dqlite::pages::{Database, MemoryBudget, Page};
 use dqlite::runtime::load::{LoadedNode, StartOptions, load};
 use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter, Turn};
@@ -239,10 +239,16 @@ impl Node {
                     let read = pages.into_iter().map(read).collect();
                     self.core.handle_pages_read(conn, (db, version.seq()), read, self.now);
                 }
-                Effect::Verify { .. }
-                | Effect::Digest { .. }
-                | Effect::Repair(_)
-                | Effect::StoreOutvoted(_) => unreachable!("no client verifies"),
+                // A read has failed. The simulated disk changes no page, so the repair finds them all intact.
+                Effect::Repair(order) => {
+                    let repaired = order.damaged.into_iter().map(DamageEvent::Repaired);
+                    for event in repaired.chain([DamageEvent::RepairEnded]) {
+                        self.core.handle_damage(event, self.now);
+                    }
+                }
+                Effect::Verify { .. } | Effect::Digest { .. } | Effect::StoreOutvoted(_) => {
+                    unreachable!("no client verifies")
+                }
                 Effect::ReadLog { .. } => unreachable!("no client follows"),
                 // There is no role management.
                 Effect::PeerConnected { .. }
