@@ -71,6 +71,7 @@ const INDIRECT: &[(&str, &[&str])] = &[
             "this cluster began empty",
             "cluster ... has claimed",
             "the archive has commits of",
+            "the archive has newer commits",
             "the archive lacks this",
             "a restore cannot tell",
         ],

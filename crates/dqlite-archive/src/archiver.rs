@@ -7,12 +7,15 @@
 //! through a `Store` and an `Environment`, so the simulation runs them as they are. `driver` finds out whether and where
 //! to write, with `stand_by`. `session` is the time in which this archiver writes: its parts share a `pipeline`, and
 //! `upkeep` checks, expires, and adds a `base`. Only `threads`, `report` and `live` have threads, clocks and sockets.
+//! For a restored cluster, `reader` comes before the first session, and `ancestry` says what its claim may accept.
 
+mod ancestry;
 mod base;
 pub(crate) mod context;
 pub(crate) mod driver;
 mod live;
 mod pipeline;
+mod reader;
 mod report;
 pub(crate) mod session;
 mod stand_by;
@@ -25,7 +28,7 @@ use std::time::Duration;
 
 pub use self::report::forget_archive;
 pub use self::threads::Archiver;
-use crate::Encrypt;
+use crate::{Decrypt, Encrypt, Lineage};
 
 /// Where an archiver runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +48,13 @@ pub struct ArchiverOptions {
     /// How far back every moment stays restorable.
     pub keep_for: Duration,
     pub keys: Option<Arc<dyn Encrypt>>,
+    /// Whether a new timeline may be plaintext although the location is encrypted.
+    pub allows_plaintext: bool,
+    /// Only to find out whether an earlier cluster had tables.
+    pub secret_keys: Option<Arc<dyn Decrypt>>,
+    pub lineage: Option<Lineage>,
+    /// The file that keeps upkeep due across restarts.
+    pub journal: Option<PathBuf>,
     /// Whether to read what the newest state needs from time to time.
     pub reads_back: bool,
     /// Where to keep the page cache, in a file without a name.

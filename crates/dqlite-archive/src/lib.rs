@@ -1,8 +1,8 @@
 //! Continuous backup of a cluster, and the way back to any of its commits. `docs/internals/archive.md` has the format.
 //!
 //! An [`Archiver`] turns the events of [`dqlite_wire::follow`] into objects of a [`Store`]. An [`Archive`] turns them into
-//! the same events again. Only `archiver` has a clock, only it and `read::prefetch` have threads, and only `store` and the
-//! page cache have I/O.
+//! the same events again. Only `archiver` has a clock, only it and `read::prefetch` have threads, and only `store`,
+//! `lineage`, `archiver::live` and the page cache have I/O.
 
 #![forbid(unsafe_code)]
 
@@ -11,6 +11,7 @@ mod decisions;
 mod format;
 #[cfg(feature = "encryption")]
 pub mod keys;
+mod lineage;
 mod log;
 pub mod ownership;
 mod read;
@@ -24,6 +25,7 @@ mod write;
 pub use archiver::{Archiver, ArchiverOptions, Host, forget_archive};
 pub use decisions::health::Notice;
 pub use format::{Decrypt, Encrypt, Moment};
+pub use lineage::Lineage;
 pub use log::{Damage, is_archive};
 pub use read::{Archive, DamagedReplay, NotKept, Place, Replay, Span, Target, Timeline};
 pub use store::Store;

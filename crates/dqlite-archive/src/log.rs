@@ -17,7 +17,7 @@ use crate::format::{Flaw, Moment};
 use crate::store::Unconditional;
 
 /// An empty object that tells an archive from other directories.
-const MARKER: &str = "dqlite-archive";
+pub const MARKER: &str = "dqlite-archive";
 
 pub const FOLDER_RECORDS: u64 = 1000;
 
@@ -63,8 +63,11 @@ pub fn mark(store: &dyn Store) -> Result<(), ArchiverFault> {
 
 /// The timelines that have a folder.
 pub fn timelines(store: &dyn Store) -> anyhow::Result<Vec<u64>> {
-    let parse = |name: &String| u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:016x}") == *name);
-    Ok(store.list("")?.iter().filter_map(parse).collect())
+    Ok(store.list("")?.iter().filter_map(|name| parse_timeline(name)).collect())
+}
+
+pub fn parse_timeline(name: &str) -> Option<u64> {
+    u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:016x}") == name)
 }
 
 /// The objects of one timeline.
@@ -189,6 +192,39 @@ impl Log {
             };
             number = below;
         }
+    }
+
+    /// The newest readable header below `limit`.
+    pub fn header_below(&self, limit: u64) -> anyhow::Result<Option<RecordHeader>> {
+        limit.checked_sub(1).map_or(Ok(None), |number| self.newest_header(number, 0, &mut Vec::new()))
+    }
+
+    /// As [`Self::header_below`], but it skips bases that only repeat the state before them.
+    pub fn commits_below(&self, mut limit: u64) -> anyhow::Result<Option<RecordHeader>> {
+        loop {
+            match self.header_below(limit)? {
+                Some(header) if header.repeats_state() => limit = header.number,
+                found => return Ok(found),
+            }
+        }
+    }
+
+    /// The first record below `limit` with a commit that a cluster lacks. `has` says whether it has all of one record.
+    pub fn first_lacked(
+        &self,
+        limit: u64,
+        has: impl Fn(&RecordHeader) -> anyhow::Result<bool>,
+    ) -> anyhow::Result<Option<u64>> {
+        let has_all_below = |limit| self.commits_below(limit)?.map_or(Ok(true), |header| has(&header));
+        if has_all_below(limit)? {
+            return Ok(None);
+        }
+        let (mut low, mut high) = (0, limit);
+        while high - low > 1 {
+            let middle = low.midpoint(high);
+            if has_all_below(middle)? { low = middle } else { high = middle }
+        }
+        Ok(Some(low))
     }
 
     /// Deletes the records below `limit`, oldest first: what an interruption leaves has no holes.

@@ -1,62 +1,35 @@
 //! Reads and writes the claims of a location. `decisions::claims` has their rules, and `unclaimed` those for archives of
-//! releases 4 and 5.
+//! releases 4 and 5. `survey` reads the location, and `settle` claims it for a running cluster.
 //!
 //! Claims and marks are only ever created, so they need no permission to delete.
 
+mod settle;
+mod survey;
 pub(crate) mod unclaimed;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use dqlite_protocol::archived::Branch;
+
 use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::FollowEvent;
 
-pub use crate::decisions::claims::{Ambiguity, Dispute, Ownership, shell_word};
-use crate::decisions::claims::{ClaimStep, Confirmation, TimelineEnd};
-use crate::format::Flaw;
+pub(crate) use self::settle::{Ancestry, Claimant, settle};
+pub use self::survey::survey;
+pub(crate) use self::survey::{Scope, survey_of};
+pub use crate::decisions::claims::Ownership;
+pub use crate::decisions::dispute::{Ambiguity, Dispute, shell_word};
 use crate::format::body::OBJECT_BYTES_MAX;
 use crate::format::claim::Claim;
-use crate::log::{self, Log, MISSING};
-use crate::seeded::{self, ArchiveBug};
-use crate::{Archive, Damage, Decrypt, Store, Target};
+use crate::log::{self, Log};
+use crate::{Archive, Decrypt, Store, Target};
 
 const CLAIMS: &str = "claims";
 const UNCONFIRMED: &str = "unconfirmed";
 const CONFIRMED: &str = "confirmed";
 
 const CHOOSE: &str = "choose with dqlite-node restore --timeline";
-
-/// Limit for attempts at a claim. Each but the last has lost against another claim, or has made one.
-const ATTEMPTS_MAX: usize = 8;
-
-/// Reads who owns the location. That takes three requests, and three for each timeline.
-pub fn survey(store: &Arc<dyn Store>) -> anyhow::Result<Ownership> {
-    // Before the claim: a timeline that is newer than the claim that was read would seem to have none.
-    let mut timelines = BTreeMap::new();
-    for timeline in log::timelines(store.as_ref())? {
-        let newest = Log { store: Arc::clone(store), timeline }.newest_below(u64::MAX)?;
-        let names = store.list(&format!("{timeline:016x}"))?;
-        let confirmation = match [UNCONFIRMED, CONFIRMED].map(|mark| names.iter().any(|name| name == mark)) {
-            [_, true] => Confirmation::Given,
-            [true, false] => Confirmation::Missing,
-            [false, false] => Confirmation::NotNeeded,
-        };
-        timelines.insert(timeline, TimelineEnd { next_record: newest.map_or(0, |it| it + 1), confirmation });
-    }
-    let Some(number) = newest_claim(store.as_ref())? else {
-        return Ok(Ownership::new(None, timelines));
-    };
-    let (name, decode) = (claim_name(number), |object: Vec<u8>| Claim::decode(&object));
-    let claim = match store.read(&name, OBJECT_BYTES_MAX)?.ok_or(MISSING).and_then(decode) {
-        Ok(claim) => Ok(claim),
-        Err(Flaw::Damaged(reason)) => Err(Damage { object: store.describe(&name), reason }),
-        Err(Flaw::Unreadable(reason)) => bail!("{}: {reason}", store.describe(&name)),
-    };
-    Ok(Ownership::new(Some((number, claim)), timelines))
-}
 
 /// Makes the chosen timeline the owner, or the only one that waits for that. Returns it; `None` if none waits.
 pub fn confirm(store: &Arc<dyn Store>, chosen: Option<u64>) -> anyhow::Result<Option<u64>> {
@@ -77,7 +50,8 @@ pub fn confirm(store: &Arc<dyn Store>, chosen: Option<u64>) -> anyhow::Result<Op
         "{place} has no such timeline: dqlite-node history lists them"
     );
     // A request that was repeated may have lost against itself.
-    let is_owner = claim(store, &ownership, id, true)? || survey(store)?.dispute(id, id).is_none();
+    let is_owner = store_claim(store, &ownership, &ownership.claim_for(id, true))?
+        || survey(store)?.dispute(id, id).is_none();
     ensure!(is_owner, "another cluster has claimed {place} just now: see dqlite-node history");
     if ownership.is_unconfirmed(id) {
         // For release 5, which reads no claims.
@@ -93,12 +67,14 @@ pub fn to_continue(
     keys: Option<&Arc<dyn Decrypt>>,
     scratch: &Path,
 ) -> anyhow::Result<Option<Archive>> {
-    let ownership = survey(store)?;
+    let ownership = survey_of(store, Scope::Recent(None))?;
     let is_empty = ownership.written().next().is_none();
     let owner = match ownership.owner() {
         Ok(Some(owner)) => owner,
         Ok(None) if is_empty => return Ok(None),
-        Ok(None) => return unclaimed::to_continue(store, keys, scratch),
+        Ok(None) => {
+            return Ok(unclaimed::to_continue(store, keys, scratch)?.map(|it| it.chosen_by(ownership)));
+        }
         Err(ambiguity) if is_empty => bail!("{ambiguity}: to begin empty, delete {}", store.describe(CLAIMS)),
         Err(ambiguity) => bail!("{ambiguity}: {CHOOSE}"),
     };
@@ -109,49 +85,7 @@ pub fn to_continue(
         let has_tables = open_with_tables(store, keys, other, scratch)?.is_some();
         ensure!(!has_tables, "the owner, {owner:016x}, has no tables, but {other:016x} has: {CHOOSE}");
     }
-    Ok(archive)
-}
-
-/// Claims the location for a running cluster, if that may. The functions ask its nodes, and are called only if needed.
-pub(crate) fn settle(
-    store: &Arc<dyn Store>,
-    own: Branch,
-    remembered: impl Fn() -> anyhow::Result<Option<Branch>>,
-    began_empty: impl Fn() -> anyhow::Result<bool>,
-) -> anyhow::Result<Ownership> {
-    let (timeline, first) = (own.timeline(), survey(store)?);
-    if first.steps(own, None).is_empty() {
-        return Ok(first);
-    }
-    // Before the store is read again: another archiver of this cluster may claim it, and tell the nodes.
-    let remembered = remembered()?;
-    'attempts: for _ in 0..ATTEMPTS_MAX {
-        let ownership = survey(store)?;
-        for step in ownership.steps(own, remembered) {
-            let mut others = ownership.written().filter(|id| *id != timeline).peekable();
-            match step {
-                ClaimStep::Adopt => {
-                    let Some(newest) = unclaimed::to_adopt(store, timeline)? else { continue };
-                    claim(store, &ownership, newest, false)?;
-                }
-                ClaimStep::Claim | ClaimStep::MarkIfEmpty
-                    if others.peek().is_some()
-                        && !seeded::has(ArchiveBug::EmptyClusterClaims)
-                        && began_empty()?
-                        && others.any(|other| may_have_tables(store, other)) =>
-                {
-                    mark_unconfirmed(store.as_ref(), timeline)?;
-                }
-                ClaimStep::MarkIfEmpty => continue,
-                ClaimStep::Mark => mark_unconfirmed(store.as_ref(), timeline)?,
-                ClaimStep::Claim => _ = claim(store, &ownership, timeline, false)?,
-                ClaimStep::ClaimConfirmed => _ = claim(store, &ownership, timeline, true)?,
-            }
-            continue 'attempts;
-        }
-        return Ok(ownership);
-    }
-    bail!("cannot claim {}: the store does not list what was written", store.describe(""))
+    Ok(archive.map(|it| it.chosen_by(ownership)))
 }
 
 /// Whether the object exists that is most likely to change who owns the location. S3 bills a listing like twelve reads.
@@ -181,22 +115,30 @@ pub(crate) fn mark_unconfirmed(store: &dyn Store, timeline: u64) -> anyhow::Resu
 }
 
 /// Returns false if another claim was made since `known` was read.
-fn claim(
-    store: &Arc<dyn Store>,
-    known: &Ownership,
-    timeline: u64,
-    is_confirmed: bool,
-) -> anyhow::Result<bool> {
-    store.create(&claim_name(known.claim_number() + 1), &known.claim_for(timeline, is_confirmed).encode())
+fn store_claim(store: &Arc<dyn Store>, known: &Ownership, claim: &Claim) -> anyhow::Result<bool> {
+    store.create(&claim_name(known.claim_number() + 1), &claim.encode())
+}
+
+/// Whether the owner's newest base is encrypted. Without a clear owner, that of any timeline counts.
+pub(crate) fn is_encrypted(store: &Arc<dyn Store>, known: &Ownership) -> anyhow::Result<bool> {
+    let owner = known.owner().ok().flatten();
+    for timeline in known.written().filter(|id| owner.is_none_or(|owner| owner == *id)) {
+        let last =
+            Log { store: Arc::clone(store), timeline }.header_below(known.end(timeline).next_record)?;
+        if last.is_some_and(|last| last.base.keys != 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn claim_name(number: u64) -> String {
     format!("{CLAIMS}/{number:012}")
 }
 
-/// What is encrypted or damaged may have tables.
-fn may_have_tables(store: &Arc<dyn Store>, timeline: u64) -> bool {
-    !matches!(open_with_tables(store, None, timeline, &std::env::temp_dir()), Ok(None))
+/// What cannot be read may have tables.
+fn may_have_tables(store: &Arc<dyn Store>, keys: Option<&Arc<dyn Decrypt>>, timeline: u64) -> bool {
+    !matches!(open_with_tables(store, keys, timeline, &std::env::temp_dir()), Ok(None))
 }
 
 /// Opens one timeline, if a database has had more than its first page since the newest base. It reads only that far.

@@ -1,8 +1,10 @@
 //! From objects to follow events.
 //!
 //! `timeline` finds what an archive has, `select` decides where a replay begins and ends, `replay` gives its events, and
-//! `record` decodes one record of it. `dates` relates times to the log, and `inventory` finds missing objects.
+//! `record` decodes one record of it. `dates` relates times to the log, and `inventory` finds missing objects. `catch_up`
+//! finds what was archived during a replay.
 
+mod catch_up;
 mod dates;
 mod inventory;
 mod prefetch;

@@ -14,6 +14,15 @@ pub enum ArchiveBug {
     NodeIsNotNamed,
     CorruptionIsIgnored,
     StopDoesNotWait,
+    ClaimRecordsTheEnd,
+    RestoredClusterClaimsAtOnce,
+    StartReadsAllTimelines,
+    LateWriterLeavesNoMark,
+    StopSkipsUpkeep,
+    JournalIsNotKept,
+    StopDoesNotRetry,
+    ReportsReachOtherClusters,
+    SharedStoreIsCheckedOnce,
 }
 
 #[cfg(test)]

@@ -78,6 +78,11 @@ impl Options {
             .collect()
     }
 
+    /// The directory of `--data`.
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        self.data.as_deref()
+    }
+
     /// How long to look for the leader.
     pub fn patience(&self) -> Duration {
         self.timeout

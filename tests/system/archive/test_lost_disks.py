@@ -187,6 +187,7 @@ def test_a_rehearsal_is_not_taken_for_the_cluster(site):
     [real], address = site.timelines(), free_address()
     site.program.require("restore", "--new", "copy", "--address", address, "--from", site.store.location)
     with site.program.serve(site.folder / "copy", address, "--archive", site.store.location):
+        until("its first change", lambda: site.program.run("sql", "--servers", address, "app", "DELETE FROM t").returncode == 0)
         until("its timeline", lambda: len(site.timelines()) == 2)
         site.commit("later", "--timeline", real)
     site.lose_disks()

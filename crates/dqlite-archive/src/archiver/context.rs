@@ -5,7 +5,7 @@ use std::fs::File;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::ensure;
+use dqlite_cluster::Origin;
 use dqlite_protocol::archived::{ArchiveHealth, Archived, Branch};
 use dqlite_protocol::report::Report;
 use dqlite_wire::follow::{FollowError, FollowEvent, Position};
@@ -14,16 +14,17 @@ use super::{ArchiverOptions, Host};
 use crate::Store;
 use crate::decisions::RETRY;
 use crate::decisions::health::{Activity, ArchiverHealth, HealthConfig, Notice, Phase};
+use crate::decisions::journal::Journal;
 use crate::decisions::resume::ArchiverFault;
 use crate::log::Log;
-use crate::ownership::{self, Ownership};
+use crate::ownership::{self, Ownership, Scope};
 use crate::seeded::{self, ArchiveBug};
 use crate::write::SteadyClock;
 
-/// How long an archiver that finishes waits for a node that it can follow.
-const FINISH_PATIENCE: Duration = Duration::from_secs(3);
+/// The end of a stop's time, in which no upkeep begins.
+const FINISH_RESERVE: Duration = Duration::from_secs(1);
 
-/// Limit for its pauses then.
+/// Limit for the pauses of an archiver that finishes.
 const FINISH_PAUSE: Duration = Duration::from_millis(100);
 
 /// The committed pages of a cluster.
@@ -53,8 +54,13 @@ pub trait Environment: Send + Sync {
 
     fn leader_report(&self) -> Option<Report>;
 
-    /// Whether the cluster was founded, rather than restored or recovered.
-    fn began_empty(&self) -> anyhow::Result<bool>;
+    /// How the cluster began, if it has an identity.
+    fn origin(&self) -> anyhow::Result<Option<Origin>>;
+
+    /// The text of the upkeep journal, which is empty at first.
+    fn load_journal(&self) -> String;
+
+    fn save_journal(&self, text: &str);
 
     fn notify(&self, notice: Notice);
 }
@@ -71,8 +77,19 @@ struct State {
     clock: SteadyClock,
     has_followed: bool,
     verification: LastVerification,
+    journal: Journal,
+    /// A reading of the clock from an earlier run, by which objects may expire.
+    earlier_wall: Option<Duration>,
+    stop: Option<Stop>,
+}
+
+#[derive(Clone, Copy)]
+struct Stop {
     /// The index that the archive must reach before the archiver ends.
-    last_index: Option<u64>,
+    index: u64,
+    deadline: Duration,
+    /// The archive has that index, and only upkeep is left.
+    is_stored: bool,
 }
 
 pub struct Context {
@@ -96,12 +113,20 @@ impl Context {
         writer: u64,
     ) -> Self {
         let (location, interval, keep_for) = (options.location.clone(), options.interval, options.keep_for);
+        let kept =
+            if seeded::has(ArchiveBug::JournalIsNotKept) { String::new() } else { world.load_journal() };
+        let (clock, mut journal) =
+            (SteadyClock::new(keep_for, world.wall()), Journal::decode(&kept, &location));
+        let earlier_wall = journal.handle_start(world.wall(), clock.probation());
+        world.save_journal(&journal.encode(&location));
         let state = Mutex::new(State {
             health: ArchiverHealth::new(HealthConfig { writer, host: name, location, interval, keep_for }),
-            clock: SteadyClock::new(keep_for, world.wall()),
+            clock,
             has_followed: false,
             verification: LastVerification::default(),
-            last_index: None,
+            journal,
+            earlier_wall,
+            stop: None,
         });
         Self { store, world, options, host, writer, state, finishing: Condvar::new() }
     }
@@ -166,10 +191,8 @@ impl Context {
             Err(error) => error,
         };
         let is_refused = !matches!(error, FollowError::Unavailable(_));
-        let lasts = |since: Duration| self.world.now() >= since + FINISH_PATIENCE;
-        let is_gone = self.health(|it| it.failing_since(Activity::Follow)).is_some_and(lasts);
         let is_misdirected = is_refused && self.host == Host::Command && !self.state().has_followed;
-        if is_misdirected || (is_gone && self.last_index().is_some_and(|index| index > 0)) {
+        if is_misdirected || self.is_out_of_time() {
             return Err(ArchiverFault::Cluster(error));
         }
         self.fail(Activity::Follow, error);
@@ -204,16 +227,24 @@ impl Context {
     }
 
     /// Reads who owns the location, after claiming it if this cluster may.
-    pub fn settle_ownership(&self, own: Branch) -> anyhow::Result<Ownership> {
-        let remembered = || {
-            let reports: Vec<Report> =
-                self.world.report().into_iter().chain(self.world.leader_report()).collect();
-            ensure!(!reports.is_empty(), "no node says whether this cluster has used the archive before");
-            let known =
-                reports.iter().filter_map(|it| self.remembered_in(it)).chain(self.health(|it| it.branch()));
-            Ok(known.max_by_key(|it| it.history == own.history))
-        };
-        ownership::settle(&self.store, own, remembered, || self.world.began_empty())
+    pub fn settle_ownership(&self, own: Branch, scope: Scope) -> anyhow::Result<Ownership> {
+        ownership::settle(&self.store, own, ownership::survey_of(&self.store, scope)?, self)
+    }
+
+    pub fn journal(&self) -> Journal {
+        self.state().journal
+    }
+
+    /// Changes the journal, and saves it. `change` also gets the time.
+    pub fn update_journal(&self, change: impl FnOnce(&mut Journal, u64)) {
+        let (wall, mut state) = (self.world.wall().as_secs(), self.state());
+        let before = state.journal;
+        change(&mut state.journal, wall);
+        let after = state.journal;
+        drop(state);
+        if after != before {
+            self.world.save_journal(&after.encode(&self.options.location));
+        }
     }
 
     /// A file without a name, for pages. The archiver can do without, at the cost of larger uploads.
@@ -226,10 +257,11 @@ impl Context {
         tempfile::tempfile_in(directory).inspect_err(warn).ok()
     }
 
-    /// The time since 1970, if the clock has been steady for long enough to delete by it.
+    /// The time since 1970, if the clock has been steady for long enough to delete by it. Until then, that of an earlier run.
     pub fn trusted_wall(&self) -> Option<Duration> {
         let wall = self.world.wall();
-        self.state().clock.handle_reading(wall, self.world.now()).then_some(wall)
+        let (now, mut state) = (self.world.now(), self.state());
+        state.clock.handle_reading(wall, now).then_some(wall).or(state.earlier_wall.filter(|it| *it <= wall))
     }
 
     pub fn note_verification(&self, verification: LastVerification) {
@@ -241,9 +273,46 @@ impl Context {
     }
 
     /// Has the archiver end once the archive has all entries up to this index, and all that it has received.
-    pub fn finish(&self, index: u64) {
-        self.state().last_index = Some(if seeded::has(ArchiveBug::StopDoesNotWait) { 0 } else { index });
+    /// It tries until the `limit` has passed.
+    pub fn finish(&self, index: u64, limit: Duration) {
+        let index = if seeded::has(ArchiveBug::StopDoesNotWait) { 0 } else { index };
+        self.state().stop = Some(Stop { index, deadline: self.world.now() + limit, is_stored: false });
         self.finishing.notify_all();
+    }
+
+    pub fn is_out_of_time(&self) -> bool {
+        let stop = self.state().stop;
+        stop.is_some_and(|stop| {
+            self.world.now() >= stop.deadline || seeded::has(ArchiveBug::StopDoesNotRetry)
+        })
+    }
+
+    /// Whether a stop may wait for upkeep. A node that has acknowledged no commit leaves that to the others.
+    pub fn has_time_for_upkeep(&self) -> bool {
+        let stop = self.state().stop.filter(|_| !seeded::has(ArchiveBug::StopSkipsUpkeep));
+        stop.is_some_and(|stop| stop.index > 0 && self.world.now() + FINISH_RESERVE < stop.deadline)
+    }
+
+    /// Notes whether the archive has all that a stop must store.
+    pub fn note_all_stored(&self, is_stored: bool) {
+        self.state().stop.iter_mut().for_each(|stop| stop.is_stored = is_stored);
+    }
+
+    pub fn is_all_stored(&self) -> bool {
+        self.state().stop.is_some_and(|stop| stop.is_stored)
+    }
+
+    /// The result of a stop that has stored all.
+    pub fn verdict(&self) -> Result<(), ArchiverFault> {
+        match self.health(|it| it.loss()).filter(|_| !self.is_finished_at(0)) {
+            // Scripts empty a location and archive to it again, and rely on the exit status 0.
+            Some(reason) if self.host == Host::Command => {
+                self.warn(format_args!("the last commits may not be in the archive yet: {reason}"));
+                Ok(())
+            }
+            Some(reason) => Err(ArchiverFault::Unrestorable(reason)),
+            None => Ok(()),
+        }
     }
 
     pub fn is_finishing(&self) -> bool {
@@ -260,12 +329,12 @@ impl Context {
         if self.is_finishing() {
             dqlite_wire::pause(time.min(FINISH_PAUSE));
         } else if !time.is_zero() {
-            drop(self.finishing.wait_timeout_while(self.state(), time, |state| state.last_index.is_none()));
+            drop(self.finishing.wait_timeout_while(self.state(), time, |state| state.stop.is_none()));
         }
     }
 
     fn last_index(&self) -> Option<u64> {
-        self.state().last_index
+        self.state().stop.map(|stop| stop.index)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -7,15 +7,17 @@ use dqlite_protocol::archived::Branch;
 use dqlite_protocol::report::item;
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
-use super::Host;
 use super::context::{Context, history_of};
+use super::reader::{Reader, ReaderStep};
 use super::session::{SessionEnd, WriterSession};
 use super::stand_by::{self, StandBy};
+use super::{Host, ancestry, upkeep};
 use crate::decisions::health::{Activity, Phase};
 use crate::decisions::resume::{ArchiverFault, Divergence, Reaction};
 use crate::decisions::{POLL, RETRY};
 use crate::format::header::RecordHeader;
 use crate::log::{self, Log};
+use crate::ownership::{Ownership, Scope};
 use crate::seeded::{self, ArchiveBug};
 use crate::write::Appender;
 use crate::{Moment, ownership};
@@ -48,6 +50,12 @@ pub struct Driver {
     branch: Branch,
     stand_by: StandBy,
     divergence: Divergence,
+    /// While the cluster has changed nothing since its restore.
+    reader: Option<Box<Reader>>,
+    /// The last cluster that was found to need a timeline.
+    changed: Option<u64>,
+    /// It has neither stood by nor had a session.
+    is_new: bool,
 }
 
 impl Driver {
@@ -61,12 +69,16 @@ impl Driver {
             branch: Branch::default(),
             stand_by,
             divergence: Divergence::default(),
+            reader: None,
+            changed: None,
+            is_new: true,
         }
     }
 
     pub fn step(&mut self) -> DriverStep {
         let step = match self.role {
             _ if self.context.is_finished_at(0) => Ok(self.finished()),
+            _ if self.reader.is_some() => self.read(),
             Role::Start => self.start(),
             Role::StandBy if !self.context.is_finishing() => self.wait(),
             Role::StandBy | Role::Write => self.write(),
@@ -87,21 +99,19 @@ impl Driver {
 
     /// The archive has the index at which the archiver was to end.
     fn finished(&self) -> DriverStep {
-        let loss = self.context.health(|it| it.loss()).filter(|_| !self.context.is_finished_at(0));
-        match loss {
-            // Scripts empty a location and archive to it again, and rely on the exit status 0.
-            Some(reason) if self.context.host == Host::Command => {
-                self.context.warn(format_args!("the last commits may not be in the archive yet: {reason}"));
-            }
-            Some(reason) => return DriverStep::End(Err(ArchiverFault::Unrestorable(reason))),
-            None => {}
-        }
-        DriverStep::End(Ok(()))
+        DriverStep::End(self.context.verdict())
+    }
+
+    fn follow(&mut self, history: u64) {
+        self.branch = Branch::first(history);
+        self.context.health(|it| it.handle_history(history));
     }
 
     fn react(&mut self, fault: ArchiverFault) -> DriverStep {
         let context = &self.context;
         match fault.reaction(context.host == Host::Command, context.is_finishing()) {
+            _ if context.is_out_of_time() && context.is_all_stored() => self.finished(),
+            _ if context.is_out_of_time() => DriverStep::End(Err(fault)),
             Reaction::StandBy => {
                 context.inform("another archiver writes the archive, so this one stands by");
                 context.enter(Phase::StandingBy(None));
@@ -130,30 +140,79 @@ impl Driver {
         }
         let first = context.first_event(context.world.follow(None).as_mut(), u64::MAX)?;
         if let Some(history) = first.as_ref().and_then(history_of) {
-            self.branch = Branch::first(history);
             self.role = if stand_by::starts_at_once(context) { Role::Write } else { Role::StandBy };
+            self.follow(history);
         }
         Ok(AT_ONCE)
     }
 
     fn wait(&mut self) -> Result<DriverStep, ArchiverFault> {
         let pause = self.stand_by.step(&mut self.branch)?;
+        self.is_new &= pause.is_none();
         if pause.is_none() {
             self.role = Role::Write;
         }
         Ok(DriverStep::Wait(pause.unwrap_or_default()))
     }
 
+    fn read(&mut self) -> Result<DriverStep, ArchiverFault> {
+        let Some(mut reader) = self.reader.take() else { return Ok(AT_ONCE) };
+        match reader.step()? {
+            ReaderStep::Read => self.reader = Some(reader),
+            ReaderStep::Write => self.changed = Some(self.branch.history),
+            ReaderStep::Finished => return Ok(self.finished()),
+        }
+        Ok(AT_ONCE)
+    }
+
+    /// A reader, if the cluster was restored from this location and has changed nothing since.
+    fn reader_for(&self, found: &Ownership) -> Result<Option<Reader>, ArchiverFault> {
+        let history = self.branch.history;
+        if self.changed == Some(history)
+            || found.knows(history)
+            || seeded::has(ArchiveBug::RestoredClusterClaimsAtOnce)
+        {
+            return Ok(None);
+        }
+        let lineage = ancestry::lineage(&self.context, history, found)?;
+        lineage.map_or(Ok(None), |lineage| Reader::begin(&self.context, lineage, found))
+    }
+
+    /// Claims the location before a copy, if the cluster may. `found` is a survey that was just made.
+    fn claim(&self, found: Option<Ownership>) -> Result<Ownership, ArchiverFault> {
+        let (context, branch) = (self.context.as_ref(), self.branch);
+        let found = found.map_or_else(|| self.survey(), Ok)?;
+        let needs_consent = context.options.keys.is_none()
+            && !context.options.allows_plaintext
+            && found.end(branch.timeline()).next_record == 0;
+        if needs_consent && ownership::is_encrypted(&context.store, &found)? {
+            return Err(ArchiverFault::Plaintext);
+        }
+        let found = ownership::settle(&context.store, branch, found, context)?;
+        context.health(|it| it.handle_ownership(branch, found.dispute(branch.timeline(), branch.history)));
+        Ok(found)
+    }
+
+    fn survey(&self) -> anyhow::Result<Ownership> {
+        ownership::survey_of(&self.context.store, Scope::Recent(Some(self.branch.timeline())))
+    }
+
     /// Begins a session at the end of the timeline.
     fn write(&mut self) -> Result<DriverStep, ArchiverFault> {
         let context = Arc::clone(&self.context);
         context.enter(Phase::Preparing);
+        context.note_all_stored(false);
         let report = context.world.report().unwrap_or_default();
         self.branch = self.branch.or_later(context.remembered_in(&report));
         let (branch, log) = (self.branch, context.log(self.branch));
         let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
         let last = appender.last();
-        if context.is_finishing() && context.remembered_in(&report).is_some() {
+        let found = last.is_none().then(|| self.survey()).transpose()?;
+        if let Some(reader) = found.as_ref().map_or(Ok(None), |found| self.reader_for(found))? {
+            self.reader = Some(Box::new(reader));
+            return Ok(AT_ONCE);
+        }
+        if last.is_some() && context.is_finishing() && context.remembered_in(&report).is_some() {
             self.check_claims_exist()?;
         }
         let mut stream = context.world.follow(last.map(|last| last.to.position));
@@ -162,7 +221,7 @@ impl Driver {
             return Ok(self.finished());
         };
         if let Some(other) = history_of(&first).filter(|history| *history != branch.history) {
-            self.branch = Branch::first(other);
+            self.follow(other);
             return Ok(AT_ONCE);
         }
         if context.options.keys.is_none() && last.is_some_and(|last| last.base.keys != 0) {
@@ -170,7 +229,9 @@ impl Driver {
         }
         let copy = if let FollowEvent::CopyBegin { reason, .. } = first { Some(reason) } else { None };
         match (copy, last, damage) {
-            (None, ..) if context.is_finished_at(stored) => return Ok(self.finished()),
+            (None, ..) if context.is_finished_at(stored) && !upkeep::is_check_due(&context) => {
+                return Ok(self.finished());
+            }
             (Some(CopyReason::OtherHistory), Some(last), _) => {
                 let timeout = report.get(item::ELECTION_TIMEOUT_MS).map(Duration::from_millis);
                 return self.fork(last.to, timeout.unwrap_or(ELECTION_TIMEOUT));
@@ -187,18 +248,21 @@ impl Driver {
         let continued = last.filter(|_| copy.is_none());
         let has_foreign_keys = continued.map_or(Ok(false), |last| self.mixes_keys(&log, &last))?;
         context.health(|it| it.handle_end(last, has_foreign_keys));
-        // A claim precedes the first record. Otherwise upkeep reads the claims, which would delay a takeover here.
-        if copy.is_some() {
-            let dispute = context.settle_ownership(branch)?.dispute(log.timeline, branch.history);
-            context.health(|it| it.handle_ownership(branch, dispute));
-        }
+        let found = match copy {
+            Some(_) => Some(self.claim(found)?),
+            // A machine that returns marks itself before it writes. If that fails, upkeep tries again and reports it.
+            None if self.is_new && !context.is_finishing() => self.claim(None).ok(),
+            // Upkeep reads the claims, which would delay a takeover or the last commits here.
+            None => None,
+        };
+        self.is_new = false;
         context.succeed(Activity::Store);
         context.succeed(Activity::Resume);
         self.divergence.handle_agreement(branch);
-        Ok(DriverStep::Run(Box::new(WriterSession::new(&context, branch, appender, (stream, &first)))))
+        Ok(DriverStep::Run(Box::new(WriterSession::new(&context, branch, appender, (stream, &first), found))))
     }
 
-    /// No upkeep runs during a stop, and another archiver may have stored the last commits in a bare mount point.
+    /// A stop may end without a session, and another archiver may have stored the last commits in a bare mount point.
     fn check_claims_exist(&self) -> anyhow::Result<()> {
         let (store, branch) = (&self.context.store, self.branch);
         if ownership::newest_claim(store.as_ref())?.is_none() {

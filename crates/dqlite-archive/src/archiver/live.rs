@@ -1,5 +1,9 @@
 //! The environment of an archiver that runs against real nodes.
 
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -9,8 +13,8 @@ use dqlite_wire::follow::{FollowError, FollowEvent, FollowOptions, Follower, Pos
 use dqlite_wire::{Cluster, Connection, NodeView};
 
 use super::context::{CommitStream, Environment};
-use crate::Notice;
 use crate::decisions::POLL;
+use crate::{ArchiverOptions, Notice};
 
 /// The least time between two batches of entries. Fewer batches cost the node less.
 const PACE: Duration = Duration::from_millis(50);
@@ -21,16 +25,18 @@ pub struct Live {
     cluster: Cluster,
     pace: Duration,
     started: Instant,
+    journal: Option<PathBuf>,
     /// To the first of the given servers that answers.
     connection: Mutex<Option<Connection>>,
     output: fn(Notice),
 }
 
 impl Live {
-    pub fn new(cluster: Cluster, interval: Duration, output: fn(Notice)) -> Self {
+    pub fn new(cluster: Cluster, options: &ArchiverOptions, output: fn(Notice)) -> Self {
         Self {
             cluster,
-            pace: PACE.min(interval / 10),
+            pace: PACE.min(options.interval / 10),
+            journal: options.journal.clone(),
             started: Instant::now(),
             connection: Mutex::default(),
             output,
@@ -74,10 +80,22 @@ impl Environment for Live {
         self.cluster.leader(LEADER_TIMEOUT).ok()?.node_report().ok()
     }
 
-    fn began_empty(&self) -> anyhow::Result<bool> {
+    fn origin(&self) -> anyhow::Result<Option<Origin>> {
         let identity =
             NodeView::ask(&mut self.cluster.leader(LEADER_TIMEOUT)?)?.and_then(|it| it.view.identity);
-        Ok(identity.is_some_and(|it| matches!(it.origin, Origin::Founded | Origin::Bootstrapped)))
+        Ok(identity.map(|it| it.origin))
+    }
+
+    fn load_journal(&self) -> String {
+        let bytes = self.journal.as_ref().and_then(|path| dqlite_wire::read_small_file(path).ok());
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    }
+
+    fn save_journal(&self, text: &str) {
+        let Some(path) = &self.journal else { return };
+        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+        // A full disk must not stop the archive, and a lost journal only repeats work. So it is not synced either.
+        let _ = file.and_then(|mut file| file.write_all(text.as_bytes()));
     }
 
     fn notify(&self, notice: Notice) {

@@ -5,14 +5,26 @@ use std::time::Duration;
 
 use dqlite_wire::follow::FollowEvent;
 
+use crate::decisions::POLL;
 use crate::format::header::{RecordHeader, UploadId};
 use crate::write::{Batcher, Chunk, UploadedBase};
 
 /// Limit for chunks that wait for the store, about 32 MiB. Beyond it the stream waits, and the node's log has the entries.
 const CHUNKS_MAX: usize = 16;
 
+/// How far a stop has come.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Stage {
+    #[default]
+    Running,
+    /// All entries are received. They are stored at once, and then upkeep does what it owes.
+    Draining,
+    Settled,
+}
+
 #[derive(Default)]
 struct State {
+    stage: Stage,
     batcher: Batcher,
     /// A chunk was taken, and is not stored yet.
     is_storing: bool,
@@ -45,8 +57,38 @@ impl Pipeline {
         }
     }
 
-    /// Waits while too many chunks do.
+    /// Begins or continues a stop, and returns its stage.
+    pub fn drain(&self) -> Stage {
+        let mut state = self.state();
+        state.batcher.flush();
+        if state.stage == Stage::Running {
+            state.stage = Stage::Draining;
+        }
+        self.changed.notify_all();
+        state.stage
+    }
+
+    /// Upkeep owes nothing more.
+    pub fn settle(&self) {
+        self.state().stage = Stage::Settled;
+        self.changed.notify_all();
+    }
+
+    pub fn stage(&self) -> Stage {
+        self.state().stage
+    }
+
+    /// Whether a base waits for further events.
+    pub fn has_early_base(&self) -> bool {
+        self.state().batcher.has_early_base()
+    }
+
+    /// Waits while too many chunks do, or briefly while a stop needs no events.
     pub fn wait_for_space(&self) {
+        let is_idle = |state: &mut State| {
+            state.stage == Stage::Draining && !state.is_closed && !state.batcher.has_early_base()
+        };
+        drop(self.changed.wait_timeout_while(self.state(), POLL, is_idle));
         drop(
             self.changed
                 .wait_while(self.state(), |state| state.batcher.chunks() >= CHUNKS_MAX && !state.is_closed),
@@ -111,13 +153,12 @@ impl Pipeline {
         self.state().last
     }
 
-    /// Waits so long for another record than the `known` one.
-    pub fn wait_for_news(&self, known: Option<RecordHeader>, time: Duration) {
+    /// Waits so long for another record or stage than the `known` ones.
+    pub fn wait_for_news(&self, known: (Option<RecordHeader>, Stage), time: Duration) {
         if !time.is_zero() {
-            drop(
-                self.changed
-                    .wait_timeout_while(self.state(), time, |state| !state.is_closed && state.last == known),
-            );
+            drop(self.changed.wait_timeout_while(self.state(), time, |state| {
+                !state.is_closed && (state.last, state.stage) == known
+            }));
         }
     }
 

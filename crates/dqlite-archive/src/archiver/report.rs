@@ -6,12 +6,13 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dqlite_protocol::archived::{ArchiveHealth, Archived};
-use dqlite_protocol::report::item;
+use dqlite_protocol::report::{Report, item};
 use dqlite_protocol::verify::Check;
 use dqlite_wire::{Cluster, Connection, Error, Role, Server};
 
 use super::context::{Context, LastVerification};
 use crate::decisions::POLL;
+use crate::decisions::health::is_own_node;
 
 /// The time between two reports, unless there is news.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -22,7 +23,8 @@ const ABSENT_INTERVAL: Duration = Duration::from_secs(60);
 /// Limit for the members that are told: more than any cluster has, fewer than an answer could name.
 const MEMBERS_MAX: usize = 64;
 
-/// What a member knows.
+/// What a member knows. That is nothing if it belongs to another cluster.
+#[derive(Default)]
 struct Answer {
     members: Vec<Server>,
     applied_index: Option<u64>,
@@ -56,6 +58,7 @@ impl Link {
 
 /// Reports until the archiver is stopped. Each member is told on a thread of its own, since any may be slow.
 pub fn run(context: &Context, cluster: &Cluster) {
+    introduce(context, cluster);
     let (given, mut verification) = (cluster.servers(), LastVerification::default());
     let (mut members, mut absent, mut links) =
         (BTreeSet::new(), BTreeSet::new(), BTreeMap::<String, Link>::new());
@@ -95,8 +98,10 @@ pub fn run(context: &Context, cluster: &Cluster) {
                 if links.values().all(|link| matches!(link, Link::Failed(_))) {
                     absent.clear();
                 }
+                let history =
+                    context.health(|it| it.history()).or_else(|| history_in(&context.world.report()?));
                 for address in given.iter().chain(&members) {
-                    let start = |kept| start(cluster, address, kept, (times, health.clone()));
+                    let start = |kept| start((cluster, history), address, kept, (times, health.clone()));
                     let link = match links.remove(address) {
                         Some(Link::Failed(at))
                             if absent.contains(address) && at.elapsed() < ABSENT_INTERVAL =>
@@ -115,9 +120,24 @@ pub fn run(context: &Context, cluster: &Cluster) {
     }
 }
 
+/// Has a leading node expect its archiver's location and branch. A short run may end before the first regular report.
+pub fn introduce(context: &Context, cluster: &Cluster) {
+    let state = context.health(|it| it.state(context.world.now(), context.world.wall()));
+    let Some((times, health)) = state.filter(|_| context.leads()) else { return };
+    let (known, name) =
+        (context.world.report().unwrap_or_default().archives(), ArchiveHealth::clean(&health.location));
+    if !known.iter().any(|it| it.location == name && (health.branch.is_none() || it.branch == health.branch))
+    {
+        for address in cluster.servers() {
+            // Any later report makes up for it.
+            let _ = cluster.connect(address).and_then(|mut node| node.tell_archived(times, Some(&health)));
+        }
+    }
+}
+
 /// Begins a report, on a new connection unless the `kept` one works.
 fn start(
-    cluster: &Cluster,
+    (cluster, history): (&Cluster, Option<u64>),
     address: &str,
     kept: Option<Connection>,
     (times, health): (Archived, ArchiveHealth),
@@ -125,10 +145,10 @@ fn start(
     let (cluster, address) = (cluster.clone(), address.to_owned());
     let call = thread::Builder::new().spawn(move || {
         let begun = Instant::now();
-        match kept.map(|connection| tell(connection, times, Some(&health))) {
+        match kept.map(|connection| tell(connection, history, times, Some(&health))) {
             // A member that has restarted fails at once, and a silent one is not worth a dial.
             Some(told) if told.is_ok() || begun.elapsed() >= INTERVAL => told,
-            _ => tell(cluster.connect(&address)?, times, Some(&health)),
+            _ => tell(cluster.connect(&address)?, history, times, Some(&health)),
         }
     });
     call.map_or_else(|_| Link::Failed(Instant::now()), Link::Busy)
@@ -137,13 +157,16 @@ fn start(
 /// Tells all members to expect this location no more, or none at all. Returns the errors of those that could not be told.
 #[must_use]
 pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error> {
+    let report =
+        cluster.servers().iter().find_map(|address| cluster.connect(address).ok()?.node_report().ok());
+    let history = report.as_ref().and_then(history_in);
     let only = location.map(|location| ArchiveHealth { location, ..ArchiveHealth::default() });
     let (mut waiting, mut told, mut errors) = (cluster.servers().to_vec(), BTreeSet::new(), Vec::new());
     while !waiting.is_empty() {
         let mut round = std::mem::take(&mut waiting);
         round.retain(|address| told.len() < MEMBERS_MAX && told.insert(address.clone()));
         for outcome in dqlite_wire::together(round, |address| {
-            tell(cluster.connect(&address)?, Archived::default(), only.as_ref())
+            tell(cluster.connect(&address)?, history, Archived::default(), only.as_ref())
         }) {
             match outcome {
                 Ok((_, answer)) => waiting.extend(answer.members.into_iter().map(|server| server.address)),
@@ -154,18 +177,28 @@ pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error>
     errors
 }
 
+fn history_in(report: &Report) -> Option<u64> {
+    report.get(item::CLUSTER_RECORD).map(|identity| identity.id.0)
+}
+
+/// Tells a node, if it is one of the cluster `history`.
 fn tell(
     mut connection: Connection,
+    history: Option<u64>,
     times: Archived,
     health: Option<&ArchiveHealth>,
 ) -> Result<(Connection, Answer), Error> {
+    let report = connection.node_report()?;
+    if !is_own_node(history, report.get(item::CLUSTER_RECORD).as_ref()) {
+        return Ok((connection, Answer::default()));
+    }
     let (members, leader) = (connection.servers()?, connection.leader()?.map(|(_, address)| address));
     match connection.tell_archived(times, health) {
         // Releases before 4 know no archives.
         Ok(()) | Err(Error::Refused { code: dqlite_protocol::code::PARSE, .. }) => {}
         Err(error) => return Err(error),
     }
-    let report = connection.node_report()?;
+
     let (applied_index, heard) =
         (report.get(item::APPLIED_INDEX), report.get(item::IN_CONTACT).unwrap_or_default());
     let verification = LastVerification {

@@ -7,11 +7,12 @@ use dqlite_protocol::archived::Branch;
 use dqlite_wire::follow::FollowEvent;
 
 use super::context::{CommitStream, Context, history_of};
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, Stage};
 use super::upkeep::Upkeep;
 use crate::decisions::RETRY;
 use crate::decisions::health::{Activity, Phase};
 use crate::decisions::resume::ArchiverFault;
+use crate::ownership::Ownership;
 use crate::write::{Appender, Batcher, Chunk, PageCache};
 
 /// Its three parts advance independently. When the receiver or the uploader ends, the caller closes the pipeline, and runs
@@ -24,12 +25,13 @@ pub struct WriterSession {
 }
 
 impl WriterSession {
-    /// The first event of the stream has come.
+    /// The first event of the stream has come. `found` is a survey that was just made.
     pub fn new(
         context: &Arc<Context>,
         branch: Branch,
         appender: Appender,
         (stream, first): (Box<dyn CommitStream>, &FollowEvent),
+        found: Option<Ownership>,
     ) -> Self {
         let cache = context.temporary_file().map(|file| PageCache::new(file, context.options.cache_bytes));
         let continued = appender.last().filter(|_| !matches!(first, FollowEvent::CopyBegin { .. }));
@@ -54,7 +56,7 @@ impl WriterSession {
                 check_due: Duration::ZERO,
                 is_first: true,
             },
-            upkeep: Upkeep::new(context(), pipeline(), branch),
+            upkeep: Upkeep::new(context(), pipeline(), branch, found),
             pipeline: pipeline(),
         }
     }
@@ -85,7 +87,16 @@ impl EventReceiver {
             return Ok(Some(SessionEnd::Interrupted));
         }
         if context.is_finished_at(pipeline.received()) {
-            return Ok(Some(SessionEnd::Finished));
+            let stage = pipeline.drain();
+            if pipeline.is_stored() {
+                context.note_all_stored(true);
+            }
+            if stage == Stage::Settled || !context.has_time_for_upkeep() {
+                return Ok(Some(SessionEnd::Finished));
+            }
+            if !pipeline.has_early_base() {
+                return Ok(None);
+            }
         }
         let event = match context.poll(self.stream.as_mut()) {
             Ok(Some(event)) => event,
@@ -138,7 +149,7 @@ impl Uploader {
             return Ok(StoreStep::Done);
         };
         match self.write(&chunk, now) {
-            Err(ArchiverFault::Request(error)) if !self.context.is_finishing() => {
+            Err(ArchiverFault::Request(error)) if !self.context.is_out_of_time() => {
                 self.context.fail(Activity::Store, error);
                 self.failed = Some(chunk);
                 return Ok(StoreStep::Failed);

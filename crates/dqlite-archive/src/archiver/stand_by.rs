@@ -77,9 +77,16 @@ impl StandBy {
             let (theirs, has_name) = (branch.or_later(archive.branch), has_own_name(context, archive));
             let shares_store = match health.upload {
                 0 => has_name,
-                _ if Some(health.writer) == trusted => true,
+                _ if !self.takeover.needs_proof(health, has_name, context.world.now()) => true,
                 upload => {
-                    context.log(theirs).intact_header(health.record)?.is_some_and(|it| it.upload == upload)
+                    let found = context
+                        .log(theirs)
+                        .intact_header(health.record)?
+                        .is_some_and(|it| it.upload == upload);
+                    if found {
+                        self.takeover.handle_proof(health, context.world.now());
+                    }
+                    found
                 }
             };
             if shares_store {

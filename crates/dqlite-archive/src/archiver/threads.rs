@@ -39,10 +39,17 @@ impl Archiver {
             Host::Node(_) => format!("node {}", cluster.servers().concat()),
             Host::Command => format!("archiver process {}", std::process::id()),
         };
-        let world = Box::new(Live::new(cluster.clone(), options.interval, log));
+        let world = Box::new(Live::new(cluster.clone(), &options, log));
         let context = Arc::new(Context::new(store, world, options, (host, name), writer));
-        let (shared, (sender, outcome)) = (Arc::clone(&context), channel());
-        Builder::new().name("archive-follow".to_owned()).spawn(move || sender.send(run(&shared)))?;
+        let (shared, nodes, (sender, outcome)) = (Arc::clone(&context), cluster.clone(), channel());
+        Builder::new().name("archive-follow".to_owned()).spawn(move || {
+            let outcome = run(&shared);
+            if outcome.is_ok() {
+                shared.note_all_stored(true);
+                report::introduce(&shared, &nodes);
+            }
+            sender.send(outcome)
+        })?;
         let shared = Arc::clone(&context);
         Builder::new().name("archive-report".to_owned()).spawn(move || report::run(&shared, &cluster))?;
         Ok(Self { context, outcome })
@@ -50,8 +57,12 @@ impl Archiver {
 
     /// Ends the archiver. Succeeds once the store has all entries up to this index, by whichever writer.
     pub fn finish(&self, index: u64, limit: Duration) -> anyhow::Result<()> {
-        self.context.finish(index);
-        self.wait(limit).unwrap_or_else(|| Err(anyhow!("no answer in {} s", limit.as_secs())))
+        self.context.finish(index, limit);
+        self.wait(limit).unwrap_or_else(|| match self.context.health(|it| it.obstacle()) {
+            _ if self.context.is_all_stored() => Ok(self.context.verdict()?),
+            Some(obstacle) => Err(anyhow!(obstacle)),
+            None => Err(anyhow!("no answer in {} s", limit.as_secs())),
+        })
     }
 
     /// The outcome, if the archiver ends within `limit`. Without [`Self::finish`], that is an error which time does not cure.
@@ -97,9 +108,9 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
     let shared = Arc::clone(&pipeline);
     let keep_up = move || {
         loop {
-            let last = shared.last();
+            let known = (shared.last(), shared.stage());
             let Some(pause) = upkeep.step() else { return };
-            shared.wait_for_news(last, pause);
+            shared.wait_for_news(known, pause);
         }
     };
     thread::scope(|scope| {

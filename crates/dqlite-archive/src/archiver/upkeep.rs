@@ -1,23 +1,31 @@
 //! Checks, bases and retention beside the stream of entries, as `decisions::schedule` makes them due.
 
+mod closing;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use dqlite_protocol::archived::Branch;
 
+use self::closing::Closing;
+pub use self::closing::is_check_due;
 use super::base::BaseCopy;
 use super::context::{Context, LastVerification};
 use super::pipeline::Pipeline;
 use crate::Damage;
 use crate::decisions::RETRY;
 use crate::decisions::health::{Activity, ArchiverHealth};
+use crate::decisions::journal::{Journal, ReadCursor};
 use crate::decisions::resume::ArchiverFault;
 use crate::decisions::schedule::{Schedule, UpkeepTask};
 use crate::format::header::RecordHeader;
 use crate::log::Log;
-use crate::ownership::{self, Ownership};
+use crate::ownership::{self, Ownership, Scope};
 use crate::seeded::{self, ArchiveBug};
 use crate::write::{Auditor, Depth, ReadBack, ReadOutcome, Retention, check_end, is_base_due};
+
+/// The read-back saves its cursor after so many objects.
+const CURSOR_OBJECTS: u64 = 64;
 
 /// A base that is under way.
 enum NewBase {
@@ -33,6 +41,9 @@ pub struct Upkeep {
     log: Log,
     schedule: Schedule,
     ownership: Option<Ownership>,
+    /// The newest record at the last look at the claims.
+    watched: Option<u64>,
+    closing: Closing,
     verification: LastVerification,
     auditor: Auditor,
     /// The last hole that was logged.
@@ -43,19 +54,34 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    pub fn new(context: Arc<Context>, pipeline: Arc<Pipeline>, branch: Branch) -> Self {
+    pub fn new(
+        context: Arc<Context>,
+        pipeline: Arc<Pipeline>,
+        branch: Branch,
+        ownership: Option<Ownership>,
+    ) -> Self {
         let mut auditor = Auditor::new(context.log(branch));
         if let Some((base, damage)) = context.health(|it| it.known_damage()) {
             auditor.handle_damage(base, damage);
         }
+        let now = context.world.now();
+        let mut schedule = Schedule::new(context.options.interval, context.options.reads_back, now);
+        // The first watch makes a bounded survey if it has none.
+        schedule.handle_survey(0, now);
+        context.update_journal(|journal, wall| {
+            if journal.read_back_due > 0 {
+                schedule.handle_read_back_due(
+                    now.saturating_add(Duration::from_secs(journal.read_back_due.saturating_sub(wall))),
+                );
+            }
+            journal.read_back_due = schedule.read_back_in(now).map_or(0, |pause| wall + pause.as_secs());
+        });
         Self {
             log: context.log(branch),
-            schedule: Schedule::new(
-                context.options.interval,
-                context.options.reads_back,
-                context.world.now(),
-            ),
-            ownership: None,
+            schedule,
+            ownership,
+            watched: None,
+            closing: Closing::Watch,
             verification: LastVerification::default(),
             auditor,
             hole: None,
@@ -76,7 +102,7 @@ impl Upkeep {
             }
             return None;
         }
-        let Some(last) = self.pipeline.last().filter(|_| !self.context.is_finishing()) else {
+        let Some(last) = self.pipeline.last() else {
             return Some(RETRY);
         };
         self.auditor.handle_stored(&last, self.pipeline.take_uploads());
@@ -91,8 +117,11 @@ impl Upkeep {
                 self.schedule.handle_repair(self.now());
             }
         }
+        if self.context.is_finishing() {
+            return Some(self.close(&last));
+        }
         for task in self.schedule.due(last.number, self.now()) {
-            if !self.pipeline.is_closed() {
+            if !self.pipeline.is_closed() && !self.context.is_finishing() {
                 self.attempt(task, &last);
             }
         }
@@ -142,19 +171,41 @@ impl Upkeep {
                 return Err(ArchiverFault::Overtaken);
             }
         }
-        let (store, timeline) = (&self.log.store, self.log.timeline);
-        let ownership = match self.ownership.take().filter(|_| task == UpkeepTask::Watch) {
-            Some(known) if !ownership::has_changed(store, &known, timeline)? => known,
-            _ => {
-                let found = self.context.settle_ownership(self.branch)?;
+        let timeline = self.log.timeline;
+        let mut ownership = match self.ownership.take() {
+            _ if task == UpkeepTask::Survey => {
+                let found = self.context.settle_ownership(self.branch, Scope::All)?;
                 self.schedule.handle_survey(found.timelines().len(), self.now());
                 found
             }
+            Some(known) if self.is_current(&known)? => known,
+            _ => self.context.settle_ownership(self.branch, Scope::Recent(Some(timeline)))?,
         };
-        let dispute = self.ownership.insert(ownership).dispute(timeline, self.branch.history);
+        ownership.handle_record(timeline, last.number);
+        let dispute = ownership.dispute(timeline, self.branch.history);
+        let has_stored_commits = self.pipeline.is_own(last) && !last.repeats_state();
+        let claimant = ownership.claimant_without(timeline, last.number).filter(|_| has_stored_commits);
         self.schedule.handle_watch(dispute.is_some(), self.now());
-        self.tell(|health| health.handle_ownership(self.branch, dispute));
+        if ownership.sign_of_life().is_some() {
+            self.schedule.handle_predecessor(self.now());
+        }
+        (self.ownership, self.watched) = (Some(ownership), Some(last.number));
+        self.tell(|health| {
+            health.handle_ownership(self.branch, dispute);
+            health.handle_replacement(claimant);
+        });
         Ok(())
+    }
+
+    fn is_current(&self, known: &Ownership) -> anyhow::Result<bool> {
+        let Log { store, timeline } = &self.log;
+        // A volume may have come or gone during the first copy.
+        if self.watched.is_none()
+            && ownership::newest_claim(store.as_ref())?.unwrap_or(0) != known.claim_number()
+        {
+            return Ok(false);
+        }
+        Ok(!ownership::has_changed(store, known, *timeline)?)
     }
 
     fn audit(&mut self, last: &RecordHeader, depth: Depth) -> Result<(), ArchiverFault> {
@@ -168,6 +219,7 @@ impl Upkeep {
             _ => {}
         }
         self.hole = audit.hole.or(self.hole.take());
+        self.record(|journal, wall| journal.checked = if self.needs_repair() { 0 } else { wall });
         if !self.needs_repair() {
             self.tell(ArchiverHealth::handle_restorable);
         }
@@ -175,10 +227,15 @@ impl Upkeep {
     }
 
     fn read_back(&mut self, last: &RecordHeader) -> Result<(), ArchiverFault> {
-        let pass = self.read_back.get_or_insert_with(|| ReadBack::new(last));
+        let pass =
+            self.read_back.get_or_insert_with(|| ReadBack::resume(last, self.context.journal().cursor));
         let (outcome, (objects, bytes)) = (pass.advance(&self.log, last)?, pass.cost());
+        let (cursor, is_done) = (pass.cursor(), matches!(outcome, ReadOutcome::Done));
         match outcome {
             ReadOutcome::More => {
+                if objects.is_multiple_of(CURSOR_OBJECTS) {
+                    self.record(|journal, _| journal.cursor = cursor);
+                }
                 self.schedule.handle_read(self.now());
                 return Ok(());
             }
@@ -190,6 +247,12 @@ impl Upkeep {
         }
         self.read_back = None;
         self.schedule.handle_pass(objects, bytes, self.now());
+        // After damage the pass stays due there, in case this run ends before the repair.
+        let pause = self.schedule.read_back_in(self.now()).filter(|_| is_done).unwrap_or_default();
+        self.record(|journal, wall| {
+            journal.cursor = if is_done { ReadCursor::default() } else { cursor };
+            journal.read_back_due = wall + pause.as_secs();
+        });
         Ok(())
     }
 
@@ -254,6 +317,13 @@ impl Upkeep {
                 news(health);
             }
         });
+    }
+
+    /// After the session, the directory may belong to the next node.
+    fn record(&self, change: impl FnOnce(&mut Journal, u64)) {
+        if !self.pipeline.is_closed() {
+            self.context.update_journal(change);
+        }
     }
 
     fn now(&self) -> Duration {

@@ -3,10 +3,10 @@
 //! Invariant: a timeline claims by itself at most once, so two clusters never take a location from each other in turn.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use dqlite_protocol::archived::Branch;
 
+use super::dispute::{Ambiguity, Dispute};
 use crate::Damage;
 use crate::format::claim::Claim;
 use crate::seeded::{self, ArchiveBug};
@@ -25,92 +25,10 @@ pub enum Confirmation {
 pub struct TimelineEnd {
     pub next_record: u64,
     pub confirmation: Confirmation,
-}
-
-/// Why a restore needs `--timeline`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ambiguity {
-    /// The other timeline has grown since the owner's claim.
-    BothAlive {
-        owner: u64,
-        other: u64,
-    },
-    OwnerIsEmpty(u64),
-    DamagedClaim(Damage),
-}
-
-impl fmt::Display for Ambiguity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BothAlive { owner, other } => {
-                write!(f, "the clusters {other:016x} and {owner:016x} may have run at the same time")
-            }
-            Self::OwnerIsEmpty(id) => {
-                write!(f, "cluster {id:016x} owns the archive, but has no records in it")
-            }
-            Self::DamagedClaim(damage) => damage.fmt(f),
-        }
-    }
-}
-
-/// Why a plain restore cannot be relied on to take a running cluster. `confirm` ends each.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Dispute {
-    /// With the timeline that a restore takes.
-    BeganEmpty(Option<u64>),
-    Diverged,
-    ClaimedBy(u64),
-    ClaimMissing,
-    Ambiguous(Ambiguity),
-}
-
-impl Dispute {
-    /// The advice for the cluster with this timeline. It ends with a command.
-    #[must_use]
-    pub fn remedy(&self, timeline: u64, location: &str) -> String {
-        let other = match self {
-            Self::BeganEmpty(Some(owner)) => {
-                format!(
-                    "to get that data back, empty the nodes' directories and restore with --timeline {owner:016x}; "
-                )
-            }
-            Self::ClaimMissing => "mount the archive's volume if that is missing; else, ".to_owned(),
-            Self::BeganEmpty(None) => {
-                "to get that data back, empty the nodes' directories and restore with its --timeline; "
-                    .to_owned()
-            }
-            Self::Diverged | Self::ClaimedBy(_) | Self::Ambiguous(_) => String::new(),
-        };
-        let location = shell_word(location);
-        format!(
-            "{other}to have restores take this cluster, run dqlite-node confirm --timeline {timeline:016x} {location}"
-        )
-    }
-}
-
-impl fmt::Display for Dispute {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BeganEmpty(_) => {
-                f.write_str("this cluster began empty, but its archive has the data of another")
-            }
-            Self::Diverged => {
-                f.write_str("the archive has commits of a cluster that ran on a copy of the same disks")
-            }
-            Self::ClaimedBy(other) => write!(f, "cluster {other:016x} has claimed the archive"),
-            Self::ClaimMissing => f.write_str("the archive lacks this cluster's claim"),
-            Self::Ambiguous(ambiguity) => {
-                write!(f, "a restore cannot tell which cluster to take: {ambiguity}")
-            }
-        }
-    }
-}
-
-/// The text as one argument of a command that is pasted into a shell.
-#[must_use]
-pub fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/:.,_-+@".contains(it));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    /// The records since the newest claim are bases without new commits.
+    pub has_only_new_bases: bool,
+    /// It is marked as a late writer under the newest claim.
+    pub is_marked_late: bool,
 }
 
 /// What an archiver does about a location that has no claim of its cluster.
@@ -158,15 +76,21 @@ impl Ownership {
             let is_new = was_empty && claim.previous.is_none() && self.written().next().is_none();
             return if is_new { Ok(None) } else { Err(Ambiguity::OwnerIsEmpty(claim.timeline)) };
         };
-        let has_grown = |id: &u64| match claim.end_of(*id) {
-            Some(end) => !claim.is_confirmed && self.end(*id).next_record > end,
-            None => !self.is_unconfirmed(*id),
-        };
-        match self.written().filter(|id| *id != owner).find(has_grown) {
+        match self.written().find(|id| *id != owner && self.has_grown(*id)) {
             Some(other) if !seeded::has(ArchiveBug::GrowthIsIgnored) => {
                 Err(Ambiguity::BothAlive { owner, other })
             }
             _ => Ok(Some(owner)),
+        }
+    }
+
+    /// Whether the timeline has commits that the newest claim does not account for.
+    fn has_grown(&self, timeline: u64) -> bool {
+        let Some(claim) = self.intact_claim() else { return false };
+        let found = self.end(timeline);
+        match claim.end_of(timeline) {
+            Some(end) => !claim.is_confirmed && found.next_record > end && !found.has_only_new_bases,
+            None => found.next_record > 0 && !self.is_unconfirmed(timeline),
         }
     }
 
@@ -266,6 +190,66 @@ impl Ownership {
         let claimants = self.intact_claim().map(|claim| claim.timeline).into_iter().chain([timeline]);
         let previous = self.owner().ok().flatten().filter(|id| *id != timeline);
         Claim { timeline, is_confirmed, previous, ends: others.chain(claimants.map(end)).collect() }
+    }
+
+    /// The next claim, for a cluster that continues `source` and has its records below `end`. Unlike an operator's choice, it
+    /// accepts no commit that the cluster lacks.
+    pub(crate) fn claim_after(&self, timeline: u64, source: u64, end: u64) -> Claim {
+        let mut claim = self.claim_for(timeline, false);
+        let Some(before) = self.intact_claim().filter(|_| !seeded::has(ArchiveBug::ClaimRecordsTheEnd))
+        else {
+            return claim;
+        };
+        let successor = self.successor_of(source);
+        for id in self.written().filter(|id| *id != timeline) {
+            if id == source {
+                claim.ends.insert(id, Some(end));
+            } else if Some(id) == successor {
+                claim.ends.insert(id, Some(0));
+            } else if self.has_grown(id) {
+                claim.ends.insert(id, before.end_of(id).or(Some(0)));
+            }
+        }
+        claim
+    }
+
+    /// The timeline with records that has taken the location from this one.
+    pub(crate) fn successor_of(&self, timeline: u64) -> Option<u64> {
+        let claim = self.intact_claim()?;
+        let mut later = [claim.timeline].into_iter().chain(claim.previous).take_while(|id| *id != timeline);
+        later.find(|id| self.end(*id).next_record > 0)
+    }
+
+    /// The timelines that need a mark, since a bounded survey would miss their new records. The `running` one may write at any time.
+    pub(crate) fn unmarked_late_writers(&self, running: u64) -> Vec<u64> {
+        let Some(claim) = self.intact_claim() else { return Vec::new() };
+        let is_late = |id: &u64| (*id == running || self.has_grown(*id)) && !self.end(*id).is_marked_late;
+        claim.ends.keys().copied().filter(|id| claim.final_end_of(*id).is_some()).filter(is_late).collect()
+    }
+
+    /// The cluster that has claimed the location without this record of a timeline.
+    pub(crate) fn claimant_without(&self, timeline: u64, record: u64) -> Option<u64> {
+        let claim = self.intact_claim().filter(|claim| claim.timeline != timeline)?;
+        (claim.end_of(timeline)? <= record).then_some(claim.timeline)
+    }
+
+    /// Whether the timeline has objects, or the newest claim names it.
+    pub(crate) fn knows(&self, timeline: u64) -> bool {
+        self.timelines.contains_key(&timeline)
+            || self.intact_claim().is_some_and(|claim| claim.ends.contains_key(&timeline))
+    }
+
+    /// This claim was stored as the next one.
+    pub(crate) fn handle_claim(&mut self, claim: Claim) {
+        self.claim = Some((self.claim_number() + 1, Ok(claim)));
+        self.timelines
+            .values_mut()
+            .for_each(|end| (end.has_only_new_bases, end.is_marked_late) = (false, false));
+    }
+
+    pub(crate) fn handle_record(&mut self, timeline: u64, number: u64) {
+        let end = self.timelines.entry(timeline).or_default();
+        (end.next_record, end.has_only_new_bases) = (number + 1, false);
     }
 
     /// The timelines that wait for `confirm`. An unconfirmed cluster from before the newest claim was given up.

@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::time::Duration;
 
+use dqlite_cluster::ClusterIdentity;
 use dqlite_protocol::archived::{ArchiveHealth, Archived, Branch};
 
 use super::TAKEOVER;
-use super::claims::Dispute;
+use super::dispute::Dispute;
 use crate::format::header::{Base, RecordHeader};
 use crate::seeded::{self, ArchiveBug};
 use crate::{Damage, Moment};
@@ -52,11 +53,21 @@ pub enum Activity {
 pub enum Phase {
     /// It does not know the state of the archive yet, and reports only bad news.
     Preparing,
+    /// The cluster has changed nothing since its restore, and the archiver checks the timeline that it came from.
+    Reading,
     /// It makes a copy, before which it can store no commit.
     Copying,
     Writing,
     /// Another archiver reports. If that knows the same store by another name, this one repeats its report.
     StandingBy(Option<Box<(Archived, ArchiveHealth)>>),
+}
+
+/// Whether a node with this identity is one of the cluster `history`, as far as is known. A member may have been recovered or
+/// restored, and still have its address.
+pub fn is_own_node(history: Option<u64>, node: Option<&ClusterIdentity>) -> bool {
+    let theirs = node.filter(|it| it.is_binding() || it.replaces_another()).map(|it| it.id.0);
+    history.zip(theirs).is_none_or(|(own, theirs)| own == theirs)
+        || seeded::has(ArchiveBug::ReportsReachOtherClusters)
 }
 
 /// What does not change while an archiver runs.
@@ -102,11 +113,15 @@ struct Findings {
     foreign_keys: Option<u64>,
     /// `None` until the claims are read.
     ownership: Option<Result<(), Dispute>>,
+    /// The cluster that has claimed the location without the commits that were stored last.
+    replaced_by: Option<u64>,
 }
 
 pub struct ArchiverHealth {
     config: HealthConfig,
     phase: Phase,
+    /// The identity of the cluster that it follows.
+    history: Option<u64>,
     /// When it started, or last stood by.
     active_since: Duration,
     found: Findings,
@@ -127,6 +142,7 @@ impl ArchiverHealth {
         Self {
             config,
             phase: Phase::Preparing,
+            history: None,
             active_since: Duration::ZERO,
             found: Findings::default(),
             archived: None,
@@ -140,6 +156,17 @@ impl ArchiverHealth {
 
     /// What to tell the nodes, if anything. `wall` is the time since 1970.
     pub fn report(&self, now: Duration, wall: Duration) -> Option<(Archived, ArchiveHealth)> {
+        self.state(now, wall).filter(|(_, health)| match self.phase {
+            Phase::StandingBy(_) => true,
+            Phase::Preparing => health.seconds_left == 0 && !seeded::has(ArchiveBug::FailedStartIsSilent),
+            Phase::Reading | Phase::Copying | Phase::Writing => {
+                health.seconds_left == 0 || self.found.ownership.is_some()
+            }
+        })
+    }
+
+    /// As [`Self::report`], but also while it knows too little to have news.
+    pub fn state(&self, now: Duration, wall: Duration) -> Option<(Archived, ArchiveHealth)> {
         let (HealthConfig { writer, interval, keep_for, .. }, found) = (&self.config, &self.found);
         let location = if seeded::has(ArchiveBug::LocationIsNotNamed) { "" } else { &self.config.location };
         let (writer, location) = (*writer, location.to_owned());
@@ -151,13 +178,9 @@ impl ArchiverHealth {
                 let (times, other) = repeated.as_deref()?.clone();
                 return Some((times, ArchiveHealth { writer, location, is_storing: false, ..other }));
             }
-            Phase::Preparing if seconds_left > 0 || seeded::has(ArchiveBug::FailedStartIsSilent) => {
-                return None;
-            }
-            Phase::Copying | Phase::Writing if seconds_left > 0 && found.ownership.is_none() => return None,
             Phase::Preparing => false,
             Phase::Copying => true,
-            Phase::Writing => in_time > 0,
+            Phase::Reading | Phase::Writing => in_time > 0,
         };
         let times = Archived {
             commit: found.last.map_or(0, |last| last.to.time_us / 1_000_000),
@@ -186,6 +209,10 @@ impl ArchiverHealth {
         Some((times, health))
     }
 
+    pub fn history(&self) -> Option<u64> {
+        self.history
+    }
+
     pub fn poll_notice(&mut self) -> Option<Notice> {
         self.notices.pop_front()
     }
@@ -212,11 +239,46 @@ impl ArchiverHealth {
         let elsewhere = dispute.filter(|it| **it == Dispute::ClaimMissing).map(ToString::to_string);
         let foreign =
             || self.failing.iter().find(|it| it.activity == Activity::Resume).map(|it| it.text.clone());
-        elsewhere.or_else(foreign).or_else(|| Some(self.known_damage()?.1.to_string()))
+        let replaced =
+            self.found.replaced_by.map(|other| format!("{} without them", Dispute::ClaimedBy(other)));
+        elsewhere.or(replaced).or_else(foreign).or_else(|| Some(self.known_damage()?.1.to_string()))
     }
 
     pub fn failing_since(&self, activity: Activity) -> Option<Duration> {
         self.failing.iter().find(|it| it.activity == activity).map(|it| it.since)
+    }
+
+    /// Why no commit is stored, if that is known.
+    pub fn obstacle(&self) -> Option<String> {
+        let text =
+            |activity| self.failing.iter().find(|it| it.activity == activity).map(|it| it.text.clone());
+        text(Activity::Store).or_else(|| text(Activity::Follow))
+    }
+
+    /// What it has found for one cluster says nothing about the next.
+    pub fn handle_history(&mut self, history: u64) {
+        if self.history.replace(history) != Some(history) {
+            self.found = Findings::default();
+        }
+    }
+
+    /// The state of the `source` of an unchanged cluster. That is `None` in a location without claims, which the nodes must not miss.
+    pub fn handle_source(
+        &mut self,
+        source: Option<Branch>,
+        last: Option<RecordHeader>,
+        dispute: Option<Dispute>,
+    ) {
+        let before = self.dispute();
+        (self.found.last, self.found.ownership) = (last, Some(dispute.map_or(Ok(()), Err)));
+        self.archived = source.map(|source| (source, None));
+        if let Some(problem) = self.dispute().filter(|new| Some(new) != before.as_ref()) {
+            self.warn(problem);
+        }
+    }
+
+    pub fn handle_replacement(&mut self, claimant: Option<u64>) {
+        self.found.replaced_by = claimant;
     }
 
     pub fn handle_phase(&mut self, phase: Phase, now: Duration) {
@@ -325,7 +387,7 @@ impl ArchiverHealth {
         Some(format!(
             "{}: {}",
             self.located(dispute),
-            dispute.remedy(self.branch()?.timeline(), &self.config.location)
+            dispute.remedy(self.branch().unwrap_or_default().timeline(), &self.config.location)
         ))
     }
 

@@ -26,6 +26,8 @@ pub enum ArchiverFault {
     Foreign(Moment),
     /// The archive is encrypted, and the archiver has no recipients.
     NoKeys,
+    /// The same for a new timeline, whose operator has not asked for plaintext.
+    Plaintext,
     /// The store has no conditional writes.
     NoFence(anyhow::Error),
     /// The archiver gives up on the cluster.
@@ -53,12 +55,12 @@ impl ArchiverFault {
             Self::Overtaken => Reaction::StandBy,
             Self::EndLost(_) => Reaction::Retry(Some(Activity::Repair), POLL),
             Self::Cluster(_) | Self::Unrestorable(_) => Reaction::GiveUp,
-            Self::Foreign(_) | Self::NoKeys | Self::NoFence(_) | Self::Request(_) if is_finishing => {
+            Self::Foreign(_) | Self::NoKeys | Self::Plaintext | Self::NoFence(_) if is_finishing => {
                 Reaction::GiveUp
             }
             Self::NoFence(_) if is_command => Reaction::GiveUp,
             Self::NoFence(_) => Reaction::Retry(Some(Activity::Store), RETRY * 60),
-            Self::NoKeys => Reaction::Retry(Some(Activity::Resume), RETRY * 10),
+            Self::NoKeys | Self::Plaintext => Reaction::Retry(Some(Activity::Resume), RETRY * 10),
             Self::Foreign(_) => Reaction::Retry(Some(Activity::Resume), RETRY),
             Self::Request(_) => Reaction::Retry(Some(Activity::Store), RETRY),
         }
@@ -77,7 +79,9 @@ impl fmt::Display for ArchiverFault {
                 )
             }
             Self::NoKeys => f.write_str("the archive is encrypted: give its recipients, or another location"),
-            Self::NoFence(error) | Self::Request(error) => write!(f, "{error:#}"),
+            Self::Plaintext => f.write_str("the archive is encrypted, and this cluster has no recipient: give --archive-recipient (--recipient to \
+                 dqlite-node archive) with a public key, or with off to write plaintext"),
+Self::NoFence(error) | Self::Request(error) => write!(f, "{error:#}"),
             Self::Unrestorable(reason) => f.write_str(reason),
             Self::Cluster(error) => error.fmt(f),
         }

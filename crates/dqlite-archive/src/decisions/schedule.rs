@@ -12,7 +12,7 @@ const NEWEST_INTERVALS: u32 = 10;
 const RETENTION_INTERVALS: u32 = 50;
 
 /// The least number of intervals between two surveys of all timelines, and between two audits while nothing is written.
-const IDLE_INTERVALS: u32 = 600;
+pub const IDLE_INTERVALS: u32 = 600;
 
 /// The pause between two looks for another cluster's claim or record, and its limits.
 const WATCH_INTERVALS: u32 = 30;
@@ -130,6 +130,21 @@ impl Schedule {
     pub fn handle_watch(&mut self, is_disputed: bool, now: Duration) {
         let limit = if is_disputed { DISPUTE_PAUSE_MAX } else { WATCH_PAUSE_MAX };
         self.watch = now + self.intervals(WATCH_INTERVALS.into()).min(limit);
+    }
+
+    /// The cluster has a predecessor. That may still run just after a start, so the pauses begin short.
+    pub fn handle_predecessor(&mut self, now: Duration) {
+        self.watch = self.watch.min(now + RETRY.max(now / 4));
+    }
+
+    /// How long until the read-back reads next, unless it is off.
+    pub fn read_back_in(&self, now: Duration) -> Option<Duration> {
+        self.read_back.map(|due| due.saturating_sub(now))
+    }
+
+    /// An earlier run has made the read-back due by then.
+    pub fn handle_read_back_due(&mut self, at: Duration) {
+        self.read_back = self.read_back.map(|due| due.min(at));
     }
 
     pub fn handle_audit(&mut self, record: u64, depth: Depth, audit: &Audit, now: Duration) {

@@ -8,9 +8,13 @@ use std::time::Duration;
 use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary};
 
 use super::{POLL, TAKEOVER};
+use crate::seeded::{self, ArchiveBug};
 
 /// The time between two questions about the writer.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The least time between two looks for a writer's records in a store of the same name. It is well within the allowed lag.
+const RECHECK: Duration = Duration::from_secs(15);
 
 const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
@@ -39,6 +43,8 @@ pub struct Takeover {
     heard: Duration,
     /// The writer whose last record was found in this store.
     trusted: Option<u64>,
+    /// That record's upload, and when it was found.
+    found: (u64, Duration),
     /// How long the leader's archiver leaves the work to another. It doubles with each attempt: a busy writer wins every
     /// race against one that needs longer than the interval to find the end of the archive.
     backoff: Duration,
@@ -51,6 +57,18 @@ impl Takeover {
 
     pub fn trusted(&self) -> Option<u64> {
         self.trusted
+    }
+
+    /// Whether to look for the writer's last record in this store. A copy of its store has the earlier ones too.
+    pub fn needs_proof(&self, health: &ArchiveHealth, has_same_name: bool, now: Duration) -> bool {
+        let (upload, at) = self.found;
+        let is_due = upload != health.upload && (!has_same_name || now >= at + RECHECK);
+        self.trusted != Some(health.writer) || (is_due && !seeded::has(ArchiveBug::SharedStoreIsCheckedOnce))
+    }
+
+    /// This store has the writer's last record.
+    pub fn handle_proof(&mut self, health: &ArchiveHealth, now: Duration) {
+        self.found = (health.upload, now);
     }
 
     /// The archiver begins to stand by.

@@ -17,7 +17,8 @@ pub struct Claim {
     pub is_confirmed: bool,
     /// What a restore took until then, and still takes while this timeline has never had a record.
     pub previous: Option<u64>,
-    /// The number of each timeline's next record, or `None` if it was unconfirmed.
+    /// The number of each timeline's next record, or `None` if it was unconfirmed. If the claimant lacks commits of a
+    /// timeline, it is the first record with those.
     pub ends: BTreeMap<u64, Option<u64>>,
 }
 
@@ -25,6 +26,11 @@ impl Claim {
     /// `None` if the timeline was unconfirmed, or did not exist.
     pub fn end_of(&self, timeline: u64) -> Option<u64> {
         self.ends.get(&timeline).copied().flatten()
+    }
+
+    /// The end of a timeline that was replaced before the previous owner, and is not expected to grow.
+    pub fn final_end_of(&self, timeline: u64) -> Option<u64> {
+        self.end_of(timeline).filter(|_| timeline != self.timeline && Some(timeline) != self.previous)
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -57,6 +57,11 @@ impl RecordHeader {
         self.base.number == self.number
     }
 
+    /// Whether it is a base without a gap before it, which adds no commit.
+    pub fn repeats_state(&self) -> bool {
+        self.is_base() && self.base.span != self.number
+    }
+
     /// The upload that has the record's parts.
     pub fn upload_id(&self) -> UploadId {
         UploadId {

@@ -10,24 +10,50 @@ use crate::{Archive, Decrypt, Store, Timeline};
 
 /// Whether a timeline was over before the newest began. Under a clock that was set back, one ends before it begins.
 pub fn precedes(timeline: &Timeline, newest: &Timeline) -> bool {
-    let times = |it: &Timeline| Some((it.spans().first()?.start().time_us, it.spans().last()?.end().time_us));
-    times(timeline).zip(times(newest)).is_some_and(|(one, next)| one.0.max(one.1) < next.0.min(next.1))
+    let (Some(one), Some(next)) = (Period::of(timeline), Period::of(newest)) else { return false };
+    one.start_us.max(one.end_us) < next.start_us.min(next.end_us)
 }
 
-/// The timeline that gets the first claim: the newest. If others wrote beside it, it must be the `running` one,
-/// and have begun before them: a staging copy of production is often upgraded first.
+/// The times of a timeline's first and last states.
+struct Period {
+    start_us: u64,
+    end_us: u64,
+}
+
+impl Period {
+    fn of(timeline: &Timeline) -> Option<Self> {
+        let spans = timeline.spans();
+        Some(Self { start_us: spans.first()?.start().time_us, end_us: spans.last()?.end().time_us })
+    }
+}
+
+/// The timeline that gets the first claim: the newest, if it replaces all others that have tables.
 pub(super) fn to_adopt(store: &Arc<dyn Store>, running: u64) -> anyhow::Result<Option<u64>> {
     let all = Archive::open(Arc::clone(store), None, None)?;
     let mut earlier: Vec<_> =
         all.timelines().iter().filter(|it| !all.ownership().is_unconfirmed(it.id())).collect();
     let Some(newest) = earlier.pop() else { return Ok(None) };
-    let has_tables = |it: &Timeline| may_have_tables(store, it.id());
-    let may_have_lost =
-        !earlier.is_empty() && !all.ownership().is_confirmed(newest.id()) && !has_tables(newest);
-    let start = |it: &Timeline| it.spans().first().map(|span| span.start().time_us);
-    let outlasts = |it: &Timeline| newest.id() == running && start(newest) < start(it);
-    let competes = |it: &Timeline| may_have_lost || !(precedes(it, newest) || outlasts(it));
-    Ok((!earlier.into_iter().any(|it| competes(it) && has_tables(it))).then(|| newest.id()))
+    if earlier.is_empty() {
+        return Ok(Some(newest.id()));
+    }
+    // Release 4 marks no cluster that began empty, so one without tables may have lost its disks.
+    let is_intended = all.ownership().is_confirmed(newest.id()) || may_have_tables(store, None, newest.id());
+    for other in earlier {
+        if is_intended && replaces(newest, other, running) {
+            continue;
+        }
+        if may_have_tables(store, None, other.id()) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(newest.id()))
+}
+
+/// If the other wrote beside the newest, that must be the `running` one, and have begun first: a staging copy of production
+/// is often upgraded first.
+fn replaces(newest: &Timeline, other: &Timeline, running: u64) -> bool {
+    let start = |timeline| Period::of(timeline).map(|it| it.start_us);
+    precedes(other, newest) || (newest.id() == running && start(newest) < start(other))
 }
 
 /// As [`super::to_continue`].

@@ -81,6 +81,29 @@ impl Replay {
         self
     }
 
+    pub(super) fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Leaves out what a finished replay has given, if that ends in the same span and its next record is still kept.
+    pub(super) fn after(mut self, done: &Self) -> anyhow::Result<Self> {
+        let (old, new) = (done.plan.span.last(), *self.plan.span.last());
+        if (old.timeline, old.base.span) == (new.timeline, new.base.span)
+            && (new.keep_from..new.number).contains(&old.number)
+        {
+            self.stage = Stage::Entries(self.records_from(old.number + 1)?, None, false);
+            (self.moment, self.covered) = (done.moment, done.covered);
+        }
+        Ok(self)
+    }
+
+    fn records_from(&self, first: u64) -> anyhow::Result<Records> {
+        let (log, keys) = (self.plan.log.clone(), self.plan.keys.clone());
+        Ok(Prefetch::start(first..self.plan.last_record + 1, move |number| {
+            log.record(number, keys.as_deref())
+        })?)
+    }
+
     /// The last state that the events have completed, in any database.
     #[must_use]
     pub fn moment(&self) -> Option<Moment> {
@@ -175,10 +198,7 @@ impl Replay {
                         return Ok(Some(event));
                     }
                     until.check(position)?;
-                    let (source, keys) = (log.clone(), keys.clone());
-                    let numbers = base.replay_from..self.plan.last_record + 1;
-                    let records =
-                        Prefetch::start(numbers, move |number| source.record(number, keys.as_deref()))?;
+                    let records = self.records_from(base.replay_from)?;
                     (self.stage, self.read_bytes) = (Stage::Entries(records, None, false), base.bytes);
                     self.reach((position, time));
                     return Ok(Some(FollowEvent::CopyEnd { position, time }));

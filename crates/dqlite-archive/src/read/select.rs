@@ -141,6 +141,8 @@ pub struct Archive {
     timelines: Vec<Timeline>,
     /// Without claims if one timeline was chosen.
     ownership: Ownership,
+    /// The caller has named the timeline.
+    is_chosen: bool,
 }
 
 impl Archive {
@@ -168,14 +170,25 @@ impl Archive {
         timelines.retain(|timeline| !timeline.spans().is_empty() || !timeline.damage().is_empty());
         ensure!(!timelines.is_empty(), "{place} has nothing to restore yet: the first copy is not complete");
         timelines.sort_by_key(|timeline| timeline.spans().last().map(|span| span.end().time_us));
-        Ok(Self { place, keys, timelines, ownership })
+        Ok(Self { place, keys, timelines, ownership, is_chosen: only.is_some() })
     }
 
     /// Leaves only this timeline.
     #[must_use]
     pub fn only(mut self, timeline: u64) -> Self {
         self.timelines.retain(|it| it.id() == timeline);
-        Self { ownership: Ownership::default(), ..self }
+        Self { ownership: Ownership::default(), is_chosen: true, ..self }
+    }
+
+    /// Its only timeline is the one that this survey gives a plain restore.
+    pub(crate) fn chosen_by(self, ownership: Ownership) -> Self {
+        Self { ownership, is_chosen: false, ..self }
+    }
+
+    /// Whether a restore of this target is a plain one: nobody has chosen its timeline or moment.
+    #[must_use]
+    pub fn is_plain(&self, target: Target) -> bool {
+        target == Target::Newest && !self.is_chosen
     }
 
     #[must_use]

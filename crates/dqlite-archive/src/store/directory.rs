@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -42,14 +42,35 @@ impl Directory {
         Ok(())
     }
 
+    /// Gives what root adds to another user's archive, as with `sudo dqlite-node confirm`, to that user.
+    fn leave_to_owner(&self, file: &File, folder: &Path, new_folders: &[&Path]) -> io::Result<()> {
+        if file.metadata()?.uid() != 0 {
+            return Ok(());
+        }
+        let marker = fs::symlink_metadata(self.root.join(crate::log::MARKER))?;
+        let (user, group) = (marker.uid(), marker.gid());
+        // That user could make a link to a folder of somebody else.
+        let is_theirs = |folder: &Path| user != 0 && fs::metadata(folder).is_ok_and(|it| it.uid() == user);
+        for new in new_folders.iter().filter(|it| it.parent().is_some_and(is_theirs)) {
+            lchown(new, Some(user), Some(group))?;
+        }
+        if is_theirs(folder) { fchown(file, Some(user), Some(group)) } else { Ok(()) }
+    }
+
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<bool> {
         let (unfinished, folder) =
             (std::path::absolute(self.root.join(UNFINISHED))?, path.parent().unwrap_or(&self.root));
+        let missing: Vec<&Path> = [&unfinished, folder].into_iter().filter(|it| !it.is_dir()).collect();
         make(&unfinished)?;
-        let mut file = NamedTempFile::new_in(unfinished)?;
+        let mut file = NamedTempFile::new_in(&unfinished)?;
         file.write_all(bytes)?;
+        make(folder)?;
+        // Root may lack the capability, and a file system may have no owners.
+        let _ = self.leave_to_owner(file.as_file(), folder, &missing);
         // Before it gets its name: else a crash can leave that with half of it.
         file.as_file().sync_all()?;
+
+        // Retention may have removed it meanwhile.
         make(folder)?;
         let is_new = match file.persist_noclobber(path) {
             Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => false,

@@ -7,8 +7,27 @@ use dqlite_protocol::archived::Branch;
 use super::model::{Memory, Model, restore};
 use super::writers::archive;
 use crate::format::claim::Claim;
-use crate::ownership::{self, Ambiguity, Dispute, shell_word};
-use crate::{Place, Store, Target};
+use crate::ownership::{self, Ambiguity, Ancestry, Claimant, Dispute, Ownership, shell_word};
+use crate::{Decrypt, Place, Store, Target};
+
+struct Cluster {
+    remembered: Option<u64>,
+    began_empty: bool,
+}
+
+impl Claimant for Cluster {
+    fn remembered(&self, _: Branch) -> anyhow::Result<Option<Branch>> {
+        Ok(self.remembered.map(Branch::first))
+    }
+
+    fn ancestry(&self, _: Branch, _: &Ownership) -> anyhow::Result<Ancestry> {
+        Ok(if self.began_empty { Ancestry::Empty } else { Ancestry::Unrelated })
+    }
+
+    fn secret_keys(&self) -> Option<&Arc<dyn Decrypt>> {
+        None
+    }
+}
 
 #[derive(Default)]
 struct Location(Arc<Memory>);
@@ -31,8 +50,8 @@ impl Location {
         ownership::settle(
             &self.store(),
             Branch::first(id),
-            || Ok(remembered.map(Branch::first)),
-            || Ok(began_empty),
+            ownership::survey(&self.store()).unwrap(),
+            &Cluster { remembered, began_empty },
         )
         .unwrap()
         .dispute(id, id)

@@ -24,6 +24,8 @@ pub struct Memory {
     pub created: Mutex<Vec<String>>,
     /// Decides which writes fail, before or after they are made.
     pub faults: Mutex<Option<Rng>>,
+    /// How many reads and listings it has answered.
+    pub lookups: Mutex<usize>,
 }
 
 impl Store for Memory {
@@ -39,10 +41,12 @@ impl Store for Memory {
     }
 
     fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
+        *self.lookups.lock().unwrap() += 1;
         Ok(self.objects.lock().unwrap().get(name).map(|bytes| bytes[..limit.min(bytes.len())].to_vec()))
     }
 
     fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        *self.lookups.lock().unwrap() += 1;
         let (objects, prefix) = (self.objects.lock().unwrap(), format!("{folder}/"));
         let prefix = prefix.trim_start_matches('/');
         let inside = objects.range(prefix.to_owned()..).map_while(|(name, _)| name.strip_prefix(prefix));

@@ -1,9 +1,11 @@
 //! The real archiver, the nodes' record of its reports, `confirm` and restores, through weeks of faults.
 //!
-//! An episode has one to three faults, a day in which they must be noticed, and a recovery. `site` has the two promises.
+//! An episode has one to three faults, a day in which they must be noticed, and a recovery. `site` has two promises, and
+//! `succession` the third.
 
 mod process;
 mod site;
+mod succession;
 mod world;
 
 use std::sync::Arc;
@@ -12,8 +14,7 @@ use anyhow::ensure;
 use dqlite_protocol::archived::ExpectedArchives;
 
 use self::site::{COMMAND, DAY, EPOCH, NOTICE_TICKS, Site};
-use self::world::Nodes;
-use super::model::Model;
+
 use crate::ownership;
 use crate::seeded::{ArchiveBug, SEEDED};
 
@@ -21,6 +22,8 @@ use crate::seeded::{ArchiveBug, SEEDED};
 enum Fault {
     EmptyCluster,
     RestoredCluster,
+    PlainRestore,
+    Recovery,
     ClonedDisks,
     Unmounted,
     KilledCommand,
@@ -37,11 +40,13 @@ enum Fault {
     ShortLog,
 }
 
-const FAULTS: [Fault; 16] = {
+const FAULTS: [Fault; 18] = {
     use Fault::*;
     [
         EmptyCluster,
         RestoredCluster,
+        PlainRestore,
+        Recovery,
         ClonedDisks,
         Unmounted,
         KilledCommand,
@@ -124,10 +129,13 @@ fn inject(site: &mut Site, fault: Fault, is_first: bool) -> anyhow::Result<()> {
             site.restore(location).into_iter().for_each(|it| site.found(Some(it.1)))
         }
         Fault::ClonedDisks => {
-            let original = nodes.get();
-            let (random, check) = (site.random.fork(), site.random.u32(1..));
-            let model = Model { random, commits: original.model.commits.clone(), check };
-            site.add(Nodes { model, expected: original.remembered(), ..*original });
+            let copy = nodes.get().copy(&mut site.random);
+            site.add(copy);
+        }
+        Fault::PlainRestore if is_mounted => site.restored(|_| {}).into_iter().for_each(|it| site.add(it)),
+        Fault::Recovery if is_mounted => {
+            let recovered = nodes.get().recovered(site.random.usize(..3), &mut site.random);
+            site.add(recovered);
         }
         Fault::Unmounted if is_first => {
             volume.get().mount_point = Some(Arc::default());
@@ -242,11 +250,15 @@ fn check_alone(site: &mut Site, fault: Fault) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[test]
-fn healthy_implies_restorable_and_remedies_work() {
+fn seeds(count: u64) -> std::ops::Range<u64> {
     let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
     let first = number("DQLITE_TEST_ARCHIVE_FROM", 0);
-    for seed in first..first + number("DQLITE_TEST_ARCHIVE_SEEDS", 6) {
+    first..first + number("DQLITE_TEST_ARCHIVE_SEEDS", count)
+}
+
+#[test]
+fn healthy_implies_restorable_and_remedies_work() {
+    for seed in seeds(6) {
         println!("seed {seed}");
         simulate(seed, &FAULTS, 14)
             .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
@@ -273,13 +285,15 @@ fn a_stop_fails_whichever_archiver_wrote_to_the_mount_point() {
 #[test]
 fn each_seeded_bug_is_found() {
     for (bug, fault, words) in BUGS {
-        SEEDED.set(Some(bug));
-        let shows = |seed: &u64| {
-            simulate(*seed, &[fault], 2).is_err_and(|error| format!("{error:#}").contains(words))
-        };
-        let seed = (0..40).find(shows).unwrap_or_else(|| panic!("{bug:?} is not found"));
-        SEEDED.set(None);
-        simulate(seed, &[fault], 2)
-            .unwrap_or_else(|error| panic!("seed {seed} fails without {bug:?}: {error:#}"));
+        find(bug, words, |seed| simulate(seed, &[fault], 2));
     }
+}
+
+/// Fails unless a seed fails with these words, and only with the bug.
+fn find(bug: ArchiveBug, words: &str, run: impl Fn(u64) -> anyhow::Result<()>) {
+    SEEDED.set(Some(bug));
+    let shows = |seed: &u64| run(*seed).is_err_and(|error| format!("{error:#}").contains(words));
+    let seed = (0..40).find(shows).unwrap_or_else(|| panic!("{bug:?} is not found"));
+    SEEDED.set(None);
+    run(seed).unwrap_or_else(|error| panic!("seed {seed} fails without {bug:?}: {error:#}"));
 }

@@ -138,6 +138,11 @@ impl Batcher {
         self.index
     }
 
+    /// Whether a base waits for further events.
+    pub fn has_early_base(&self) -> bool {
+        self.early_base.is_some()
+    }
+
     /// How many chunks wait to be polled.
     pub fn chunks(&self) -> usize {
         self.chunks.len()

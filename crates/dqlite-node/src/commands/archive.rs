@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{ArgAction, Args};
-use dqlite_archive::{Archiver, ArchiverOptions, Host, forget_archive};
+use dqlite_archive::{Archiver, ArchiverOptions, Host, Lineage, forget_archive};
 use dqlite_protocol::report::item;
 use dqlite_settings::Unit;
 use dqlite_wire::Cluster;
@@ -45,7 +45,7 @@ pub struct Options {
     /// How far back every moment stays restorable, such as 12h or 30d
     #[arg(long, value_name = "DURATION", default_value = KEEP_FOR, value_parser = parse_keep_for)]
     keep_for: Duration,
-    /// Encrypt for these public keys, which age-keygen makes
+    /// Encrypt for these public keys, which age-keygen makes, or off
     #[arg(long, value_name = "KEY,...")]
     recipient: Vec<String>,
     /// Read what the newest state needs from time to time, and replace a corrupt object with a new base
@@ -66,12 +66,17 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         "a certificate for all databases expected, found that of a client"
     );
     let recipients = (!options.recipient.is_empty()).then(|| options.recipient.join(","));
+    let allows_plaintext = recipients.as_deref() == Some("off");
     let archiving = ArchiverOptions {
         location: Location::name(to),
         reads_back: options.read_back,
         interval: options.interval,
         keep_for: options.keep_for,
-        keys: parse_recipients(recipients.as_deref()).context("--recipient")?,
+        keys: parse_recipients(recipients.as_deref().filter(|_| !allows_plaintext)).context("--recipient")?,
+        allows_plaintext,
+        secret_keys: None,
+        lineage: options.cluster.directory().and_then(Lineage::of_directory),
+        journal: None,
         cache_directory: std::env::temp_dir(),
         cache_bytes: options.cache << 20,
     };

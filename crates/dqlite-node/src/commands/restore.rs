@@ -58,7 +58,7 @@ pub struct Options {
 /// Where the databases come from.
 enum Origin {
     Files(Vec<Source>),
-    Archive(Archive, Target),
+    Archive(Archive, PathBuf, Target),
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
@@ -67,7 +67,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let mut values = SettingValues::default();
     options.memory.map(|mib| variables::set_memory(&mut values, mib.into())).transpose()?;
     let origin = match &options.from {
-        Some(location) => Origin::Archive(options.access.open(location)?, options.choice.target()),
+        Some(location) => {
+            Origin::Archive(options.access.open(location)?, location.clone(), options.choice.target())
+        }
         None => Origin::Files(databases(&options.files)?),
     };
     let (target, place) = (&options.new, options.new.display());
@@ -90,7 +92,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         until_signal(move || {
             write_node(&directory, (id, &address), &values, &progress, |copies| match &origin {
                 Origin::Files(databases) => import(databases, copies, &progress),
-                Origin::Archive(archive, target) => replay(archive, *target, copies, &progress),
+                Origin::Archive(archive, location, target) => {
+                    replay((archive, location), *target, copies, &progress)
+                }
             })
         })
     })?;

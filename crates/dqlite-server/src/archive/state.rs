@@ -20,6 +20,8 @@ pub struct ArchiveState {
     complete: u64,
     now: u64,
     is_stuck: bool,
+    /// No archiver has found the newest state complete since its start.
+    is_unchecked: bool,
     /// `None` if no archiver reports, or only one of release 4.
     health: Option<ArchiveHealth>,
 }
@@ -57,14 +59,21 @@ impl ArchiveState {
             complete: sources.iter().map(|it| it.times.complete).max().unwrap_or(0),
             now,
             is_stuck: !sources.iter().any(|it| it.seconds_left.map_or(now <= it.times.due, |left| left > 0)),
+            // An archiver of release 4 reports neither its checks nor the seconds left.
+            is_unchecked: sources.iter().all(|it| {
+                it.reported.as_ref().map_or(it.seconds_left.is_some(), |(health, _)| health.since_index == 0)
+            }),
             health: informed.and_then(|it| Some(it.reported.clone()?.0)),
         }
     }
 
     pub fn lines(&self, with_location: bool) -> Vec<String> {
         let mut lines = vec![match (self.commit, &self.health) {
-            (0, Some(_)) => "archive: nothing is stored yet".to_owned(),
-            (0, None) => "archive: no stored commit is reported yet".to_owned(),
+            // Only an archiver at work has looked.
+            (0, Some(health)) if health.is_storing && health.problem.is_empty() => {
+                "archive: nothing is stored yet".to_owned()
+            }
+            (0, _) => "archive: no stored commit is reported yet".to_owned(),
             (commit, _) => {
                 format!("archive: the newest stored commit is {} s old", self.now.saturating_sub(commit))
             }
@@ -104,6 +113,13 @@ impl ArchiveState {
             0 => format!("the archive is stuck, or its first copy is not complete{label}: {advice}"),
             time => format!("the archive is stuck since {}{label}: {advice}", date(time)),
         }))
+    }
+
+    /// The problem that a sound archive also has for a moment after a start or a takeover.
+    pub fn passing_problem(&self) -> Option<String> {
+        (self.is_unchecked && !self.is_stuck).then(|| {
+            format!("the archive is not checked yet, or its first copy is not complete{}", self.label())
+        })
     }
 
     fn label(&self) -> String {

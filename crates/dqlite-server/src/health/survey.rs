@@ -77,7 +77,12 @@ impl Survey {
     }
 
     pub fn archives(&self) -> Vec<ArchiveState> {
-        ArchiveState::of(self.members.iter().filter_map(|member| member.answer.as_ref().ok()))
+        ArchiveState::of(
+            self.members
+                .iter()
+                .filter(|member| member.foreign.is_none())
+                .filter_map(|member| member.answer.as_ref().ok()),
+        )
     }
 
     /// The problems that are not worth a second look.
@@ -109,6 +114,7 @@ impl Survey {
             return Vec::new();
         }
         let mut problems = agreement::disagreements(&self.members);
+        problems.extend(self.archives().iter().filter_map(ArchiveState::passing_problem));
         let found = self.members.iter().filter_map(Member::passing_problem);
         for problem in found.chain(unlisted::problems(&self.unlisted, &self.members)) {
             if !problems.contains(&problem) {

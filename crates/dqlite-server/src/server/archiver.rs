@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_archive::{Archiver, ArchiverOptions, Host, Store, forget_archive};
-use dqlite_settings::{ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT};
+use dqlite_archive::{Archiver, ArchiverOptions, Host, Lineage, Store, forget_archive};
+use dqlite_settings::{
+    ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT, RESTORE_IDENTITY,
+};
 use dqlite_wire::Cluster;
 
 use super::Start;
@@ -19,6 +21,9 @@ use crate::settings::Settings;
 /// The value that takes a kept option back.
 const OFF: &str = "off";
 
+/// The file in the data directory that keeps upkeep due across restarts.
+const JOURNAL: &str = "archive-upkeep";
+
 /// An archiver whose options are checked.
 #[derive(Clone)]
 pub struct ArchivePlan {
@@ -26,6 +31,8 @@ pub struct ArchivePlan {
     location: Option<String>,
     store: Arc<dyn Store>,
     options: ArchiverOptions,
+    /// The file with the secret keys for a restore.
+    identity: Option<String>,
 }
 
 impl ArchivePlan {
@@ -46,9 +53,14 @@ impl ArchivePlan {
                 .context("--archive-keep-for")?,
             keys: parse_recipients(text(&ARCHIVE_RECIPIENT).as_deref().filter(|it| *it != OFF))
                 .context("--archive-recipient")?,
+            allows_plaintext: text(&ARCHIVE_RECIPIENT).as_deref() == Some(OFF),
+            secret_keys: None,
+            lineage: None,
+            journal: Some(data.join(JOURNAL)),
             cache_directory: data.to_owned(),
             cache_bytes: CACHE_MIB << 20,
         };
+        let identity = text(&RESTORE_IDENTITY);
         let Some(mut location) = text(&ARCHIVE).filter(|it| it != OFF) else { return Ok(None) };
         // Release 4 served with such a location, so it must not stop an upgrade.
         if let (Start::Again, Some(mistake)) = (start, Location::mistake(&location)) {
@@ -60,6 +72,7 @@ impl ArchivePlan {
                 location: None,
                 store: Arc::new(Mistyped { location, mistake }),
                 options,
+                identity,
             }));
         }
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
@@ -75,7 +88,7 @@ impl ArchivePlan {
         let store = Location::parse(location.as_ref())?
             .store()
             .context("--archive, which `--archive off` takes back")?;
-        Ok(Some(Self { location: Some(location), store, options }))
+        Ok(Some(Self { location: Some(location), store, options, identity }))
     }
 
     /// Starts the archiver. `own` is the cluster with this node as its only known server.
@@ -86,13 +99,15 @@ impl ArchivePlan {
         {
             log::warn(format_args!("--archive: {error:#}"));
         }
-        let archiver = Archiver::start(
-            Arc::clone(&self.store),
-            own,
-            self.options.clone(),
-            Host::Node(id),
-            archive::write_log,
-        )?;
+        // The start has warned of a file that cannot be read. A pipe would block.
+        let identity = self.identity.as_deref().map(Path::new).filter(|path| path.is_file());
+        let options = ArchiverOptions {
+            secret_keys: identity.and_then(|path| archive::optional::read_identities(path).ok()),
+            lineage: Lineage::of_directory(&self.options.cache_directory),
+            ..self.options.clone()
+        };
+        let archiver =
+            Archiver::start(Arc::clone(&self.store), own, options, Host::Node(id), archive::write_log)?;
         Ok(HostedArchiver { archiver })
     }
 }

@@ -110,7 +110,7 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     let Some(archive) = ownership::to_continue(&store, keys.as_ref(), restoration.unfinished())? else {
         return Ok(State::Empty);
     };
-    for id in ownership::survey(&store)?.passed_over() {
+    for id in archive.ownership().passed_over() {
         log::warn(format_args!(
             "the restore skips the later cluster {id:016x}, which is unconfirmed or has no records"
         ));
@@ -118,7 +118,7 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     log::info(format_args!("restoring the cluster from {place}"));
     let node = (node_id::generate_now(plan.address.as_bytes()), plan.address.as_str());
     let restored = progress::during("restoring", |progress| {
-        let prepare = |copies: &Path| replay(&archive, Target::Newest, copies, progress);
+        let prepare = |copies: &Path| replay((&archive, place.as_ref()), Target::Newest, copies, progress);
         write_node(restoration.unfinished(), node, values, progress, prepare)
     })?;
     log::warn(format_args!("restored {restored} from {place}"));

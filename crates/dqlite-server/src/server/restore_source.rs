@@ -57,8 +57,19 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
             log::warn("--restore-if-empty cannot read the encrypted archive without --restore-identity FILE");
         }
     }
-    if let Some(Err(error)) = identity.map(Path::new).map(optional::read_identities) {
+    if let Some(Err(error)) = identity.map(|file| check_identity(options, Path::new(file))) {
         log::warn(format_args!("--restore-identity would not work in a restore: {error:#}"));
+    }
+    Ok(())
+}
+
+/// Fails unless the file has a key for what this node archives. That of `--restore-from` alone is for another archive.
+fn check_identity(options: &Options, file: &Path) -> anyhow::Result<()> {
+    let keys = optional::read_identities(file)?;
+    let is_for_own = options.is_on(&RESTORE_IF_EMPTY) || !is_foreign(options);
+    if let Some(recipients) = unless_off(options, &ARCHIVE_RECIPIENT).filter(|_| is_for_own) {
+        let sample = optional::parse_recipients(recipients)?.encrypt(&[])?;
+        ensure!(keys.decrypt(&sample).is_ok(), "{} does not match --archive-recipient", file.display());
     }
     Ok(())
 }

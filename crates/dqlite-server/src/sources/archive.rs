@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
-use dqlite_archive::{Archive, Moment, Place, Target};
+use dqlite_archive::{Archive, Moment, Place, Replay, Target};
 use dqlite_replica::DatabaseFiles;
 
 use crate::archive::{Location, optional};
@@ -100,6 +100,17 @@ pub fn replay(
     directory: &Path,
     progress: &dyn Progress,
 ) -> anyhow::Result<(DatabaseFiles, Moment)> {
+    let (files, replay) = run_replay(archive, (target, database), directory, progress)?;
+    Ok((files, finish_replay(archive, target, &replay, progress)?))
+}
+
+/// The first half of [`replay`].
+pub(super) fn run_replay(
+    archive: &Archive,
+    (target, database): (Target, Option<&[u8]>),
+    directory: &Path,
+    progress: &dyn Progress,
+) -> anyhow::Result<(DatabaseFiles, Replay)> {
     let mut replay = archive.replay(target, database)?;
     let cannot_write = || format!("{}: cannot write there", directory.display());
     let mut files = DatabaseFiles::open(directory).with_context(cannot_write)?;
@@ -113,6 +124,16 @@ pub fn replay(
         }
     }
     files.verify()?;
+    Ok((files, replay))
+}
+
+/// Returns the moment that a replay has reached, and warns of any doubt about it.
+pub(super) fn finish_replay(
+    archive: &Archive,
+    target: Target,
+    replay: &Replay,
+    progress: &dyn Progress,
+) -> anyhow::Result<Moment> {
     if archive.timelines().len() > 1 && archive.ownership().is_unconfirmed(replay.timeline()) {
         progress.note(format_args!(
             "warning: this cluster began empty beside older data, which --timeline takes"
@@ -138,5 +159,5 @@ pub fn replay(
             others.join(", ")
         ));
     }
-    Ok((files, moment))
+    Ok(moment)
 }

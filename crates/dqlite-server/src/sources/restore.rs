@@ -4,17 +4,43 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use dqlite::admin::restore::DatabaseFile;
 use dqlite::admin::{NodeId, SettingValues};
-use dqlite_archive::{Archive, Moment, Target};
+use dqlite_archive::{Archive, Lineage, Moment, Target};
+use dqlite_cluster::ClusterIdentity;
+use dqlite_cluster::names::CLUSTER_ID;
 
 use super::archive;
+use crate::archive::Location;
 use crate::directory::{keep_only_member, offline};
 use crate::messages::progress::Progress;
 
-/// Databases that are ready for a node, and their moment if they come from an archive.
-pub type Prepared = (Vec<DatabaseFile>, Option<Moment>);
+/// Databases that are ready for a node, and their source if that is an archive.
+pub type Prepared = (Vec<DatabaseFile>, Option<Replayed>);
+
+/// The state of an archive that was restored.
+pub struct Replayed {
+    location: String,
+    timeline: u64,
+    moment: Moment,
+    /// Nobody has chosen the timeline or the moment.
+    is_plain: bool,
+}
+
+impl Replayed {
+    /// Tells the archiver of the restored node which commits it has.
+    fn write_lineage(&self, directory: &Path) -> anyhow::Result<()> {
+        let identity = ClusterIdentity::of_file(&std::fs::read_to_string(directory.join(CLUSTER_ID))?);
+        let lineage = Lineage {
+            cluster: identity.context("the restored cluster has no identity")?.id.0,
+            source: self.timeline,
+            position: self.moment.position,
+            location: self.location.clone(),
+        };
+        crate::files::replace(&directory.join(Lineage::FILE), lineage.to_string().as_bytes(), 0o600)
+    }
+}
 
 /// `prepare` gets a directory for its copies. Returns what was restored, in words.
 pub fn write_node(
@@ -28,25 +54,40 @@ pub fn write_node(
     // On the disk that needs space for the databases anyway.
     let mode = Permissions::from_mode(0o700);
     let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
-    let (databases, moment) = prepare(copies.path())?;
+    let (databases, replayed) = prepare(copies.path())?;
     progress.stage("writing the node's data", None);
     node.restore(&databases).map_err(offline::reason)?;
     copies.close()?;
+    replayed.iter().filter(|it| it.is_plain).try_for_each(|it| it.write_lineage(target))?;
     keep_only_member(target, id.0, address)?;
-    let state = moment.map(|moment| format!(" as of {moment}")).unwrap_or_default();
+    let state = replayed.map(|it| format!(" as of {}", it.moment)).unwrap_or_default();
     Ok(format!("{} databases{state}", databases.len()))
 }
 
 /// The databases are not checked: they are what the old cluster had.
 pub fn replay(
-    archive: &Archive,
+    (archive, location): (&Archive, &Path),
     target: Target,
     copies: &Path,
     progress: &dyn Progress,
 ) -> anyhow::Result<Prepared> {
-    let (files, moment) = archive::replay(archive, (target, None), &copies.join("replay"), progress)?;
+    let (mut files, mut replay) =
+        archive::run_replay(archive, (target, None), &copies.join("replay"), progress)?;
+    let mut moment = archive::finish_replay(archive, target, &replay, progress)?;
+    if target == Target::Newest
+        && let Some(newer) = archive.catch_up(&replay)?
+    {
+        replay = newer;
+        while let Some(event) = replay.next_event(&files)? {
+            files.apply(&event).with_context(|| format!("{}: cannot write there", copies.display()))?;
+        }
+        files.verify()?;
+        moment = replay.moment().context("the archive has no copy")?;
+    }
+    let (location, timeline, is_plain) =
+        (Location::name(location), replay.timeline(), archive.is_plain(target));
     let databases: Vec<_> =
         files.paths().map(|(name, path)| DatabaseFile { name: name.to_vec(), path }).collect();
     ensure!(!databases.is_empty(), "the cluster had no databases as of {moment}");
-    Ok((databases, Some(moment)))
+    Ok((databases, Some(Replayed { location, timeline, moment, is_plain })))
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::site::NOTICE_TICKS;
 use super::world::{Nodes, Shared};
 use crate::archiver::context::Context;
 use crate::archiver::driver::{Driver, DriverStep};
 use crate::archiver::session::{SessionEnd, StoreStep, WriterSession};
+use crate::decisions::health::is_own_node;
 use crate::decisions::resume::ArchiverFault;
 
 /// Limit for the steps of a thread in one tick.
@@ -34,10 +36,14 @@ impl Process {
     }
 
     pub fn finish(&mut self, index: u64) {
-        self.context.finish(index);
+        self.context.finish(index, Duration::from_secs(NOTICE_TICKS as u64 - 5));
         if let Stage::Waiting(until) = &mut self.stage {
             *until = Duration::ZERO;
         }
+    }
+
+    pub fn has_ended(&self) -> bool {
+        matches!(self.stage, Stage::Ended(_))
     }
 
     /// Whether it has ended without an error.
@@ -67,6 +73,11 @@ impl Process {
         if let Some((times, health)) = self.context.report().filter(|_| !self.context.is_finishing()) {
             self.context.health(|it| it.handle_committed(index, now));
             let nodes = &mut *nodes.get();
+            if let Some(mut other) = nodes.stranger.as_ref().map(Shared::get)
+                && is_own_node(self.context.health(|it| it.history()), Some(&other.identity()))
+            {
+                other.expected.handle_archived(times, Some(health.clone()), nodes.now);
+            }
             nodes.expected.handle_archived(times, Some(health), nodes.now);
         }
     }

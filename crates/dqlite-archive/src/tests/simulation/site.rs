@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use dqlite_protocol::archived::ExpectedArchives;
+use dqlite_cluster::Origin;
 use fastrand::Rng;
 
 use super::process::Process;
 use super::world::{Key, Machine, Mount, Nodes, Shared, Volume};
 use crate::archiver::context::Context;
-use crate::tests::model::{Model, State, restore_from};
-use crate::{ArchiverOptions, Decrypt, Encrypt, Host, Moment, Store, Target, ownership};
+use crate::tests::model::{Model, State, restore_from, state_of};
+use crate::{ArchiverOptions, Decrypt, Encrypt, Host, Lineage, Moment, Replay, Store, Target, ownership};
+use dqlite_replica::DatabaseFiles;
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 pub const EPOCH: Duration = Duration::from_secs(1_800_000_000);
@@ -51,15 +52,38 @@ impl Site {
 
     /// Starts a cluster with a new identity, whose clock may be wrong.
     pub fn found(&mut self, restored: Option<State>) {
-        let (epoch, began_empty) = (EPOCH + DAY * self.random.u32(..3) - DAY, restored.is_none());
+        let epoch = EPOCH + DAY * self.random.u32(..3) - DAY;
+        let origin = if restored.is_some() { Origin::Restored } else { Origin::Founded };
         let mut model =
             Model::new(self.random.u64(..), self.random.u64(..), (epoch + self.now).as_micros() as u64);
         model.commits[0].state = restored.unwrap_or_default();
         // An application creates its tables at once.
         let page = Arc::new(vec![1; 4096]);
         model.commits[0].state.insert(b"tables".to_vec(), vec![page; 2]);
-        let expected = ExpectedArchives::default();
-        self.add(Nodes { model, began_empty, leader: 0, first_index: 0, expected, now: self.now, epoch });
+        self.add(Nodes::new(model, origin, self.now, epoch));
+    }
+
+    /// What `--restore-if-empty` makes of the first location. `meanwhile` runs during its download.
+    pub fn restored(&mut self, meanwhile: impl FnOnce(&mut Self)) -> anyhow::Result<Nodes> {
+        let scratch = tempfile::tempdir()?;
+        let archive = ownership::to_continue(&self.store(0), self.secret_key().as_ref(), scratch.path())?
+            .context("nothing to restore")?;
+        let mut files = DatabaseFiles::open(&scratch.path().join("files"))?;
+        let mut run = |mut replay: Replay| {
+            while let Some(event) = replay.next_event(&files)? {
+                files.apply(&event)?;
+            }
+            anyhow::Ok(replay)
+        };
+        let first = run(archive.replay(Target::Newest, None)?)?;
+        meanwhile(self);
+        let replay = archive.catch_up(&first)?.map_or(Ok(first), run)?;
+        let (cluster, position) = (self.random.u64(..), replay.moment().unwrap().position);
+        let mut model = Model::new(self.random.u64(..), cluster, (EPOCH + self.now).as_micros() as u64);
+        model.commits[0].state = state_of(&files);
+        let lineage =
+            Lineage { cluster, source: replay.timeline(), position, location: LOCATIONS[0].to_owned() };
+        Ok(Nodes { lineage: Some(lineage), ..Nodes::new(model, Origin::Restored, self.now, EPOCH) })
     }
 
     pub fn add(&mut self, nodes: Nodes) {
@@ -75,18 +99,27 @@ impl Site {
 
     /// Starts an archiver, after killing any with this number.
     pub fn start(&mut self, cluster: usize, number: usize) {
+        self.start_in(cluster, number, number / COMMAND);
+    }
+
+    pub fn start_in(&mut self, cluster: usize, number: usize, location: usize) {
         let options = ArchiverOptions {
-            location: LOCATIONS[number / COMMAND].to_owned(),
+            location: LOCATIONS[location].to_owned(),
             interval: Duration::from_secs(1),
             keep_for: DAY * 3,
             keys: (self.key > 0).then(|| Arc::new(Key(self.key)) as Arc<dyn Encrypt>),
             reads_back: true,
+            allows_plaintext: false,
+            secret_keys: None,
+            lineage: self.clusters[cluster].nodes.get().lineage.clone(),
+            journal: None,
             cache_directory: std::env::temp_dir(),
             cache_bytes: 16 << 12,
         };
         let nodes = self.clusters[cluster].nodes.share();
-        let world = Box::new(Machine { nodes, started: self.now, name: format!("{cluster}.{number}") });
-        let store = Arc::new(Mount(self.volumes[number / COMMAND].share(), number));
+        let world =
+            Box::new(Machine { nodes, number, started: self.now, name: format!("{cluster}.{number}") });
+        let store = Arc::new(Mount(self.volumes[location].share(), number));
         let host = if number == COMMAND { Host::Command } else { Host::Node(number as u64) };
         let context =
             Context::new(store, world, options, (host, format!("node {number}")), self.random.u64(..));
@@ -146,7 +179,10 @@ impl Site {
     /// Fails unless a plain restore gives the cluster's newest state.
     pub fn check_restore(&self, cluster: usize, location: usize) -> anyhow::Result<()> {
         let ((moment, state), nodes) = (self.restore(location)?, self.clusters[cluster].nodes.get());
-        let is_right = moment.position == nodes.position() && state == nodes.model.last().state;
+        let unchanged =
+            nodes.lineage.as_ref().filter(|_| nodes.model.commits.len() == 1).map(|it| it.position);
+        let is_right = (moment.position == nodes.position() || Some(moment.position) == unchanged)
+            && state == nodes.model.last().state;
         ensure!(is_right, "a restore gives {}, not {}", moment.position, nodes.position());
         Ok(())
     }
@@ -194,7 +230,11 @@ impl Site {
         bail!("the cluster stays degraded: {:?}", [0, 1].map(|location| self.problem(0, location)))
     }
 
-    fn follow_remedy(&self, problem: &str) -> anyhow::Result<()> {
+    pub fn follow_remedy(&self, problem: &str) -> anyhow::Result<()> {
+        if problem.contains("restore again before this cluster writes") {
+            // The operator keeps this cluster all the same.
+            self.clusters[0].nodes.get().commit();
+        }
         let command = problem.lines().find_map(|line| line.split_once("run dqlite-node confirm --timeline "));
         let Some((timeline, location)) = command.and_then(|(_, words)| words.split_once(' ')) else {
             return Ok(());

@@ -5,13 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use dqlite_cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM};
 use dqlite_protocol::archived::{ArchiveSummary, ExpectedArchives};
 use dqlite_protocol::report::Report;
 use dqlite_wire::follow::{CopyReason, FollowError, FollowEvent, Position};
 
 use crate::archiver::context::{CommitStream, Environment};
 use crate::tests::model::{Memory, Model};
-use crate::{Decrypt, Encrypt, Notice, Store};
+use crate::{Decrypt, Encrypt, Lineage, Notice, Store};
 
 #[derive(Default)]
 pub struct Shared<T>(Arc<Mutex<T>>);
@@ -33,7 +34,12 @@ impl<T> Shared<T> {
 /// The nodes of one cluster. All have the same log, and hear all reports.
 pub struct Nodes {
     pub model: Model,
-    pub began_empty: bool,
+    pub origin: Origin,
+    pub lineage: Option<Lineage>,
+    /// The upkeep journal of each archiver.
+    pub journals: [String; 4],
+    /// Another cluster that has the address of a member.
+    pub stranger: Option<Shared<Self>>,
     pub leader: u64,
     /// The log no longer reaches back before this index.
     pub first_index: u64,
@@ -44,6 +50,51 @@ pub struct Nodes {
 }
 
 impl Nodes {
+    pub fn new(model: Model, origin: Origin, now: Duration, epoch: Duration) -> Self {
+        let (expected, journals) = Default::default();
+        Self {
+            model,
+            origin,
+            lineage: None,
+            journals,
+            stranger: None,
+            leader: 0,
+            first_index: 0,
+            expected,
+            now,
+            epoch,
+        }
+    }
+
+    /// A cluster on a copy of these disks.
+    pub fn copy(&self, random: &mut fastrand::Rng) -> Self {
+        let model =
+            Model { random: random.fork(), commits: self.model.commits.clone(), check: random.u32(1..) };
+        let (lineage, journals) = (self.lineage.clone(), self.journals.clone());
+        Self { model, expected: self.remembered(), lineage, journals, stranger: None, ..*self }
+    }
+
+    /// What `recover` makes of a member that has missed so many commits.
+    pub fn recovered(&self, missed: usize, random: &mut fastrand::Rng) -> Self {
+        let (mut nodes, history) = (self.copy(random), random.u64(..));
+        nodes.model.commits.truncate(self.model.commits.len().saturating_sub(missed).max(1));
+        for commit in &mut nodes.model.commits {
+            commit.moment.position.history = history;
+            if let Some(FollowEvent::EntryEnd { position, .. }) = commit.events.last_mut() {
+                position.history = history;
+            }
+        }
+        Self {
+            origin: Origin::Recovered,
+            first_index: nodes.first_index.min(nodes.position().index),
+            ..nodes
+        }
+    }
+
+    pub fn identity(&self) -> ClusterIdentity {
+        ClusterIdentity::new(ClusterId(self.position().history), self.origin)
+    }
+
     pub fn commit(&mut self) {
         self.model.commit_at((self.epoch + self.now).as_micros() as u64);
     }
@@ -53,7 +104,8 @@ impl Nodes {
     }
 
     pub fn report(&self) -> Report {
-        Report::from_iter(ArchiveSummary::report_items(&self.expected.summaries(self.now)))
+        let archives = ArchiveSummary::report_items(&self.expected.summaries(self.now));
+        archives.into_iter().chain([(REPORT_ITEM.to_owned(), self.identity().encode())]).collect()
     }
 
     /// What the nodes expect after a restart.
@@ -67,6 +119,7 @@ pub struct Machine {
     pub nodes: Shared<Nodes>,
     pub started: Duration,
     pub name: String,
+    pub number: usize,
 }
 
 impl Environment for Machine {
@@ -95,8 +148,16 @@ impl Environment for Machine {
         self.report()
     }
 
-    fn began_empty(&self) -> anyhow::Result<bool> {
-        Ok(self.nodes.get().began_empty)
+    fn origin(&self) -> anyhow::Result<Option<Origin>> {
+        Ok(Some(self.nodes.get().origin))
+    }
+
+    fn load_journal(&self) -> String {
+        self.nodes.get().journals[self.number].clone()
+    }
+
+    fn save_journal(&self, text: &str) {
+        text.clone_into(&mut self.nodes.get().journals[self.number]);
     }
 
     fn notify(&self, notice: Notice) {
@@ -115,7 +176,9 @@ impl Stream {
     fn refill(&mut self) {
         let nodes = self.nodes.get();
         let (commits, position) = (&nodes.model.commits, nodes.position());
-        let is_at = |it: Position| self.after.is_some_and(|after| after == it && after.check == it.check);
+        let is_at = |it: Position| {
+            self.after.is_some_and(|after| after == it && [0, it.check].contains(&after.check))
+        };
         let reason = match (self.after, commits.iter().rposition(|it| is_at(it.moment.position))) {
             (None, _) => CopyReason::NoPosition,
             (Some(after), _) if after.index < nodes.first_index => CopyReason::TooOld,

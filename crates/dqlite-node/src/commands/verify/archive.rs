@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use dqlite::admin::digest::file_digest;
 use dqlite_archive::{Archive, DamagedReplay, Place, Target, Timeline};
 use dqlite_protocol::Position;
@@ -47,7 +47,13 @@ impl Source<'_> {
         progress: &Progress,
     ) -> anyhow::Result<Option<Vec<Finding>>> {
         progress.stage("waiting for the archive", None);
-        let archive = self.open()?;
+        let mut archive = self.open()?;
+        if self.owner.awaits_timeline(&archive)? {
+            if restores_same_content(archive, expected, progress)? {
+                return Ok(Some(Vec::new()));
+            }
+            archive = self.wait_for_timeline()?;
+        }
         let own = self.owner.own_timeline(&archive)?;
         if own.is_none() || !self.access.has_timeline() {
             *dispute = self.owner.finding(&archive, own)?;
@@ -66,10 +72,8 @@ impl Source<'_> {
     ) -> anyhow::Result<Vec<Finding>> {
         let wanted = Position::new(self.owner.history, expected.term, expected.index);
         let position = end.filter(|end| end.index < wanted.index).unwrap_or(wanted);
-        let scratch = tempfile::Builder::new().prefix("dqlite-verify.").tempdir()?;
-        let (directory, progress) = (scratch.path().join("databases"), progress.clone());
         let Replayed { damage, digests } =
-            until_signal(move || read(&archive, position, &directory, &progress))?;
+            read_in_scratch(archive, Target::At(Place::Position(position)), progress)?;
 
         let finding = |database: &[u8], text, action: &str| Finding {
             database: database.to_vec(),
@@ -81,7 +85,7 @@ impl Source<'_> {
         let Some(digests) = digests else { return Ok(findings) };
         for name in digests.keys().chain(expected.accepted.keys()).collect::<BTreeSet<_>>() {
             let own = digests.get(name).copied();
-            if expected.accepted.get(name).is_some_and(|it| it.is_empty() || it.contains(&own)) {
+            if is_accepted(expected, name, own) {
                 continue;
             }
             if position.index < expected.changed {
@@ -103,6 +107,17 @@ impl Source<'_> {
         let archive = self.access.open(self.location)?;
         let is_whole = archive.timelines().iter().all(|timeline| timeline.damage().is_empty());
         if is_whole { Ok(archive) } else { self.access.open(self.location) }
+    }
+
+    fn wait_for_timeline(&self) -> anyhow::Result<Archive> {
+        let begun = Instant::now();
+        loop {
+            let archive = self.open()?;
+            if begun.elapsed() >= self.owner.patience || !self.owner.awaits_timeline(&archive)? {
+                return Ok(archive);
+            }
+            dqlite_wire::pause(POLL);
+        }
     }
 
     /// Opens the archive again until the timeline has this entry or stands still. Returns only that, with its last position.
@@ -128,15 +143,39 @@ impl Source<'_> {
     }
 }
 
+/// Whether a plain restore gives what the replicas have.
+fn restores_same_content(
+    archive: Archive,
+    expected: &Comparison,
+    progress: &Progress,
+) -> anyhow::Result<bool> {
+    let Replayed { damage, digests } = read_in_scratch(archive, Target::Newest, progress)?;
+    let Some(digests) = digests.filter(|_| damage.is_empty()) else { bail!(damage.join("; ")) };
+    Ok(digests
+        .keys()
+        .chain(expected.accepted.keys())
+        .all(|name| is_accepted(expected, name, digests.get(name).copied())))
+}
+
+fn is_accepted(expected: &Comparison, name: &[u8], digest: Option<u64>) -> bool {
+    expected.accepted.get(name).is_some_and(|it| it.is_empty() || it.contains(&digest))
+}
+
+fn read_in_scratch(archive: Archive, target: Target, progress: &Progress) -> anyhow::Result<Replayed> {
+    let scratch = tempfile::Builder::new().prefix("dqlite-verify.").tempdir()?;
+    let (directory, progress) = (scratch.path().join("databases"), progress.clone());
+    until_signal(move || read(&archive, target, &directory, &progress))
+}
+
 fn read(
     archive: &Archive,
-    position: Position,
+    target: Target,
     directory: &Path,
     progress: &Progress,
 ) -> anyhow::Result<Replayed> {
     let mut files = DatabaseFiles::open(directory)
         .with_context(|| format!("{}: cannot write there", directory.display()))?;
-    replay(archive, position, &mut files, progress).or_else(|error| {
+    replay(archive, target, &mut files, progress).or_else(|error| {
         // This tells damage from a store that is down, a missing key or a full disk here.
         let met = error.downcast_ref::<DamagedReplay>().map(ToString::to_string);
         let damage = Vec::from_iter(met.or_else(|| damaged_end(archive)));
@@ -146,11 +185,11 @@ fn read(
 
 fn replay(
     archive: &Archive,
-    position: Position,
+    target: Target,
     files: &mut DatabaseFiles,
     progress: &Progress,
 ) -> anyhow::Result<Replayed> {
-    let (mut replay, mut shown) = (archive.replay(Target::At(Place::Position(position)), None)?, 0);
+    let (mut replay, mut shown) = (archive.replay(target, None)?, 0);
     progress.stage("replaying", Some(replay.progress().1));
     while let Some(event) = replay.next_event(files)? {
         files.apply(&event)?;

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use dqlite_archive::ownership::Dispute;
 use dqlite_archive::{Archive, Target, Timeline};
+use dqlite_cluster::Origin;
 use dqlite_protocol::Position;
+use dqlite_protocol::report::item;
 use dqlite_protocol::verify::Finding;
 use dqlite_wire::Cluster;
 use dqlite_wire::follow::{FollowError, FollowOptions, Follower};
@@ -39,6 +41,15 @@ impl OwnerCheck<'_> {
             bail!("{} has nothing of this cluster, {:016x}", self.location, self.history);
         };
         Ok((recognition != Recognition::Denied).then_some(id))
+    }
+
+    /// Whether this is a restored cluster without a timeline, which it gets with its first change.
+    pub fn awaits_timeline(&self, archive: &Archive) -> anyhow::Result<bool> {
+        if archive.timelines().iter().any(|it| it.history() == self.history) {
+            return Ok(false);
+        }
+        let identity = self.cluster.leader(self.patience)?.node_report()?.get(item::CLUSTER_RECORD);
+        Ok(identity.is_some_and(|it| it.origin == Origin::Restored))
     }
 
     /// Why a plain restore cannot be relied on to take the `own` timeline.

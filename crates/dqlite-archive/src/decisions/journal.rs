@@ -1,0 +1,89 @@
+//! The upkeep journal: what a node's archiver keeps across restarts, so that work stays due however short its runs are.
+//!
+//! Times are seconds since 1970, or 0 for never. One that lies ahead counts as never, and a lost journal only repeats work.
+
+use std::time::Duration;
+
+/// Where a pass of the read-back goes on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadCursor {
+    pub base: u64,
+    pub record: u64,
+    pub part: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Journal {
+    /// The last audit, if it found all that the newest state needs.
+    pub checked: u64,
+    /// The last attempt at a base during a stop.
+    pub base: u64,
+    pub expired: u64,
+    pub read_back_due: u64,
+    pub cursor: ReadCursor,
+    /// The clock's reading at an earlier start.
+    pub started: u64,
+}
+
+impl Journal {
+    /// An empty one if the text is damaged, or about another location. Later releases may add numbers.
+    pub fn decode(text: &str, location: &str) -> Self {
+        let numbers = text.strip_suffix(&format!("\n{location}\n")).unwrap_or_default();
+        let numbers: Vec<u64> = numbers.split(' ').map_while(|word| word.parse().ok()).collect();
+        let [checked, base, expired, started, read_back_due, read_base, record, part, ..] = *numbers else {
+            return Self::default();
+        };
+        Self {
+            checked,
+            base,
+            expired,
+            started,
+            read_back_due,
+            cursor: ReadCursor { base: read_base, record, part },
+        }
+    }
+
+    pub fn encode(&self, location: &str) -> String {
+        let Self { checked, base, expired, started, read_back_due, cursor } = *self;
+        let numbers =
+            [checked, base, expired, started, read_back_due, cursor.base, cursor.record, cursor.part];
+        format!("{}\n{location}\n", numbers.map(|it| it.to_string()).join(" "))
+    }
+
+    /// Takes the clock's reading at a start. Returns that of an earlier start, if the clock has passed it by the `probation`.
+    /// Expiry may go by that, so one run under a clock that is ahead deletes nothing early.
+    pub fn handle_start(&mut self, wall: Duration, probation: Duration) -> Option<Duration> {
+        if is_recent(self.started, wall, probation) {
+            return None;
+        }
+        let earlier = std::mem::replace(&mut self.started, wall.as_secs());
+        (1..=wall.as_secs()).contains(&earlier).then(|| Duration::from_secs(earlier))
+    }
+}
+
+/// Whether less than `period` has passed since a time of the journal.
+pub fn is_recent(time: u64, wall: Duration, period: Duration) -> bool {
+    wall.checked_sub(Duration::from_secs(time)).is_some_and(|age| age < period)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Journal, ReadCursor};
+
+    #[test]
+    fn a_journal_counts_only_whole_and_for_its_location() {
+        let cursor = ReadCursor { base: 6, record: 7, part: 80 };
+        let journal = Journal { checked: 1, base: 2, expired: 3, started: 4, read_back_due: 5, cursor };
+        let text = journal.encode("/a");
+        assert_eq!(["/a", "/b"].map(|it| Journal::decode(&text, it)), [journal, Journal::default()]);
+        assert!((0..text.len()).all(|end| Journal::decode(&text[..end], "/a") == Journal::default()));
+    }
+
+    #[test]
+    fn the_time_of_one_start_under_a_wrong_clock_is_never_trusted() {
+        let (mut journal, seconds) = (Journal::default(), Duration::from_secs);
+        let trusted = [100, 105, 110, 9000, 9001, 120, 130]
+            .map(|wall| journal.handle_start(seconds(wall), seconds(10)));
+        assert_eq!(trusted.map(|it| it.map_or(0, |it| it.as_secs())), [0, 0, 100, 110, 0, 0, 120]);
+    }
+}

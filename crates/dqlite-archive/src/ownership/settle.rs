@@ -1,0 +1,113 @@
+//! Claims a location for a running cluster, if that may.
+
+use std::sync::Arc;
+
+use anyhow::bail;
+use dqlite_protocol::archived::Branch;
+
+use super::survey::mark_late_writers;
+use super::{Ownership, Scope, mark_unconfirmed, may_have_tables, store_claim, survey, survey_of, unclaimed};
+use crate::decisions::claims::ClaimStep;
+use crate::format::claim::Claim;
+use crate::seeded::{self, ArchiveBug};
+use crate::{Decrypt, Store};
+
+/// Limit for attempts at a claim. Each but the last has lost against another claim, or has made one.
+const ATTEMPTS_MAX: usize = 8;
+
+/// How a cluster's first state relates to a location.
+pub enum Ancestry {
+    Empty,
+    /// An operator has chosen its data, or nothing is known of it.
+    Unrelated,
+    /// It has the commits of this timeline's records below `end`.
+    Continues {
+        source: u64,
+        end: u64,
+    },
+}
+
+/// The cluster that wants the location. It is asked only if needed.
+pub trait Claimant {
+    /// What its nodes know as archived there.
+    fn remembered(&self, own: Branch) -> anyhow::Result<Option<Branch>>;
+
+    fn ancestry(&self, own: Branch, found: &Ownership) -> anyhow::Result<Ancestry>;
+
+    /// The keys with which it would restore.
+    fn secret_keys(&self) -> Option<&Arc<dyn Decrypt>>;
+}
+
+/// `found` is a fresh survey. Returns who owns the location afterwards.
+pub fn settle(
+    store: &Arc<dyn Store>,
+    own: Branch,
+    mut found: Ownership,
+    cluster: &dyn Claimant,
+) -> anyhow::Result<Ownership> {
+    let (timeline, mut remembered) = (own.timeline(), None);
+    let survey_again = || survey_of(store, Scope::Recent(Some(timeline)));
+    if !found.steps(own, None).is_empty() {
+        remembered = cluster.remembered(own)?;
+        // Another archiver of this cluster may have claimed since the survey, and told the nodes.
+        if remembered.is_some_and(|known| known.history == own.history) {
+            found = survey_again()?;
+        }
+    }
+    for _ in 0..ATTEMPTS_MAX {
+        mark_late_writers(store.as_ref(), &found, timeline)?;
+        let mut changes =
+            found.steps(own, remembered).into_iter().map(|step| change(store, own, step, &found, cluster));
+        match changes.find_map(Result::transpose).transpose()? {
+            None => return Ok(found),
+            Some(Change::Claim(claim)) if store_claim(store, &found, &claim)? => found.handle_claim(claim),
+            Some(Change::Claim(_)) => found = survey_again()?,
+            Some(Change::Mark) => {
+                mark_unconfirmed(store.as_ref(), timeline)?;
+                found = survey_again()?;
+            }
+        }
+    }
+    bail!("cannot claim {}: the store does not list what was written", store.describe(""))
+}
+
+enum Change {
+    Claim(Claim),
+    /// Mark the cluster as unconfirmed.
+    Mark,
+}
+
+/// What a step writes, if anything.
+fn change(
+    store: &Arc<dyn Store>,
+    own: Branch,
+    step: ClaimStep,
+    found: &Ownership,
+    cluster: &dyn Claimant,
+) -> anyhow::Result<Option<Change>> {
+    let timeline = own.timeline();
+    let others = || found.written().filter(|id| *id != timeline);
+    let hides_tables = || {
+        !seeded::has(ArchiveBug::EmptyClusterClaims)
+            && others().any(|other| may_have_tables(store, cluster.secret_keys(), other))
+    };
+    let claim = match step {
+        ClaimStep::Mark => return Ok(Some(Change::Mark)),
+        ClaimStep::Adopt => {
+            unclaimed::to_adopt(store, timeline)?.map(|newest| found.claim_for(newest, false))
+        }
+        ClaimStep::ClaimConfirmed => Some(found.claim_for(timeline, true)),
+        ClaimStep::Claim | ClaimStep::MarkIfEmpty if others().next().is_none() => {
+            (step == ClaimStep::Claim).then(|| found.claim_for(timeline, false))
+        }
+        ClaimStep::Claim | ClaimStep::MarkIfEmpty => match cluster.ancestry(own, found)? {
+            Ancestry::Empty if hides_tables() => return Ok(Some(Change::Mark)),
+            _ if step == ClaimStep::MarkIfEmpty => None,
+            Ancestry::Empty => Some(found.claim_for(timeline, false)),
+            // The operator's choice also covers what old timelines have gained.
+            Ancestry::Unrelated => Some(survey(store)?.claim_for(timeline, false)),
+            Ancestry::Continues { source, end } => Some(found.claim_after(timeline, source, end)),
+        },
+    };
+    Ok(claim.map(Change::Claim))
+}

@@ -1,0 +1,100 @@
+//! Reads the newest claim of a location, and the ends of its timelines.
+//!
+//! A location gains a timeline with each restore, so a start takes the ends of old ones from the claim. A *late writer*, an
+//! old cluster that runs again, gets a mark in the top folder, which has later surveys read its timeline too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::bail;
+
+use super::{CONFIRMED, Ownership, UNCONFIRMED, claim_name, newest_claim};
+use crate::decisions::claims::{Confirmation, TimelineEnd};
+use crate::format::Flaw;
+use crate::format::body::OBJECT_BYTES_MAX;
+use crate::format::claim::Claim;
+use crate::log::{self, Log, MISSING};
+use crate::seeded::{self, ArchiveBug};
+use crate::{Damage, Store};
+
+/// Which timelines a survey reads. It takes three requests, and three for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// Those without a final end in the newest claim, late writers, and this one.
+    Recent(Option<u64>),
+}
+
+/// Reads who owns the location, and all its timelines.
+pub fn survey(store: &Arc<dyn Store>) -> anyhow::Result<Ownership> {
+    survey_of(store, Scope::All)
+}
+
+pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownership> {
+    // Before the claim: a timeline that is newer than the claim that was read would seem to have none.
+    let mut names = store.list("")?;
+    names.sort_unstable();
+    let number = newest_claim(store.as_ref())?;
+    let claim = number.map(|number| read_claim(store.as_ref(), number)).transpose()?;
+    let (intact, newest) = (claim.as_ref().and_then(|it| it.as_ref().ok()), number.unwrap_or(0));
+    let mut timelines = BTreeMap::new();
+    for timeline in names.iter().filter_map(|name| log::parse_timeline(name)) {
+        let is_marked = |claim| names.binary_search(&late_name(timeline, claim)).is_ok();
+        // A late writer needs a moment to notice a new claim.
+        let is_wanted = is_marked(newest)
+            || is_marked(newest.saturating_sub(1))
+            || [Scope::All, Scope::Recent(Some(timeline))].contains(&scope)
+            || seeded::has(ArchiveBug::StartReadsAllTimelines);
+        let end = match intact.and_then(|claim| claim.final_end_of(timeline)) {
+            Some(next_record) if !is_wanted => TimelineEnd { next_record, ..TimelineEnd::default() },
+            _ => read_end(&Log { store: Arc::clone(store), timeline }, intact)?,
+        };
+        timelines.insert(timeline, TimelineEnd { is_marked_late: is_marked(newest), ..end });
+    }
+    Ok(Ownership::new(number.zip(claim), timelines))
+}
+
+pub(super) fn mark_late_writers(store: &dyn Store, known: &Ownership, running: u64) -> anyhow::Result<()> {
+    if seeded::has(ArchiveBug::LateWriterLeavesNoMark) {
+        return Ok(());
+    }
+    let mark = |timeline| store.create(&late_name(timeline, known.claim_number()), &[]).map(drop);
+    known.unmarked_late_writers(running).into_iter().try_for_each(mark)
+}
+
+fn read_claim(store: &dyn Store, number: u64) -> anyhow::Result<Result<Claim, Damage>> {
+    let name = claim_name(number);
+    match store.read(&name, OBJECT_BYTES_MAX)?.ok_or(MISSING).and_then(|object| Claim::decode(&object)) {
+        Ok(claim) => Ok(Ok(claim)),
+        Err(Flaw::Damaged(reason)) => Ok(Err(Damage { object: store.describe(&name), reason })),
+        Err(Flaw::Unreadable(reason)) => bail!("{}: {reason}", store.describe(&name)),
+    }
+}
+
+fn read_end(log: &Log, claim: Option<&Claim>) -> anyhow::Result<TimelineEnd> {
+    let next_record = log.newest_below(u64::MAX)?.map_or(0, |newest| newest + 1);
+    let names = log.store.list(&format!("{:016x}", log.timeline))?;
+    let confirmation = match [UNCONFIRMED, CONFIRMED].map(|mark| names.iter().any(|name| name == mark)) {
+        [_, true] => Confirmation::Given,
+        [true, false] => Confirmation::Missing,
+        [false, false] => Confirmation::NotNeeded,
+    };
+    let claimed =
+        claim.filter(|claim| claim.timeline != log.timeline).and_then(|claim| claim.end_of(log.timeline));
+    let has_only_new_bases = claimed.map_or(Ok(false), |end| repeats_state(log, end..next_record))?;
+    Ok(TimelineEnd { next_record, confirmation, has_only_new_bases, is_marked_late: false })
+}
+
+/// Whether all these records are known to add no commit.
+fn repeats_state(log: &Log, records: std::ops::Range<u64>) -> anyhow::Result<bool> {
+    for number in records {
+        if !log.intact_header(number)?.is_some_and(|header| header.repeats_state()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn late_name(timeline: u64, claim: u64) -> String {
+    format!("late-{claim:012}-{timeline:016x}")
+}

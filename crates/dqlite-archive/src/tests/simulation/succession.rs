@@ -1,0 +1,384 @@
+//! Containers of one node that replace each other.
+//!
+//! The third promise: an acknowledged and archived commit is in the next plain restore, or someone was told. Only a stop
+//! that fails and a restore that asks for a choice count as telling, since nobody may read a container's log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use dqlite_wire::follow::Position;
+
+use super::site::{Cluster, DAY, NOTICE_TICKS, Site};
+use super::world::{Nodes, Shared};
+use crate::format::header::RecordHeader;
+use crate::log::Log;
+use crate::ownership;
+use crate::seeded::ArchiveBug;
+
+type Episode = fn(&mut Fleet) -> anyhow::Result<()>;
+
+const EPISODES: [Episode; 10] = [
+    restores_in_a_row,
+    overlapping_deploy,
+    twins,
+    killed_during_a_request,
+    old_machine_returns,
+    recovery,
+    damage_under_short_lives,
+    days_of_short_lives,
+    outage_during_a_stop,
+    copied_store,
+];
+
+/// Each bug with an episode that shows it, and words of the check that then fails.
+const BUGS: [(ArchiveBug, Episode, &str); 13] = [
+    (ArchiveBug::ClaimRecordsTheEnd, overlapping_deploy, "nobody was told"),
+    (ArchiveBug::ClaimRecordsTheEnd, twins, "nobody was told"),
+    (ArchiveBug::ClaimRecordsTheEnd, recovery, "nobody was told"),
+    (ArchiveBug::RestoredClusterClaimsAtOnce, restores_in_a_row, "has written"),
+    (ArchiveBug::StartReadsAllTimelines, restores_in_a_row, "requests"),
+    (ArchiveBug::LateWriterLeavesNoMark, old_machine_returns, "nobody was told"),
+    (ArchiveBug::StopSkipsUpkeep, damage_under_short_lives, "nobody was told"),
+    (ArchiveBug::StopSkipsUpkeep, days_of_short_lives, "nothing has expired"),
+    (ArchiveBug::JournalIsNotKept, damage_under_short_lives, "nobody was told"),
+    (ArchiveBug::JournalIsNotKept, days_of_short_lives, "nothing has expired"),
+    (ArchiveBug::StopDoesNotRetry, outage_during_a_stop, "gives up"),
+    (ArchiveBug::ReportsReachOtherClusters, recovery, "nobody was told"),
+    (ArchiveBug::SharedStoreIsCheckedOnce, copied_store, "a restore gives"),
+];
+
+/// Limit for the reads and listings of a life, with its restore.
+const LOOKUPS_MAX: usize = 100;
+
+/// The clusters of an episode keep their numbers and disks until it ends.
+struct Fleet {
+    site: Site,
+    /// The state that each cluster began with, by its identity.
+    parents: BTreeMap<u64, Position>,
+    /// Whether the last stop of a cluster has succeeded, unless it has run since.
+    stops: BTreeMap<usize, bool>,
+}
+
+impl Fleet {
+    fn new(seed: u64) -> Self {
+        let mut site = Site::new(seed);
+        site.run(10);
+        site.clusters.clear();
+        Self { site, parents: BTreeMap::new(), stops: BTreeMap::new() }
+    }
+
+    fn add(&mut self, nodes: Nodes, parent: Position) -> usize {
+        self.parents.insert(nodes.position().history, parent);
+        self.site.clusters.push(Cluster { nodes: Shared::new(nodes), archivers: Default::default() });
+        self.boot(self.site.clusters.len() - 1);
+        self.site.clusters.len() - 1
+    }
+
+    fn add_restored(&mut self, nodes: Nodes) -> usize {
+        let parent = nodes.lineage.as_ref().unwrap().position;
+        self.add(nodes, parent)
+    }
+
+    fn restore(&mut self) -> anyhow::Result<usize> {
+        self.site.restored(|_| {}).map(|nodes| self.add_restored(nodes))
+    }
+
+    /// A restored cluster that has archived a commit.
+    fn established(&mut self) -> anyhow::Result<usize> {
+        let cluster = self.restore()?;
+        self.archive_a_commit(cluster);
+        Ok(cluster)
+    }
+
+    fn boot(&mut self, cluster: usize) {
+        self.stops.remove(&cluster);
+        self.site.start(cluster, 0);
+    }
+
+    fn commit(&self, cluster: usize) {
+        self.site.clusters[cluster].nodes.get().commit();
+    }
+
+    fn archive_a_commit(&mut self, cluster: usize) {
+        self.commit(cluster);
+        self.site.run(20);
+    }
+
+    fn linger(&mut self) {
+        let ticks = self.site.random.usize(..4);
+        self.site.run(ticks);
+    }
+
+    fn position(&self, cluster: usize) -> Position {
+        self.site.clusters[cluster].nodes.get().position()
+    }
+
+    fn kill(&mut self, cluster: usize) {
+        self.site.clusters[cluster].archivers = Default::default();
+    }
+
+    fn signal(&mut self, cluster: usize) {
+        let index = self.position(cluster).index;
+        self.site.clusters[cluster].archivers[0].as_mut().unwrap().finish(index);
+    }
+
+    /// Returns whether the stop has succeeded.
+    fn stop(&mut self, cluster: usize) -> bool {
+        self.signal(cluster);
+        for _ in 0..NOTICE_TICKS {
+            let has_ended = self.site.clusters[cluster].archivers[0].as_ref().unwrap().has_ended();
+            self.site.run(usize::from(!has_ended));
+        }
+        let has_succeeded = self.site.clusters[cluster].archivers[0].take().unwrap().has_succeeded();
+        self.stops.insert(cluster, has_succeeded);
+        has_succeeded
+    }
+
+    /// A run that ends before the archiver has made a request.
+    fn short_life(&mut self, cluster: usize, pause: Duration) -> bool {
+        self.site.skip(pause);
+        self.boot(cluster);
+        self.commit(cluster);
+        self.stop(cluster)
+    }
+
+    fn log(&self, cluster: usize) -> Log {
+        Log { store: self.site.store(0), timeline: self.position(cluster).history }
+    }
+
+    fn last_record(&self, cluster: usize) -> Option<RecordHeader> {
+        self.log(cluster).header_below(u64::MAX).unwrap()
+    }
+
+    /// Checks the promise, and ends the episode.
+    fn check(&mut self) -> anyhow::Result<()> {
+        (0..self.site.clusters.len()).for_each(|cluster| self.kill(cluster));
+        match self.site.restored(|_| {}) {
+            Ok(nodes) => (0..self.site.clusters.len()).try_for_each(|it| self.check_kept(it, &nodes))?,
+            Err(error) => ensure!(error.to_string().contains("--timeline"), "nobody was told that {error}"),
+        }
+        if ownership::survey(&self.site.store(0))?.owner().is_err() {
+            let chosen = (0..self.site.clusters.len()).rev().find_map(|it| self.last_record(it));
+            ownership::confirm(&self.site.store(0), chosen.map(|it| it.timeline))?;
+        }
+        self.site.clusters.clear();
+        self.stops.clear();
+        Ok(())
+    }
+
+    fn check_kept(&self, cluster: usize, restored: &Nodes) -> anyhow::Result<()> {
+        let owed = match self.stops.get(&cluster) {
+            Some(false) => None,
+            Some(true) => Some(self.position(cluster)),
+            None => self.last_record(cluster).map(|it| it.to.position),
+        };
+        let newest = restored.lineage.as_ref().unwrap().position;
+        let mut ancestors = std::iter::successors(Some(newest), |it| self.parents.get(&it.history).copied());
+        // Index 2 is the state that was restored.
+        if let Some(owed) = owed.filter(|it| it.index > 2) {
+            let is_kept = ancestors.any(|it| it.history == owed.history && it.index >= owed.index);
+            ensure!(is_kept, "a restore lacks {owed}, and nobody was told");
+        }
+        let nodes = self.site.clusters[cluster].nodes.get();
+        let commit = nodes.model.commits.iter().find(|it| it.moment.position == newest);
+        ensure!(commit.is_none_or(|it| it.state == restored.model.last().state), "{newest} has other pages");
+        Ok(())
+    }
+}
+
+fn restores_in_a_row(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let store = Arc::clone(&fleet.site.volumes[0].get().store);
+    let counts = || (*store.lookups.lock().unwrap(), store.objects.lock().unwrap().len());
+    let mut writers = 0;
+    for life in 0..40 {
+        let ((lookups, objects), cluster, writes) =
+            (counts(), fleet.restore()?, fleet.site.random.u8(..4) > 0);
+        fleet.linger();
+        if writes {
+            fleet.commit(cluster);
+        }
+        ensure!(fleet.stop(cluster), "the stop of life {life} has failed");
+        ensure!(writes || counts().1 == objects, "life {life} has written without a change");
+        // The first restores read what the last episode has left.
+        ensure!(
+            writers < 2 || counts().0 - lookups <= LOOKUPS_MAX,
+            "life {life} makes {} requests",
+            counts().0 - lookups
+        );
+        writers += usize::from(writes);
+    }
+    Ok(())
+}
+
+/// The old container commits during the download, and perhaps before or after the new one's first change.
+fn overlapping_deploy(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let (old, late) = (fleet.established()?, fleet.site.random.u8(..3));
+    let nodes = fleet.site.restored(|site| {
+        let mut nodes = site.clusters[old].nodes.get();
+        nodes.commit();
+        // This makes a gap.
+        if site.random.u8(..4) == 0 {
+            nodes.first_index = nodes.position().index;
+        }
+        drop(nodes);
+        site.run(20);
+    })?;
+    let new = fleet.add_restored(nodes);
+    fleet.site.check_restore(new, 0).context("after a commit during the download")?;
+    if late == 1 {
+        fleet.archive_a_commit(old);
+        ensure!(
+            fleet.site.problem(new, 0).is_some_and(|it| it.contains("dqlite-node export")),
+            "no command exports the commit"
+        );
+    }
+    fleet.commit(new);
+    fleet.linger();
+    if late == 2 {
+        fleet.commit(old);
+    }
+    let is_clean = fleet.stop(old) & fleet.stop(new) && fleet.site.restore(0).is_ok();
+    ensure!(is_clean || late > 0, "a deploy that loses nothing needs an operator");
+    Ok(())
+}
+
+/// Two containers restore the same state. One writes, and may be replaced, before the other does.
+fn twins(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let slow = fleet.restore()?;
+    replace(fleet, 1..4)?;
+    fleet.commit(slow);
+    fleet.stop(slow);
+    Ok(())
+}
+
+fn replace(fleet: &mut Fleet, lives: std::ops::Range<usize>) -> anyhow::Result<()> {
+    for _ in 0..fleet.site.random.usize(lives) {
+        let cluster = fleet.restore()?;
+        fleet.commit(cluster);
+        ensure!(fleet.stop(cluster), "a stop has failed");
+    }
+    Ok(())
+}
+
+/// Its claim or record arrives while the next container runs.
+fn killed_during_a_request(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let killed = fleet.restore()?;
+    fleet.commit(killed);
+    fleet.linger();
+    fleet.site.volumes[0].get().delayed = Some(Vec::new());
+    fleet.commit(killed);
+    fleet.site.run(2);
+    fleet.kill(killed);
+    let requests = fleet.site.volumes[0].get().delayed.take().unwrap();
+    let next = fleet.restore()?;
+    fleet.commit(next);
+    fleet.linger();
+    requests.iter().try_for_each(|(name, bytes)| fleet.site.store(0).create(name, bytes).map(drop))?;
+    fleet.stop(next);
+    Ok(())
+}
+
+fn old_machine_returns(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let old = fleet.established()?;
+    fleet.kill(old);
+    replace(fleet, 1..5)?;
+    if fleet.site.random.bool() {
+        ensure!(!fleet.short_life(old, DAY / 24), "a stop succeeds although no restore takes its commit");
+    } else {
+        fleet.boot(old);
+        fleet.commit(old);
+        fleet.linger();
+        fleet.linger();
+    }
+    Ok(())
+}
+
+/// A member is recovered, which may have missed a commit. Then the others boot again.
+fn recovery(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let (old, missed) = (fleet.established()?, fleet.site.random.usize(..2));
+    fleet.archive_a_commit(old);
+    fleet.kill(old);
+    let nodes = fleet.site.clusters[old].nodes.get().recovered(missed, &mut fleet.site.random);
+    let parent = Position { history: fleet.position(old).history, ..nodes.position() };
+    let new = fleet.add(nodes, parent);
+    fleet.archive_a_commit(new);
+    ensure!(missed > 0 || fleet.site.problem(new, 0).is_none(), "a complete recovery is degraded");
+    fleet.site.clusters[old].nodes.get().stranger = Some(fleet.site.clusters[new].nodes.share());
+    fleet.boot(old);
+    fleet.site.run(NOTICE_TICKS);
+    let harmless = fleet.site.problem(new, 0).filter(|it| !it.contains("dqlite-node export"));
+    harmless.map_or(Ok(()), |problem| fleet.site.follow_remedy(&problem))
+}
+
+fn damage_under_short_lives(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let job = fleet.established()?;
+    (0..2).for_each(|_| fleet.archive_a_commit(job));
+    fleet.stop(job);
+    let (name, store) = (fleet.log(job).record_name(1), Arc::clone(&fleet.site.volumes[0].get().store));
+    if fleet.site.random.bool() {
+        store.objects.lock().unwrap().remove(&name);
+    } else {
+        *store.objects.lock().unwrap().get_mut(&name).unwrap().last_mut().unwrap() ^= 1;
+    }
+    ensure!((0..8).all(|_| fleet.short_life(job, DAY / 24)), "a stop has failed");
+    Ok(())
+}
+
+/// The retention is three days.
+fn days_of_short_lives(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let job = fleet.established()?;
+    ensure!((0..14).all(|_| fleet.short_life(job, DAY / 2)), "a stop has failed");
+    ensure!(!fleet.log(job).has_record(0)?, "nothing has expired");
+    let timeline = crate::Timeline::load(fleet.log(job))?;
+    let kept = timeline.spans().last().map_or(0, |span| span.end().time_us - span.start().time_us);
+    ensure!(Duration::from_micros(kept) >= DAY * 3, "too much has expired");
+    Ok(())
+}
+
+fn outage_during_a_stop(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let cluster = if fleet.site.random.bool() { fleet.restore()? } else { fleet.established()? };
+    fleet.site.volumes[0].get().refused.push(0);
+    fleet.commit(cluster);
+    fleet.signal(cluster);
+    fleet.site.run(10);
+    fleet.site.volumes[0].get().refused.clear();
+    ensure!(fleet.stop(cluster), "a stop gives up early");
+    Ok(())
+}
+
+/// A follower gets a copy of the store as its location.
+fn copied_store(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let cluster = fleet.established()?;
+    let objects = fleet.site.volumes[0].get().store.objects.lock().unwrap().clone();
+    *fleet.site.volumes[1].get().store.objects.lock().unwrap() = objects;
+    fleet.site.start_in(cluster, 1, 1);
+    fleet.site.run(10);
+    fleet.commit(cluster);
+    fleet.site.run(NOTICE_TICKS);
+    fleet.site.check_health(false)
+}
+
+fn simulate(seed: u64, episodes: &[Episode]) -> anyhow::Result<()> {
+    let (mut fleet, mut order) = (Fleet::new(seed), Vec::from_iter(episodes.iter().enumerate()));
+    fleet.site.random.shuffle(&mut order);
+    order.into_iter().try_for_each(|(number, episode)| {
+        episode(&mut fleet).and_then(|()| fleet.check()).with_context(|| format!("episode {number}"))
+    })
+}
+
+#[test]
+fn an_archived_commit_is_restored_or_someone_is_told() {
+    for seed in super::seeds(4) {
+        simulate(seed, &EPISODES)
+            .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
+    }
+}
+
+#[test]
+fn each_seeded_bug_is_found() {
+    for (bug, episode, words) in BUGS {
+        super::find(bug, words, |seed| simulate(seed, &[episode]));
+    }
+}
