@@ -138,6 +138,7 @@ def tutorials(with_downloads):
         "first-cluster": first_cluster(with_downloads),
         "applications": "\n".join(applications),
         "export": export_tutorial(),
+        "diskless": sections("docs/diskless.md")["Try it"],
     }
 
 
