@@ -58,7 +58,7 @@ pub struct Options {
 /// Where the databases come from.
 enum Origin {
     Files(Vec<Source>),
-    Archive(Archive, PathBuf, Target),
+    Archive(Box<Archive>, PathBuf, Target),
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
@@ -67,9 +67,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let mut values = SettingValues::default();
     options.memory.map(|mib| variables::set_memory(&mut values, mib.into())).transpose()?;
     let origin = match &options.from {
-        Some(location) => {
-            Origin::Archive(options.access.open(location)?, location.clone(), options.choice.target())
-        }
+        Some(location) => Origin::Archive(
+            Box::new(options.access.open(location)?),
+            location.clone(),
+            options.choice.target(),
+        ),
         None => Origin::Files(databases(&options.files)?),
     };
     let (target, place) = (&options.new, options.new.display());
@@ -93,7 +95,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
             write_node(&directory, (id, &address), &values, &progress, |copies| match &origin {
                 Origin::Files(databases) => import(databases, copies, &progress),
                 Origin::Archive(archive, location, target) => {
-                    replay((archive, location), *target, copies, &progress)
+                    replay((archive.as_ref(), location), *target, copies, &progress)
                 }
             })
         })
