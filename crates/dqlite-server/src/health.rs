@@ -71,13 +71,13 @@ pub struct Status {
 
 impl Status {
     pub fn ask(cluster: &Cluster, options: &Options) -> Self {
-        let mut end = None;
+        let mut first_answer = None;
         loop {
             let status = Self::ask_once(cluster, options);
-            if !status.may_pass
-                || Instant::now()
-                    >= *end.get_or_insert_with(|| Instant::now() + options.limit(AGREEMENT_TIMEOUT))
-            {
+            // A program may ask right after its start, when the archive's first check still runs.
+            let awaits_archive = status.archives.iter().any(|it| it.passing_problem().is_some());
+            let limit = if awaits_archive { AGREEMENT_TIMEOUT } else { options.limit(AGREEMENT_TIMEOUT) };
+            if !status.may_pass || first_answer.get_or_insert_with(Instant::now).elapsed() >= limit {
                 return status;
             }
             dqlite_wire::pause(AGREEMENT_POLL);
