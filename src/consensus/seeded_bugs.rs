@@ -75,6 +75,10 @@ pub enum SeededBug {
     OnlyVoterLeadsOn,
     /// Entries with the same index and term count as equal.
     UncomparedHistories,
+    /// A node takes messages that are meant for another one.
+    UncheckedReceiver,
+    /// A node takes any difference from a leader's log for a write that the leader lacks.
+    BarriersCountAsWrites,
     /// A reader in the leader's process does not compare the lease with the clock.
     LocalLeaseWithoutClock,
     /// A reader in a follower's process takes what is applied when the leader answers.

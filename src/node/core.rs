@@ -248,6 +248,7 @@ impl Core {
             Raft::Diverged { reason } => self.outbox.push(Effect::Identity(IdentityEffect::Diverged(reason))),
             Raft::Unavailable { text } => {
                 log::error!("this node is unavailable: {text}");
+                self.outbox.push(Effect::Alert(format!("this node is unavailable: {text}")));
                 self.outbox.note(now, Event::Unavailable, [self.consensus.term().0, 0]);
                 self.outbox.recorder().log();
                 self.step_down(Some(text), now);

@@ -159,7 +159,7 @@ impl Client {
                 Ok(Next::Ask(RequestKind::Cluster(format), SessionEvent::Cluster))
             }
             Request::Transfer { id } => leader_only.and_then(|()| Next::other(SessionEvent::Transfer { id })),
-            Request::Describe { format: 0 } => Next::other(SessionEvent::Describe),
+            Request::Describe { format: 0 } => Next::other(SessionEvent::Describe { receiver: None }),
             Request::Describe { .. } => Err(DESCRIBE_FORMAT),
             Request::Weight { weight } => Next::other(SessionEvent::Weight { weight }),
             Request::Follow { body } => self.follow(body),

@@ -291,6 +291,7 @@ impl Session {
         }
         let identity = crate::codec::identity::of_connect(&frame).map(Box::new);
         let has_offer = crate::codec::peer::has_offer(&frame);
+        let receiver = crate::codec::peer::receiver_of(&frame);
         let allowed = self.client.rights.check_type(frame.header.kind).map_err(RequestError::Answer);
         let next = match allowed.and_then(|()| Request::decode(frame)) {
             Ok(request) => self.client.dispatch(request, leading),
@@ -300,7 +301,10 @@ impl Session {
         // What is needed of a large message is copied by now, whether it is served or refused.
         self.frames.release();
         match next {
-            Next::Ask(kind, event) => {
+            Next::Ask(kind, mut event) => {
+                if let SessionEvent::Describe { receiver: named } = &mut event {
+                    *named = receiver;
+                }
                 let phase = Phase::Running { interrupted: false };
                 self.jobs += 1;
                 self.state = State::Busy(Job { number: self.jobs, kind, phase, began_at: self.frames.fed() });
@@ -313,7 +317,14 @@ impl Session {
                 let frames = std::mem::replace(&mut self.frames, FrameReader::new(0));
                 self.state = State::Over;
                 let rest = frames.into_rest();
-                return Some(Some(SessionEvent::PeerUpgrade { id, address, identity, has_offer, rest }));
+                return Some(Some(SessionEvent::PeerUpgrade {
+                    id,
+                    address,
+                    identity,
+                    receiver,
+                    has_offer,
+                    rest,
+                }));
             }
         }
         Some(None)

@@ -47,7 +47,10 @@ pub enum SessionEvent {
     /// [`Reply::Parts`].
     Dump { name: Vec<u8> },
     /// Return failure domain and weight: [`Reply::Metadata`].
-    Describe,
+    Describe {
+        /// The member for which the question is meant, if the sender names it.
+        receiver: Option<NodeId>,
+    },
     /// Start a task of a verification, or tell its state: [`Reply::Message`].
     Verify(VerifyRequest),
     /// List what clients run: [`Reply::Message`].
@@ -82,6 +85,8 @@ pub enum SessionEvent {
         id: NodeId,
         address: Vec<u8>,
         identity: Option<Box<crate::codec::identity::ClusterIdentity>>,
+        /// The node that the peer has dialed, if it names it.
+        receiver: Option<NodeId>,
         /// The peer offers this library's extensions.
         has_offer: bool,
         /// Bytes of the peer protocol that arrived with it.

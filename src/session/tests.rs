@@ -294,7 +294,7 @@ fn the_next_request_is_read_only_when_the_last_byte_of_the_answer_is_written() {
     client.session.handle_written(1);
     assert_eq!(client.events(), []);
     assert_eq!(client.written(), empty());
-    assert_eq!(client.events(), [SessionEvent::Describe]);
+    assert_eq!(client.events(), [SessionEvent::Describe { receiver: None }]);
 }
 
 #[test]
@@ -463,7 +463,17 @@ fn a_connect_hands_the_rest_of_the_bytes_to_the_peer_protocol() {
     let (id, address, rest) = (NodeId(5), b"1.2.3.4:5".to_vec(), vec![9, 9, 9]);
     assert_eq!(
         client.settle(),
-        (vec![SessionEvent::PeerUpgrade { id, address, identity: None, has_offer: false, rest }], vec![])
+        (
+            vec![SessionEvent::PeerUpgrade {
+                id,
+                address,
+                identity: None,
+                receiver: None,
+                has_offer: false,
+                rest
+            }],
+            vec![]
+        )
     );
     assert!(!client.session.wants_read());
 }

@@ -54,7 +54,7 @@ impl Node {
                 Reply::Servers(voters.collect())
             }
             SessionEvent::Dump { .. } => Reply::Failure(failure::DATABASE_MISSING),
-            SessionEvent::Describe => {
+            SessionEvent::Describe { .. } => {
                 Reply::Metadata { failure_domain: 0, weight: *self.weight.lock().unwrap() }
             }
             SessionEvent::Weight { weight } => {

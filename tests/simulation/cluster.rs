@@ -22,6 +22,7 @@ use network::{Break, Link};
 
 pub mod ahead;
 mod faults;
+mod misdelivery;
 mod network;
 pub mod space;
 
@@ -78,6 +79,8 @@ pub struct Cluster {
     kinds: &'static [Kind],
     bug: Option<SeededBug>,
     breaks: BTreeMap<(usize, usize), Break>,
+    /// The node that a dial reaches in place of the one that is meant.
+    misdirected: BTreeMap<(usize, usize), usize>,
     links: BTreeMap<(usize, usize), Link>,
     connections: u64,
     history: History,
@@ -111,6 +114,7 @@ impl Cluster {
             kinds,
             bug: None,
             breaks: BTreeMap::new(),
+            misdirected: BTreeMap::new(),
             links: BTreeMap::new(),
             connections: 0,
             history: History::default(),

@@ -1,6 +1,6 @@
 //! Rules for the messages between all nodes. W1 to W11 are checked here, over the connections of a run.
 //!
-//! - W1: Handshake and CONNECT are exact, with or without a cluster identity and an offer, and only an
+//! - W1: Handshake and CONNECT are exact, with or without a cluster identity, the receiver and an offer, and only an
 //!   offer's acceptance is written back.
 //! - W2: Each message has a length that its kind of sender uses.
 //! - W3: Entry lengths are multiples of 8.
@@ -22,7 +22,7 @@ use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION, Request};
 use dqlite::codec::membership::Configuration;
 use dqlite::codec::peer::{
     AppendEntries, AppendResult, Incoming, Message, OFFER_ACCEPTED, PeerReader, encode_connect, has_offer,
-    with_offer,
+    receiver_of, with_offer, with_receiver,
 };
 
 use super::capture::Recorded;
@@ -122,7 +122,7 @@ impl Check<'_> {
             return; // A client.
         }
         let (to, identity) = (recorded.id(), dqlite::codec::identity::of_connect(&frame));
-        let offers = has_offer(&frame);
+        let (offers, names_receiver) = (has_offer(&frame), receiver_of(&frame).is_some());
         let Ok(Request::Connect { id, address }) = Request::decode(frame) else {
             return self
                 .fail(1, format!("connection {number}: a good CONNECT expected, found {:02x?}", frame.body));
@@ -131,6 +131,7 @@ impl Check<'_> {
         let (hello, connect) = encode_connect(NodeId(from), &address);
         let connect =
             identity.map_or(connect, |it| dqlite::codec::identity::encode_connect(&it, id, &address));
+        let connect = if names_receiver { with_receiver(connect, NodeId(to)) } else { connect };
         let connect = if offers { with_offer(connect) } else { connect };
         let opening = [&hello[..], &connect].concat();
         if word != Some(PROTOCOL_VERSION) || !bytes.starts_with(&opening) {

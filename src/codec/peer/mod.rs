@@ -14,6 +14,7 @@ mod lease_tag;
 mod message;
 mod offer;
 mod reader;
+mod receiver;
 mod summary;
 
 pub use delta::DeltaEncoder;
@@ -25,6 +26,7 @@ pub use message::{
 };
 pub use offer::{OFFER_ACCEPTED, has_offer, with_offer};
 pub use reader::{Incoming, PeerReader};
+pub use receiver::{receiver_of, with_receiver};
 pub use summary::LogSummary;
 
 #[cfg(test)]

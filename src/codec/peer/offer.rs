@@ -16,12 +16,17 @@ pub const OFFER_ACCEPTED: &[u8] = &[2];
 
 /// Adds the offer to an encoded CONNECT request. That must have a cluster identity, whose place the offer would take.
 #[must_use]
-pub fn with_offer(mut connect: Vec<u8>) -> Vec<u8> {
-    if let Some(words) = connect.first_chunk_mut() {
-        *words = u32::from_le_bytes(*words).saturating_add(1).to_le_bytes();
-        connect.extend_from_slice(OFFER);
+pub fn with_offer(connect: Vec<u8>) -> Vec<u8> {
+    extended(connect, OFFER)
+}
+
+/// Adds whole words to an encoded request.
+pub(super) fn extended(mut request: Vec<u8>, more: &[u8]) -> Vec<u8> {
+    if let (Some(words), Ok(added)) = (request.first_chunk_mut(), u32::try_from(more.len() / 8)) {
+        *words = u32::from_le_bytes(*words).saturating_add(added).to_le_bytes();
+        request.extend_from_slice(more);
     }
-    connect
+    request
 }
 
 /// Whether a message is a CONNECT request with the offer.

@@ -82,7 +82,7 @@ impl Clients {
                 self.remove(conn, node);
                 return Some(event);
             }
-            SessionEvent::Describe
+            SessionEvent::Describe { .. }
             | SessionEvent::Weight { .. }
             | SessionEvent::Add { .. }
             | SessionEvent::Assign { .. }

@@ -14,6 +14,7 @@ use crate::base::{NodeId, Term, Time};
 use crate::codec::identity::{ClusterIdentity, Relation};
 use crate::codec::membership::Configuration;
 use crate::codec::peer::{Incoming, Message, PeerReader};
+use crate::consensus::SeededBug;
 use crate::engine::ConnectionId;
 use crate::node::effect::{Effect, Outbox};
 use crate::node::logged::Logged;
@@ -37,6 +38,8 @@ pub(in crate::node) struct Opening {
     pub id: NodeId,
     pub address: Vec<u8>,
     pub identity: Option<Box<ClusterIdentity>>,
+    /// The node that the server has dialed. C nodes and releases before 7 do not say it.
+    pub receiver: Option<NodeId>,
     /// The server offers this library's extensions.
     pub has_offer: bool,
 }
@@ -106,8 +109,18 @@ impl Peers {
         node: NodeStatus<'_>,
         outbox: &mut Outbox,
     ) -> bool {
-        let Opening { id, address, identity, has_offer } = opening;
-        let address = match self.admit(id, address, identity.as_deref(), node, outbox) {
+        let Opening { id, address, identity, receiver, has_offer } = opening;
+        let own = node.config.id();
+        let receiver = receiver.filter(|_| !node.consensus.has_bug(SeededBug::UncheckedReceiver));
+        // Admission comes first: its reasons for a refusal say more.
+        let admitted =
+            self.admit(id, address, identity.as_deref(), node, outbox).and_then(|address| match receiver {
+                Some(meant) if meant != own => {
+                    Err(format!("node {id} has dialed node {meant}, but that address leads to node {own}"))
+                }
+                _ => Ok(address),
+            });
+        let address = match admitted {
             Ok(address) => address,
             Err(text) => {
                 self.logged.warn(&format!("connection of a server closed: {text}"), node.now);

@@ -216,7 +216,14 @@ impl Core {
     /// Routes a request that the clients cannot answer by themselves.
     fn handle_node_request(&mut self, conn: ConnectionId, request: SessionEvent, now: Time) {
         match request {
-            SessionEvent::Describe => {
+            // Role managers take a member that answers for a working one.
+            SessionEvent::Describe { .. } if self.unavailable().is_some() => {
+                self.reply(conn, Reply::Failure(Failure::new(1, "this node is unavailable")), now);
+            }
+            SessionEvent::Describe { receiver: Some(id) } if id != self.config.id() => {
+                self.reply(conn, Reply::Failure(Failure::new(1, "another node has this address")), now);
+            }
+            SessionEvent::Describe { .. } => {
                 let NodeMetadata { failure_domain, weight } = self.membership.metadata();
                 self.reply(conn, Reply::Metadata { failure_domain, weight }, now);
             }
@@ -224,10 +231,10 @@ impl Core {
                 self.membership.metadata_mut().reweigh(weight);
                 self.reply(conn, Reply::Empty, now);
             }
-            SessionEvent::PeerUpgrade { id, address, identity, has_offer, rest } => {
+            SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, rest } => {
                 let spared = self.intake.conn();
                 let is_accepted = self.with_peers(now, |peers, node, outbox| {
-                    let opening = Opening { id, address, identity, has_offer };
+                    let opening = Opening { id, address, identity, receiver, has_offer };
                     peers.handle_opened(conn, opening, spared, node, outbox)
                 });
                 if is_accepted {

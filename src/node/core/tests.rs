@@ -244,8 +244,8 @@ impl World {
                 | Effect::Identity(_)
                 | Effect::EndMoves
                 | Effect::ExpectArchive(_)
-                | Effect::Alert(_)
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),
+                Effect::Alert(text) => assert!(self.core.unavailable().is_some(), "{text}"),
                 Effect::SendPeer { message, .. } => self.sent.push(message),
                 Effect::AcceptOffer { .. }
                 | Effect::Flush { .. }

@@ -219,12 +219,14 @@ impl Client {
         })
     }
 
-    /// The node's failure domain and weight.
+    /// The failure domain and weight of node `id`. Another node of this library refuses.
     ///
     /// # Errors
     /// As [`AskError`] says.
-    pub fn describe(&mut self, budget: &Budget) -> Result<NodeMetadata, AskError> {
-        self.ask(Request::Describe { format: 0 }, budget, |response| match response {
+    pub fn describe(&mut self, id: NodeId, budget: &Budget) -> Result<NodeMetadata, AskError> {
+        let request = Request::Describe { format: 0 }.encode().unwrap_or_default();
+        self.write(&crate::codec::peer::with_receiver(request, id), budget)?;
+        self.receive(budget, |frame| match decode(frame)? {
             Response::Metadata { failure_domain, weight } => Ok(NodeMetadata { failure_domain, weight }),
             other => Err(unexpected("a description", &other)),
         })
@@ -259,10 +261,7 @@ impl Client {
         budget: &Budget,
         answer: impl FnOnce(Response<'_>) -> Result<R, AskError>,
     ) -> Result<R, AskError> {
-        let context = Context { legacy: false, format: Format::Roles };
-        self.exchange(request, budget, |frame| {
-            answer(Response::decode(frame, context).map_err(|error| AskError::Broken(error.to_string()))?)
-        })
+        self.exchange(request, budget, |frame| answer(decode(frame)?))
     }
 
     fn exchange<R>(
@@ -274,6 +273,14 @@ impl Client {
         let message =
             request.encode().ok_or_else(|| broken("a request that fits into a message expected"))?;
         self.write(&message, budget)?;
+        self.receive(budget, answer)
+    }
+
+    fn receive<R>(
+        &mut self,
+        budget: &Budget,
+        answer: impl FnOnce(Frame<'_>) -> Result<R, AskError>,
+    ) -> Result<R, AskError> {
         let mut chunk = [0; 4096];
         loop {
             let frame = self.frames.next_frame().map_err(|error| AskError::Broken(error.to_string()))?;
@@ -320,6 +327,11 @@ fn unexpected(expected: &str, found: &Response<'_>) -> AskError {
         }
         _ => AskError::Broken(format!("{expected} expected, found another answer")),
     }
+}
+
+fn decode(frame: Frame<'_>) -> Result<Response<'_>, AskError> {
+    let context = Context { legacy: false, format: Format::Roles };
+    Response::decode(frame, context).map_err(|error| AskError::Broken(error.to_string()))
 }
 
 #[cfg(test)]
@@ -396,7 +408,7 @@ pub(crate) mod tests {
         let (connector, asked) = recording(vec![metadata, Response::Empty, Response::Empty]);
         let budget = Budget::new(BUDGET);
         let mut client = Client::connect(&connector, "x", &budget).unwrap();
-        assert_eq!(client.describe(&budget), Ok(NodeMetadata { failure_domain: 3, weight: 4 }));
+        assert_eq!(client.describe(NodeId(1), &budget), Ok(NodeMetadata { failure_domain: 3, weight: 4 }));
         assert_eq!(client.add(NodeId(2), b"b", &budget), Ok(()));
         assert_eq!(client.assign(NodeId(2), Role::Voter, &budget), Ok(()));
         assert_eq!(*asked.lock().unwrap(), [18, 12, 13]);

@@ -235,7 +235,8 @@ impl DescribeClient {
             let next = || budget.left().and_then(|_| lock(&queue).pop_front());
             while let Some((Server { id, .. }, request)) = next() {
                 describe.set_unanswered(id, true);
-                let outcome = describe.run(request, &budget, |mut client, budget, _| client.describe(budget));
+                let outcome =
+                    describe.run(request, &budget, |mut client, budget, _| client.describe(id, budget));
                 match &outcome {
                     Some(Ok(_)) => describe.set_unanswered(id, false),
                     Some(Err(error)) => log::debug!("node {id} did not send its metadata: {error}"),

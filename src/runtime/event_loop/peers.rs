@@ -78,7 +78,7 @@ impl EventLoop {
                     let handle = self.handle.clone();
                     let report = move |result| handle.deliver(Message::Dialed { to, attempt, result });
                     let member = self.core.is_member(to);
-                    if let Err(error) = self.dials.start(address, member, report) {
+                    if let Err(error) = self.dials.start((to, address), member, report) {
                         let place = self.sockets.next_place(&self.peers);
                         let result = Err(format!("no thread to connect: {error}"));
                         self.peers.handle_dialed((to, attempt), result, place, &self.registry, now);

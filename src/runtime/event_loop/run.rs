@@ -151,6 +151,7 @@ fn serve(handle: &LoopHandle, mut event_loop: Box<EventLoop>, mut poller: Box<Po
             && error.kind() != io::ErrorKind::Interrupted
         {
             log::error!("waiting for events failed, the node is unavailable: {error}");
+            crate::runtime::logging::alert(&format!("this node is unavailable: {error}"));
             parked.close(true);
             return End::Stopped;
         }

@@ -286,7 +286,7 @@ impl EventLoop {
         if let Some(old) = self.transfers.transfers.insert(to, Transfer { attempt, term, end }) {
             old.end.end();
         }
-        if let Err(error) = self.dials.without_offer().start(address, true, run) {
+        if let Err(error) = self.dials.without_offer().start((to, address), true, run) {
             let text = format!("no thread to connect: {error}");
             self.handle_transferred(to, attempt, Err(text.into()), now);
         }

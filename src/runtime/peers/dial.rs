@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::base::limits::{PEER_DIALS_MAX, STRANGER_DIALS_MAX};
 use crate::base::{NodeId, lock};
 use crate::codec::identity::{self, ClusterIdentity};
-use crate::codec::peer::{encode_connect, with_offer};
+use crate::codec::peer::{encode_connect, with_offer, with_receiver};
 use crate::platform;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
@@ -76,7 +76,7 @@ impl Dials {
         *lock(&self.identity) = identity;
     }
 
-    /// Connects to `address` on a new thread. At its end it calls `report` with a non-blocking socket, on
+    /// Connects to node `to` on a new thread. At its end it calls `report` with a non-blocking socket, on
     /// which the opening bytes are written. `member`: the peer belongs to the cluster, and its dial does not
     /// wait for others.
     ///
@@ -84,7 +84,7 @@ impl Dials {
     /// There is no room for another thread, or the node stops.
     pub fn start(
         &self,
-        address: String,
+        (to, address): (NodeId, String),
         member: bool,
         report: impl FnOnce(Result<OwnedFd, String>) + Send + 'static,
     ) -> io::Result<()> {
@@ -94,7 +94,7 @@ impl Dials {
             if call.is_stopped() {
                 return;
             }
-            let result = catch_unwind(AssertUnwindSafe(|| dials.connect(&address, &call)))
+            let result = catch_unwind(AssertUnwindSafe(|| dials.connect(to, &address, &call)))
                 .unwrap_or_else(|_| Err("the connect function panicked".to_owned()));
             // The program's function has returned; a stop need not wait for the rest.
             drop(call);
@@ -103,24 +103,23 @@ impl Dials {
         Ok(())
     }
 
-    fn connect(&self, address: &str, call: &Call) -> Result<OwnedFd, String> {
+    fn connect(&self, to: NodeId, address: &str, call: &Call) -> Result<OwnedFd, String> {
         let socket = self.connector.connect_for(DialPurpose::Peer, address, || !call.is_stopped());
         let socket = socket.map_err(|error| error.to_string())?;
-        self.open(socket).map_err(|error| format!("the opening bytes could not be written: {error}"))
+        self.open(socket, to).map_err(|error| format!("the opening bytes could not be written: {error}"))
     }
 
-    fn open(&self, socket: OwnedFd) -> io::Result<OwnedFd> {
+    fn open(&self, socket: OwnedFd, to: NodeId) -> io::Result<OwnedFd> {
         // The calls are the same for sockets of other families.
         let mut stream = TcpStream::from(socket);
         stream.set_nonblocking(false)?;
         stream.set_write_timeout(Some(OPENING_TIMEOUT))?;
         let (id, address) = &self.own;
         let (word, plain) = encode_connect(*id, address);
-        let connect = match self.identity() {
-            Some(identity) if self.offers => with_offer(identity::encode_connect(&identity, *id, address)),
-            Some(identity) => identity::encode_connect(&identity, *id, address),
-            None => plain,
-        };
+        let known = self.identity().map(|identity| identity::encode_connect(&identity, *id, address));
+        let offers = self.offers && known.is_some();
+        let connect = with_receiver(known.unwrap_or(plain), to);
+        let connect = if offers { with_offer(connect) } else { connect };
         // Two writes, as from C.
         write_quietly(&mut stream, &word)?;
         write_quietly(&mut stream, &connect)?;
@@ -169,17 +168,19 @@ mod tests {
         Dials::new(connector, NodeId(1), "127.0.0.1:21301")
     }
 
-    /// As captured from a C node with this id and address.
-    const OPENING: [u8; 40] = *b"\x01\0\0\0\0\0\0\0\x03\0\0\0\x0b\0\0\0\x01\0\0\0\0\0\0\x00127.0.0.1:21301\0";
+    /// As captured from a C node with this id and address, plus two words for the receiver.
+    const OPENING: [u8; 56] = *b"\x01\0\0\0\0\0\0\0\x05\0\0\0\x0b\0\0\0\x01\0\0\0\0\0\0\x00127.0.0.1:21301\0to node 2\0\0\0\0\0\0\0";
 
     fn result_of(dials: &Dials, address: &str) -> Result<OwnedFd, String> {
         let (report, reported) = bounded(1);
-        dials.start(address.to_owned(), true, move |result| report.send(result).unwrap()).unwrap();
+        dials
+            .start((NodeId(2), address.to_owned()), true, move |result| report.send(result).unwrap())
+            .unwrap();
         reported.recv_timeout(TIMEOUT).unwrap()
     }
 
     #[test]
-    fn a_connection_begins_with_the_bytes_of_a_c_node() {
+    fn a_connection_begins_with_the_bytes_of_a_c_node_and_the_receiver() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let dials = dials(Connector::default());
         let socket = result_of(&dials, &listener.local_addr().unwrap().to_string()).unwrap();
@@ -232,10 +233,12 @@ mod tests {
             left.recv().map_or(Err(NO_CONNECTION), |()| Err(NO_CONNECTION))
         }));
         let (report, reported) = bounded(1);
-        dials.start("a".to_owned(), true, move |result| report.send(result.is_err()).unwrap()).unwrap();
+        dials
+            .start((NodeId(2), "a".to_owned()), true, move |result| report.send(result.is_err()).unwrap())
+            .unwrap();
         enter.recv_timeout(TIMEOUT).unwrap();
         dials.stop(Duration::from_millis(1));
-        assert!(dials.start("a".to_owned(), true, |_| {}).is_err());
+        assert!(dials.start((NodeId(2), "a".to_owned()), true, |_| {}).is_err());
         drop(leave);
         dials.stop(TIMEOUT);
         assert_eq!(dials.calls.running(), 0);
@@ -247,7 +250,9 @@ mod tests {
         let (leave, left) = bounded::<()>(0);
         let dials =
             dials(Connector::new(move |_| left.recv().map_or(Err(NO_CONNECTION), |()| Err(NO_CONNECTION))));
-        let begun = |member| (0..100).filter(|_| dials.start("a".to_owned(), member, |_| {}).is_ok()).count();
+        let begun = |member| {
+            (0..100).filter(|_| dials.start((NodeId(2), "a".to_owned()), member, |_| {}).is_ok()).count()
+        };
         assert_eq!(begun(false), super::STRANGER_DIALS_MAX);
         assert_eq!(begun(true), super::PEER_DIALS_MAX - super::STRANGER_DIALS_MAX);
         drop(leave);

@@ -14,10 +14,12 @@ fn play(chunks: &[&[u8]]) -> (Vec<SessionEvent>, Vec<u8>) {
         session.handle_bytes(chunk);
         loop {
             let event = session.poll_event(true);
-            if let Some(SessionEvent::PeerUpgrade { id, address, identity, has_offer, mut rest }) = event {
+            if let Some(SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, mut rest }) =
+                event
+            {
                 // From here on all bytes belong to the peer protocol.
                 chunks.for_each(|chunk| rest.extend_from_slice(chunk));
-                events.push(SessionEvent::PeerUpgrade { id, address, identity, has_offer, rest });
+                events.push(SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, rest });
                 return (events, written);
             }
             if let Some(event) = &event {
@@ -58,7 +60,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         SessionEvent::MoreRows => Reply::Message(rows.finish()),
         SessionEvent::Sql(_) => RESULT,
         SessionEvent::Cluster => Reply::Servers(vec![]),
-        SessionEvent::Describe => Reply::Metadata { failure_domain: 1, weight: 2 },
+        SessionEvent::Describe { .. } => Reply::Metadata { failure_domain: 1, weight: 2 },
         SessionEvent::Interrupt
         | SessionEvent::RowsAbandoned
         | SessionEvent::PagesReleased

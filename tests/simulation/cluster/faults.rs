@@ -41,6 +41,7 @@ impl Cluster {
             6..15 => self.start(place)?,
             15..21 => self.reconnect(place),
             21..27 => self.resume(place)?,
+            27 => self.misdirect(place),
             _ => {}
         }
         Ok(())

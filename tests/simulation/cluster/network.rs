@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 
 use dqlite::base::NodeId;
-use dqlite::codec::peer::{InstallSnapshot, Message, encode, encode_connect};
+use dqlite::codec::peer::{InstallSnapshot, Message, encode, encode_connect, with_receiver};
 use dqlite::consensus::Probed;
 use dqlite::engine::ConnectionId;
 use dqlite::runtime::snapshot::send::TransferJob;
@@ -135,9 +135,10 @@ impl Cluster {
     /// Repairs all links of this node.
     pub(super) fn reconnect(&mut self, place: usize) {
         self.breaks.retain(|(from, to), _| place != *from && place != *to);
+        self.misdirected.retain(|(from, _), _| place != *from);
     }
 
-    fn connect(&mut self, from: usize, to: usize) -> Option<ConnectionId> {
+    fn connect(&mut self, from: usize, to: usize, meant: NodeId) -> Option<ConnectionId> {
         if self.is_cut(from, to) {
             return None;
         }
@@ -146,17 +147,21 @@ impl Cluster {
         let (word, request) = encode_connect(id, &address(id));
         node.core.handle_connected(conn);
         node.receive(conn, &word);
-        node.receive(conn, &request);
-        Some(conn)
+        node.receive(conn, &with_receiver(request, meant));
+        Some(conn).filter(|conn| !node.closed.contains(conn))
     }
 
     /// Bytes arrive on the connection for messages, or are lost.
     fn deliver(&mut self, from: usize, to: usize, bytes: &[u8]) {
+        if self.misdirected.contains_key(&(from, to)) {
+            return self.deliver_apart(from, to, bytes);
+        }
+        let meant = self.places[to].id;
         let is_open = |conn: &ConnectionId| {
             self.places[to].node.as_ref().is_some_and(|node| !node.closed.contains(conn))
         };
         let known = self.links.get(&(from, to)).and_then(|link| link.conn).filter(is_open);
-        let Some(conn) = known.or_else(|| self.connect(from, to)) else { return };
+        let Some(conn) = known.or_else(|| self.connect(from, to, meant)) else { return };
         self.links.entry((from, to)).or_default().conn = Some(conn);
         if let Some(node) = &mut self.places[to].node {
             node.receive(conn, bytes);
@@ -165,7 +170,8 @@ impl Cluster {
 
     /// Bytes arrive on a connection of their own.
     fn deliver_apart(&mut self, from: usize, to: usize, bytes: &[u8]) {
-        let Some(conn) = self.connect(from, to) else { return };
+        let (meant, to) = (self.places[to].id, self.misdirected.get(&(from, to)).copied().unwrap_or(to));
+        let Some(conn) = self.connect(from, to, meant) else { return };
         if let Some(node) = &mut self.places[to].node {
             node.receive(conn, bytes);
             node.core.handle_gone(conn, node.now);

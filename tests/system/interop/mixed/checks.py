@@ -77,6 +77,10 @@ class Checker:
         identity = re.match(line, bytes.fromhex(r["opening"])[24 + len(text):])
         if identity:
             text += identity[0] + bytes(-len(identity[0]) % 8)
+        receiver = f"to node {r['to']}\0".encode()
+        if receiver in bytes.fromhex(r["opening"]):
+            text += receiver + bytes(-len(receiver) % 8)
+        if identity:
             text += OFFER if bytes.fromhex(r["opening"]).endswith(OFFER) else b""
         want = struct.pack("<QIBBHQ", 1, 1 + len(text) // 8, 11, 0, 0, r["source"]) + text
         if bytes.fromhex(r["opening"]) != want:
@@ -87,7 +91,7 @@ class Checker:
 
     def lengths(self, r):
         kind, size, sender = r["kind"], r["header"], self.kinds.get(r["source"])
-        want = {"append_entries": lambda: {88 + 16 * r["n_entries"]} if r.get("summary") else {40 + 16 * r["n_entries"], 48 + 16 * r["n_entries"]},
+        want = {"append_entries": lambda: {fixed + 16 * r["n_entries"] for fixed in ((88, 104) if r.get("summary") else (40, 48))},
                 "append_entries_result": lambda: {24} if sender in OLD else {32},
                 "request_vote": lambda: {40}, "request_vote_result": lambda: {24}, "timeout_now": lambda: {24},
                 "install_snapshot": lambda: {56 + r["conf_size"]} if sender in LONG_SNAPSHOT else {48 + r["conf_size"]}}[kind]()
