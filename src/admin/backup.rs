@@ -153,6 +153,7 @@ mod tests {
             newest_snapshot_time: 0,
             lacks: None,
             recovery: None,
+            ends_with_recovery: false,
             given_up: None,
             notes: Vec::new(),
         }

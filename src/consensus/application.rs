@@ -64,11 +64,13 @@ impl Application {
         self.may_rewind = allows;
     }
 
-    /// Takes back the applied barriers after `kept`, if that is allowed and the whole log is applied. Returns whether it did.
+    /// Takes back the entries after `kept`, which have no data, unless any are being applied or that is not allowed. Returns
+    /// whether it did.
     pub(super) fn rewind(&mut self, replica: &RaftReplica, kept: Index) -> bool {
-        let rewinds = self.may_rewind && self.applied == replica.last_index();
+        let rewinds = self.may_rewind && self.applied == replica.commit_index();
         if rewinds {
-            (self.committed, self.handed_out, self.applied) = (kept, kept, kept);
+            let last = kept.min(self.applied);
+            (self.committed, self.handed_out, self.applied) = (last, last, last);
         }
         rewinds
     }

@@ -1,19 +1,24 @@
 //! What a node does about leaders of another history, which `history` recognises.
 //!
 //! A difference does not say which side is the stray one. So the node first only ignores that leader: no answer, no new
-//! term, and after a proof no vote. It gives up its own history in two cases:
+//! term, and after a proof no vote. The other history prevails in two cases:
 //!
-//! - It has no leader, while the other one keeps a majority of several voters.
-//! - It has always been the only voter, and the other leader has committed a later configuration. If it has added nothing
-//!   but barriers, it drops those and catches up instead.
+//! - The node has no leader, while the other one keeps its majority.
+//! - It has always been the only voter, and the other leader has committed a later configuration.
+//!
+//! The node then finds out whether that leader has all its writes (`common_prefix`). If so, it drops the rest of its log and
+//! follows. Otherwise it gives up. A leader that Raft would follow need not wait for the first of these outcomes.
 //!
 //! Invariant: a member of a working majority of several voters never gives up, and a single node never makes another do so.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::common_prefix::{self, Prefix, last_before_barriers};
 use super::history::{self, Difference};
+use super::inbound::READ_PROBES_FROM;
 use super::membership::{is_only_voter, is_voter};
+use super::recovery;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
@@ -35,8 +40,12 @@ pub(super) enum Decision {
     /// Handle it as Raft does.
     Accept,
     Ignore,
-    /// Step down, and drop the barriers after this entry. The next append is accepted then.
-    Rewind(Index, Term),
+    /// Step down, and drop the barriers after this entry. The next append is compared with the rest.
+    Rewind(Index),
+    /// Refuse it in the sender's term, as if the log ended with this entry. The sender goes on from there.
+    AskAfter(Index),
+    /// Drop the entries after this one, which have no data, and accept the append.
+    FollowAfter(Index),
     /// Stop taking part, for this reason.
     GiveUp(String),
 }
@@ -57,6 +66,16 @@ struct IgnoredLeader {
     may_lead: bool,
     is_proven: bool,
     is_reported: bool,
+    writes: Writes,
+}
+
+/// Whether an ignored leader has this node's writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writes {
+    Unknown,
+    Asked,
+    /// It lacks one, or has too little of its log left to show otherwise.
+    Lacking,
 }
 
 /// See the module's description.
@@ -65,6 +84,10 @@ pub(super) struct Divergence {
     ignored: BTreeMap<NodeId, IgnoredLeader>,
     /// When this node's own leader last said that it had a majority.
     own_majority: Option<Time>,
+    /// The leadership whose log this one continues. Digests that differ beside equal writes then stem from old entries.
+    joined: Option<(NodeId, Term)>,
+    /// When the end of the log was dropped, if no leader's entries have fitted since.
+    rewound: Option<Time>,
     /// Why this node has given up its history.
     given_up: Option<String>,
 }
@@ -78,33 +101,57 @@ impl Divergence {
         now: Time,
     ) -> Decision {
         let proven = self.proof_against(replica, from, now).filter(|(term, _)| *term == append.term);
+        if has_only_restarted(replica) && !replica.has_bug(SeededBug::OnlyVoterLeadsOn) {
+            return Decision::Rewind(Index(1));
+        }
         // A log of one entry has no history yet.
         let Some(summary) = append.summary.filter(|_| replica.last_index() > Index(1)) else {
-            return if proven.is_some() { Decision::Ignore } else { Decision::Accept };
+            return if proven.is_some() { Decision::Ignore } else { self.accept(replica, from, append) };
         };
         let is_alone = is_only_voter(replica.configuration(), replica.id());
         let bug = if is_alone { SeededBug::OnlyVoterLeadsOn } else { SeededBug::UncomparedHistories };
         if replica.has_bug(bug) {
             return Decision::Accept;
         }
-        let has_later_members = summary.configuration_index > replica.configurations().in_force().index;
         let found = match proven {
             Some((_, difference)) => Some(difference),
-            None if is_alone && replica.leads() => {
-                match rewind_point(replica, append, &summary).filter(|_| has_later_members) {
-                    Some((index, term)) => return Decision::Rewind(index, term),
-                    None => Some(Difference::SecondLeader),
-                }
-            }
+            None if is_alone && replica.leads() => match rewind_point(replica, append, &summary) {
+                Some(index) => return Decision::Rewind(index),
+                None => Some(Difference::SecondLeader),
+            },
             None => history::compare(replica, from, append, &summary).or_else(|| {
-                self.awaits_own_leader(replica, from, &summary, now).then_some(Difference::OtherMembers)
+                if self.awaits_own_leader(replica, from, &summary, now) {
+                    return Some(Difference::OtherMembers);
+                }
+                let unseen = (self.joined != Some((from, append.term))).then_some(&summary);
+                (append.term >= replica.term() && history::differs_after_writes(replica, append, unseen))
+                    .then_some(Difference::AfterWrites)
             }),
         };
-        let Some(difference) = found else {
-            self.ignored.remove(&from);
-            self.own_majority = summary.has_majority.then_some(now).or(self.own_majority);
-            return Decision::Accept;
-        };
+        if let Some(difference) = found {
+            return self.handle_difference(replica, (from, append, &summary), difference, now);
+        }
+        self.ignored.remove(&from);
+        self.own_majority = summary.has_majority.then_some(now).or(self.own_majority);
+        self.accept(replica, from, append)
+    }
+
+    fn accept(&mut self, replica: &RaftReplica, from: NodeId, append: &AppendEntries) -> Decision {
+        if append.term >= replica.term() && replica.term_at(append.prev_index) == Some(append.prev_term) {
+            (self.joined, self.rewound) = (Some((from, append.term)), None);
+        }
+        Decision::Accept
+    }
+
+    fn handle_difference(
+        &mut self,
+        replica: &RaftReplica,
+        (from, append, summary): (NodeId, &AppendEntries, &LogSummary),
+        difference: Difference,
+        now: Time,
+    ) -> Decision {
+        let is_alone = is_only_voter(replica.configuration(), replica.id());
+        let has_later_members = has_later_members(replica, summary);
         let has_own_majority = (replica.leads() && !is_alone)
             || self.own_majority.is_some_and(|at| now.since(at) < period(replica));
         let leader = self.remember(replica, (from, append.term), difference, now);
@@ -118,10 +165,16 @@ impl Divergence {
         let was_replaced = is_alone
             && !replica.configurations().had_several_voters()
             && (replica.leads() || leader.is_proven);
-        if leader.may_lead && (was_replaced || has_prevailed) {
-            return Decision::GiveUp(leader.describe(from));
+        let must_yield = leader.may_lead && (was_replaced || has_prevailed);
+        let may_yield = has_prevailed && (has_later_members || is_only_voter(replica.configuration(), from));
+        if !must_yield && !may_yield && !leader.is_undisputed(replica, from, now) {
+            return Decision::Ignore;
         }
-        Decision::Ignore
+        match leader.approach(replica, append, summary) {
+            Some(step) => step,
+            None if must_yield => Decision::GiveUp(leader.describe(from)),
+            None => Decision::Ignore,
+        }
     }
 
     /// Whether a leader without other voters has to wait, because this log has three or more. If they still work, their
@@ -143,11 +196,45 @@ impl Divergence {
     }
 
     /// Whether this node has lately heard only of a majority with another history. It must not campaign: if that
-    /// majority's leader fails, a higher term could win its votes.
+    /// majority's leader fails, a higher term could win its votes. Nor may one that has just made way for it, and whose old
+    /// configuration may let it lead alone.
     pub(super) fn is_outvoted(&self, replica: &RaftReplica, now: Time) -> bool {
         let mut unopposed =
             self.ignored.values().filter(|it| it.may_lead && !it.was_opposed && it.is_recent(replica, now));
         unopposed.any(|it| it.is_reported && it.majority.is_some())
+            || self.rewound.is_some_and(|at| now.since(at) < PERIODS * period(replica))
+    }
+
+    pub(super) fn handle_rewound(&mut self, now: Time) {
+        self.rewound = Some(now);
+    }
+
+    /// A [`Decision::FollowAfter`] was carried out.
+    pub(super) fn handle_joined(&mut self, (from, term): (NodeId, Term)) {
+        self.ignored.remove(&from);
+        self.joined = Some((from, term));
+    }
+
+    /// Returns whether this leader's snapshot may replace the log. One that answers a [`Decision::AskAfter`] may not: it
+    /// cannot be compared, and would overwrite the writes in question.
+    pub(super) fn admit_snapshot(
+        &mut self,
+        replica: &RaftReplica,
+        (from, term): (NodeId, Term),
+        now: Time,
+    ) -> bool {
+        if let Some(leader) =
+            self.ignored.get_mut(&from).filter(|it| it.term == term && it.is_recent(replica, now))
+        {
+            if leader.writes != Writes::Unknown && leader.difference != Difference::AfterWrites {
+                leader.writes = Writes::Lacking;
+            }
+            if leader.is_proven || leader.writes == Writes::Lacking {
+                return false;
+            }
+        }
+        self.joined = Some((from, term));
+        true
     }
 
     pub(super) fn handle_given_up(&mut self, reason: &str) {
@@ -201,6 +288,7 @@ impl Divergence {
             may_lead: false,
             is_proven: false,
             is_reported: false,
+            writes: Writes::Unknown,
         };
         let leader = self.ignored.entry(from).or_insert(new);
         (leader.difference, leader.heard) = (difference, now);
@@ -228,6 +316,46 @@ impl IgnoredLeader {
         lasted >= PERIODS * period
     }
 
+    /// The next step towards following this leader. `None` if it lacks a write.
+    fn approach(
+        &mut self,
+        replica: &RaftReplica,
+        append: &AppendEntries,
+        summary: &LogSummary,
+    ) -> Option<Decision> {
+        if self.writes == Writes::Lacking {
+            return None;
+        }
+        // The refusal of a read-index probe would confirm the leader, and that of earlier entries would send it further back.
+        let may_refuse = |write| {
+            (1..READ_PROBES_FROM).contains(&append.prev_index.0)
+                && (append.prev_index > write || append.entries.is_empty())
+        };
+        match common_prefix::find(replica, append, summary) {
+            Prefix::HasAllWrites(end) => Some(Decision::FollowAfter(end)),
+            Prefix::Unknown(write) if may_refuse(write) => {
+                self.writes = Writes::Asked;
+                Some(Decision::AskAfter(write))
+            }
+            Prefix::Unknown(_) => Some(Decision::Ignore),
+            Prefix::LacksWrite => {
+                self.writes = Writes::Lacking;
+                None
+            }
+        }
+    }
+
+    /// Whether this leader need not prove its majority first: it has the current term, and the node has no other.
+    fn is_undisputed(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
+        let has_waited = now.since(self.led) >= replica.config().election_timeout;
+        let is_recovered = recovery::is_after_log(replica, self.term) && (self.may_lead || has_waited);
+        self.term >= replica.term()
+            && replica.active_leader().is_none_or(|leader| leader == id)
+            && (is_recovered
+                || self.difference == Difference::AfterWrites
+                || (self.difference.is_proof() && self.may_lead && !self.was_opposed))
+    }
+
     fn is_recent(&self, replica: &RaftReplica, now: Time) -> bool {
         now.since(self.heard) < PERIODS * period(replica)
     }
@@ -243,13 +371,23 @@ fn period(replica: &RaftReplica) -> Duration {
 
 /// The entry after which an only voter's log may be continued by the sender's. With a higher term than the sender's, the
 /// node could follow only by deposing it. The last of several voters also stays if it has taken writes in its term.
-fn rewind_point(
-    replica: &RaftReplica,
-    append: &AppendEntries,
-    summary: &LogSummary,
-) -> Option<(Index, Term)> {
+fn rewind_point(replica: &RaftReplica, append: &AppendEntries, summary: &LogSummary) -> Option<Index> {
     let written_before =
         if replica.configurations().had_several_voters() { replica.term() } else { append.term };
-    let fits = |&(index, term): &(Index, Term)| index <= summary.last_index && term < written_before;
-    history::last_before_barriers(replica).filter(|kept| fits(kept) && replica.term() <= append.term)
+    let index = last_before_barriers(replica);
+    let fits = index <= summary.last_index && replica.term_at(index)? < written_before;
+    (fits && replica.term() <= append.term && has_later_members(replica, summary)).then_some(index)
+}
+
+fn has_later_members(replica: &RaftReplica, summary: &LogSummary) -> bool {
+    summary.configuration_index > replica.configurations().in_force().index
+}
+
+/// Whether this first node has only restarted since its directory was empty. Like a new one, it follows any leader.
+fn has_only_restarted(replica: &RaftReplica) -> bool {
+    replica.last_index() > Index(1)
+        && matches!(replica.configuration().servers.as_slice(), [only] if only.id == replica.id())
+        && replica.leads()
+        && replica.log().is_some_and(|log| log.snapshot_meta().is_none())
+        && last_before_barriers(replica) == Index(1)
 }

@@ -5,11 +5,15 @@
 //! changes anything, the term included. `divergence` decides what follows from them.
 
 use std::fmt;
+use std::num::NonZeroU32;
 
+use super::common_prefix::last_write;
 use super::leader::Leadership;
+use super::log_view::LogView;
 use super::membership::{is_only_voter, is_voter};
+use super::recovery;
 use super::replica::RaftReplica;
-use crate::base::{EntryKind, Index, NodeId, Term, Time};
+use crate::base::{Entry, EntryKind, Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, LogSummary};
 
 /// Why an append does not continue this node's history.
@@ -25,6 +29,8 @@ pub(super) enum Difference {
     OtherMembers,
     /// This node follows another leader in the sender's term, or leads as the only voter.
     SecondLeader,
+    /// The logs have the same writes, but perhaps other entries after them.
+    AfterWrites,
 }
 
 impl Difference {
@@ -43,6 +49,7 @@ impl fmt::Display for Difference {
             Self::OlderLog => write!(f, "its log is older than this node's"),
             Self::OtherMembers => write!(f, "its voters are not those of this node's log"),
             Self::SecondLeader => write!(f, "there are two leaders"),
+            Self::AfterWrites => write!(f, "the logs differ in entries without data"),
         }
     }
 }
@@ -61,6 +68,7 @@ pub(super) fn summarize(
         last_index: replica.last_index(),
         configuration_index: replica.configurations().committed().index,
         digests: LogSummary::SPANS.map(|span| fingerprints.digest(append.prev_index, span)),
+        write_digests: Some(LogSummary::SPANS.map(|span| fingerprints.write_digest(append.prev_index, span))),
     })
 }
 
@@ -92,7 +100,10 @@ pub(super) fn compare(
     // A higher term deposes a working leader only if the present voters can have elected the sender.
     let is_elected_here =
         !summary.is_only_voter && !has_old_members && is_voter(replica.configuration(), from);
-    if (summary.is_only_voter && has_old_members) || (has_other_leader && !is_elected_here) {
+    // A recovery may well go back before the last change of members.
+    let is_old_copy =
+        summary.is_only_voter && has_old_members && !recovery::is_after_log(replica, append.term);
+    if is_old_copy || (has_other_leader && !is_elected_here) {
         return Some(Difference::OtherMembers);
     }
     (has_other_leader && append.term == replica.term()).then_some(Difference::SecondLeader)
@@ -112,27 +123,51 @@ pub(super) fn find_conflict(replica: &RaftReplica, append: &AppendEntries) -> Op
 fn find_other_content(replica: &RaftReplica, append: &AppendEntries, summary: &LogSummary) -> Option<Index> {
     let log =
         replica.log().filter(|log| log.term_at(append.prev_index).is_none_or(|it| it == append.prev_term))?;
-    let (own, has_prev) = (log.fingerprints(), log.term_at(append.prev_index).is_some());
-    let mut digests = LogSummary::SPANS.into_iter().zip(summary.digests);
-    if has_prev
-        && digests.any(|(span, theirs)| {
-            own.digest(append.prev_index, span).zip(theirs).is_some_and(|(a, b)| a != b)
-        })
-    {
+    if log.term_at(append.prev_index).is_some() && has_other_writes(log, append, summary) {
         return Some(append.prev_index);
     }
-    // raft-rs would skip these entries, since it has their index and term.
-    let mut repeated = append.entries.iter().filter(|entry| log.term_at(entry.index) == Some(entry.term));
-    repeated.find(|entry| own.differs_from(entry)).map(|entry| entry.index)
+    other_entries(log, append).find(|entry| is_write_in_either(log, entry)).map(|entry| entry.index)
 }
 
-/// The last entry before the barriers with which the log ends, and its term. A snapshot's entries are never left out.
-pub(super) fn last_before_barriers(replica: &RaftReplica) -> Option<(Index, Term)> {
-    let log = replica.log()?;
-    let covered = log.snapshot_meta().map_or(Index(0), |meta| meta.index);
-    let mut index = replica.last_index();
-    while index > covered && matches!(log.shape_at(index), Some((EntryKind::Barrier, _))) {
-        index = index.prev();
+/// Whether the logs may differ after this one's last write, where Raft would take them for equal. A recovery on each member
+/// has that effect, since its entry always has term 1. Without a summary, only the append's entries are compared.
+pub(super) fn differs_after_writes(
+    replica: &RaftReplica,
+    append: &AppendEntries,
+    summary: Option<&LogSummary>,
+) -> bool {
+    let Some(log) = replica.log().filter(|log| log.term_at(append.prev_index) == Some(append.prev_term))
+    else {
+        return false;
+    };
+    let before = summary
+        .is_some_and(|it| differ(it.digests, |span| log.fingerprints().digest(append.prev_index, span)));
+    let last =
+        other_entries(log, append).last().map(|entry| entry.index).or(before.then_some(append.prev_index));
+    last.is_some_and(|index| index > last_write(replica))
+}
+
+/// Whether the digests show other writes before the append. With release 6, any entry has to count as one.
+pub(super) fn has_other_writes(log: &LogView, append: &AppendEntries, summary: &LogSummary) -> bool {
+    match summary.write_digests {
+        Some(theirs) => differ(theirs, |span| log.fingerprints().write_digest(append.prev_index, span)),
+        None => differ(summary.digests, |span| log.fingerprints().digest(append.prev_index, span)),
     }
-    Some((index, replica.term_at(index)?))
+}
+
+/// Whether this entry of a leader is a write, or the log has one in its place.
+pub(super) fn is_write_in_either(log: &LogView, entry: &Entry) -> bool {
+    entry.kind == EntryKind::Command
+        || log.shape_at(entry.index).is_none_or(|(kind, _)| kind == EntryKind::Command)
+}
+
+fn differ(theirs: [Option<NonZeroU32>; 4], own: impl Fn(u64) -> Option<NonZeroU32>) -> bool {
+    let mut digests = LogSummary::SPANS.into_iter().zip(theirs);
+    digests.any(|(span, theirs)| own(span).zip(theirs).is_some_and(|(own, theirs)| own != theirs))
+}
+
+/// The entries with other content that raft-rs would skip, since it has their index and term.
+fn other_entries<'a>(log: &'a LogView, append: &'a AppendEntries) -> impl Iterator<Item = &'a Entry> {
+    let repeated = append.entries.iter().filter(|entry| log.term_at(entry.index) == Some(entry.term));
+    repeated.filter(|entry| log.fingerprints().differs_from(entry))
 }

@@ -147,6 +147,12 @@ impl Follower {
         None
     }
 
+    /// The end of the log was dropped, so what earlier leaders said of theirs no longer counts.
+    pub(super) fn handle_rewound(&mut self, now: Time) {
+        (self.staleness, self.announced) = Default::default();
+        self.divergence.handle_rewound(now);
+    }
+
     /// Everything up to `applied` is applied.
     pub(super) fn handle_applied(&mut self, replica: &RaftReplica, applied: Index) {
         self.staleness.handle_applied(applied, replica.term_at(applied));

@@ -190,6 +190,9 @@ pub struct Placed {
 /// Which configuration is in force, and which is the last committed one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ownership {
+    /// Configurations before the committed one, oldest first, back to the snapshot's. After a recovery or a rollback, even
+    /// one that counts as committed may be cut off.
+    earlier: Vec<Placed>,
     committed: Placed,
     /// Configurations of later entries, oldest first: the last one is in force. Several, where entries are
     /// committed but not applied yet.
@@ -203,7 +206,17 @@ impl Ownership {
     pub(super) fn new(in_force: Placed, committed: Placed) -> Self {
         let later = (in_force.index > committed.index).then_some(in_force);
         let had_several_voters = committed.configuration.voters().count() > 1;
-        Self { committed, later: later.into_iter().collect(), applying: VecDeque::new(), had_several_voters }
+        Self { committed, later: later.into_iter().collect(), had_several_voters, ..Self::default() }
+    }
+
+    /// The same, in a log with these earlier configurations.
+    pub(super) fn after(self, earlier: Vec<Placed>) -> Self {
+        Self { earlier, ..self }
+    }
+
+    /// A snapshot has the configuration of this entry, so the log is never cut before it.
+    pub(super) fn handle_compacted(&mut self, index: Index) {
+        self.earlier.retain(|placed| placed.index >= index);
     }
 
     /// Whether a committed configuration had several voters, as far back as this process has read the log.
@@ -248,9 +261,14 @@ impl Ownership {
 
     /// The log was cut from `from` on. Returns whether another configuration came in force.
     pub(super) fn handle_truncated(&mut self, from: Index) -> bool {
-        let before = self.later.len();
+        let before = self.in_force().index;
         self.later.retain(|placed| placed.index < from);
-        self.later.len() < before
+        while self.committed.index >= from
+            && let Some(earlier) = self.earlier.pop()
+        {
+            self.committed = earlier;
+        }
+        self.in_force().index != before
     }
 
     /// The entry with this configuration is committed and was handed out for application.
@@ -266,7 +284,7 @@ impl Ownership {
             if let Some(placed) = self.applying.pop_front()
                 && placed.index > self.committed.index
             {
-                self.committed = placed;
+                self.earlier.push(std::mem::replace(&mut self.committed, placed));
                 moved = true;
             }
         }

@@ -60,6 +60,7 @@
 mod adapter;
 mod addresses;
 mod application;
+mod common_prefix;
 mod disk_stall;
 mod divergence;
 mod failover;
@@ -78,6 +79,7 @@ mod partial_appends;
 mod promise;
 mod read_index;
 mod ready;
+mod recovery;
 mod replica;
 mod role;
 mod seeded_bugs;
@@ -148,6 +150,8 @@ pub struct Restored {
     pub bootstrapped_now: bool,
     /// Term and index of the last entry that the log held before its disk lost some.
     pub lacks: Option<(Term, Index)>,
+    /// Whether the last entry is that of a recovery.
+    pub ends_with_recovery: bool,
     /// The reason of an earlier [`Effect::Diverged`]. The node is then unavailable from its start, and writes nothing.
     pub divergence: Option<String>,
 }
@@ -244,7 +248,7 @@ pub enum Effect {
         /// Whether this node leads no more. Most of the time the other one does.
         given_up: bool,
     },
-    /// Applied barriers were dropped from the log: this entry is the last applied one again.
+    /// Applied entries without data were dropped from the log: this entry is the last applied one again.
     Rewound { index: Index, term: Term },
     /// The cluster has gone on with another history. Store the reason for [`Restored::divergence`].
     /// [`Effect::Unavailable`] follows.

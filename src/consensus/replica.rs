@@ -59,8 +59,7 @@ impl RaftReplica {
         mut restored: Restored,
         tick: Duration,
     ) -> Result<(Self, Start), String> {
-        let (in_force, committed) = configurations(&restored);
-        let configurations = Ownership::new(in_force, committed);
+        let configurations = configurations(&restored);
         let (log, hard_state, start) = restore_log(&mut restored, &config)?;
         let raft_config = raft::Config { applied: start.applied.0, ..raft_config(&config, tick) };
         let logger = logger::forwarding();
@@ -277,6 +276,11 @@ impl RaftReplica {
         self.applied_ahead = Some((last.index, last.term));
     }
 
+    /// All applied entries are durable, and the last ones are about to be taken back.
+    pub(super) fn handle_rewinding(&mut self) {
+        self.applied_ahead = None;
+    }
+
     /// Decodes the configuration in an entry that holds one. If decoding fails, this node becomes unavailable.
     pub(super) fn decode_change(&mut self, entry: &Entry) -> Option<(Term, Placed)> {
         if entry.kind != EntryKind::Change {
@@ -358,6 +362,7 @@ impl RaftReplica {
 
     /// Drops the log before `keep_from`, which this durable snapshot covers.
     pub(super) fn compact(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
+        self.configurations.handle_compacted(snapshot.configuration_index);
         self.call("compact", |raw| {
             let conf_state = conf_state(&RaftMembers::of(&snapshot.configuration, None, None));
             raw.mut_store().set_snapshot(snapshot, conf_state);

@@ -6,8 +6,8 @@ use raft::eraftpb::{ConfState, HardState};
 use raft::{NO_LIMIT, ReadOnlyOption};
 
 use super::log_view::LogView;
-use super::membership::{Placed, RaftMembers, is_only_voter};
-use super::{Config, Restored};
+use super::membership::{Ownership, Placed, RaftMembers, is_only_voter};
+use super::{Config, Restored, recovery};
 use crate::base::{EntryKind, Index, NodeId, Term, limits};
 use crate::codec::membership::Configuration;
 
@@ -76,26 +76,26 @@ pub(super) fn raft_config(config: &Config, tick: Duration) -> raft::Config {
 
 /// The configuration in force and the last committed one: the newest counts as uncommitted unless it is entry
 /// 1 or covered by the snapshot, and the one before it as committed.
-pub(super) fn configurations(restored: &Restored) -> (Placed, Placed) {
+pub(super) fn configurations(restored: &Restored) -> Ownership {
     let in_force =
         Placed { configuration: restored.configuration.clone(), index: restored.configuration_index };
     if restored.configuration_committed {
-        return (in_force.clone(), in_force);
+        return Ownership::new(in_force.clone(), in_force);
     }
     let covered = restored.snapshot.as_ref().map(|snapshot| Placed {
         configuration: snapshot.configuration.clone(),
         index: snapshot.configuration_index,
     });
-    let mut earlier = restored
+    let earlier = restored
         .entries
         .iter()
-        .rev()
         .filter(|entry| entry.kind == EntryKind::Change && entry.index < restored.configuration_index);
-    let earlier = earlier.find_map(|entry| {
+    let earlier = earlier.filter_map(|entry| {
         let configuration = Configuration::decode(&entry.payload.contiguous()).ok()?;
         Some(Placed { configuration, index: entry.index })
     });
-    (in_force, earlier.or(covered).unwrap_or_default())
+    let mut earlier: Vec<Placed> = covered.into_iter().chain(earlier).collect();
+    Ownership::new(in_force, earlier.pop().unwrap_or_default()).after(earlier)
 }
 
 /// Whether this start wrote the log, and the log is unchanged since.
@@ -114,6 +114,7 @@ fn hard_state(log: &LogView, restored: &Restored) -> (HardState, bool) {
     let commit = if covered > Index(0) { covered } else { Index(1).min(Index(log.last())) };
     let highest =
         restored.snapshot.as_ref().map_or(Term(0), |snapshot| snapshot.term).max(log.highest_term());
+    let highest = if restored.ends_with_recovery { recovery::first_term(highest) } else { highest };
     let mut hard_state = HardState { commit: commit.0, ..HardState::default() };
     let raised = restored.term < highest;
     if raised {

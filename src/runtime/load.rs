@@ -201,6 +201,7 @@ pub fn restored<P: Clone + Into<StoredPage>>(
         configuration_committed: loaded.configuration_committed,
         bootstrapped_now,
         lacks: loaded.lacks,
+        ends_with_recovery: loaded.ends_with_recovery,
         divergence: None,
     };
     Ok(RestoredNode { consensus, snapshot: place, databases })

@@ -157,6 +157,8 @@ pub struct Loaded<P = Arc<[u8]>> {
     pub recovery: Option<RecoveryEntry>,
     /// The last of the lost entries that this recovery gives up.
     pub given_up: Option<Index>,
+    /// Whether the last entry is that of a recovery, even if a node has started since.
+    pub ends_with_recovery: bool,
 }
 
 impl<P> Loaded<P> {
@@ -381,6 +383,7 @@ fn load_for<D: Disk, P: LoadedPage>(
         lacks: lack.map(|lack| lack.last),
         recovery: history.recovery(),
         given_up,
+        ends_with_recovery: matches!(history, History::Begins(_) | History::Resumes),
         entries: plan.entries,
         snapshot,
     })

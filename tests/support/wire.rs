@@ -173,7 +173,7 @@ impl Check<'_> {
         let is_ours = self.is_ours(from);
         let with_summary = |plain: u64| {
             let rest = bytes.get(16 + usize::try_from(plain).unwrap()..);
-            if is_ours && rest.is_some_and(|rest| rest.starts_with(b"history")) { plain + 40 } else { plain }
+            if is_ours && rest.is_some_and(|rest| rest.starts_with(b"history")) { plain + 56 } else { plain }
         };
         let (mut payload, widths): (u64, Vec<u64>) = match kind {
             1 => (0, vec![with_summary(48 + 16 * word(48)?)]),

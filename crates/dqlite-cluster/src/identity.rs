@@ -19,7 +19,7 @@ pub enum Origin {
     /// A leader chose it for a running cluster, or it is [provisional](ClusterIdentity::provisional). An absent member
     /// may have another one, so it proves nothing.
     Assigned,
-    /// The only member chose it, when its log had more than the first entry.
+    /// The only member chose it, with its first write or change of members.
     Bootstrapped,
     /// The only member chose it at its start, and has never been part of another cluster.
     Founded,

@@ -12,7 +12,6 @@ use super::lease_tag::LeaseTag;
 use super::message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
-use super::summary::LogSummary;
 use crate::base::{Index, NodeId, Writer, limits};
 use crate::codec::client::{PROTOCOL_VERSION, Request};
 
@@ -131,8 +130,8 @@ fn append_head(message: &AppendEntries, kind: Kind) -> Result<(Writer, usize), E
     let count = entries.len() as u64;
     let body_length: &[u8] = if kind == Kind::DeltaEntries { &[0; 8] } else { &[] };
     let length = APPEND_BYTES + ENTRY_BYTES * count + TRAILING_BYTES + body_length.len() as u64;
-    let summary = message.summary.filter(|_| length + LogSummary::BYTES <= limits::PEER_HEADER_BYTES_MAX);
-    let mut out = begin(kind, length + summary.map_or(0, |_| LogSummary::BYTES));
+    let summary = message.summary.filter(|it| length + it.encoded_bytes() <= limits::PEER_HEADER_BYTES_MAX);
+    let mut out = begin(kind, length + summary.map_or(0, |it| it.encoded_bytes()));
     out.u64(message.term.0)
         .u64(message.prev_index.0)
         .u64(message.prev_term.0)

@@ -8,6 +8,7 @@
 //! | 8 | the index of the leader's last entry |
 //! | 8 | the index of its newest applied configuration |
 //! | 4 times 4 | digests of the last 1, 4, 32 and 1,024 entries before the append; 0 where they are unknown |
+//! | 4 times 4 | the same for the writes among those entries; release 6 neither sends nor reads them |
 
 use std::num::NonZeroU32;
 
@@ -16,6 +17,8 @@ use crate::base::{Index, Reader, Writer};
 const MAGIC: &[u8] = b"history";
 const HAS_MAJORITY: u8 = 1;
 const IS_ONLY_VOTER: u8 = 2;
+
+type Digests = [Option<NonZeroU32>; 4];
 
 /// See the module's description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,20 +29,24 @@ pub struct LogSummary {
     pub last_index: Index,
     pub configuration_index: Index,
     /// One for each of [`Self::SPANS`].
-    pub digests: [Option<NonZeroU32>; 4],
+    pub digests: Digests,
+    /// The same, with barriers and configurations all counting as equal.
+    pub write_digests: Option<Digests>,
 }
 
 impl LogSummary {
     /// How many entries each digest covers. There are several because either log may be compacted.
     pub const SPANS: [u64; 4] = [1, 4, 32, 1024];
 
-    pub(super) const BYTES: u64 = 40;
+    pub(super) fn encoded_bytes(&self) -> u64 {
+        if self.write_digests.is_some() { 56 } else { 40 }
+    }
 
     pub(super) fn encode(&self, out: &mut Writer) {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.bytes(MAGIC).u8(flag(self.has_majority, HAS_MAJORITY) | flag(self.is_only_voter, IS_ONLY_VOTER));
         out.u64(self.last_index.0).u64(self.configuration_index.0);
-        for digest in self.digests {
+        for digest in self.digests.iter().chain(self.write_digests.iter().flatten()) {
             out.u32(digest.map_or(0, NonZeroU32::get));
         }
     }
@@ -50,13 +57,18 @@ impl LogSummary {
         let flags = reader.u8("flags").ok()?;
         let last_index = Index(reader.u64("last index").ok()?);
         let configuration_index = Index(reader.u64("configuration index").ok()?);
-        let mut digests = [None; 4];
-        for digest in &mut digests {
-            *digest = NonZeroU32::new(reader.u32("digest").ok()?);
-        }
+        let (digests, write_digests) = (decode_digests(&mut reader)?, decode_digests(&mut reader));
         let (has_majority, is_only_voter) = (flags & HAS_MAJORITY != 0, flags & IS_ONLY_VOTER != 0);
-        Some(Self { has_majority, is_only_voter, last_index, configuration_index, digests })
+        Some(Self { has_majority, is_only_voter, last_index, configuration_index, digests, write_digests })
     }
+}
+
+fn decode_digests(reader: &mut Reader<'_>) -> Option<Digests> {
+    let mut digests = [None; 4];
+    for digest in &mut digests {
+        *digest = NonZeroU32::new(reader.u32("digest").ok()?);
+    }
+    Some(digests)
 }
 
 #[cfg(test)]
@@ -71,16 +83,18 @@ mod tests {
         last_index: Index(9),
         configuration_index: Index(3),
         digests: [NonZeroU32::new(7), NonZeroU32::new(8), None, None],
+        write_digests: Some([NonZeroU32::new(5), None, None, None]),
     };
 
     #[test]
     fn a_summary_has_the_documented_bytes_and_a_part_of_them_is_none() {
         let mut out = Writer::with_capacity(0);
         SUMMARY.encode(&mut out);
-        let words = [u64::from_le_bytes(*b"history\x01"), 9, 3, 8 << 32 | 7, 0];
+        let words = [u64::from_le_bytes(*b"history\x01"), 9, 3, 8 << 32 | 7, 0, 5, 0];
         let bytes = out.into_bytes();
         assert_eq!(bytes, words.map(u64::to_le_bytes).concat());
-        assert!((0..bytes.len()).all(|len| LogSummary::decode(&bytes[..len]).is_none()));
+        assert_eq!(LogSummary::decode(&bytes[..40]), Some(LogSummary { write_digests: None, ..SUMMARY }));
+        assert!((0..40).all(|len| LogSummary::decode(&bytes[..len]).is_none()));
         assert_eq!(LogSummary::decode(&[1; 40]), None);
     }
 

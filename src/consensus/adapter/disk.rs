@@ -1,7 +1,7 @@
 //! Work for the caller, and the events with which disk and databases answer.
 
 use super::Consensus;
-use crate::base::{Entry, Index, Term, Unread};
+use crate::base::{Entry, Index, Unread};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::Message;
 use crate::consensus::history::summarize;
@@ -185,16 +185,24 @@ impl Consensus {
         }
     }
 
-    /// Sets whether applied barriers may be dropped from the log. They may not while a snapshot of them is being written.
+    /// Sets whether applied entries may be dropped from the log. They may not while a snapshot of them is being written.
     pub fn allow_rewinding(&mut self, allows: bool) {
         self.application.allow_rewinding(allows);
     }
 
-    /// Steps down, and drops the barriers after this entry, unless the node is busy with them. Returns whether it did.
-    pub(super) fn rewind(&mut self, index: Index, term: Term) -> bool {
-        let rewinds = self.persistence.is_idle() && self.application.rewind(&self.replica, index);
+    /// Steps down, and drops the entries after this one, which have no data, unless the node is busy with its log. Returns
+    /// whether it did.
+    pub(super) fn rewind(&mut self, index: Index) -> bool {
+        let (Some(raw), Some(term)) = (self.replica.raw(), self.term_at(index)) else { return false };
+        let is_idle = raw.raft.raft_log.unstable_entries().is_empty()
+            && self.persistence.is_idle()
+            && !self.is_installing();
+        let was_applied = index < self.applied_index();
+        let rewinds = is_idle && self.application.rewind(&self.replica, index);
         if rewinds {
-            self.effects.push_back(Effect::Rewound { index, term });
+            self.effects.extend(was_applied.then_some(Effect::Rewound { index, term }));
+            self.replica.handle_rewinding();
+            self.follower.handle_rewound(self.clock.now());
             self.restart_on_log_before(index.next(), false);
         }
         rewinds

@@ -10,7 +10,7 @@ use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
 use crate::consensus::replica::raft_message;
-use crate::consensus::{Effect, Offer, Probed};
+use crate::consensus::{Effect, Offer, Probed, common_prefix, recovery};
 
 impl Consensus {
     /// A message arrived from the peer that connected as `from`, at `from_address`.
@@ -77,8 +77,26 @@ impl Consensus {
         match self.follower.divergence_mut().handle_append(&self.replica, from, append, now) {
             Decision::Accept => return true,
             Decision::Ignore => {}
-            Decision::Rewind(index, term) => {
-                if self.rewind(index, term) {
+            Decision::AskAfter(last_index) => {
+                let (term, rejected, features) =
+                    (append.term, append.prev_index.0, Some(AppendResult::EXACT));
+                let message = Message::AppendResult(AppendResult { term, rejected, last_index, features });
+                self.send([OutboundMessage { to: from, message }]);
+            }
+            Decision::FollowAfter(index) => {
+                if index < self.last_index() {
+                    if !self.rewind(index) {
+                        return false;
+                    }
+                    log::warn!(
+                        "node {from} has all writes of this node, which drops its entries after {index}"
+                    );
+                }
+                self.follower.divergence_mut().handle_joined((from, append.term));
+                return true;
+            }
+            Decision::Rewind(index) => {
+                if self.rewind(index) {
                     log::warn!(
                         "this directory is an old copy, in which this node is the only voter: it follows node {from}, which leads term {}",
                         append.term
@@ -112,6 +130,24 @@ impl Consensus {
     #[must_use]
     pub fn other_leader(&self, now: Time) -> Option<String> {
         self.follower.divergence().other_leader(&self.replica, now)
+    }
+
+    /// This node if it leads, or the leader that it has heard within an election timeout.
+    #[must_use]
+    pub fn active_leader(&self) -> Option<NodeId> {
+        self.replica.active_leader()
+    }
+
+    /// The last entry that is not known to be a barrier.
+    #[must_use]
+    pub fn last_before_barriers(&self) -> Index {
+        common_prefix::last_before_barriers(&self.replica)
+    }
+
+    /// Whether the log shows a recovery, or former voters that may still be running.
+    #[must_use]
+    pub fn has_former_cluster(&self) -> bool {
+        self.replica.configurations().had_several_voters() || self.term() >= recovery::first_term(Term(0))
     }
 
     fn term_of_other_history(&self, id: NodeId) -> Option<Term> {
@@ -291,7 +327,13 @@ impl Consensus {
         now: Time,
     ) -> Offer {
         self.note_time(now);
-        if !self.listens_to(from) || self.term_of_other_history(from) == Some(head.term) {
+        if !self.listens_to(from)
+            || !self.follower.divergence_mut().admit_snapshot(
+                &self.replica,
+                (from, head.term),
+                self.clock.now(),
+            )
+        {
             return Offer::Skip;
         }
         if head.term.0 >= TERMS_FROM || head.meta.index.0 >= READ_PROBES_FROM / 2 {

@@ -1,5 +1,5 @@
 //! Fingerprints of the log's entries, by which two nodes compare their histories. They stay when payloads leave the
-//! cache, and take four bytes for each entry.
+//! cache, and take eight bytes for each entry.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -16,7 +16,14 @@ pub(in crate::consensus) struct Fingerprints {
     /// The index before the tail.
     before: u64,
     /// Running sums from `before` on, so that the digest of any range is one subtraction.
-    sums: VecDeque<u32>,
+    sums: VecDeque<Sums>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Sums {
+    entries: u32,
+    /// Any entry but a command counts as 1.
+    writes: u32,
 }
 
 impl Fingerprints {
@@ -25,9 +32,14 @@ impl Fingerprints {
         let Some(fingerprint) = fingerprint(entry) else { return self.sums.clear() };
         if self.sums.is_empty() {
             self.before = entry.index.prev().0;
-            self.sums.push_back(0);
+            self.sums.push_back(Sums::default());
         }
-        self.sums.push_back(self.sums.back().map_or(0, |sum| sum.wrapping_add(fingerprint)));
+        let Sums { entries, writes } = self.sums.back().copied().unwrap_or_default();
+        let write = if entry.kind == EntryKind::Command { fingerprint } else { 1 };
+        self.sums.push_back(Sums {
+            entries: entries.wrapping_add(fingerprint),
+            writes: writes.wrapping_add(write),
+        });
     }
 
     /// Drops the entries from this index on.
@@ -44,9 +56,18 @@ impl Fingerprints {
 
     /// The digest of the `span` entries that end with `last`, if all are known.
     pub(in crate::consensus) fn digest(&self, last: Index, span: u64) -> Option<NonZeroU32> {
+        self.sum(last, span, |sums| sums.entries)
+    }
+
+    /// The digest of the writes among those entries.
+    pub(in crate::consensus) fn write_digest(&self, last: Index, span: u64) -> Option<NonZeroU32> {
+        self.sum(last, span, |sums| sums.writes)
+    }
+
+    fn sum(&self, last: Index, span: u64, of: fn(&Sums) -> u32) -> Option<NonZeroU32> {
         let sum_at = |index: u64| self.sums.get(usize::try_from(index.checked_sub(self.before)?).ok()?);
         let before = last.0.saturating_sub(span).max(FIRST_COMPARED - 1).min(last.0);
-        NonZeroU32::new(sum_at(last.0)?.wrapping_sub(*sum_at(before)?))
+        NonZeroU32::new(of(sum_at(last.0)?).wrapping_sub(of(sum_at(before)?)))
     }
 
     /// Whether the log is known to have another entry at this one's index.

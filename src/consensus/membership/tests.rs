@@ -47,7 +47,7 @@ fn a_leader_outside_its_configuration_stays_a_learner() {
 }
 
 #[test]
-fn truncation_returns_to_the_committed_configuration_and_not_past_it() {
+fn truncation_returns_to_an_earlier_configuration_but_not_past_a_snapshot() {
     let placed = |index| Placed { configuration: servers(&[(index, Role::Voter)]), index: Index(index) };
     let mut ownership = Ownership::new(placed(1), placed(1));
     ownership.handle_stored(placed(5));
@@ -61,6 +61,10 @@ fn truncation_returns_to_the_committed_configuration_and_not_past_it() {
     assert!(ownership.is_pending());
     assert!(ownership.handle_applied(Index(8)));
     assert_eq!(ownership.committed(), &placed(7));
+    let mut rewound = ownership.clone();
+    assert!(rewound.handle_truncated(Index(3)));
+    assert_eq!((rewound.in_force(), rewound.committed()), (&placed(1), &placed(1)));
+    ownership.handle_compacted(Index(7));
     assert!(!ownership.handle_truncated(Index(3)));
 }
 

@@ -1,5 +1,7 @@
 //! One node and a leader of another history.
 
+mod equal_writes;
+
 use std::time::Duration;
 
 use super::harness::{
@@ -34,6 +36,9 @@ fn from_log(stored: &Stored, prev: usize) -> AppendEntries {
         last_index,
         configuration_index: restored.configuration_index,
         digests: LogSummary::SPANS.map(|span| view.fingerprints().digest(before.index, span)),
+        write_digests: Some(
+            LogSummary::SPANS.map(|span| view.fingerprints().write_digest(before.index, span)),
+        ),
     };
     AppendEntries {
         term: stored.term,
@@ -91,7 +96,7 @@ fn a_member_with_another_history_takes_nothing_and_gives_up() {
     for (own, prev) in [
         (&[(2, 9)][..], 1),
         (&[(2, 9)], 2),
-        (&[(2, 9), (2, 0)], 3),
+        (&[(2, 9), (2, 0)], 2),
         (&[(5, 9)], 4),
         (&[(2, 7), (2, 0), (2, 8), (2, 9)], 4),
     ] {

@@ -92,6 +92,7 @@ impl Stored {
             configuration_committed: configuration_index <= covered_to.max(Index(1)),
             bootstrapped_now: false,
             lacks: None,
+            ends_with_recovery: false,
             divergence: None,
         }
     }

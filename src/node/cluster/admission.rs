@@ -6,7 +6,7 @@
 //! | The peer's identity | It is admitted |
 //! |---|---|
 //! | the same | always |
-//! | another binding one | only if one is a recovery that lists the node with the other |
+//! | another binding one | only if one is a recovery that lists the node with the other, and not a clone beside a leader |
 //! | another one, and either is assigned | if it is a member |
 //! | none | if it is a member; or else unless the cluster is restored, recovered, or founded with one voter so far |
 //!
@@ -58,6 +58,8 @@ pub(super) struct ClusterAdmission {
     identity: Option<ClusterIdentity>,
     /// The origin of the identity that this node makes if it leads without one.
     makes: Option<Origin>,
+    /// The last entry but for barriers, when this node started.
+    started_after: Index,
     confirmed: VecDeque<NodeId>,
     /// The peers about which the members were asked in the last interval.
     asked: Vec<(NodeId, Time)>,
@@ -80,7 +82,8 @@ impl ClusterAdmission {
             [only] if only.id == id => Origin::Bootstrapped,
             _ => Origin::Assigned,
         };
-        Self { identity: files.identity.clone(), makes: Some(makes), ..Self::default() }
+        let started_after = node.consensus.last_before_barriers();
+        Self { identity: files.identity.clone(), makes: Some(makes), started_after, ..Self::default() }
     }
 
     pub fn identity(&self) -> Option<&ClusterIdentity> {
@@ -131,8 +134,14 @@ impl ClusterAdmission {
     /// A new identity, if this node leads a cluster without one. A follower that had one would have sent it by now.
     pub fn make(&self, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
         let origin = self.makes.filter(|_| self.identity.is_none())?;
-        let is_due =
-            origin == Origin::Founded || (node.replica.is_ready() && node.consensus.last_index() > Index(1));
+        let has_history = || match origin {
+            // A start alone founds no cluster: the directory may be emptied, or an old copy that the C library wrote.
+            Origin::Bootstrapped if !node.consensus.has_former_cluster() => {
+                node.consensus.last_before_barriers() > self.started_after
+            }
+            _ => node.consensus.last_index() > Index(1),
+        };
+        let is_due = origin == Origin::Founded || (node.replica.is_ready() && has_history());
         is_due.then(|| ClusterIdentity::new(ClusterId(node.config.run()), origin))
     }
 
@@ -174,7 +183,15 @@ impl ClusterAdmission {
                 ))
             }
             PeerAdmission::Always | PeerAdmission::IfMember => {
-                Ok(theirs.filter(|_| self.relation(theirs, id, node) == Relation::Successor).cloned())
+                let successor = theirs.filter(|_| self.relation(theirs, id, node) == Relation::Successor);
+                // With the copy's identity this node would refuse its own leader, and then follow the higher term.
+                let is_elsewhere = members.get(id).is_some_and(|it| node.consensus.address_of(it) != address);
+                if successor.is_some() && is_elsewhere && node.consensus.active_leader().is_some() {
+                    return Err(format!(
+                        "node {id} at {address} is a recovered copy, and this cluster still has a leader"
+                    ));
+                }
+                Ok(successor.cloned())
             }
         }
     }

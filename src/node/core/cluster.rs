@@ -25,8 +25,8 @@ impl Core {
     /// Takes what the directory has; call this before any connection. Without the call the node never makes an
     /// identity.
     ///
-    /// `founds`: an only member takes an identity at once. Otherwise it waits for the second entry, since programs empty
-    /// the directory of their first node and expect it to follow the others again, as it does with the C library.
+    /// `founds`: an only member takes an identity at once. Otherwise it waits for a write or a member, since programs
+    /// empty the directory of their first node and expect it to follow the others again, as it does with the C library.
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
         self.with_peers(now, |peers, node, _| peers.set_cluster_files(&files, founds, node));
         self.consensus.set_moves(files.moves);

@@ -15,6 +15,8 @@ pub(super) struct Known {
     committed: BTreeMap<u64, u64>,
     applied: u64,
     applied_to: Index,
+    /// More than barriers were applied after entry 1.
+    has_history: bool,
     /// The last commit index as leader, since the start. A full disk may take applied entries up to here from the log.
     pub(super) led_to: Index,
     checks: u64,
@@ -93,6 +95,13 @@ impl Known {
         let raft = &server.consensus.replica().raw().unwrap().raft;
         let log = &raft.raft_log;
         must!(raft.term >= self.term, "the term falls from {} to {}", self.term, raft.term);
+        let is_only_member =
+            matches!(&server.consensus.configuration().servers[..], [only] if only.id.0 == raft.id);
+        if is_only_member && !self.has_history && self.led_to > Index(1) && log.committed == 1 {
+            // A first node that has only restarted drops its barriers for any leader.
+            (self.commit, self.led_to, self.applied_to) = (1, Index(1), Index(1));
+            self.committed.retain(|index, _| *index == 1);
+        }
         must!(
             log.committed >= self.commit,
             "the commit index falls from {} to {}",
@@ -119,6 +128,7 @@ impl Known {
             let known = self.committed.get(&entry.index.0).copied();
             must!(known == Some(entry.term.0), "entry {} applied, term {known:?} expected", entry.index);
             self.applied += 1;
+            self.has_history |= entry.index > Index(1) && entry.kind != crate::base::EntryKind::Barrier;
             self.applied_to = entry.index;
         }
         for (id, progress) in raft.prs().iter() {

@@ -86,6 +86,8 @@ pub(in crate::consensus::tests) struct Disk {
     pub(in crate::consensus::tests) hole: Option<Index>,
     /// Why the node has given up its history.
     pub(in crate::consensus::tests) divergence: Option<String>,
+    /// The entry that a recovery has appended.
+    pub(in crate::consensus::tests) recovery: Option<Entry>,
 }
 
 impl Disk {
@@ -106,7 +108,7 @@ impl Disk {
         Some(work.ticket)
     }
 
-    fn next_index(&self) -> Index {
+    pub(super) fn next_index(&self) -> Index {
         let covered = self.stored.snapshot.as_ref().map_or(Index(0), |it| it.index);
         self.stored.entries.last().map_or(covered, |it| it.index).next()
     }

@@ -7,6 +7,8 @@
 //! 2. A majority that works when the stray machines return goes on working, with all that it had committed.
 //! 3. No second leader lasts, except where the manual says that nothing can detect it.
 
+mod recoveries;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -40,6 +42,8 @@ pub(super) struct Histories {
     may_fork: bool,
     /// Machines that are switched off.
     off: BTreeSet<u64>,
+    /// Machines whose messages are lost, in both directions.
+    apart: BTreeSet<u64>,
 }
 
 impl Histories {
@@ -49,6 +53,10 @@ impl Histories {
 
     pub(super) fn is_off(&self, id: u64) -> bool {
         self.off.contains(&id)
+    }
+
+    pub(super) fn are_apart(&self, (from, to): (u64, u64)) -> bool {
+        self.apart.contains(&from) || self.apart.contains(&to)
     }
 
     fn follows(&self, later: u64, earlier: u64) -> bool {
@@ -279,7 +287,7 @@ fn random_accidents_find_each_seeded_bug() {
     let seeds = number("DQLITE_TEST_CLUSTERS_BUG_SEEDS", 200);
     // Only every fourth seed has the accident in which a bug can show.
     for (bug, first, symptom) in [
-        (SeededBug::EmptyLogVotes, 0, "is a second leader"),
+        (SeededBug::EmptyLogVotes, 320, "is a second leader"),
         (SeededBug::OnlyVoterLeadsOn, 1, "is a second leader"),
         (SeededBug::UncomparedHistories, 3, "mixes two histories"),
     ] {

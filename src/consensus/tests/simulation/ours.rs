@@ -59,7 +59,10 @@ impl Ours {
         now: Time,
     ) -> Self {
         SeededBug::seed(seeded_bug);
-        let restored = Restored { divergence: disk.divergence.clone(), ..disk.stored.restored() };
+        let ends_with_recovery =
+            disk.recovery.is_some() && disk.recovery.as_ref() == disk.stored.entries.last();
+        let restored =
+            Restored { divergence: disk.divergence.clone(), ends_with_recovery, ..disk.stored.restored() };
         let mut consensus = Consensus::new(config, restored, now).unwrap();
         SeededBug::seed(None);
         if let Some(raw) = consensus.replica_mut().raw_for_test() {

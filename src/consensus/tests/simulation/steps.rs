@@ -163,6 +163,9 @@ impl Simulation {
     }
 
     fn post(&mut self, way: (u64, u64), packet: Packet) {
+        if self.histories.are_apart(way) {
+            return;
+        }
         self.trace("sent", way, &packet);
         let (now, calm) = (self.now, self.calm);
         if self.scenario.restless && !calm && matches!(packet, Packet::Snapshot(..)) {

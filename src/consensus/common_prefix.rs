@@ -1,0 +1,75 @@
+//! The common prefix of this log and a leader's that differs: whether it includes all of this node's writes.
+//!
+//! If it does, the rest of this log is barriers and configurations. They have changed no database, so the node can drop them
+//! even if they are committed. An append shows that only if it begins at or before the last write.
+
+use super::history::{has_other_writes, is_write_in_either};
+use super::replica::RaftReplica;
+use super::seeded_bugs::SeededBug;
+use crate::base::{EntryKind, Index};
+use crate::codec::peer::{AppendEntries, LogSummary};
+
+/// What one append says about the prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Prefix {
+    /// It has all writes, and reaches to this entry at least.
+    HasAllWrites(Index),
+    LacksWrite,
+    /// An append that follows this entry would tell.
+    Unknown(Index),
+}
+
+pub(super) fn find(replica: &RaftReplica, append: &AppendEntries, summary: &LogSummary) -> Prefix {
+    let write = last_write(replica);
+    let (Some(log), Some(term)) = (replica.log(), replica.term_at(write)) else {
+        return Prefix::Unknown(write);
+    };
+    let is_own = replica.leads() && term == replica.term();
+    if is_own
+        || term > append.term
+        || write > summary.last_index
+        || replica.has_bug(SeededBug::BarriersCountAsWrites)
+    {
+        return Prefix::LacksWrite;
+    }
+    if append.prev_index > write {
+        return Prefix::Unknown(write);
+    }
+    if (append.prev_index == write && append.prev_term != term) || has_other_writes(log, append, summary) {
+        return Prefix::LacksWrite;
+    }
+    let mut end = append.prev_index;
+    for entry in append.entries.iter().take_while(|entry| entry.index.0 <= log.last()) {
+        let differs = log.term_at(entry.index).is_some_and(|own| own != entry.term)
+            || log.fingerprints().differs_from(entry);
+        if differs && entry.index > write {
+            break;
+        }
+        if differs && (entry.index == write || is_write_in_either(log, entry)) {
+            return Prefix::LacksWrite;
+        }
+        end = entry.index;
+    }
+    if end < write { Prefix::Unknown(write) } else { Prefix::HasAllWrites(end) }
+}
+
+/// The last entry that may have changed a database.
+pub(super) fn last_write(replica: &RaftReplica) -> Index {
+    last_before(replica, &[EntryKind::Barrier, EntryKind::Change])
+}
+
+/// The last entry before the barriers with which the log ends.
+pub(super) fn last_before_barriers(replica: &RaftReplica) -> Index {
+    last_before(replica, &[EntryKind::Barrier])
+}
+
+/// Entry 1 and a snapshot's entries are never skipped: they cannot be dropped.
+fn last_before(replica: &RaftReplica, skipped: &[EntryKind]) -> Index {
+    let mut index = replica.last_index();
+    let Some(log) = replica.log() else { return index };
+    let covered = log.snapshot_meta().map_or(Index(1), |meta| meta.index);
+    while index > covered && log.shape_at(index).is_some_and(|(kind, _)| skipped.contains(&kind)) {
+        index = index.prev();
+    }
+    index
+}
