@@ -12,6 +12,7 @@ mod founding;
 mod host;
 mod identity;
 mod inheritance;
+mod join_names;
 mod memory;
 mod names;
 mod network;
@@ -154,7 +155,9 @@ impl Plan {
 
     /// The servers of `--join`, reached with this node's certificate.
     fn cluster_to_join(&self) -> dqlite_wire::Cluster {
-        dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), &self.settings.join)
+        let servers =
+            if matches!(self.start, Start::Join) { &join_names::servers(self) } else { &self.settings.join };
+        dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), servers)
     }
 
     fn new(options: &Options) -> anyhow::Result<Self> {

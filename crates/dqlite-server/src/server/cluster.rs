@@ -26,6 +26,8 @@ const CATCH_UP_POLL: Duration = Duration::from_secs(1);
 pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
     let end = Instant::now() + LEADER_TIMEOUT;
     loop {
+        // An attempt that waits for a dead leader can take all the time, and end after the election.
+        let is_last = Instant::now() > end;
         match members(plan) {
             Ok(Some(members)) => {
                 if members.iter().any(|member| member.address == plan.address) {
@@ -37,10 +39,16 @@ pub fn check_join(plan: &Plan) -> anyhow::Result<()> {
                 }
                 return Ok(());
             }
-            Ok(None) if Instant::now() > end => bail!(
+            Ok(None) if is_last => bail!(
                 "--join: the nodes answer, but none knows a leader: start more nodes of the cluster, or name another one"
             ),
-            Err(errors) if Instant::now() > end || !errors.iter().any(may_be_starting) => {
+            Err(errors) if errors.is_empty() && is_last => bail!(
+                "--join: the address of another node expected, but {} leads only to this one",
+                plan.settings.join.join(",")
+            ),
+            Err(errors)
+                if !errors.is_empty() && (Instant::now() > end || !errors.iter().any(may_be_starting)) =>
+            {
                 let reasons: Vec<String> = errors.iter().map(Error::to_string).collect();
                 bail!("--join: no node of the cluster can be used: {}", reasons.join("; "));
             }

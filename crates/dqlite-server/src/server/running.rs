@@ -185,7 +185,12 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     match &plan.start {
         Start::NewCluster => server.set_auto_bootstrap(true),
         Start::Join | Start::Again => {
-            server.add_auto_join(&plan.settings.join.iter().map(String::as_bytes).collect::<Vec<_>>())
+            // The names too: their addresses change while the node runs.
+            let mut servers = super::join_names::servers(plan);
+            servers.retain(|it| !plan.settings.join.contains(it));
+            server.add_auto_join(
+                &plan.settings.join.iter().chain(&servers).map(String::as_bytes).collect::<Vec<_>>(),
+            )
         }
         Start::TakeOver(own, members) => {
             let members = members.iter().map(Member::stored).collect();
