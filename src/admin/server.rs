@@ -26,11 +26,13 @@ use crate::runtime::settings::{SettingValues, Settings};
 
 mod cluster;
 mod error;
+mod loading;
 mod own_cluster;
 
 pub use cluster::RoleTargets;
 use cluster::{Cluster, Refresh, join};
 pub use error::{ServerError, ServerErrorKind};
+use loading::LoadingNotices;
 use own_cluster::OwnCluster;
 
 /// Time limit for finding the cluster, at start and at each refresh.
@@ -183,8 +185,10 @@ impl ManagedServer {
         self.id = info.id;
         // Before the start: the leader of another cluster may send to this address, and its term is stored.
         let was_empty = !METADATA.iter().any(|name| self.directory.join(name).exists());
-        let mut node = self.start_node(&info)?;
-        let describe = self.own_cluster(&node, &info, store.clone().unwrap_or_default(), was_empty)?;
+        let describe = DescribeClient::new(self.connector.clone());
+        let mut node = self.load(&describe, &info, store.as_deref().unwrap_or_default())?;
+        let describe =
+            self.own_cluster(describe, &node, &info, store.clone().unwrap_or_default(), was_empty)?;
         let found = self.find_cluster(&describe, &info, new, has_list, store.unwrap_or_default()).and_then(
             |(client, members)| {
                 let mut cluster = Cluster::new(self.directory.clone(), describe.clone(), client, members);
@@ -239,6 +243,7 @@ impl ManagedServer {
     /// A client that finds no leader but that of this node's cluster.
     fn own_cluster(
         &self,
+        describe: DescribeClient,
         node: &Node,
         info: &ServerInfo,
         store: Vec<Member>,
@@ -248,7 +253,7 @@ impl ManagedServer {
         let identity = node.identity().map_err(|failure| failure.to_string())?;
         let cluster = OwnCluster::new(self.directory.clone(), own, store, was_empty, identity);
         let filter = Arc::new(move |leader: &mut Client, budget: &_| cluster.is_led_by(leader, budget));
-        Ok(DescribeClient::new(self.connector.clone()).with_leader_filter(filter))
+        Ok(describe.with_leader_filter(filter))
     }
 
     /// Identity of a server that was never started.
@@ -278,6 +283,23 @@ impl ManagedServer {
             |member: &Member| member.role != Role::Voter && !BOOTSTRAP_IDS.contains(&member.id);
         let member = members?.into_iter().find(|member| member.address == address.as_bytes());
         Ok(member.filter(|member| has_votes || may_be_empty(member)).map(|member| member.id))
+    }
+
+    /// Starts the node. Meanwhile a server that manages roles tells the leader of these members that it runs.
+    fn load(
+        &self,
+        describe: &DescribeClient,
+        info: &ServerInfo,
+        members: &[Member],
+    ) -> Result<Node, ServerError> {
+        let others: Vec<_> =
+            members.iter().filter(|it| it.id != info.id).map(|it| it.address.clone()).collect();
+        let notices = (self.role_targets.is_some() && !others.is_empty()).then(|| {
+            LoadingNotices::start(describe.for_subtask(), info.id, [others, self.auto_join.clone()].concat())
+        });
+        let started = self.start_node(info);
+        drop(notices);
+        Ok(started.inspect_err(|_| describe.stop(DIAL_TIMEOUT))?)
     }
 
     fn start_node(&self, info: &ServerInfo) -> Result<Node, String> {

@@ -8,6 +8,7 @@ use crate::base::{NodeId, Prng, limits};
 use crate::consensus;
 use crate::engine::activity::ActivitySettings;
 use crate::engine::{ConnectionId, Timeouts};
+use crate::roles::RolePolicy;
 
 /// The part of the operator's settings that the core uses unchanged.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,6 +23,7 @@ pub struct CoreSettings {
     pub keep_log: KeepLog,
     /// Whether role management keeps this node from being a voter.
     pub never_votes: bool,
+    pub roles: RolePolicy,
 }
 
 #[derive(Clone, Debug)]

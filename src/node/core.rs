@@ -177,6 +177,7 @@ impl Core {
             let released = self.with_clients(now, Clients::send_committed);
             let managed = self.membership.manage_roles(&mut self.consensus, &mut self.outbox, now)
                 || self.begin_next_change(now)
+                || self.move_lead(now)
                 || self.advance_drain(now);
             if !followed && !released && !managed && !self.databases.has_touched() {
                 break;
@@ -220,7 +221,7 @@ impl Core {
             for conn in self.clients.connections() {
                 self.with_clients(now, |clients, node| clients.run_queued(conn, node));
             }
-            self.membership.roles_mut().handle_leading(true, now);
+            self.membership.handle_serving(now);
         }
         self.with_peers(now, Peers::update_identity);
         progressed
@@ -282,7 +283,7 @@ impl Core {
                 self.report_changes(now);
             }
             Raft::TransferEnded { target, given_up } => {
-                self.membership.handle_transfer_ended(target, given_up);
+                self.membership.handle_transfer_ended(target, given_up, &self.consensus, now);
                 self.report_changes(now);
             }
         }

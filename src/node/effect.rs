@@ -188,6 +188,8 @@ pub enum Effect {
         /// Identifies the round in its result.
         round: u64,
         servers: Vec<Server>,
+        /// Also request the reports of the voters that answer. Result: `handle_voter_reports`.
+        with_reports: bool,
     },
     /// Measure how much disk space the data directory takes, and how much is left. Result: `handle_space`.
     /// `checks` has the flags of the health checks to start first.

@@ -25,6 +25,10 @@ impl Candidates {
         self.unheard = unheard;
     }
 
+    pub fn unheard(&self) -> &BTreeSet<NodeId> {
+        &self.unheard
+    }
+
     /// The servers for the plan of this round, in which those that are passed over refuse a vote.
     ///
     /// An unheard stand-by always is: in an idle cluster it would vote at once, and raise the majority without adding to

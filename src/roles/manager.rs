@@ -3,15 +3,21 @@
 //! Only the leader does anything. It checks the cluster once a second. [`Effect::Ask`] requests the metadata
 //! of all servers, and [`Manager::handle_answers`] takes it. The resulting changes come out as
 //! [`Effect::Assign`], each after [`Manager::handle_ended`] for the one before. A server that does not respond
-//! is awaited for the grace period, counted by each leader anew.
+//! is awaited for the grace period, counted by each leader anew. A check that changes no role may remove a silent
+//! member, or else move leadership.
 //!
-//! Invariant: between an `Assign` or a `Resign` and its end there is no other effect.
+//! Invariant: between an `Assign`, a `Resign` or a `Forget` and its end there is no other effect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::candidates::Candidates;
-use super::{NodeView, Resignation, RoleChange, Targets, plan, resignation};
+use super::placement::{Placement, TransferBackoff};
+use super::replacements::Replacements;
+use super::silences::Silences;
+use super::{
+    LeadPreference, NodeMetadata, NodeView, Resignation, RoleChange, Targets, VoterReport, plan, resignation,
+};
 use crate::base::{NodeId, Role, Time};
 
 /// Time between two checks of the cluster.
@@ -23,6 +29,20 @@ const ANSWERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time between two attempts of a leader to hand over, since writes wait during each.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
 
+/// Time between two requests for the voters' reports, which cost more than metadata.
+const REPORTS_PERIOD: Duration = Duration::from_secs(10);
+
+/// The most that the time between two checks counts as observed. A check takes 6 s while a machine is off.
+const OBSERVED_GAP_MAX: Duration = Duration::from_secs(7);
+
+/// What the operator has chosen beside the numbers of roles.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RolePolicy {
+    /// How long a member may be silent before it is removed; `None` for ever.
+    pub forget_after: Option<Duration>,
+    pub lead: LeadPreference,
+}
+
 /// An effect of role management.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -32,6 +52,10 @@ pub enum Effect {
     Assign(RoleChange),
     /// Take this step, then call [`Manager::handle_ended`], whatever the result.
     Resign(Resignation),
+    /// Remove this silent member, then call [`Manager::handle_ended`], whatever the result.
+    Forget(NodeId),
+    /// Transfer leadership to this better voter, unless another transfer is wanted.
+    MoveLead(NodeId),
     /// For the log: this voter or stand-by has ceased to respond.
     Absent(NodeId),
     /// For the log: it responds again.
@@ -46,14 +70,33 @@ pub struct Manager {
     targets: Targets,
     /// How long an absent server keeps its role although another could take it.
     grace: Duration,
-    /// Voters and stand-bys that do not respond, and since when.
-    absent: BTreeMap<NodeId, Time>,
+    policy: RolePolicy,
     /// The earliest time for the next attempt to hand over.
     next_transfer: Time,
-    candidates: Candidates,
+    backoff: TransferBackoff,
+    seen: Observations,
     round: u64,
     state: State,
     effects: VecDeque<Effect>,
+}
+
+/// What this node has found out since it became leader.
+#[derive(Debug, Default)]
+struct Observations {
+    /// Voters and stand-bys that do not respond, and since when.
+    absent: BTreeMap<NodeId, Time>,
+    candidates: Candidates,
+    replacements: Replacements,
+    silences: Silences,
+    placement: Placement,
+    /// Servers that answer, but do not store the leader's entries in time.
+    lagging: BTreeSet<NodeId>,
+    /// The reports for the check in progress.
+    reports: Option<BTreeMap<NodeId, VoterReport>>,
+    next_reports: Time,
+    last_check: Time,
+    /// The clock for silence and health. It stops while nothing is checked, as when the leader's machine is suspended.
+    observed: Time,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -74,16 +117,16 @@ impl Manager {
     #[must_use]
     pub fn new(enabled: bool, me: NodeId, targets: Targets) -> Self {
         let state = if enabled { State::Following } else { State::Off };
-        let (grace, absent) = (Duration::ZERO, BTreeMap::new());
         let next_transfer = Time::default();
         Self {
             enabled,
             me,
             targets,
-            grace,
-            absent,
+            grace: Duration::ZERO,
+            policy: RolePolicy::default(),
             next_transfer,
-            candidates: Candidates::default(),
+            backoff: TransferBackoff::default(),
+            seen: Observations::default(),
             round: 0,
             state,
             effects: VecDeque::new(),
@@ -101,6 +144,10 @@ impl Manager {
         self.grace = grace;
     }
 
+    pub fn set_policy(&mut self, policy: RolePolicy) {
+        self.policy = policy;
+    }
+
     /// Sets the numbers of voters and stand-bys, from the next check on.
     pub fn set_targets(&mut self, targets: Targets) {
         self.targets = targets;
@@ -108,12 +155,47 @@ impl Manager {
 
     /// Sets the servers that do not answer the leader's appends.
     pub fn set_unheard(&mut self, unheard: BTreeSet<NodeId>) {
-        self.candidates.set_unheard(unheard);
+        self.seen.candidates.set_unheard(unheard);
+    }
+
+    /// Sets the servers that do not store the leader's entries in time.
+    pub fn set_lagging(&mut self, lagging: BTreeSet<NodeId>) {
+        self.seen.lagging = lagging;
+    }
+
+    /// This leader adds a member.
+    pub fn handle_added(&mut self, id: NodeId) {
+        if self.state != State::Off {
+            self.seen.replacements.handle_added(id);
+        }
+    }
+
+    /// This member has said that it runs. It may still be loading its data.
+    pub fn handle_heard(&mut self, id: NodeId) {
+        self.seen.silences.handle_heard(id);
+    }
+
+    /// The members that are not ready without a vote, since a voter is down or may be.
+    pub fn replacements(&self) -> impl Iterator<Item = NodeId> {
+        self.seen.replacements.ids()
+    }
+
+    /// Whether [`Effect::Ask`] is also to request the voters' reports. No voter is better than a preferred leader.
+    #[must_use]
+    pub fn wants_reports(&self, now: Time) -> bool {
+        self.policy.lead < LeadPreference::Prefer && now >= self.seen.next_reports
+    }
+
+    /// Takes the voters' reports, before [`Self::handle_answers`] of the same round.
+    pub fn handle_reports(&mut self, round: u64, reports: BTreeMap<NodeId, VoterReport>) {
+        if self.awaits_answers(round) {
+            self.seen.reports = Some(reports);
+        }
     }
 
     /// This server has not caught up in time to become a voter.
     pub fn handle_promotion_failed(&mut self, id: NodeId) {
-        self.candidates.handle_failure(id, self.round);
+        self.seen.candidates.handle_failure(id, self.round);
     }
 
     /// Stops for good: this node is about to leave, and hands over its role itself.
@@ -134,8 +216,7 @@ impl Manager {
     /// manager.
     pub fn handle_leading(&mut self, leading: bool, now: Time) {
         self.effects.clear();
-        self.absent.clear();
-        self.candidates = Candidates::default();
+        self.seen = Observations::default();
         self.state = match &self.state {
             State::Off => return,
             State::Following | State::Waiting(_) | State::Asking(_) | State::Changing(_) if !leading => {
@@ -172,39 +253,91 @@ impl Manager {
     /// Takes the metadata of the current configuration's servers; `None` if the configuration has changed
     /// since the request. Results of an earlier round are ignored.
     pub fn handle_answers(&mut self, round: u64, servers: Option<&[NodeView]>, now: Time) {
-        if !matches!(self.state, State::Asking(_)) || round != self.round {
+        if !self.awaits_answers(round) {
             return;
         }
-        let changes = servers.map(|servers| {
-            let awaited = self.note_absences(servers, now);
-            plan(&self.candidates.screen(servers, round), &awaited, self.targets, self.me)
-        });
-        let changes = changes.unwrap_or_default();
-        let step = servers.filter(|_| changes.is_empty()).and_then(|servers| resignation(servers, self.me));
+        let reports = self.seen.reports.take();
+        let Some(servers) = servers else {
+            self.state = State::Waiting(now.after(PERIOD));
+            return;
+        };
+        let (awaited, screened) =
+            (self.note_absences(servers, now), self.seen.candidates.screen(servers, round));
+        self.seen
+            .replacements
+            .handle_check(servers, || plan(&screened, &BTreeSet::new(), self.targets, self.me));
+        self.observe(servers, reports.as_ref(), now);
+        let changes = plan(&screened, &awaited, self.targets, self.me);
+        let is_settled = changes.is_empty();
         self.state = State::Changing(changes.into());
-        match step {
-            Some(step @ Resignation::Demote(_)) => self.effects.push_back(Effect::Resign(step)),
-            Some(step @ Resignation::Transfer) if now >= self.next_transfer => {
-                self.next_transfer = now.after(TRANSFER_PAUSE);
-                self.effects.push_back(Effect::Resign(step));
-            }
-            Some(Resignation::Transfer) | None => self.handle_ended(now),
+        if is_settled && let Some(step) = self.resign(servers, now).or_else(|| self.forget(servers)) {
+            return self.effects.push_back(step);
         }
+        if is_settled && reports.is_some() {
+            let better = self.seen.placement.better_than(self.policy.lead, self.seen.observed);
+            self.effects.extend(self.backoff.choose(&better, now).map(Effect::MoveLead));
+        }
+        self.handle_ended(now);
+    }
+
+    fn awaits_answers(&self, round: u64) -> bool {
+        matches!(self.state, State::Asking(_)) && round == self.round
+    }
+
+    /// Notes who is silent, and who could lead.
+    fn observe(&mut self, servers: &[NodeView], reports: Option<&BTreeMap<NodeId, VoterReport>>, now: Time) {
+        let seen = &mut self.seen;
+        seen.observed = seen.observed.after(now.since(seen.last_check).min(OBSERVED_GAP_MAX));
+        seen.last_check = now;
+        let unheard = seen.candidates.unheard();
+        seen.silences.handle_check(servers, unheard, seen.observed);
+        if let Some(reports) = reports {
+            seen.placement.handle_reports(reports, self.me, seen.observed);
+            seen.next_reports = now.after(REPORTS_PERIOD);
+        }
+        let keeps_vote =
+            |it: &NodeView| it.role == Role::Voter && it.online.is_some_and(NodeMetadata::may_vote);
+        let replicates = |id| !unheard.contains(&id) && !seen.lagging.contains(&id);
+        seen.placement
+            .handle_check(|id| replicates(id) && servers.iter().any(|it| it.id == id && keeps_vote(it)));
+    }
+
+    fn resign(&mut self, servers: &[NodeView], now: Time) -> Option<Effect> {
+        let step = resignation(servers, self.me)?;
+        if step == Resignation::Transfer {
+            if now < self.next_transfer {
+                return None;
+            }
+            self.next_transfer = now.after(TRANSFER_PAUSE);
+        }
+        Some(Effect::Resign(step))
+    }
+
+    fn forget(&self, servers: &[NodeView]) -> Option<Effect> {
+        let Observations { silences, candidates, observed, .. } = &self.seen;
+        silences
+            .overdue(servers, candidates.unheard(), self.policy.forget_after?, *observed)
+            .map(Effect::Forget)
     }
 
     /// Returns the servers whose grace period runs.
     fn note_absences(&mut self, servers: &[NodeView], now: Time) -> BTreeSet<NodeId> {
-        let before = std::mem::take(&mut self.absent);
+        let before = std::mem::take(&mut self.seen.absent);
         for server in servers.iter().filter(|server| server.role != Role::Spare) {
             let since = before.get(&server.id).copied();
             if server.online.is_none() {
-                self.absent.insert(server.id, since.unwrap_or(now));
+                self.seen.absent.insert(server.id, since.unwrap_or(now));
                 self.effects.extend(since.is_none().then_some(Effect::Absent(server.id)));
             } else {
                 self.effects.extend(since.map(|_| Effect::Returned(server.id)));
             }
         }
-        self.absent.iter().filter(|(_, since)| now.since(**since) < self.grace).map(|(id, _)| *id).collect()
+        self.seen
+            .absent
+            .iter()
+            .filter(|(_, since)| now.since(**since) < self.grace)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// The change in progress has ended, with or without success.

@@ -3,16 +3,23 @@
 //!
 //! This module is pure. Its input is the list of servers with the metadata of those that responded; its
 //! output is changes of roles. [`plan()`] decides a round of changes. [`Manager`] decides when to check, with
-//! at most one change in progress. [`successor`] chooses the server that gets the vote in a handover.
+//! at most one change in progress. It also removes silent members, and moves leadership to a preferred voter.
+//! [`successors`] chooses the servers that get a vote in a handover.
 //! [`Readiness`] says whether a node does its part. Nothing here opens connections or changes a configuration.
 
 mod candidates;
+mod lead;
 mod manager;
+mod placement;
 mod plan;
 mod readiness;
+mod replacements;
+mod silences;
 
-pub use manager::{Effect, Manager};
-pub use plan::{Resignation, has_majority_without, plan, resignation, successor};
+pub use lead::{LeadPreference, LeadWish, OwnLead, TransferCause};
+pub use manager::{Effect, Manager, RolePolicy};
+pub use placement::VoterReport;
+pub use plan::{Resignation, has_majority_without, plan, resignation, successors};
 pub use readiness::{Listed, MemberRoles, Readiness, Replication};
 
 use crate::base::{NodeId, Role};

@@ -70,10 +70,23 @@ pub fn resignation(servers: &[NodeView], me: NodeId) -> Option<Resignation> {
     Some(if next.id == me { Resignation::Transfer } else { Resignation::Demote(next.id) })
 }
 
-/// The server that gets the vote of `me` when it leaves: the first in the order of promotion that responded
-/// and is no voter. `None` if there is none.
+/// The servers that become voters before `me` gives up its vote: one, and more while the voters that responded lack a
+/// majority. Others may be leaving at the same time, and choose the same successor.
 #[must_use]
-pub fn successor(servers: &[NodeView], me: NodeId) -> Option<NodeId> {
+pub fn successors(servers: &[NodeView], me: NodeId) -> Vec<NodeId> {
+    let mut others: Vec<NodeView> = servers.iter().filter(|server| server.id != me).copied().collect();
+    let mut chosen = Vec::new();
+    while (chosen.is_empty() || !has_majority(&others, |_| true))
+        && let Some(id) = successor(&others, me)
+    {
+        others.iter_mut().filter(|server| server.id == id).for_each(|server| server.role = Role::Voter);
+        chosen.push(id);
+    }
+    chosen
+}
+
+/// The first in the order of promotion that responded and is no voter, when `me` leaves.
+fn successor(servers: &[NodeView], me: NodeId) -> Option<NodeId> {
     let others: Vec<NodeView> = servers.iter().filter(|server| server.id != me).copied().collect();
     let domains = domains(&others, Role::Voter);
     let candidates = others.iter().filter(|server| is_candidate(server, Role::Voter));

@@ -16,6 +16,8 @@ pub struct Listed {
     pub members: MemberRoles,
     /// `None` if the leader does not tell them.
     pub targets: Option<Targets>,
+    /// The leader names this node as the replacement of a voter that is down, or may be.
+    pub is_replacement: bool,
 }
 
 /// How far the leader's entries have reached a node.
@@ -60,10 +62,11 @@ impl Readiness {
             }),
         });
         let role = members.iter().find(|(id, _)| *id == self.id).map(|(_, role)| *role);
-        let lacks = |role| {
-            let count = members.iter().filter(|(_, found)| *found == role).count();
-            targets.is_some_and(|targets| count < targets.of(role))
-        };
+        let count = |role| members.iter().filter(|(_, found)| *found == role).count();
+        let lacks = |role| targets.is_some_and(|targets| count(role) < targets.of(role));
+        let is_replacement = self.may_vote && listed.is_some_and(|it| it.is_replacement);
+        // Until the old voter is demoted, it raises the majority.
+        let has_surplus = targets.is_some_and(|targets| count(Role::Voter) > targets.of(Role::Voter));
         match role {
             None if members.is_empty() => Err(ProblemKind::NoCluster.into()),
             None => Err(ProblemKind::NotMember.into()),
@@ -73,6 +76,9 @@ impl Readiness {
             Some(Role::Voter | Role::StandBy) if !caught_up => Err(ProblemKind::NoLeader.into()),
             Some(Role::Spare) if !caught_up && listed.is_none() => Err(ProblemKind::NoLeader.into()),
             Some(Role::StandBy | Role::Spare) if self.may_vote && lacks(Role::Voter) => {
+                Err(ProblemKind::AwaitsRole.with(Role::Voter.name()))
+            }
+            Some(role) if is_replacement && (role != Role::Voter || has_surplus) => {
                 Err(ProblemKind::AwaitsRole.with(Role::Voter.name()))
             }
             Some(Role::Spare) if lacks(Role::StandBy) => {
@@ -124,8 +130,10 @@ mod tests {
             let node =
                 Readiness { id: NodeId(1), replication, members: members(own), targets, may_vote: true };
             assert_eq!(
-                node.check(listed.map(|it| Listed { members: members(it), targets }).as_ref())
-                    .map_err(|it| it.reason()),
+                node.check(
+                    listed.map(|it| Listed { members: members(it), targets, is_replacement: false }).as_ref()
+                )
+                .map_err(|it| it.reason()),
                 expected.map_err(str::to_owned),
                 "{replication:?} {own} {listed:?}"
             );
@@ -143,8 +151,30 @@ mod tests {
         };
         assert_eq!(node.check(None), Ok(()));
         let node = Readiness { replication: Behind, ..node };
-        let listed = Listed { members: members("v"), targets: None };
+        let listed = Listed { members: members("v"), targets: None, is_replacement: false };
         assert_eq!(node.check(Some(&listed)), Err(ProblemKind::NotMember.into()));
+    }
+
+    #[test]
+    fn a_replacement_is_ready_once_the_old_voter_has_lost_its_vote() {
+        let targets = Some(Targets { voters: 3, standbys: 1 });
+        for (roles, may_vote, ready) in [
+            ("svvv", true, false),
+            ("pvvvs", true, false),
+            ("vvvv", true, false),
+            ("vvvp", true, true),
+            ("svvv", false, true),
+        ] {
+            let listed = Listed { members: members(roles), targets, is_replacement: true };
+            let node = Readiness {
+                id: NodeId(1),
+                replication: CaughtUp,
+                members: members(roles),
+                targets,
+                may_vote,
+            };
+            assert_eq!(node.check(Some(&listed)).is_ok(), ready, "{roles}");
+        }
     }
 
     #[test]
@@ -154,7 +184,7 @@ mod tests {
             [(5, voters(3), true), (5, None, true), (5, voters(5), false), (3, voters(5), false)]
         {
             let members = members("svvv");
-            let listed = Listed { members: members.clone(), targets: leaders };
+            let listed = Listed { members: members.clone(), targets: leaders, is_replacement: false };
             let node = Readiness {
                 id: NodeId(1),
                 replication: CaughtUp,

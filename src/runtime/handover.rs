@@ -1,10 +1,13 @@
 //! Handover of a node before it stops: the event loop transfers leadership, then the new leader gives the
 //! vote to another server, unless the node is expected back. All calls may block.
+//!
+//! A node with a grace period first announces its stop, so that others that stop at the same time do not count on it.
+//! Programs without one may go on after a handover, as with the C library.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::cluster::client::{AskError, Budget, Client, Member};
 use super::cluster::describe::{ANSWER_TIMEOUT, DescribeClient, Known};
@@ -21,6 +24,12 @@ const LOOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a retry: some requests fail for a moment after each leader change.
 const RETRY: Duration = Duration::from_millis(20);
 
+/// How long the choice of the next leader waits for a silent voter.
+const STAYING_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a follower waits for a leader that is stopping too. That one may be handing over to it.
+const LEADER_CHANGE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Error codes that pass: another change is in progress, or there is no leader for a moment.
 const PASSING: [u64; 3] = [5, 10250, 10506];
 
@@ -32,8 +41,8 @@ pub struct Handover {
     pub id: NodeId,
     /// A healthy cluster elects a new leader within this time.
     pub election_timeout: Duration,
-    /// The node is expected back, and keeps its vote if the other voters have a majority without it.
-    pub keeps_vote: bool,
+    /// If above zero, the node is expected back, and keeps its vote if the other voters have a majority without it.
+    pub role_grace: Option<Duration>,
 }
 
 impl Handover {
@@ -43,38 +52,47 @@ impl Handover {
     /// # Errors
     /// No other node can take over leadership, or none the vote.
     pub fn hand_over(&self) -> Result<(), String> {
-        let budget = self.describe.budget(self.election_timeout);
-        // Metadata of the other nodes, requested while leadership moves.
-        let mut answers = None;
+        // Metadata of the other nodes, requested while leadership moves, and the time limits from then on.
+        let mut asked = None;
         let (configuration, leader) = loop {
-            let steps = self.begin();
+            let staying = self.announce_stop().ok_or("another node that stays expected, none answers")?;
+            let steps =
+                self.request(|sender| Message::Handover(sender, staying.iter().map(|it| it.id).collect()));
             let configuration = match steps.recv_timeout(LOOP_TIMEOUT) {
                 Ok(HandoverStep::Begun(configuration)) => configuration,
                 Ok(_) => return Err("another voter to take over expected, found none".to_owned()),
                 Err(_) => return Err("the node does not answer".to_owned()),
             };
-            answers.get_or_insert_with(|| self.ask(&configuration));
+            let limits = [self.election_timeout, LEADER_CHANGE_TIMEOUT];
+            let (_, [budget, change]) = asked
+                .get_or_insert_with(|| (self.ask(&configuration), limits.map(|it| self.describe.budget(it))));
+            let stays = |leader: &str| staying.is_empty() || staying.iter().any(|it| it.address == leader);
             match steps.recv_timeout(self.election_timeout.saturating_add(LOOP_TIMEOUT)) {
+                Ok(HandoverStep::Ended { leader: Some(leader) })
+                    if !stays(&leader) && change.left().is_some() =>
+                {
+                    std::thread::park_timeout(RETRY);
+                }
                 Ok(HandoverStep::Ended { leader: Some(leader) }) => break (configuration, leader),
                 Ok(_) if budget.left().is_some_and(|left| left > RETRY) => std::thread::park_timeout(RETRY),
                 Ok(_) => return Err("another leader expected, none is known".to_owned()),
                 Err(_) => return Err("the node does not answer".to_owned()),
             }
         };
-        let mut answers = answers.unwrap_or_default();
+        let mut answers = asked.map(|(answers, _)| answers).unwrap_or_default();
         let led = self.as_led(&leader).unwrap_or_else(|| configuration.clone());
         let mut unknown = led.clone();
         unknown.servers.retain(|server| configuration.get(server.id).is_none());
         answers.extend(self.ask(&unknown));
         let servers = view(&led, &answers);
-        if self.keeps_vote && roles::has_majority_without(&servers, self.id) {
+        if self.role_grace.is_some_and(|it| !it.is_zero()) && roles::has_majority_without(&servers, self.id) {
             return Ok(());
         }
-        let successor = roles::successor(&servers, self.id);
-        let successor = successor.ok_or("a server to take the vote expected, none answers")?;
+        let successors = roles::successors(&servers, self.id);
+        let successor = successors.first().ok_or("a server to take the vote expected, none answers")?;
         let others = led.servers.iter().filter(|server| server.id != self.id);
         let others: Vec<Vec<u8>> = others.map(|server| server.address.clone().into_bytes()).collect();
-        match pass_vote(&self.describe, leader, &others, (successor, self.id)) {
+        match pass_vote(&self.describe, leader, &others, (&successors, self.id)) {
             Ok(()) => log::info!("node {successor} votes in place of node {}", self.id),
             // As in C, this is no failure: leadership has moved, and the cluster can vote.
             Err(text) => log::warn!("the vote was not handed to node {successor}: {text}"),
@@ -82,9 +100,25 @@ impl Handover {
         Ok(())
     }
 
-    fn begin(&self) -> Receiver<HandoverStep> {
+    /// Makes this node look down, if it has a grace period. If it votes, returns the voters that are up after that.
+    /// `None` if the whole cluster stops: a transfer would only wait for its timeout.
+    fn announce_stop(&self) -> Option<Vec<Server>> {
+        let step = self.role_grace.map(|_| self.request(Message::AnnounceStop).recv_timeout(LOOP_TIMEOUT));
+        let Some(Ok(HandoverStep::Begun(members))) = step else { return Some(Vec::new()) };
+        let votes = members.voters().any(|it| it.id == self.id);
+        let mut voters: Vec<Server> =
+            members.voters().filter(|it| votes && it.id != self.id).cloned().collect();
+        let answers = self.describe.ask(&voters, STAYING_TIMEOUT);
+        if answers.is_empty() && !voters.is_empty() && self.ask(&members).is_empty() {
+            return None;
+        }
+        voters.retain(|it| answers.contains_key(&it.id));
+        Some(voters)
+    }
+
+    fn request(&self, message: impl FnOnce(Sender<HandoverStep>) -> Message) -> Receiver<HandoverStep> {
         let (sender, steps) = bounded(2);
-        self.handle.mailbox.post(Message::Handover(sender));
+        self.handle.mailbox.post(message(sender));
         steps
     }
 
@@ -111,17 +145,17 @@ impl Handover {
     }
 }
 
-/// Asks the leader to make `successor` a voter and `leaving` a spare. If the leader is lost, `others` say who
+/// Asks the leader to make `successors` voters and `leaving` a spare. If the leader is lost, `others` say who
 /// leads.
 fn pass_vote(
     describe: &DescribeClient,
     mut leader: String,
     others: &[Vec<u8>],
-    (successor, handovers): (NodeId, NodeId),
+    (successors, leaving): (&[NodeId], NodeId),
 ) -> Result<(), String> {
     let budget = describe.budget(ANSWER_TIMEOUT);
     let mut client = None;
-    for (id, role) in [(successor, Role::Voter), (handovers, Role::Spare)] {
+    for (id, role) in successors.iter().map(|id| (*id, Role::Voter)).chain([(leaving, Role::Spare)]) {
         while let Err(error) = assign(describe, &mut client, &leader, (id, role), &budget) {
             let passes = match &error {
                 // The server has that role already: an earlier request took effect although it failed, or the
@@ -211,7 +245,7 @@ mod tests {
             peers[at].connect(address).map_err(|_| 16)
         });
         let describe = DescribeClient::new(connector);
-        let result = pass_vote(&describe, "a".to_owned(), &[b"b".to_vec()], (NodeId(2), NodeId(1)));
+        let result = pass_vote(&describe, "a".to_owned(), &[b"b".to_vec()], (&[NodeId(2)], NodeId(1)));
         (result, asked.map(|asked| asked.lock().unwrap().clone()))
     }
 

@@ -82,7 +82,7 @@ pub struct RunningNode {
     registration: Mutex<Option<Box<Registration>>>,
     describe: DescribeClient,
     election_timeout: Duration,
-    keeps_vote: bool,
+    role_grace: Option<Duration>,
     /// The log writer, the thread that prepares segments, and that of the page file. The latter two end when all
     /// their senders are dropped.
     disk: Mutex<Vec<JoinHandle<()>>>,
@@ -147,7 +147,7 @@ impl RunningNode {
         if options.role_management {
             let targets = Targets { voters: options.target_voters, standbys: options.target_standbys };
             core.enable_role_management(targets, clock.now());
-            core.set_role_grace(options.settings.role_grace);
+            core.set_role_grace(options.settings.role_grace.unwrap_or_default());
         }
         let writer_config = WriterConfig { block_size: options.block_size, ..WriterConfig::default() };
         let writer = DirectoryWriter::new(directory.metered(&meters.log), writer_state, writer_config);
@@ -227,7 +227,7 @@ impl RunningNode {
             access: Box::new(access.published()),
             describe,
             election_timeout: options.election_timeout,
-            keeps_vote: !options.settings.role_grace.is_zero(),
+            role_grace: options.settings.role_grace,
             source,
             registration: Mutex::new(metrics),
             disk: Mutex::new(disk_threads.into_handles()),
@@ -315,8 +315,8 @@ impl RunningNode {
     /// No other node can take over leadership, or none the vote.
     pub fn hand_over(&self) -> Result<(), String> {
         let (handle, describe) = (self.handle.clone(), self.describe.clone());
-        let (id, election_timeout, keeps_vote) = (self.source.id, self.election_timeout, self.keeps_vote);
-        let handovers = Handover { handle, describe, id, election_timeout, keeps_vote };
+        let (id, election_timeout, role_grace) = (self.source.id, self.election_timeout, self.role_grace);
+        let handovers = Handover { handle, describe, id, election_timeout, role_grace };
         let (report, result) = bounded(1);
         // The program's connect function is never called on a thread of the program.
         // The receiver below waits for the result, so sending it cannot fail.

@@ -17,6 +17,7 @@ use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::node::snapshots::retention::KeepLog;
 use crate::pages::MemoryBudget;
+use crate::roles::{LeadPreference, RolePolicy};
 use crate::sqlite::threads;
 
 /// Where the pages of databases are.
@@ -73,8 +74,8 @@ pub struct Settings {
     pub local_access: bool,
     /// Time between two refreshes of a managed server's list of servers.
     pub server_refresh: Duration,
-    /// How long an absent node keeps its role although another could take it.
-    pub role_grace: Duration,
+    /// How long an absent node keeps its role although another could take it. `dqlite-node` always sets it.
+    pub role_grace: Option<Duration>,
     /// Whether all clients get NULL as NULL in columns of dates and booleans.
     pub exact_nulls: bool,
     /// The failure domain, unless the program sets one.
@@ -113,6 +114,11 @@ impl Settings {
                     time: Duration::from_secs(set.number(&table::KEEP_LOG_FOR)),
                 },
                 never_votes: set.is_on(&table::NEVER_VOTE),
+                roles: RolePolicy {
+                    forget_after: Some(Duration::from_secs(set.number(&table::FORGET_AFTER)))
+                        .filter(|it| !it.is_zero()),
+                    lead: set.text(&table::LEAD).and_then(LeadPreference::parse).unwrap_or_default(),
+                },
             },
             sqlite_threads: set
                 .text(&table::SQLITE_THREADS)
@@ -132,7 +138,7 @@ impl Settings {
             metrics: set.text(&table::METRICS).filter(|address| !address.is_empty()).map(str::to_owned),
             local_access: set.is_on(&table::LOCAL_ACCESS),
             server_refresh: set.duration(&table::SERVER_REFRESH_MS),
-            role_grace: set.duration(&table::ROLE_GRACE_MS),
+            role_grace: set.given(&table::ROLE_GRACE_MS).map(Duration::from_millis),
             exact_nulls: set.is_on(&table::EXACT_NULLS),
             failure_domain: set.number(&table::FAILURE_DOMAIN),
         }

@@ -172,9 +172,12 @@ impl Client {
     }
 
     fn welcome(&mut self, id: u64) -> Next {
-        self.extensions = id == extension::ASK;
+        let had_extensions = std::mem::replace(&mut self.extensions, id == extension::ASK);
         if self.extensions {
             return Next::Answer(extension::encode_welcome());
+        }
+        if had_extensions && id != 0 && self.rights.access() == super::Access::Full {
+            return Next::Ask(RequestKind::Other, SessionEvent::MemberRuns { id: NodeId(id) });
         }
         Next::Answer(Response::Welcome { heartbeat_timeout_ms: HEARTBEAT_TIMEOUT_MS }.encode())
     }

@@ -57,6 +57,8 @@ pub enum SessionEvent {
     Activity { flags: u64 },
     /// Stop the statement and the transaction of a connection: [`Reply::Message`].
     Cancel { id: u64 },
+    /// The client is the member with this ID, and runs: [`Reply::Message`] with a welcome.
+    MemberRuns { id: NodeId },
     /// Set the weight: [`Reply::Empty`].
     Weight { weight: u64 },
     /// Keep these dates for reports and metrics: [`Reply::Empty`].

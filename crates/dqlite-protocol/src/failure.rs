@@ -55,6 +55,8 @@ table! {
     CLUSTER_FORMAT = PARSE "unrecognized cluster format";
     /// The format field of describe.
     DESCRIBE_FORMAT = 15 "bad format version";
+    /// The answer to describe while the node hands over.
+    STOPPING = 1 "the node is stopping";
     /// The transfer did not end in time.
     TRANSFER_FAILED = 1 "leadership transfer failed";
     /// The disk is full.

@@ -47,6 +47,10 @@ pub mod item {
     pub const IN_CONTACT: Item<Vec<u64>> = Item::new("in_contact");
     pub const TARGET_VOTERS: Item<i32> = Item::new("target_voters");
     pub const TARGET_STANDBYS: Item<i32> = Item::new("target_standbys");
+    pub const REPLACEMENTS: Item<Vec<u64>> = Item::new("replacements");
+    pub const LEAD: Item<String> = Item::new("lead");
+    pub const DECLINES_LEAD: Item<bool> = Item::new("declines_lead");
+    pub const CHOSEN_LEADER: Item<u64> = Item::new("chosen_leader");
     pub const CLUSTER: Item<String> = Item::new("cluster");
     pub const CLUSTER_ORIGIN: Item<String> = Item::new("cluster_origin");
     pub const CERTIFICATE_EXPIRES: Item<u64> = Item::new("certificate_expires");

@@ -99,6 +99,14 @@ table! {
     NEVER_VOTE = switch().variable("LIBDQLITE_NEVER_VOTE").option("never-vote", "BOOL", Release4,
         "Keep this node a stand-by or a spare, as for a remote site or a weak machine. The cluster needs enough \
          other nodes for its --voters");
+    /// The least value is two of the periods at which a member that cannot be reached tells the leader that it runs.
+    FORGET_AFTER = zero_or(10, 365 * DAY_MS / 1000).unit(Unit::Seconds)
+        .variable("LIBDQLITE_FORGET_AFTER").option("forget-after", "DURATION", Release5,
+        "Remove members that have been silent for this long, such as 1h, once they have no vote; 0, the default, \
+         removes none. A removed node needs an empty directory to join again. Set it on all nodes");
+    LEAD = words(&["any", "prefer", "avoid"]).variable("LIBDQLITE_LEAD").option("lead", "CHOICE", Release5,
+        "Whether this node should be the leader; any by default. A leader hands over to a voter with a better \
+         value once that has been healthy for a minute. Elections are not affected");
     EXACT_NULLS = switch().variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
         "Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C \
          library does. Set it on all nodes");

@@ -24,6 +24,9 @@ const KEPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for the search through the servers to join. The known members are not asked meanwhile.
 const FALLBACK_BUDGET: Duration = Duration::from_secs(2);
 
+/// Time between two refreshes while the server's readiness depends on the next one.
+const REPLACEMENT_PERIOD: Duration = Duration::from_millis(500);
+
 /// Time limit for a new role. The server gets all data meanwhile.
 const PROMOTION_BUDGET: Duration = Duration::from_secs(60);
 
@@ -143,15 +146,20 @@ impl Cluster {
             .ok()
     }
 
-    /// Returns whether the leader says that it manages roles. There is a client only if the last attempt has reached it.
-    fn publish(&mut self) -> bool {
+    /// Shares the leader's answers with the health checks. There is a client only if the last attempt has reached it.
+    fn publish(&mut self, own: NodeId) -> LeaderSays {
         let budget = self.describe.budget(BUDGET);
-        let targets = self.client.as_mut().and_then(|client| client.targets(&budget).ok());
+        let report = self.client.as_mut().and_then(|client| client.node_report(&budget).ok());
         // A late answer would be taken for that of the next request.
-        self.client.take_if(|_| targets.is_none());
+        self.client.take_if(|_| report.is_none());
         let members = self.members.iter().map(|it| (it.id, it.role)).collect();
-        self.shared.set(targets.map(|targets| (members, targets)));
-        targets.flatten().is_some()
+        let Some(listed) = self.shared.set(own, report.map(|report| (members, report))) else {
+            return LeaderSays::default();
+        };
+        let manages_roles = listed.targets.is_some();
+        // A spare behind a one-way link gives no other sign that it runs.
+        self.client.take_if(|client| manages_roles && client.announce(own, &budget).is_err());
+        LeaderSays { manages_roles, is_replacement: listed.is_replacement }
     }
 
     /// Writes the list of servers to its file, unless it is there.
@@ -206,6 +214,13 @@ impl Cluster {
     }
 }
 
+/// What the leader's report means for the next steps of the refresh.
+#[derive(Default)]
+struct LeaderSays {
+    manages_roles: bool,
+    is_replacement: bool,
+}
+
 /// Wanted numbers of voters and stand-bys.
 #[derive(Clone, Copy, Debug)]
 pub struct RoleTargets {
@@ -255,11 +270,12 @@ impl Refresh {
         let thread = threads::start("dqlite-refresh", move || {
             let (mut missed, mut wanted) = (0, targets);
             loop {
-                let is_managed = cluster.publish();
-                match wanted.map(|targets| cluster.claim_role(own, targets, is_managed)) {
+                let leader = cluster.publish(own);
+                match wanted.map(|targets| cluster.claim_role(own, targets, leader.manages_roles)) {
                     Some(Err(text)) => log::info!("server {own} waits for a role: {text}"),
                     Some(Ok(())) | None => wanted = None,
                 }
+                let period = if leader.is_replacement { period.min(REPLACEMENT_PERIOD) } else { period };
                 if woken.recv_timeout(period) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }

@@ -33,6 +33,8 @@ pub(in crate::node) enum PlannedTransfer {
     /// The leader is to get this role without a vote, or to be removed.
     Resignation(ConnectionId, Option<Role>),
     Handover,
+    /// Role management has found this better leader.
+    Preferred(NodeId),
 }
 
 impl PlannedTransfer {
@@ -48,13 +50,13 @@ impl PlannedTransfer {
         }
     }
 
-    /// The client and its request; `None` for a handover.
+    /// The client and its request; `None` if no client has asked.
     pub fn request(self, own: NodeId) -> Option<(ConnectionId, SessionEvent)> {
         match self {
             Self::Client(conn, id) => Some((conn, SessionEvent::Transfer { id })),
             Self::Resignation(conn, Some(role)) => Some((conn, SessionEvent::Assign { id: own, role })),
             Self::Resignation(conn, None) => Some((conn, SessionEvent::Remove { id: own })),
-            Self::Handover => None,
+            Self::Handover | Self::Preferred(_) => None,
         }
     }
 }
@@ -126,7 +128,11 @@ impl Drain {
             return false;
         }
         match self {
-            Self::Waiting { requests, .. } => requests.push(request),
+            // A preference gives way to any other reason for a transfer.
+            Self::Waiting { requests, .. } => {
+                requests.push(request);
+                requests.retain(|it| !matches!(it, PlannedTransfer::Preferred(_)));
+            }
             Self::None if node.replica.is_ready() => {
                 let until = node.now.after(DRAIN_MAX);
                 *self = match programs_busy_until(until, true, clients, node) {

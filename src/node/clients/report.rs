@@ -11,7 +11,7 @@ use crate::consensus::Consensus;
 use crate::engine::Databases;
 use crate::node::config::{CoreConfig, PagesAccess};
 use crate::node::stats::NodeStats;
-use crate::roles::Targets;
+use crate::roles::{LeadWish, Targets};
 use crate::session::{Access, Reply, Session};
 
 /// What only the file system knows; `None` where it does not tell.
@@ -35,6 +35,8 @@ pub(in crate::node) struct NodeReport<'a> {
     /// The size of the next snapshot before compression.
     pub snapshot_bytes: u64,
     pub targets: Option<Targets>,
+    pub replacements: Vec<u64>,
+    pub lead: LeadWish,
     pub identity: Option<&'a ClusterIdentity>,
     pub space: DirectorySpace,
     pub archive: Vec<(String, String)>,
@@ -116,6 +118,10 @@ impl NodeReport<'_> {
             report.add(item::TARGET_VOTERS, voters);
             report.add(item::TARGET_STANDBYS, standbys);
         }
+        report.add(item::REPLACEMENTS, Some(self.replacements.clone()).filter(|ids| !ids.is_empty()));
+        report.add(item::LEAD, self.lead.preference.name().to_owned());
+        report.add(item::DECLINES_LEAD, self.lead.declines.then_some(true));
+        report.add(item::CHOSEN_LEADER, self.lead.chosen_leader.map(|id| id.0));
         if let Some(own) = self.identity {
             report.add(item::CLUSTER, own.id.to_string());
             report.add(item::CLUSTER_ORIGIN, own.origin.name().to_owned());

@@ -84,6 +84,7 @@ impl Clients {
             }
             SessionEvent::Describe { .. }
             | SessionEvent::Weight { .. }
+            | SessionEvent::MemberRuns { .. }
             | SessionEvent::Add { .. }
             | SessionEvent::Assign { .. }
             | SessionEvent::Remove { .. }

@@ -2,6 +2,7 @@
 //!
 //! After a `handle_*` that ends changes, call [`Membership::poll_ended`] until it returns `None`.
 
+mod departure;
 mod roles;
 
 use std::collections::VecDeque;
@@ -15,7 +16,8 @@ use crate::engine::ConnectionId;
 use crate::node::config::CoreConfig;
 use crate::node::effect::{Effect, HandoverStep, Outbox};
 use crate::node::replica::DataReplica;
-use crate::roles::{Manager, NodeMetadata, Targets};
+use crate::roles::{Manager, NodeMetadata, OwnLead, Targets, TransferCause};
+use departure::Departure;
 
 /// See the module's description.
 pub(in crate::node) struct Membership {
@@ -31,6 +33,12 @@ pub(in crate::node) struct Membership {
     asked: Configuration,
     /// What this node tells a leader's role management.
     metadata: NodeMetadata,
+    lead: OwnLead,
+    /// The cause of the transfer in progress, if it was requested here. Other parts of the node transfer only after a fault.
+    transfer_cause: Option<TransferCause>,
+    /// The voter to which role management wants a transfer, until that is planned.
+    better_leader: Option<NodeId>,
+    departure: Departure,
 }
 
 /// The requester of a cluster change.
@@ -38,6 +46,8 @@ pub(in crate::node) struct Membership {
 pub(in crate::node) enum ChangeRequester {
     Client(ConnectionId),
     Roles,
+    /// The leader preference, which does not wait for the outcome.
+    Placement,
     /// The program, which requested a handover.
     Handover,
 }
@@ -68,6 +78,10 @@ impl Membership {
             queued: VecDeque::new(),
             manager: Manager::new(false, config.id(), Targets { voters: 0, standbys: 0 }),
             asked: Configuration::default(),
+            lead: OwnLead::new(config.settings.roles.lead),
+            transfer_cause: None,
+            better_leader: None,
+            departure: Departure::default(),
             metadata: NodeMetadata {
                 failure_domain: config.failure_domain,
                 weight: if config.settings.never_votes { NodeMetadata::NEVER_VOTES } else { 0 },
@@ -92,6 +106,9 @@ impl Membership {
             Started::Promotion => Pending::Promotion(id),
         };
         self.pending.push((requester, pending));
+        if matches!(change, Change::Add { .. }) {
+            self.manager.handle_added(id);
+        }
         Ok(())
     }
 
@@ -103,7 +120,22 @@ impl Membership {
         consensus: &mut Consensus,
     ) -> Result<(), ChangeError> {
         self.pending.push((requester, Pending::Transfer(consensus.transfer(id)?)));
+        self.transfer_cause = match requester {
+            ChangeRequester::Client(_) if id == NodeId(0) => Some(TransferCause::AnyOther),
+            ChangeRequester::Client(_) => Some(TransferCause::Named),
+            ChangeRequester::Roles | ChangeRequester::Placement | ChangeRequester::Handover => {
+                self.transfer_cause.or(Some(TransferCause::Routine))
+            }
+        };
         Ok(())
+    }
+
+    pub fn departure_mut(&mut self) -> &mut Departure {
+        &mut self.departure
+    }
+
+    pub fn is_stopping(&self, now: Time) -> bool {
+        self.departure.is_announced(now)
     }
 
     /// Begins the handover that the program has requested, if another voter can take over.
@@ -115,13 +147,19 @@ impl Membership {
         } else if !replica.is_leading() {
             outbox.push(Effect::Handover(HandoverStep::Begun(members)));
             self.handover_end(consensus)
-        } else if let Err(refusal) = self.transfer(ChangeRequester::Handover, NodeId(0), consensus) {
+        } else if let Err(refusal) = self.transfer_for_handover(consensus) {
             log::warn!("leadership was not transferred: {}", refusal.text());
             HandoverStep::Impossible
         } else {
             HandoverStep::Begun(members)
         };
         outbox.push(Effect::Handover(step));
+    }
+
+    fn transfer_for_handover(&mut self, consensus: &mut Consensus) -> Result<(), ChangeError> {
+        self.transfer(ChangeRequester::Handover, self.departure.next_leader(consensus), consensus)
+            // A transfer to another voter may have begun.
+            .or_else(|_| self.transfer(ChangeRequester::Handover, NodeId(0), consensus))
     }
 
     fn handover_end(&self, consensus: &Consensus) -> HandoverStep {
@@ -157,6 +195,7 @@ impl Membership {
             match self.ended.pop_front()? {
                 (ChangeRequester::Client(conn), outcome) => return Some((conn, outcome)),
                 (ChangeRequester::Roles, _) => self.manager.handle_ended(now),
+                (ChangeRequester::Placement, _) => {}
                 (ChangeRequester::Handover, _) => outbox.push(Effect::Handover(self.handover_end(consensus))),
             }
         }
@@ -176,7 +215,17 @@ impl Membership {
         }
     }
 
-    pub fn handle_transfer_ended(&mut self, target: NodeId, given_up: bool) {
+    pub fn handle_transfer_ended(
+        &mut self,
+        target: NodeId,
+        given_up: bool,
+        consensus: &Consensus,
+        now: Time,
+    ) {
+        let cause = self.transfer_cause.take().unwrap_or(TransferCause::Fault);
+        if given_up {
+            self.lead.handle_transferred(cause, (target, consensus.term()), now);
+        }
         let outcome = if given_up { Ok(()) } else { Err(failure::TRANSFER_FAILED) };
         self.end(|pending| pending == Pending::Transfer(target), &outcome);
     }

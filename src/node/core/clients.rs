@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::base::{Entry, Event, Index, PageNo, Term, Time, Unread};
-use crate::codec::client::Failure;
+use crate::codec::client::{Failure, HEARTBEAT_TIMEOUT_MS, Response, failure};
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 use crate::engine::{ConnectionId, DatabaseId, QueueEffect};
@@ -216,6 +216,14 @@ impl Core {
     /// Routes a request that the clients cannot answer by themselves.
     fn handle_node_request(&mut self, conn: ConnectionId, request: SessionEvent, now: Time) {
         match request {
+            SessionEvent::MemberRuns { id } => {
+                self.membership.roles_mut().handle_heard(id);
+                let welcome = Response::Welcome { heartbeat_timeout_ms: HEARTBEAT_TIMEOUT_MS };
+                self.reply(conn, Reply::Message(welcome.encode()), now);
+            }
+            SessionEvent::Describe { .. } if self.membership.is_stopping(now) => {
+                self.reply(conn, Reply::Failure(failure::STOPPING), now);
+            }
             // Role managers take a member that answers for a working one.
             SessionEvent::Describe { .. } if self.unavailable().is_some() => {
                 self.reply(conn, Reply::Failure(Failure::new(1, "this node is unavailable")), now);

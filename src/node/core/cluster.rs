@@ -15,10 +15,10 @@ use crate::node::clients::drain::{DrainStep, PlannedTransfer};
 use crate::node::cluster::admission::{ClusterFiles, IdentityEvent};
 use crate::node::cluster::membership::ChangeRequester;
 use crate::node::cluster::peers::{Peers, Received};
-use crate::node::effect::{Effect, Outbox};
+use crate::node::effect::{Effect, HandoverStep, Outbox};
 use crate::node::last_writes::LastWrites;
 use crate::node::status::NodeStatus;
-use crate::roles::{Manager, NodeMetadata, Targets};
+use crate::roles::{Manager, NodeMetadata, Targets, VoterReport};
 use crate::session::{Reply, SessionEvent};
 
 impl Core {
@@ -81,6 +81,7 @@ impl Core {
     /// From now on this node chooses the roles of all nodes whenever it leads.
     pub fn enable_role_management(&mut self, targets: Targets, now: Time) {
         *self.membership.roles_mut() = Manager::new(true, self.config.id(), targets);
+        self.membership.roles_mut().set_policy(self.config.settings.roles);
         self.membership.roles_mut().handle_leading(self.replica.is_ready(), now);
     }
 
@@ -98,6 +99,22 @@ impl Core {
     pub fn handle_described(&mut self, round: u64, answers: &BTreeMap<NodeId, NodeMetadata>, now: Time) {
         self.membership.handle_described(round, answers, &self.consensus, now);
         self.run_until_idle(now);
+    }
+
+    /// The voters' reports, before [`Self::handle_described`] of the same round.
+    pub fn handle_voter_reports(&mut self, round: u64, reports: BTreeMap<NodeId, VoterReport>) {
+        self.membership.roles_mut().handle_reports(round, reports);
+    }
+
+    /// The node is about to stop, and looks down to those that assign roles. Returns the first step of its handover.
+    pub fn announce_stop(&mut self, now: Time) -> HandoverStep {
+        self.membership.departure_mut().announce(now);
+        HandoverStep::Begun(self.consensus.configuration().clone())
+    }
+
+    /// Names the voters to which a handover gives leadership, if possible.
+    pub fn set_staying_voters(&mut self, voters: Vec<NodeId>) {
+        self.membership.departure_mut().set_staying(voters);
     }
 
     /// Starts a handover. Role management on this node ends; leadership goes to the voter with the longest log.
@@ -248,6 +265,17 @@ impl Core {
         }
     }
 
+    /// Plans the transfer that role management wants. Returns whether there was one.
+    pub(super) fn move_lead(&mut self, now: Time) -> bool {
+        let Some(transfer) = self.membership.take_better_leader().map(PlannedTransfer::Preferred) else {
+            return false;
+        };
+        if !self.defers_transfer(transfer, now) {
+            self.begin_transfer(transfer, now);
+        }
+        true
+    }
+
     fn defers_transfer(&mut self, transfer: PlannedTransfer, now: Time) -> bool {
         self.with_clients(now, |clients, node| clients.defers_transfer(transfer, node))
     }
@@ -267,6 +295,9 @@ impl Core {
 
     fn begin_transfer(&mut self, transfer: PlannedTransfer, now: Time) {
         self.consensus.note_time(now);
+        if let PlannedTransfer::Preferred(id) = transfer {
+            return self.membership.move_lead(id, &mut self.consensus);
+        }
         match transfer.request(self.config.id()) {
             None => self.handle_handover(now),
             Some((conn, _)) if self.clients.session(conn).is_none() => {}

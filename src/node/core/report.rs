@@ -310,6 +310,8 @@ impl Core {
             databases: &self.databases,
             snapshot_bytes: self.next_snapshot_bytes(),
             targets: self.membership.targets(),
+            replacements: self.membership.replacements().map(|id| id.0).collect(),
+            lead: self.membership.lead_wish(&self.consensus, now),
             identity: self.cluster_identity(),
             space,
             archive: self.clients.told().archive_items(now),

@@ -212,7 +212,7 @@ impl World {
                     self.core.handle_sql_closed(conn, self.now);
                 }
                 Effect::Snapshot(job) => self.snapshots.push(job.meta.index),
-                Effect::Describe { round, servers } => {
+                Effect::Describe { round, servers, .. } => {
                     self.to_describe.push((round, servers.iter().map(|server| server.id).collect()));
                 }
                 Effect::Verify { .. }

@@ -1,4 +1,5 @@
-use super::super::NodeMetadata;
+mod simulation;
+
 use super::*;
 use crate::base::Role;
 

@@ -177,6 +177,18 @@ fn the_vote_goes_to_whoever_would_be_promoted_first() {
 }
 
 #[test]
+fn a_voter_that_leaves_promotes_as_many_as_a_majority_needs() {
+    for (cluster, expected) in [
+        ("1v 2v 3v", &[][..]),
+        ("1v 2v 3v 4s 5s", &[4]),
+        ("1v 2v! 3v 4s 5s", &[4]),
+        ("1v 2v! 3v! 4s 5s 6s 7s", &[4, 5, 6]),
+    ] {
+        assert_eq!(Vec::from_iter(successors(&servers(cluster), NodeId(1)).iter().map(|id| id.0)), expected);
+    }
+}
+
+#[test]
 fn a_voter_may_leave_with_its_vote_while_the_others_have_a_majority() {
     for (cluster, may) in
         [("1v 2v 3v", true), ("1v 2v", false), ("1v 2v 3v! 4s", false), ("1v 2v 3v 4v 5v!", true)]

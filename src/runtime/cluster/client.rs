@@ -11,13 +11,14 @@ pub use dqlite_cluster::Member;
 use rustix::io::Errno;
 
 use crate::base::{NodeId, Part, Role, Time};
-use crate::codec::client::request::VERIFY;
+use crate::codec::client::report::Report;
+use crate::codec::client::request::{REPORT, VERIFY};
 use crate::codec::client::verify::{self, TaskState, VerifyRequest, VerifyResponse};
 use crate::codec::client::{
     Context, Format, Frame, FrameReader, PROTOCOL_VERSION, Request, Response, extension,
 };
 use crate::codec::identity::{self, ClusterIdentity};
-use crate::roles::{NodeMetadata, Targets};
+use crate::roles::NodeMetadata;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::clock::Clock;
@@ -179,15 +180,27 @@ impl Client {
         self.report(budget, identity::of_report)
     }
 
-    /// The numbers of voters and stand-bys that the node aims at; `None` if it does not tell.
+    /// The node's report, which is empty for the C library.
     ///
     /// # Errors
     /// As [`AskError`] says.
-    pub fn targets(&mut self, budget: &Budget) -> Result<Option<Targets>, AskError> {
-        self.report(budget, |frame| {
-            let count = |item| std::str::from_utf8(identity::report_item(frame, item)?).ok()?.parse().ok();
-            Some(Targets { voters: count("target_voters")?, standbys: count("target_standbys")? })
-        })
+    pub fn node_report(&mut self, budget: &Budget) -> Result<Report, AskError> {
+        let report = self.report(budget, |frame| {
+            let items = extension::decode_report(frame.body).ok().filter(|_| frame.header.kind == REPORT)?;
+            let text = String::from_utf8_lossy;
+            Some(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
+        });
+        report.map(Option::unwrap_or_default)
+    }
+
+    /// Tells the leader that the member with this ID runs. The C library and releases before 7 ignore that.
+    ///
+    /// # Errors
+    /// As [`AskError`] says.
+    pub fn announce(&mut self, member: NodeId, budget: &Budget) -> Result<(), AskError> {
+        [extension::ASK, member.0]
+            .into_iter()
+            .try_for_each(|id| self.exchange(Request::Client { id }, budget, |_| Ok(())))
     }
 
     fn report<R>(

@@ -23,6 +23,7 @@ mod confirm;
 mod fetch;
 mod leader;
 mod probe;
+mod reports;
 
 pub use leader::Known;
 
@@ -106,6 +107,12 @@ impl DescribeClient {
     #[must_use]
     pub fn with_leader_filter(self, is_wanted: Arc<LeaderFilter>) -> Self {
         Self { is_wanted, ..self }
+    }
+
+    /// A client that is cancelled separately. [`Self::stop`] of this one also waits for its dials.
+    #[must_use]
+    pub fn for_subtask(&self) -> Self {
+        Self { cancelled: Arc::default(), under_way: Arc::default(), ..self.clone() }
     }
 
     /// The same client, whose dials rank with those of commands.
@@ -260,11 +267,11 @@ impl DescribeClient {
     }
 }
 
-fn collect(
-    reports: &Receiver<(NodeId, Option<NodeMetadata>)>,
+fn collect<T>(
+    reports: &Receiver<(NodeId, Option<T>)>,
     expected: &mut usize,
     budget: &Budget,
-) -> BTreeMap<NodeId, NodeMetadata> {
+) -> BTreeMap<NodeId, T> {
     let mut answers = BTreeMap::new();
     while *expected > 0 {
         let Some(left) = budget.left() else { break };

@@ -19,7 +19,7 @@
 //!
 //! The loop's state is parked while its thread waits or blocks: see `parked`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ use crate::node::clients::report::DirectorySpace;
 use crate::node::effect::LogRead;
 use crate::node::effect::{Effect, HandoverStep};
 use crate::pages::{Page, PageError, PageEvent};
-use crate::roles::{NodeMetadata, Targets};
+use crate::roles::Targets;
 use crate::runtime::settings::Settings;
 use crate::storage::snapshots::FinishedSnapshot;
 use mailbox::Inbox;
@@ -121,13 +121,12 @@ pub enum Message {
         found: Probed,
     },
     /// Metadata of servers, for role management.
-    Described {
-        round: u64,
-        answers: BTreeMap<NodeId, NodeMetadata>,
-    },
+    Described(Box<roles::Descriptions>),
     Identity(crate::node::cluster::admission::IdentityEvent),
-    /// The program requests a handover.
-    Handover(Sender<HandoverStep>),
+    /// The node is about to hand over and stop.
+    AnnounceStop(Sender<HandoverStep>),
+    /// The program requests a handover, if possible to one of these voters.
+    Handover(Sender<HandoverStep>, Vec<NodeId>),
     /// The handover has failed, and the program may let the node go on.
     HandoverFailed,
     /// The program changed the targets of role management.
@@ -380,9 +379,10 @@ impl EventLoop {
             }
             Message::Dialed { to, attempt, result } => self.handle_dialed((to, attempt), result, now),
             Message::Probed { probe, found } => self.core.handle_probed(probe, found, now),
-            Message::Described { round, answers } => self.core.handle_described(round, &answers, now),
+            Message::Described(found) => self.handle_described(*found, now),
             Message::Identity(event) => self.core.handle_identity_event(event, now),
-            Message::Handover(sender) => self.begin_handover(sender, now),
+            Message::AnnounceStop(sender) => self.announce_stop(&sender, now),
+            Message::Handover(sender, staying) => self.begin_handover(sender, staying, now),
             Message::HandoverFailed => self.core.handle_handover_failed(now),
             Message::RoleTargets(targets) => self.core.set_role_targets(targets),
             Message::FailureDomain(code) => self.core.set_failure_domain(code),
@@ -472,7 +472,7 @@ impl EventLoop {
             Effect::Digest { conn, pinned } => self.start_digest(conn, pinned),
             Effect::Repair(order) => self.start_repair(*order),
             Effect::StoreOutvoted(outvoted) => self.store_outvoted(outvoted),
-            Effect::Describe { round, servers } => self.describe(round, servers),
+            Effect::Describe { round, servers, with_reports } => self.describe(round, servers, with_reports),
             Effect::Handover(step) => self.report_handover(&step),
             Effect::MeasureSpace { conn, checks } => self.measure_space(conn, checks, now),
             Effect::Drop(garbage) => threads::drop_aside(garbage),

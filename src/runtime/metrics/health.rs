@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use super::text::Exposition;
 use super::{Meters, StatsReport, StatsSource, table};
 use crate::base::health::{Health, ProblemKind};
-use crate::base::{Time, lock};
+use crate::base::{NodeId, Time, lock};
+use crate::codec::client::report::{Report, item};
 use crate::node::Core;
 use crate::roles::{Listed, MemberRoles, Targets};
 
@@ -18,9 +19,18 @@ const NO_ANSWER: &str = "it does not answer";
 pub struct LeaderList(Arc<Mutex<Option<Listed>>>);
 
 impl LeaderList {
-    /// Stores the leader's answer; `None` if no leader was reached.
-    pub fn set(&self, answer: Option<(MemberRoles, Option<Targets>)>) {
-        *lock(&self.0) = answer.map(|(members, targets)| Listed { members, targets });
+    /// Stores the leader's answers to the node `own`, and returns what they mean; `None` if no leader was reached.
+    pub fn set(&self, own: NodeId, answer: Option<(MemberRoles, Report)>) -> Option<Listed> {
+        let listed = answer.map(|(members, report)| {
+            let targets = report.get(item::TARGET_VOTERS).zip(report.get(item::TARGET_STANDBYS));
+            Listed {
+                members,
+                targets: targets.map(|(voters, standbys)| Targets { voters, standbys }),
+                is_replacement: report.get(item::REPLACEMENTS).is_some_and(|ids| ids.contains(&own.0)),
+            }
+        });
+        lock(&self.0).clone_from(&listed);
+        listed
     }
 }
 

@@ -75,6 +75,7 @@ fn reply_to(event: &SessionEvent, parts_left: &mut u32) -> Option<Reply> {
         | SessionEvent::Activity { .. }
         | SessionEvent::Cancel { .. }
         | SessionEvent::Weight { .. }
+        | SessionEvent::MemberRuns { .. }
         | SessionEvent::Expiry(_)
         | SessionEvent::Archived(..)
         | SessionEvent::Follow(_)

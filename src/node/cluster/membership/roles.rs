@@ -8,7 +8,7 @@ use crate::base::{NodeId, Role, Time};
 use crate::consensus::membership::is_voter;
 use crate::consensus::{Change, Consensus};
 use crate::node::effect::{Effect, Outbox};
-use crate::roles::{self, Manager, NodeMetadata, Resignation, Targets};
+use crate::roles::{self, LeadWish, Manager, NodeMetadata, Resignation, Targets};
 
 impl Membership {
     pub fn metadata(&self) -> NodeMetadata {
@@ -21,6 +21,34 @@ impl Membership {
 
     pub fn targets(&self) -> Option<Targets> {
         self.manager.targets()
+    }
+
+    pub fn replacements(&self) -> impl Iterator<Item = NodeId> {
+        self.manager.replacements()
+    }
+
+    pub fn lead_wish(&self, consensus: &Consensus, now: Time) -> LeadWish {
+        self.lead.wish(consensus.term(), now)
+    }
+
+    /// This node has begun to serve as the leader.
+    pub fn handle_serving(&mut self, now: Time) {
+        self.lead.handle_elected();
+        self.manager.handle_leading(true, now);
+    }
+
+    /// The voter for [`Self::move_lead`], which has to wait for programs' transactions.
+    pub fn take_better_leader(&mut self) -> Option<NodeId> {
+        self.better_leader.take()
+    }
+
+    pub fn move_lead(&mut self, id: NodeId, consensus: &mut Consensus) {
+        match self.transfer(ChangeRequester::Placement, id, consensus) {
+            Ok(()) => {
+                log::info!("role management: node {id} at {} is preferred as the leader", self.address_of(id))
+            }
+            Err(refusal) => log::info!("role management: leadership stays here: {}", refusal.text()),
+        }
     }
 
     /// For settings and events that concern role management alone.
@@ -39,6 +67,7 @@ impl Membership {
         let (members, heard) = (consensus.configuration(), Vec::from_iter(consensus.in_contact()));
         self.manager
             .set_unheard(members.servers.iter().map(|it| it.id).filter(|id| !heard.contains(id)).collect());
+        self.manager.set_lagging(heard.into_iter().filter(|id| consensus.lags(*id)).collect());
         let servers = self.asked.servers.iter().map(|server| roles::NodeView {
             id: server.id,
             role: server.role,
@@ -58,7 +87,8 @@ impl Membership {
                 roles::Effect::Ask { round } => {
                     self.asked = consensus.configuration().clone();
                     let others = self.asked.servers.iter().filter(|server| server.id != self.id);
-                    outbox.push(Effect::Describe { round, servers: others.cloned().collect() });
+                    let with_reports = self.manager.wants_reports(now);
+                    outbox.push(Effect::Describe { round, servers: others.cloned().collect(), with_reports });
                 }
                 roles::Effect::Assign(roles::RoleChange { id, .. })
                     if self.is_needed_voter(id, consensus) =>
@@ -78,6 +108,8 @@ impl Membership {
                         self.manager.handle_ended(now);
                     }
                 }
+                roles::Effect::Forget(id) => self.forget(id, consensus, now),
+                roles::Effect::MoveLead(id) => self.better_leader = Some(id),
                 roles::Effect::Absent(id) => {
                     log::warn!("node {id} at {} does not answer", self.address_of(id))
                 }
@@ -97,6 +129,17 @@ impl Membership {
     fn is_needed_voter(&self, id: NodeId, consensus: &Consensus) -> bool {
         let members = consensus.configuration();
         is_voter(members, id) && members.voters().count() <= self.targets().map_or(0, |it| it.of(Role::Voter))
+    }
+
+    fn forget(&mut self, id: NodeId, consensus: &mut Consensus, now: Time) {
+        match self.change(ChangeRequester::Roles, &Change::Remove { id }, consensus) {
+            Ok(()) => log::warn!(
+                "node {id} at {} has been silent for too long, and is removed",
+                self.address_of(id)
+            ),
+            // Another change is in progress. The next check tries again.
+            Err(_) => self.manager.handle_ended(now),
+        }
     }
 
     fn assign(&mut self, id: NodeId, role: Role, consensus: &mut Consensus, now: Time) {

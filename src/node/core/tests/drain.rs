@@ -4,6 +4,7 @@ use super::*;
 use crate::codec::client::activity::{Activity, CancelOutcome, State};
 use crate::codec::client::pages::{Access, PagesRequest};
 use crate::node::clients::pages::PagesAccess;
+use crate::roles::{LeadPreference, LeadWish, NodeMetadata, Targets, VoterReport};
 
 const STEP: Duration = Duration::from_millis(100);
 
@@ -16,15 +17,35 @@ impl World {
     fn asked_during_transaction(request: &Request<'_>) -> Self {
         let mut world =
             Self::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
-        world.open(A);
-        world.open(B);
-        world.ask_to_begin(A, Access::Write { shows_no_row: true });
-        let database = &world.databases[&A];
-        database.reserve(WriterId(A.0), &database.pin(View::Head)).unwrap();
-        world.answer_program(true);
+        world.open_transaction_of_program();
         world.connect(C);
         world.send(C, request);
         world
+    }
+
+    fn open_transaction_of_program(&mut self) {
+        self.open(A);
+        self.open(B);
+        self.ask_to_begin(A, Access::Write { shows_no_row: true });
+        let database = &self.databases[&A];
+        database.reserve(WriterId(A.0), &database.pin(View::Head)).unwrap();
+        self.answer_program(true);
+    }
+
+    /// Lets time pass until role management asks. Voter 2 answers that it prefers to lead.
+    fn hear_preference(&mut self, before_answer: impl FnOnce(&mut Self)) {
+        while self.to_describe.is_empty() {
+            self.step();
+        }
+        before_answer(self);
+        let (round, _) = self.to_describe.remove(0);
+        let wish = LeadWish { preference: LeadPreference::Prefer, ..LeadWish::default() };
+        self.core.handle_voter_reports(
+            round,
+            [(NodeId(2), VoterReport { wish, is_healthy: true, instance: 0 })].into(),
+        );
+        self.core.handle_described(round, &[(NodeId(2), NodeMetadata::default())].into(), self.now);
+        self.collect();
     }
 
     fn ask_to_begin(&mut self, conn: ConnectionId, access: Access) {
@@ -76,6 +97,36 @@ fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_writers_wait_un
     }
     assert!(world.answers(C)[0].starts_with("failure"));
     assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
+}
+
+#[test]
+fn a_transfer_to_a_preferred_voter_waits_for_the_open_transaction() {
+    let mut world = World::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
+    world.core.enable_role_management(Targets { voters: 3, standbys: 0 }, world.now);
+    (0..60).for_each(|_| world.hear_preference(|world| assert!(!world.transfers())));
+    world.hear_preference(World::open_transaction_of_program);
+    assert!(!world.transfers());
+    world.program_reads(false);
+    assert!(world.transfers());
+}
+
+#[test]
+fn a_former_leader_tells_why_it_has_transferred() {
+    for (asked, declines, chosen_leader) in
+        [(Some(2), false, Some(NodeId(2))), (Some(0), true, None), (None, true, None)]
+    {
+        let mut world = World::new().and_second_voter();
+        world.connect(C);
+        match asked {
+            Some(id) => world.send(C, &Request::Transfer { id: NodeId(id) }),
+            // As for a slow disk.
+            None => assert_eq!(world.core.consensus.transfer(NodeId(0)), Ok(NodeId(2))),
+        }
+        let ended = crate::consensus::Effect::TransferEnded { target: NodeId(2), given_up: true };
+        world.core.route_consensus_effect(ended, world.now);
+        let wish = world.core.membership.lead_wish(&world.core.consensus, world.now);
+        assert_eq!(wish, LeadWish { declines, chosen_leader, ..LeadWish::default() }, "{asked:?}");
+    }
 }
 
 #[test]

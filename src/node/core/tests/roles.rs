@@ -93,6 +93,15 @@ fn new_targets_count_from_the_next_look_on() {
 }
 
 #[test]
+fn a_node_that_announces_its_stop_looks_down_but_not_for_ever() {
+    let mut world = with_spares();
+    world.core.announce_stop(world.now);
+    world.send(A, &Request::Describe { format: 0 });
+    assert_eq!(world.answers(A), ["failure 1 the node is stopping"]);
+    assert!(!world.core.membership.is_stopping(world.now.after(15 * SECOND)));
+}
+
+#[test]
 fn without_role_management_nobody_is_asked_and_nothing_wakes_the_node_for_it() {
     let mut world = with_spares();
     world.pass(60 * SECOND);

@@ -25,7 +25,7 @@ const OPTION_GROUPS: &Groups = &[
     ("Database Options", "pages memory defensive exact-nulls extension"),
     (
         "Replication Options",
-        "reads voters standbys failure-domain role-grace network-latency never-vote keep-log-for",
+        "reads voters standbys failure-domain role-grace forget-after lead network-latency never-vote keep-log-for",
     ),
     ("Archive Options", "archive archive-interval archive-keep-for archive-recipient archive-read-back"),
     ("Restore Options", "restore-if-empty restore-from restore-identity"),

@@ -1,0 +1,106 @@
+//! Leader preference: what a node says about its wish to lead. `placement` has the leader's side.
+//!
+//! Only a former leader knows why it gave up leadership. So it is the one that keeps its successor from undoing that.
+
+use std::time::Duration;
+
+use crate::base::{NodeId, Term, Time};
+
+/// How long a node declines leadership after a fault made it hand over: at first, and at most. The time doubles, since
+/// a slow disk may show only under a leader's load.
+const FAULT_PAUSES: (Duration, Duration) = (Duration::from_secs(3600), Duration::from_secs(24 * 3600));
+
+/// The operator's choice for one node. A greater value is a better leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LeadPreference {
+    Avoid,
+    #[default]
+    Any,
+    Prefer,
+}
+
+impl LeadPreference {
+    /// The word in options and reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Avoid => "avoid",
+            Self::Any => "any",
+            Self::Prefer => "prefer",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(word: &str) -> Option<Self> {
+        [Self::Avoid, Self::Any, Self::Prefer].into_iter().find(|it| it.name() == word)
+    }
+}
+
+/// What a node tells the leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeadWish {
+    pub preference: LeadPreference,
+    /// It does not want the leadership back that it gave up.
+    pub declines: bool,
+    /// The current leader, if this node transferred to it because a client named it.
+    pub chosen_leader: Option<NodeId>,
+}
+
+/// Why a leader transfers leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferCause {
+    /// A client has named the next leader.
+    Named,
+    /// A client wants any other leader.
+    AnyOther,
+    /// A stop, or role management.
+    Routine,
+    /// Such as a slow disk or a damaged database.
+    Fault,
+}
+
+/// A node's preference, and what it remembers of its own transfers until it stops.
+#[derive(Debug, Default)]
+pub struct OwnLead {
+    preference: LeadPreference,
+    /// The leader that a client named, and its term.
+    chosen: Option<(NodeId, Term)>,
+    /// A client has moved leadership away, and this node has not led since.
+    is_dismissed: bool,
+    fault_pause: Duration,
+    declines_until: Time,
+}
+
+impl OwnLead {
+    #[must_use]
+    pub fn new(preference: LeadPreference) -> Self {
+        Self { preference, ..Self::default() }
+    }
+
+    /// This node has transferred leadership to `target`, which leads `term`.
+    pub fn handle_transferred(&mut self, cause: TransferCause, (target, term): (NodeId, Term), now: Time) {
+        match cause {
+            TransferCause::Named => self.chosen = Some((target, term)),
+            TransferCause::AnyOther => self.is_dismissed = true,
+            TransferCause::Routine => {}
+            TransferCause::Fault => {
+                self.fault_pause = (self.fault_pause * 2).clamp(FAULT_PAUSES.0, FAULT_PAUSES.1);
+                self.declines_until = now.after(self.fault_pause);
+            }
+        }
+    }
+
+    pub fn handle_elected(&mut self) {
+        self.is_dismissed = false;
+    }
+
+    /// What to tell the leader of this term.
+    #[must_use]
+    pub fn wish(&self, term: Term, now: Time) -> LeadWish {
+        LeadWish {
+            preference: self.preference,
+            declines: self.is_dismissed || now < self.declines_until,
+            chosen_leader: self.chosen.filter(|(_, led)| *led == term).map(|(id, _)| id),
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Requests the voters' reports, from which a leader learns whether another voter should lead.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crossbeam_channel::unbounded;
+
+use super::{DescribeClient, collect};
+use crate::base::NodeId;
+use crate::codec::client::report::{Report, item};
+use crate::codec::membership::Server;
+use crate::roles::{LeadPreference, LeadWish, VoterReport};
+
+impl DescribeClient {
+    /// The reports that arrive in time. Those of the C library and of releases before 7 are left out. Blocks meanwhile.
+    #[must_use]
+    pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
+        let (budget, (sender, reports)) = (self.budget(timeout), unbounded());
+        let start = |voter: &Server| {
+            let (id, sender) = (voter.id, sender.clone());
+            let started = self.ask_node(
+                self.begin(&voter.address)?,
+                budget.clone(),
+                |mut client, budget, _| client.node_report(budget),
+                // The receiver may have timed out.
+                move |outcome| _ = sender.send((id, outcome.and_then(|it| voter_report(id, &it.ok()?)))),
+            );
+            started.ok()
+        };
+        let mut expected = voters.iter().filter_map(start).count();
+        collect(&reports, &mut expected, &budget)
+    }
+}
+
+fn voter_report(id: NodeId, report: &Report) -> Option<VoterReport> {
+    // Another node may have got the voter's IP address.
+    report.get(item::ID).filter(|found| *found == id.0)?;
+    let wish = LeadWish {
+        preference: LeadPreference::parse(&report.get(item::LEAD)?)?,
+        declines: report.get(item::DECLINES_LEAD) == Some(true),
+        chosen_leader: report.get(item::CHOSEN_LEADER).map(NodeId),
+    };
+    Some(VoterReport {
+        wish,
+        is_healthy: report.health().own.is_empty(),
+        instance: report.get(item::INSTANCE)?,
+    })
+}
