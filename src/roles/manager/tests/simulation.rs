@@ -71,6 +71,7 @@ struct World {
     moves: usize,
     forgotten: usize,
     prng: Prng,
+    seed: u64,
 }
 
 impl World {
@@ -81,7 +82,7 @@ impl World {
             (1..).zip(preferences).map(|(id, it)| (id, Machine::start(id, role(id), *it, 0))).collect();
         let (last_id, prng) = (preferences.len() as u64, Prng::new(0));
         let mut world =
-            Self { members, last_id, leader: None, term: 0, now: 0, moves: 0, forgotten: 0, prng };
+            Self { members, last_id, leader: None, term: 0, now: 0, moves: 0, forgotten: 0, prng, seed: 0 };
         world.elect(Some(1));
         world.pass(5);
         world
@@ -185,7 +186,7 @@ impl World {
                 Effect::Absent(_) | Effect::Returned(_) => {}
             }
         }
-        assert!(self.forgotten <= forgotten + 1, "one at a time");
+        assert!(self.forgotten <= forgotten + 1, "seed {}: one at a time", self.seed);
     }
 
     fn answer(&mut self, round: u64) {
@@ -216,17 +217,26 @@ impl World {
     }
 
     fn forget(&mut self, id: u64) {
-        assert_eq!(self.ids(|it| it.role == Role::Voter && !it.runs()), [0; 0], "voters are down");
+        assert_eq!(
+            self.ids(|it| it.role == Role::Voter && !it.runs()),
+            [0; 0],
+            "seed {}: voters are down",
+            self.seed
+        );
         let gone = self.members.remove(&id).unwrap();
-        assert_eq!(gone.condition, Off);
-        assert!(self.now - gone.since + 1 >= FORGET_AFTER, "{id} is removed early");
+        assert_eq!(gone.condition, Off, "seed {}", self.seed);
+        assert!(self.now - gone.since + 1 >= FORGET_AFTER, "seed {}: {id} is removed early", self.seed);
         self.forgotten += 1;
     }
 
     fn move_lead(&mut self, id: u64) {
         let (from, to) = (&self.members[&self.leader.unwrap()], &self.members[&id]);
-        assert_eq!((to.role, to.condition), (Role::Voter, Healthy));
-        assert!(to.preference > from.preference && self.now - to.since >= 60, "{id} is no better");
+        assert_eq!((to.role, to.condition), (Role::Voter, Healthy), "seed {}", self.seed);
+        assert!(
+            to.preference > from.preference && self.now - to.since >= 60,
+            "seed {}: {id} is no better",
+            self.seed
+        );
         self.moves += 1;
         self.transfer(id, TransferCause::Routine);
     }
@@ -240,8 +250,7 @@ impl World {
 fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_good() {
     let (mut moves, mut forgotten) = (0, 0);
     for seed in 0..16 {
-        eprintln!("seed {seed}");
-        let mut world = World { prng: Prng::new(seed), ..World::new(&[Avoid, Any, Prefer, Any]) };
+        let mut world = World { prng: Prng::new(seed), seed, ..World::new(&[Avoid, Any, Prefer, Any]) };
         for _ in 0..60 {
             let id = world.any(&world.ids(|_| true));
             let condition =
@@ -258,10 +267,10 @@ fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_go
         let survivors = world.ids(|it| it.role == Role::Voter || it.condition != Off);
         survivors.iter().for_each(|id| world.set(*id, Healthy));
         let leader = world.pass(HOUR / 3).unwrap();
-        assert_eq!(world.ids(|_| true), survivors);
+        assert_eq!(world.ids(|_| true), survivors, "seed {seed}");
         let own = world.members[&leader].preference;
-        assert_eq!(world.ids(|it| it.role == Role::Voter && it.preference > own), [0; 0]);
-        assert_eq!(world.replacements(), [0; 0]);
+        assert_eq!(world.ids(|it| it.role == Role::Voter && it.preference > own), [0; 0], "seed {seed}");
+        assert_eq!(world.replacements(), [0; 0], "seed {seed}");
         (moves, forgotten) = (moves + world.moves, forgotten + world.forgotten);
     }
     assert!(moves > 16 && forgotten > 16, "{moves} transfers, {forgotten} removals");
