@@ -28,7 +28,7 @@ impl LoadingNotices {
         let started = threads::start("dqlite-loading", move || {
             while woken.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 let budget = client.budget(BUDGET);
-                let leader = client.find_leader(Known::Some(&others), &budget);
+                let leader = client.find_leader(Known::All(&others), &budget);
                 if !leader.is_ok_and(|mut leader| leader.announce(own, &budget).is_ok()) {
                     log::debug!("no leader was told that server {own} is loading");
                 }
