@@ -130,9 +130,10 @@ def test_name_servers(engine):
     engine.silent.update(engine.name_servers)
     two.kill()
     two.spec.hosts = f"{one.address} one\n"
-    engine.start(two.spec, two.address)
+    two = engine.start(two.spec, two.address)
+    # Either may be elected, and only the second container can look up both.
     write = ["dqlite-node", "sql", "--servers", "one:9001", "app", "INSERT INTO t VALUES(1)"]
-    until("a write without name servers", lambda: one.run(*write).returncode == 0)
+    until("a write without name servers", lambda: two.run(*write).returncode == 0)
 
 
 def test_own_name(engine):
