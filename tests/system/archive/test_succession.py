@@ -255,7 +255,7 @@ def test_what_root_confirms_belongs_to_the_user_of_the_archive(fleet, archive, h
 
 @pytest.mark.soak
 @pytest.mark.lasts(20)
-@pytest.mark.parametrize("release", [4, 5, "last"])
+@pytest.mark.parametrize("release", [4, 5, 6])
 def test_earlier_releases_read_what_successive_containers_write(fleet, cluster, archive, earlier_release, release):
     built = earlier_release(release)
     earlier = NodeProgram([built / "dqlite-node"], {**cluster.program.environment, "LD_LIBRARY_PATH": str(built)}, cluster.folder)
@@ -285,7 +285,7 @@ def test_earlier_releases_read_what_successive_containers_write(fleet, cluster, 
     fleet.write(rival, 5)
     fleet.problem(rival, "dqlite-node confirm")
     assert export("--timeline", timeline) == [[1], [2], [3], [4]]
-    if release == "last":
+    if release == 6:
         assert "owner: unclear" in earlier.run("history", fleet.location).stderr
     fleet.confirm(rival)
     assert export() == [[1], [2], [3], [5]]

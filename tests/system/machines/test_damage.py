@@ -199,7 +199,7 @@ def test_a_vote_overwrites_nothing_and_the_operator_loads_the_right_copy(cluster
     single, *others = grow(3, WHOLE_LOG, is_verified=False)
     if wrong.endswith("release"):
         single.stop()
-        cluster.start(single, host=Library(str(earlier_release("last")), cluster.folder))
+        cluster.start(single, host=Library(str(earlier_release(6)), cluster.folder))
     damaged, sound = ([single], others[0]) if wrong == "minority" else (others, single)
     damage_unnoticed(cluster, damaged)
     # The second run would wait for a repair.

@@ -16,7 +16,7 @@ SOAK = [pytest.mark.soak, pytest.mark.lasts(20)]
 
 @pytest.fixture(scope="session")
 def release_6(earlier_release, build_folder):
-    return Library(str(earlier_release("last")), build_folder)
+    return Library(str(earlier_release(6)), build_folder)
 
 
 def mixes(*pairs):
