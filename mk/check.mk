@@ -103,9 +103,8 @@ newest-sqlite-test:
 
 # Releases that distributions ship. CI runs the first target, `make check-all` does not.
 .PHONY: sqlite-releases-test
-SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load $(NODE)
-sqlite-releases-test: shared
-	$(BUILD_NODE)
+SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load '$(DIST)/dqlite-node'
+sqlite-releases-test: shared server
 	$(SQLITE_RELEASES) --only-load 3.34.0 3.46.1 3.53.4
 
 soak-sqlite: sqlite-releases-test
@@ -187,7 +186,6 @@ built-programs-test: all programs package-parts
 .PHONY: slice-test
 SLICE := 180
 slice-test: all programs package-parts
-	$(BUILD_NODE)
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' --slice=$$(($(SLICE) * $(WORKERS))) --size=long=0
 
 # The data directories and the interfaces of earlier releases.

@@ -33,9 +33,10 @@ platforms-short:
 .PHONY: shipped-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test shipped-large-test \
 	other-systems-check portable-short short-platforms-test static-test platform-tools shipped-slice-test
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
-LANE_portability := clippy doc short-platforms-test portable-short other-systems-check oldest-rust-check
+# The portable build replaces the server in target/debug, so it comes last in the only lane that uses that server.
+LANE_portability := clippy doc short-platforms-test other-systems-check oldest-rust-check
 LANE_optimised   := shipped-build shipped-programs-test shipped-library-test shipped-slice-test
-LANE_faults      := crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test
+LANE_faults      := crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test portable-short
 # Only the command line sets it.
 LANES := portability optimised faults
 shipped-check:

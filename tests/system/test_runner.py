@@ -86,7 +86,7 @@ def test_the_seed_comes_from_the_commit(folder):
 
 def test_slices_keep_their_size_and_together_reach_every_short_scenario():
     short = [f"tests/system/short.py::test_{number}" for number in range(30)]
-    durations = slices.durations([*short, "tests/system/long.py::test"], "# A comment.\n20 short.py::test_0\n10 short.py::*\n")
+    durations = slices.durations([*short, "tests/system/long.py::test", "tests/system/short.py::idle"], "# A comment.\n0 *idle\n20 short.py::test_0\n10 short.py::*\n")
     chosen = [slices.choose(durations, 50, seed) for seed in range(60)]
     assert all(sum(it.values()) in (50, 60) for it in chosen)
     assert set().union(*chosen) == set(short)

@@ -19,7 +19,7 @@ def durations(names: Iterable[str], table: str) -> dict[str, int]:
             raise Failure(f"{SHORT_SOAK.name}: no scenario of the soak matches {pattern}")
         found.update(matches)
         unmatched = [name for name in unmatched if name not in matches]
-    return found
+    return {name: seconds for name, seconds in found.items() if seconds}
 
 
 def choose(durations: Mapping[str, int], seconds: int, seed: int) -> dict[str, int]:
