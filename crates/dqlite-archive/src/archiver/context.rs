@@ -78,8 +78,6 @@ struct State {
     has_followed: bool,
     verification: LastVerification,
     journal: Journal,
-    /// A reading of the clock from an earlier run, by which objects may expire.
-    earlier_wall: Option<Duration>,
     stop: Option<Stop>,
 }
 
@@ -115,17 +113,15 @@ impl Context {
         let (location, interval, keep_for) = (options.location.clone(), options.interval, options.keep_for);
         let kept =
             if seeded::has(ArchiveBug::JournalIsNotKept) { String::new() } else { world.load_journal() };
-        let (clock, mut journal) =
-            (SteadyClock::new(keep_for, world.wall()), Journal::decode(&kept, &location));
-        let earlier_wall = journal.handle_start(world.wall(), clock.probation());
+        let mut journal = Journal::decode(&kept, &location);
+        journal.handle_start(world.wall(), keep_for);
         world.save_journal(&journal.encode(&location));
         let state = Mutex::new(State {
             health: ArchiverHealth::new(HealthConfig { writer, host: name, location, interval, keep_for }),
-            clock,
+            clock: SteadyClock::new(keep_for, world.wall()),
             has_followed: false,
             verification: LastVerification::default(),
             journal,
-            earlier_wall,
             stop: None,
         });
         Self { store, world, options, host, writer, state, finishing: Condvar::new() }
@@ -239,6 +235,7 @@ impl Context {
     pub fn update_journal(&self, change: impl FnOnce(&mut Journal, u64)) {
         let (wall, mut state) = (self.world.wall().as_secs(), self.state());
         let before = state.journal;
+        state.journal.handle_reading(wall);
         change(&mut state.journal, wall);
         let after = state.journal;
         drop(state);
@@ -261,7 +258,9 @@ impl Context {
     pub fn trusted_wall(&self) -> Option<Duration> {
         let wall = self.world.wall();
         let (now, mut state) = (self.world.now(), self.state());
-        state.clock.handle_reading(wall, now).then_some(wall).or(state.earlier_wall.filter(|it| *it <= wall))
+        let Journal { started, trusted, .. } = state.journal;
+        let earlier = (trusted > 0 && started <= wall.as_secs()).then(|| Duration::from_secs(trusted));
+        state.clock.handle_reading(wall, now).then_some(wall).or(earlier)
     }
 
     pub fn note_verification(&self, verification: LastVerification) {

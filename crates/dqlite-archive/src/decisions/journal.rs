@@ -23,6 +23,8 @@ pub struct Journal {
     pub cursor: ReadCursor,
     /// The clock's reading at an earlier start.
     pub started: u64,
+    /// The reading before that one, by which objects may expire.
+    pub trusted: u64,
 }
 
 impl Journal {
@@ -30,7 +32,8 @@ impl Journal {
     pub fn decode(text: &str, location: &str) -> Self {
         let numbers = text.strip_suffix(&format!("\n{location}\n")).unwrap_or_default();
         let numbers: Vec<u64> = numbers.split(' ').map_while(|word| word.parse().ok()).collect();
-        let [checked, base, expired, started, read_back_due, read_base, record, part, ..] = *numbers else {
+        let [checked, base, expired, started, read_back_due, read_base, record, part, trusted, ..] = *numbers
+        else {
             return Self::default();
         };
         Self {
@@ -38,26 +41,42 @@ impl Journal {
             base,
             expired,
             started,
+            trusted,
             read_back_due,
             cursor: ReadCursor { base: read_base, record, part },
         }
     }
 
     pub fn encode(&self, location: &str) -> String {
-        let Self { checked, base, expired, started, read_back_due, cursor } = *self;
-        let numbers =
-            [checked, base, expired, started, read_back_due, cursor.base, cursor.record, cursor.part];
+        let Self { checked, base, expired, started, trusted, read_back_due, cursor } = *self;
+        let numbers = [
+            checked,
+            base,
+            expired,
+            started,
+            read_back_due,
+            cursor.base,
+            cursor.record,
+            cursor.part,
+            trusted,
+        ];
         format!("{}\n{location}\n", numbers.map(|it| it.to_string()).join(" "))
     }
 
-    /// Takes the clock's reading at a start. Returns that of an earlier start, if the clock has passed it by the `probation`.
-    /// Expiry may go by that, so one run under a clock that is ahead deletes nothing early.
-    pub fn handle_start(&mut self, wall: Duration, probation: Duration) -> Option<Duration> {
-        if is_recent(self.started, wall, probation) {
-            return None;
+    /// Takes the clock's reading at a start. An earlier one is trusted once the clock has passed it by the retention period:
+    /// even if it was ahead, what was stored before it is then old enough.
+    pub fn handle_start(&mut self, wall: Duration, keep_for: Duration) {
+        self.handle_reading(wall.as_secs());
+        if !is_recent(self.started, wall, keep_for) {
+            self.trusted = std::mem::replace(&mut self.started, wall.as_secs());
         }
-        let earlier = std::mem::replace(&mut self.started, wall.as_secs());
-        (1..=wall.as_secs()).contains(&earlier).then(|| Duration::from_secs(earlier))
+    }
+
+    /// A clock that was set back discredits the earlier readings.
+    pub fn handle_reading(&mut self, wall: u64) {
+        if wall < self.started {
+            (self.started, self.trusted) = (wall, 0);
+        }
     }
 }
 
@@ -73,7 +92,8 @@ mod tests {
     #[test]
     fn a_journal_counts_only_whole_and_for_its_location() {
         let cursor = ReadCursor { base: 6, record: 7, part: 80 };
-        let journal = Journal { checked: 1, base: 2, expired: 3, started: 4, read_back_due: 5, cursor };
+        let journal =
+            Journal { checked: 1, base: 2, expired: 3, started: 4, trusted: 3, read_back_due: 5, cursor };
         let text = journal.encode("/a");
         assert_eq!(["/a", "/b"].map(|it| Journal::decode(&text, it)), [journal, Journal::default()]);
         assert!((0..text.len()).all(|end| Journal::decode(&text[..end], "/a") == Journal::default()));
@@ -82,8 +102,10 @@ mod tests {
     #[test]
     fn the_time_of_one_start_under_a_wrong_clock_is_never_trusted() {
         let (mut journal, seconds) = (Journal::default(), Duration::from_secs);
-        let trusted = [100, 105, 110, 9000, 9001, 120, 130]
-            .map(|wall| journal.handle_start(seconds(wall), seconds(10)));
-        assert_eq!(trusted.map(|it| it.map_or(0, |it| it.as_secs())), [0, 0, 100, 110, 0, 0, 120]);
+        let trusted = [100, 105, 110, 9000, 9001, 120, 130].map(|wall| {
+            journal.handle_start(seconds(wall), seconds(10));
+            journal.trusted
+        });
+        assert_eq!(trusted, [0, 0, 100, 110, 110, 0, 120]);
     }
 }

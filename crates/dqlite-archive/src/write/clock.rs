@@ -26,10 +26,6 @@ impl SteadyClock {
         }
     }
 
-    pub fn probation(&self) -> Duration {
-        self.probation
-    }
-
     /// Takes a reading of both clocks, and returns whether the wall clock can be trusted.
     pub fn handle_reading(&mut self, wall: Duration, uptime: Duration) -> bool {
         let expected = self.last.0.saturating_add(uptime.saturating_sub(self.last.1));

@@ -326,10 +326,10 @@ fn damage_under_short_lives(fleet: &mut Fleet) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The retention is three days.
+/// The retention is three days, and short lives keep up to three times as much.
 fn days_of_short_lives(fleet: &mut Fleet) -> anyhow::Result<()> {
     let job = fleet.established()?;
-    ensure!((0..14).all(|_| fleet.short_life(job, DAY / 2)), "a stop has failed");
+    ensure!((0..24).all(|_| fleet.short_life(job, DAY / 2)), "a stop has failed");
     ensure!(!fleet.log(job).has_record(0)?, "nothing has expired");
     let timeline = crate::Timeline::load(fleet.log(job))?;
     let kept = timeline.spans().last().map_or(0, |span| span.end().time_us - span.start().time_us);
@@ -374,6 +374,16 @@ fn an_archived_commit_is_restored_or_someone_is_told() {
         simulate(seed, &EPISODES)
             .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
     }
+}
+
+#[test]
+fn short_lives_under_a_clock_that_is_ahead_delete_nothing_early() {
+    let mut fleet = Fleet::new(0);
+    let job = fleet.established().unwrap();
+    assert!(fleet.short_life(job, DAY));
+    fleet.site.clusters[job].nodes.get().epoch += DAY * 400;
+    assert!((0..7).all(|_| fleet.short_life(job, DAY / 4)));
+    assert!(fleet.log(job).has_record(0).unwrap());
 }
 
 #[test]
