@@ -148,7 +148,7 @@ impl Reader {
 
     fn attempt(&mut self, task: UpkeepTask) -> Result<ReaderStep, ArchiverFault> {
         let is_whole = match (task, self.standing) {
-            (UpkeepTask::Watch, _) if !self.has_changed()? => {
+            (UpkeepTask::Watch, _) if !self.awaits_claimant() && !self.has_changed()? => {
                 self.pause_watch();
                 true
             }
@@ -165,13 +165,15 @@ impl Reader {
         Ok(if is_whole || self.has_changed()? { ReaderStep::Read } else { ReaderStep::Write })
     }
 
+    /// Whether a cluster without records has claimed the location. Its first record makes it the owner.
+    fn awaits_claimant(&self) -> bool {
+        matches!(self.standing, Standing::Current(_)) && self.ownership.has_replaced(self.source.timeline)
+    }
+
     fn has_changed(&self) -> anyhow::Result<bool> {
         let (Log { store, timeline }, known) = (&self.source, &self.ownership);
         let is_current = matches!(self.standing, Standing::Current(_));
-        // The first record of a claimant makes it the owner.
-        let awaits_claimant = is_current && known.has_replaced(*timeline);
-        Ok(awaits_claimant
-            || ownership::has_changed(store, known, *timeline)?
+        Ok(ownership::has_changed(store, known, *timeline)?
             || (is_current && self.source.has_record(known.end(*timeline).next_record)?))
     }
 

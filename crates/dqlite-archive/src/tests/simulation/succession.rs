@@ -387,6 +387,23 @@ fn short_lives_under_a_clock_that_is_ahead_delete_nothing_early() {
 }
 
 #[test]
+fn a_reader_repairs_damage_after_a_claimant_has_died_without_records() {
+    let mut fleet = Fleet::new(0);
+    let (source, store) = (fleet.established().unwrap(), Arc::clone(&fleet.site.volumes[0].get().store));
+    fleet.kill(source);
+    let dead = fleet.established().unwrap();
+    fleet.kill(dead);
+    let folder = format!("{:016x}/", fleet.position(dead).history);
+    store.objects.lock().unwrap().retain(|name, _| !name.starts_with(&folder));
+    let (reader, name) = (fleet.restore().unwrap(), fleet.log(source).record_name(0));
+    fleet.site.run(NOTICE_TICKS);
+    assert!(fleet.last_record(reader).is_none());
+    *store.objects.lock().unwrap().get_mut(&name).unwrap().last_mut().unwrap() ^= 1;
+    fleet.site.wait_a_day();
+    fleet.site.check_restore(reader, 0).unwrap();
+}
+
+#[test]
 fn each_seeded_bug_is_found() {
     for (bug, episode, words) in BUGS {
         super::find(bug, words, |seed| simulate(seed, &[episode]));
