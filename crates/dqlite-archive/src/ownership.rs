@@ -76,6 +76,11 @@ pub fn to_continue(
             return Ok(unclaimed::to_continue(store, keys, scratch)?.map(|it| it.chosen_by(ownership)));
         }
         Err(ambiguity) if is_empty => bail!("{ambiguity}: to begin empty, delete {}", store.describe(CLAIMS)),
+        Err(ambiguity @ Ambiguity::BothAlive { owner, other }) => bail!(
+            "{ambiguity}: {CHOOSE}; or save the commits that were left behind with dqlite-node export --timeline {other:016x}, \
+             and go on without them with dqlite-node confirm --timeline {owner:016x} {}",
+            shell_word(&store.describe(""))
+        ),
         Err(ambiguity) => bail!("{ambiguity}: {CHOOSE}"),
     };
     let (archive, waiting) =

@@ -149,7 +149,7 @@ def test_a_recovery_reports_the_archived_commits_that_it_lacks(fleet, cluster, a
     assert archive.export()[1] == [[0]]
 
 
-def test_a_start_reads_an_old_timeline_only_if_its_machine_has_returned(fleet, cluster):
+def test_a_start_reads_an_old_timeline_only_if_its_machine_has_returned(fleet, cluster, archive):
     old = fleet.life(1)
     [log] = fleet.objects("*/log")
     fleet.life(2)
@@ -163,7 +163,11 @@ def test_a_start_reads_an_old_timeline_only_if_its_machine_has_returned(fleet, c
     fleet.write(cluster.start(old), 5)
     old.stop()
     assert "has claimed the archive without them" in old.output()
-    fleet.start(wait=False).wait_for("at the same time")
+    waiting = fleet.start(wait=False)
+    remedy = until("the remedy", lambda: re.search(r"at the same time.*dqlite-node (confirm .*)\n", waiting.output()))
+    archive.run(*shlex.split(remedy[1]))
+    waiting.wait_for("serves at")
+    assert cluster.query("SELECT a FROM t", among=[waiting]) == [[1], [2], [3], [4]]
 
 
 def test_a_short_run_repairs_a_lost_object(fleet, cluster, archive):

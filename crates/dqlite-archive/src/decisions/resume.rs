@@ -81,7 +81,7 @@ impl fmt::Display for ArchiverFault {
             Self::NoKeys => f.write_str("the archive is encrypted: give its recipients, or another location"),
             Self::Plaintext => f.write_str("the archive is encrypted, and this cluster has no recipient: give --archive-recipient (--recipient to \
                  dqlite-node archive) with a public key, or with off to write plaintext"),
-Self::NoFence(error) | Self::Request(error) => write!(f, "{error:#}"),
+            Self::NoFence(error) | Self::Request(error) => write!(f, "{error:#}"),
             Self::Unrestorable(reason) => f.write_str(reason),
             Self::Cluster(error) => error.fmt(f),
         }
