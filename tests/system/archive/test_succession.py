@@ -74,6 +74,24 @@ def test_a_restored_cluster_only_reads_until_its_first_change(fleet, cluster, ar
     assert archive.export()[1] == [[1], [2]]
 
 
+@pytest.mark.soak
+@pytest.mark.lasts(20)
+def test_a_large_restored_cluster_stores_its_copy_before_its_first_change(fleet, cluster, archive):
+    old = fleet.start()
+    for table in range(7):
+        cluster.execute(f"CREATE TABLE IF NOT EXISTS large{table} AS SELECT zeroblob(10000000)")
+    fleet.write(old, 1)
+    archive.wait_for_rows([[1]])
+    old.stop()
+    new = fleet.start()
+    fleet.wait_until_checked(new)
+    parts = fleet.objects("*/parts/*/*")
+    fleet.write(new, 2)
+    new.stop()
+    assert fleet.objects("*/parts/*/*") == parts
+    assert archive.export()[1] == [[1], [2]]
+
+
 def test_a_restore_of_an_earlier_moment_claims_at_once(fleet, cluster, archive):
     node, address = fleet.life(1), free_address()
     position = archive.export()[0]

@@ -54,6 +54,8 @@ pub struct Driver {
     reader: Option<Box<Reader>>,
     /// The last cluster that was found to need a timeline.
     changed: Option<u64>,
+    /// The size of all databases at the start.
+    copy_bytes: u64,
     /// It has neither stood by nor had a session.
     is_new: bool,
 }
@@ -71,6 +73,7 @@ impl Driver {
             divergence: Divergence::default(),
             reader: None,
             changed: None,
+            copy_bytes: 0,
             is_new: true,
         }
     }
@@ -139,6 +142,9 @@ impl Driver {
             return Ok(AT_ONCE);
         }
         let first = context.first_event(context.world.follow(None).as_mut(), u64::MAX)?;
+        if let Some(FollowEvent::CopyBegin { bytes, .. }) = first {
+            self.copy_bytes = bytes;
+        }
         if let Some(history) = first.as_ref().and_then(history_of) {
             self.role = if stand_by::starts_at_once(context) { Role::Write } else { Role::StandBy };
             self.follow(history);
@@ -175,7 +181,7 @@ impl Driver {
             return Ok(None);
         }
         let lineage = ancestry::lineage(&self.context, history, found)?;
-        lineage.map_or(Ok(None), |lineage| Reader::begin(&self.context, lineage, found))
+        lineage.map_or(Ok(None), |lineage| Reader::begin(&self.context, lineage, found, self.copy_bytes))
     }
 
     /// Claims the location before a copy, if the cluster may. `found` is a survey that was just made.

@@ -17,6 +17,9 @@ use crate::log::Log;
 use crate::ownership::{self, Ambiguity, Dispute, Ownership, Scope};
 use crate::write::{Auditor, Depth, ReadBack, ReadOutcome};
 
+/// Limit for databases whose first copy waits for a change. A stop just after that change must have time to upload them.
+const DEFERRED_BYTES_MAX: u64 = 64 << 20;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ReaderStep {
     Read,
@@ -58,6 +61,7 @@ impl Reader {
         context: &Arc<Context>,
         lineage: Lineage,
         found: &Ownership,
+        copy_bytes: u64,
     ) -> Result<Option<Self>, ArchiverFault> {
         let mut stream = context.world.follow(Some(lineage.start()));
         let unchanged = match context.first_event(stream.as_mut(), lineage.start().index)? {
@@ -79,7 +83,9 @@ impl Reader {
             stream,
             unchanged,
         };
-        if reader.assess()? == ReaderStep::Write {
+        if reader.assess()? == ReaderStep::Write
+            || (copy_bytes > DEFERRED_BYTES_MAX && matches!(reader.standing, Standing::Current(_)))
+        {
             return Ok(None);
         }
         context.succeed(Activity::Store);
