@@ -121,6 +121,9 @@ pub(crate) fn mark_unconfirmed(store: &dyn Store, timeline: u64) -> anyhow::Resu
 
 /// Returns false if another claim was made since `known` was read.
 fn store_claim(store: &Arc<dyn Store>, known: &Ownership, claim: &Claim) -> anyhow::Result<bool> {
+    if !claim.is_confirmed {
+        survey::mark_overtaken_claimant(store.as_ref(), known)?;
+    }
     store.create(&claim_name(known.claim_number() + 1), &claim.encode())
 }
 

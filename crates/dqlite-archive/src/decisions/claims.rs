@@ -227,6 +227,11 @@ impl Ownership {
         claim.ends.keys().copied().filter(|id| claim.final_end_of(*id).is_some()).filter(is_late).collect()
     }
 
+    /// The newest claimant, if its first record may still be on its way.
+    pub(crate) fn claimant_without_records(&self) -> Option<u64> {
+        self.intact_claim().map(|claim| claim.timeline).filter(|id| self.end(*id).next_record == 0)
+    }
+
     /// The cluster that has claimed the location without this record of a timeline.
     pub(crate) fn claimant_without(&self, timeline: u64, record: u64) -> Option<u64> {
         let claim = self.intact_claim().filter(|claim| claim.timeline != timeline)?;

@@ -62,6 +62,12 @@ pub(super) fn mark_late_writers(store: &dyn Store, known: &Ownership, running: u
     known.unmarked_late_writers(running).into_iter().try_for_each(mark)
 }
 
+/// Precedes the next claim, which would give a claimant without records a final end.
+pub(super) fn mark_overtaken_claimant(store: &dyn Store, known: &Ownership) -> anyhow::Result<()> {
+    let Some(timeline) = known.claimant_without_records() else { return Ok(()) };
+    store.create(&late_name(timeline, known.claim_number() + 1), &[]).map(drop)
+}
+
 fn read_claim(store: &dyn Store, number: u64) -> anyhow::Result<Result<Claim, Damage>> {
     let name = claim_name(number);
     match store.read(&name, OBJECT_BYTES_MAX)?.ok_or(MISSING).and_then(|object| Claim::decode(&object)) {

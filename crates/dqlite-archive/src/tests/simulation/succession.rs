@@ -404,6 +404,18 @@ fn a_reader_repairs_damage_after_a_claimant_has_died_without_records() {
 }
 
 #[test]
+fn a_first_record_that_arrives_after_the_next_claim_is_noticed() {
+    let mut fleet = Fleet::new(0);
+    let (killed, store) = (fleet.established().unwrap(), Arc::clone(&fleet.site.volumes[0].get().store));
+    fleet.kill(killed);
+    let (name, record) =
+        store.objects.lock().unwrap().remove_entry(&fleet.log(killed).record_name(0)).unwrap();
+    fleet.established().unwrap();
+    store.objects.lock().unwrap().insert(name, record);
+    fleet.check().unwrap();
+}
+
+#[test]
 fn each_seeded_bug_is_found() {
     for (bug, episode, words) in BUGS {
         super::find(bug, words, |seed| simulate(seed, &[episode]));
