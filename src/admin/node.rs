@@ -238,6 +238,13 @@ impl Node {
         })
     }
 
+    /// See [`RunningNode::offer_socket_file`].
+    pub fn offer_socket_file(&self) {
+        if let Ok(running) = self.running("socket file") {
+            running.offer_socket_file();
+        }
+    }
+
     /// See [`RunningNode::local_replica`].
     #[must_use]
     pub fn local_replica(&self) -> Option<std::sync::Arc<super::LocalReplica>> {

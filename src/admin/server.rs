@@ -383,6 +383,13 @@ impl ManagedServer {
         handed_over.map_err(|_| "handover: no other server can take over".to_owned())
     }
 
+    /// Lets programs in other containers connect, if one has asked for that.
+    pub fn offer_socket_file(&self) {
+        if let Some(started) = &self.started {
+            started.node.offer_socket_file();
+        }
+    }
+
     /// The databases of a server that runs, for readers in this process. Blocks for a moment.
     #[must_use]
     pub fn local_replica(&self) -> Option<Arc<super::LocalReplica>> {

@@ -301,6 +301,13 @@ impl RunningNode {
         event_loop::WriteGate::new(self.handle.clone())
     }
 
+    /// Creates the socket file of local access, if a program has asked for it since the start. Blocks for the disk.
+    pub fn offer_socket_file(&self) {
+        if let Some(socket) = self.access.bind_requested_file() {
+            self.handle.mailbox.post(Message::AccessSocket(socket));
+        }
+    }
+
     /// The databases, for readers in this process; `None` if the node has failed. Blocks for a moment.
     #[must_use]
     pub fn local_replica(&self) -> Option<Arc<LocalReplica>> {

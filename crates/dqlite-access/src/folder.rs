@@ -9,6 +9,9 @@ pub const LOCK: &str = "dqlite-embed/lock";
 /// The second socket of local access, for other containers on the same volume.
 pub const SOCKET: &str = "dqlite-embed/dqlite-access-socket";
 
+/// The node has that socket once this file exists. Without a need it has none, since some tools cannot copy a socket.
+pub const SOCKET_REQUEST: &str = "dqlite-embed/shared";
+
 /// The commit mark, which the node keeps once this file exists.
 pub const COMMIT_MARK: &str = "dqlite-embed/committed";
 

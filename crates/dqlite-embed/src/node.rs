@@ -5,6 +5,7 @@
 
 mod builder;
 mod commit_mark;
+mod containers;
 mod databases;
 mod folder;
 mod fork;

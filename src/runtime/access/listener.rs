@@ -6,21 +6,20 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::Path;
 use std::time::Duration;
 
 use dqlite_access::platform::peer_user;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, RecvFlags, listen, recv};
+use rustix::net::{RecvFlags, recv};
 
 use super::dialer::{AccessDialer, KnownMembers};
 use super::file::AccessFile;
 use super::message::{AccessAnswer, AccessToken, REQUEST_BYTES_MAX};
 use crate::base::Time;
-use crate::platform::{self, SocketFile};
-use crate::runtime::net::listener::{BACKLOG, Listener};
+use crate::platform;
+use crate::runtime::net::listener::Listener;
 use crate::runtime::net::{ACCEPT_RETRY, Acceptor, Stream};
 
 /// Callers without a complete request. One more replaces the oldest: a command sends its request at once.
@@ -63,13 +62,11 @@ impl AccessListener {
     }
 
     /// Also listens at a socket file, with the same checks of callers.
-    pub(super) fn bind_file(&mut self, path: &Path, registry: &Registry) -> io::Result<SocketFile> {
-        let socket = platform::stream_socket(AddressFamily::UNIX)?;
-        let file = SocketFile::bind(socket.as_fd(), path)?;
-        listen(&socket, BACKLOG)?;
-        registry.register(&mut SourceFd(&socket.as_raw_fd()), self.poll_token, Interest::READABLE)?;
-        self.file_socket = Some(socket);
-        Ok(file)
+    pub fn add_file_socket(&mut self, socket: OwnedFd, registry: &Registry) {
+        match registry.register(&mut SourceFd(&socket.as_raw_fd()), self.poll_token, Interest::READABLE) {
+            Ok(()) => self.file_socket = Some(socket),
+            Err(error) => super::report_no_socket_file(&error),
+        }
     }
 
     /// When [`Self::serve`] is due without an event of the poll.

@@ -4,22 +4,25 @@
 //! A `client` presents the token and an address. The `listener` checks the caller, and either serves it as a client
 //! of this node, or lets the `dialer` pass it a connection that the host's connect function made.
 //!
-//! Only the folder of embedding programs also gets a socket file: LXD and Incus copy their directories, and would fail.
+//! The directory gets a socket file only on request: LXD, Incus and Python fail when they copy one.
 
 mod client;
 mod dialer;
 mod listener;
 
 use std::io;
-use std::path::Path;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
 use dqlite_access::folder;
 pub use dqlite_access::{file, message, stored_members};
 use dqlite_cluster::names::ACCESS;
 use mio::{Registry, Token};
+use rustix::net::{AddressFamily, listen};
 
 use super::net::connector::Connector;
+use super::net::listener::BACKLOG;
 use crate::base::lock;
 use crate::disk::real::RealDisk;
 use crate::disk::{DirectoryLock, Disk};
@@ -38,7 +41,18 @@ pub struct LocalAccess {
     directory_lock: Weak<DirectoryLock>,
     /// `None` without a socket.
     offer: Option<(AccessFile, AccessDialer)>,
-    socket_file: Mutex<Option<SocketFile>>,
+    socket_file: Mutex<SocketFileState>,
+}
+
+#[derive(Default)]
+enum SocketFileState {
+    #[default]
+    Off,
+    /// A request may appear in this data directory.
+    OnRequest(PathBuf),
+    Bound {
+        _file: SocketFile,
+    },
 }
 
 impl LocalAccess {
@@ -69,16 +83,25 @@ impl LocalAccess {
             let file = AccessFile::new(path, platform::access_socket_name(&digits), address)?;
             let dialer = AccessDialer::new(connector.clone(), std::path::absolute(path)?);
             let mut listener = AccessListener::bind(&file, dialer.clone(), registry, token)?;
-            if path.join(folder::NAME).is_dir() {
-                match listener.bind_file(&path.join(folder::SOCKET), registry) {
-                    Ok(bound) => *lock(&self.socket_file) = Some(bound),
-                    Err(error) => log::info!("no local access from other containers: {error}"),
-                }
+            *lock(&self.socket_file) = SocketFileState::OnRequest(std::path::absolute(path)?);
+            if let Some(socket) = self.bind_requested_file() {
+                listener.add_file_socket(socket, registry);
             }
             self.offer = Some((file, dialer));
             Ok(listener)
         });
         listening.inspect_err(|error| warn("socket", error)).ok()
+    }
+
+    /// The listening socket at the socket file, once a program in another container has asked for it. There is one attempt.
+    pub fn bind_requested_file(&self) -> Option<OwnedFd> {
+        let mut state = lock(&self.socket_file);
+        let SocketFileState::OnRequest(data) = &*state else { return None };
+        let path = data.join(folder::SOCKET_REQUEST).exists().then(|| data.join(folder::SOCKET))?;
+        *state = SocketFileState::Off;
+        let (socket, file) = listen_at(&path).inspect_err(report_no_socket_file).ok()?;
+        *state = SocketFileState::Bound { _file: file };
+        Some(socket)
     }
 
     /// Writes the file. This comes last in a start, so that on a full disk it takes nothing that the log needs.
@@ -96,7 +119,7 @@ impl LocalAccess {
     /// Deletes the file and prevents further calls of the connect function. Waits a moment for running ones.
     pub fn stop(&self) {
         let Some(mut disk) = lock(&self.disk).take() else { return };
-        lock(&self.socket_file).take();
+        *lock(&self.socket_file) = SocketFileState::Off;
         if let Some(_held) = self.directory_lock.upgrade() {
             remove_file(&mut disk);
         }
@@ -104,6 +127,17 @@ impl LocalAccess {
             dialer.stop();
         }
     }
+}
+
+fn listen_at(path: &Path) -> io::Result<(OwnedFd, SocketFile)> {
+    let socket = platform::stream_socket(AddressFamily::UNIX)?;
+    let file = SocketFile::bind(socket.as_fd(), path)?;
+    listen(&socket, BACKLOG)?;
+    Ok((socket, file))
+}
+
+fn report_no_socket_file(error: &io::Error) {
+    log::info!("no local access from other containers: {error}");
 }
 
 /// Creates the file, for its owner alone. It needs no sync: it means nothing once the process has ended.

@@ -1,5 +1,7 @@
 //! Local access and local reads: the event loop's part.
 
+use std::os::fd::OwnedFd;
+
 use super::{EventLoop, Message, Phase, ReplicaPublisher, ReplicaRequest};
 use crate::base::Time;
 use crate::runtime::access::{AccessListener, KnownMembers};
@@ -32,6 +34,12 @@ impl EventLoop {
         };
         for client in listener.serve(&self.registry, members, now) {
             self.admit(client, now);
+        }
+    }
+
+    pub(super) fn add_access_socket(&mut self, socket: OwnedFd) {
+        if let Some(listener) = &mut self.access {
+            listener.add_file_socket(socket, &self.registry);
         }
     }
 

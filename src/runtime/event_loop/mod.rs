@@ -176,6 +176,8 @@ pub enum Message {
     EndWrites(Sender<crate::node::LastWrites>),
     /// The node is about to stop. The reply says whether programs still have transactions.
     Drain(Sender<bool>),
+    /// Listens at the socket file of local access.
+    AccessSocket(std::os::fd::OwnedFd),
     Replica(ReplicaRequest),
     Stop,
 }
@@ -392,6 +394,7 @@ impl EventLoop {
             Message::Stats(reply) => _ = reply.try_send(self.report()),
             Message::Drain(reply) => _ = reply.try_send(self.core.defers_stop(now)),
             Message::EndWrites(reply) => self.end_writes(&reply),
+            Message::AccessSocket(socket) => self.add_access_socket(socket),
             Message::Replica(request) => self.serve_replica(request, now),
             Message::Stop => self.begin_stop(now),
         }

@@ -32,6 +32,29 @@ def test_two_containers_share_a_node_and_take_it_over(python, container):
     python(program, container)
 
 
+def test_a_directory_that_no_containers_share_has_only_files_that_python_can_copy(python):
+    python("""
+        process = Agent()
+        process("run(Node('d').database('app'), 'CREATE TABLE t AS SELECT 1')")
+        Node("d").stop()
+        process.kill()
+        shutil.copytree("d", "copy")
+        assert run(Node("copy").database("app"), "SELECT * FROM t") == [1]
+    """)
+
+
+def test_scripts_and_earlier_handles_reach_a_node_in_another_container(python, container):
+    program = """
+        with Node("a"):
+            path = Node("a", attach_only=True).database("app", connect=120)
+        worker = Agent("nsenter", sys.argv[1])
+        for name in "ab":
+            worker(f"run(Node('{name}').database('app'), 'CREATE TABLE t AS SELECT 1')")
+        assert run(Node("b", attach_only=True).database("app"), "SELECT * FROM t") == run(path, "SELECT * FROM t") == [1]
+    """
+    python(program, container)
+
+
 def test_a_container_takes_over_only_if_the_address_leads_to_it(python, container):
     program = """
         start = "(node := Node('d', address='10.9.0.1:9001', bind='0.0.0.0:9001', insecure=True, timeout=120))"

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use dqlite::admin::LocalNode;
 
 use super::Node;
+use super::containers::{SOCKET_FILE_TIMEOUT, request_socket_file};
 use super::folder::{self, TransitionLock};
 use super::supervisor::{ATTACH_TIMEOUT, POLL, Patience};
 use crate::error::{Error, ErrorKind};
@@ -178,13 +179,16 @@ impl Builder {
 
     /// Creates nothing meanwhile, not even the directory.
     fn wait_for_other_process(&self, patience: Patience<'_>) -> Result<(), Error> {
-        let mut last_seen = Instant::now();
+        let (mut last_seen, mut grace) = (Instant::now(), TAKEOVER_GRACE);
         while let Err(error) = LocalNode::find(&self.directory, ATTACH_TIMEOUT) {
             let reason = format!("this start only attaches, and finds no node: {error}");
+            if request_socket_file(&self.directory) {
+                grace = SOCKET_FILE_TIMEOUT;
+            }
             let is_starting = matches!(TransitionLock::try_take(&self.directory), Ok(None));
             if is_starting || error.kind() == std::io::ErrorKind::TimedOut {
                 last_seen = Instant::now();
-            } else if self.timeout.is_none() && last_seen.elapsed() >= TAKEOVER_GRACE {
+            } else if self.timeout.is_none() && last_seen.elapsed() >= grace {
                 return Err(Error::new(ErrorKind::Unavailable, reason));
             }
             patience(Some(&reason))?;

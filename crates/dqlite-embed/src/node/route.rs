@@ -84,6 +84,8 @@ impl Connector for Dialer {
         self.node.connect(address, timeout.min(self.limit)).map_err(|error| {
             // Without a handle this process starts no node again. This kind ends the search for a leader at once.
             if fork::has_handle(&self.directory) {
+                // A process in another container may have been the first to take over.
+                super::containers::request_socket_file(&self.directory);
                 error
             } else {
                 io::Error::new(io::ErrorKind::InvalidData, error)

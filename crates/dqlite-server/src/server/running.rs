@@ -244,6 +244,7 @@ fn serve(
             }
             return Err(error).context("the node ends");
         }
+        server.offer_socket_file();
         // The disk may have room again.
         kept = kept || plan.settings.keep(&plan.directory).is_ok();
         if let Some(identity) = &plan.identity

@@ -1,0 +1,35 @@
+//! A node in another container, which only a socket file in its directory can reach.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use dqlite_access::file::AccessFile;
+use dqlite_access::{caller, folder};
+
+use super::folder::TransitionLock;
+
+/// How long a node may take to notice the request. It looks every few seconds.
+pub const SOCKET_FILE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A process that is being killed may keep its lock a moment longer than its socket.
+const SECOND_LOOK: Duration = Duration::from_millis(100);
+
+/// Asks for the socket file if the node runs out of reach. Returns whether the caller now waits for that file.
+pub fn request_socket_file(data: &Path) -> bool {
+    let Some(name) = unreachable_socket(data) else { return false };
+    let request = data.join(folder::SOCKET_REQUEST);
+    if request.exists() {
+        return true;
+    }
+    dqlite_wire::pause(SECOND_LOOK);
+    unreachable_socket(data) == Some(name) && File::create_new(request).is_ok()
+}
+
+/// The name of the running node's socket, if that does not exist for this process.
+fn unreachable_socket(data: &Path) -> Option<String> {
+    let (file, _) = AccessFile::read(data).ok()?;
+    let is_hidden = caller::open(data).ok()?.is_none()
+        && TransitionLock::try_take(data).ok()??.is_directory_in_use(data).ok()?;
+    is_hidden.then_some(file.socket)
+}
