@@ -91,7 +91,7 @@ impl Follower {
         }
         self.announced = self.announced.max(announced_by(append));
         if !withholds_commit(append) {
-            self.staleness.handle_commit(replica, (from, append.term), append.commit, applied, now);
+            self.staleness.handle_commit(replica, from, append, applied, now);
         }
         true
     }

@@ -5,7 +5,7 @@
 //! new as the message. Two cases would make it look newer than it is, and are handled:
 //! - a new leader may not know yet what earlier leaders have committed. So an entry of its own term has to be
 //!   applied; all that was committed before stands in front of it. A leader without other voters knows
-//!   everything;
+//!   everything once its log is committed;
 //! - after a pause of this process or of the network, messages arrive at once that lay in a buffer. So the
 //!   first ones after a silence do not count.
 //!
@@ -18,6 +18,7 @@ use super::membership::is_only_voter;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
+use crate::codec::peer::AppendEntries;
 
 /// A message of a leader, and the index that has to be applied here before it counts.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +26,7 @@ struct Sample {
     at: Time,
     term: Term,
     commit: Index,
-    /// The leader is the only voter.
+    /// The leader is the only voter, and knows all that is committed.
     alone: bool,
 }
 
@@ -45,19 +46,22 @@ pub(super) struct Staleness {
 }
 
 impl Staleness {
-    /// The leader of this term has sent its commit index.
+    /// A leader has sent its commit index.
     pub(super) fn handle_commit(
         &mut self,
         replica: &RaftReplica,
-        (leader, term): (NodeId, Term),
-        commit: Index,
+        leader: NodeId,
+        append: &AppendEntries,
         applied: Index,
         now: Time,
     ) {
         let applied_term = replica.term_at(applied);
         self.handle_applied(applied, applied_term);
         let hearing = replica.has_bug(SeededBug::FreshByHearing);
-        let alone = is_only_voter(replica.configuration(), leader) || hearing;
+        let (term, commit) = (append.term, append.commit);
+        // A leader that has just started knows of few commits, and this log may lack its other voters.
+        let knows_all = append.summary.is_none_or(|it| commit >= it.last_index);
+        let alone = (knows_all && is_only_voter(replica.configuration(), leader)) || hearing;
         let commit = if hearing { Index(0) } else { commit };
         let config = replica.config();
         self.handle_heard(Sample { at: now, term, commit, alone }, config.election_timeout, config.heartbeat);
@@ -90,7 +94,8 @@ impl Staleness {
             _ => (sample.term, sample.commit),
         };
         let sample = Sample { commit: self.commit.1, ..sample };
-        if sample.at >= self.counts_from && self.sample.is_none_or(|known| known.term < sample.term) {
+        let is_better = |known: Sample| (known.term, known.alone) < (sample.term, sample.alone);
+        if sample.at >= self.counts_from && self.sample.is_none_or(is_better) {
             self.sample = Some(sample);
         }
     }

@@ -278,3 +278,13 @@ fn a_node_that_has_given_up_writes_nothing_at_its_next_start() {
     let node = Node::start_with(config(1), stored, restored);
     assert!(node.queue.is_empty() && node.consensus.unavailable().unwrap().contains("a reason"));
 }
+
+#[test]
+fn a_restarted_leader_that_looks_alone_does_not_make_a_lagging_follower_fresh() {
+    let (mut node, cluster) = (started(log(&[2], &[(2, 7)])), log(&[2], &[(2, 7), (2, 8), (3, 0)]));
+    let restarted = AppendEntries { commit: Index(1), ..from_log(&cluster, 4) };
+    node.hear_for(ELECTION, &[(2, &restarted)]);
+    assert_eq!(node.consensus.up_to_date_at(), None);
+    node.hear_for(ELECTION, &[(2, &from_log(&cluster, 2))]);
+    assert_eq!((node.applied_numbers(), node.consensus.up_to_date_at().is_some()), (vec![7, 8], true));
+}
