@@ -67,7 +67,14 @@ impl PageIo for Access {
             return Ok(());
         }
         self.counters.from_disk.add(1);
-        self.threads.wait(asked_ns, &mut || self.file.read(offset, out))
+        self.threads.wait(asked_ns, &mut || {
+            // A failure stops commits until the whole database has been read, so one that does not recur is only reported.
+            let Err(error) = self.file.read(offset, out) else { return Ok(()) };
+            self.file.read(offset, out)?;
+            self.counters.errors.add(1);
+            log::warn!("page file: a read succeeded only at the second attempt: {error}");
+            Ok(())
+        })
     }
 
     fn prefetch(&self, bytes: Range<u64>) {

@@ -13,6 +13,8 @@ class Fault(Enum):
     FULL = b"n"
     SLOW_SYNCS = b"d"
     FAILING_PAGE_SYNCS = b"S"
+    FAILING_PAGE_READS = b"R"
+    ONE_FAILING_PAGE_READ = b"O"
     HANGING_PAGE_READS = b"P"
     HANGING_PAGE_WRITES = b"W"
 

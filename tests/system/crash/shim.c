@@ -5,7 +5,8 @@
  * is carried out all the same: that nothing is acknowledged after it must not depend on what the disk kept.
  * 'd' syncs, and writes that are synced when they return (the C library submits those), take two seconds; where the file has 16 bytes
  * the last 8 count them. 'm' they take five milliseconds, as on a disk that turns.
- * Of the page file alone: 'P' reads wait until the byte is another one, and are counted likewise; 'W' so do writes; 'S' syncs fail.
+ * Of the page file alone: 'P' reads wait until the byte is another one, and are counted likewise; 'W' so do writes; 'S' syncs fail;
+ * 'R' reads fail with EIO; 'O' only the next one does.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -85,7 +86,7 @@ static void hold(int fd, char fault)
 /* The library calls it only for what the system has in memory. */
 ssize_t preadv64v2(int fd, const struct iovec *parts, int count, off64_t offset, int flags)
 {
-	if (hits_page_file(fd, 'P')) {
+	if (hits_page_file(fd, 'P') || hits_page_file(fd, 'R') || hits_page_file(fd, 'O')) {
 		errno = EAGAIN;
 		return -1;
 	}
@@ -95,6 +96,10 @@ ssize_t preadv64v2(int fd, const struct iovec *parts, int count, off64_t offset,
 ssize_t pread64(int fd, void *bytes, size_t count, off64_t offset)
 {
 	hold(fd, 'P');
+	if (hits_page_file(fd, 'R') || (hits_page_file(fd, 'O') && __sync_bool_compare_and_swap(mode, 'O', '-'))) {
+		errno = EIO;
+		return -1;
+	}
 	return NEXT(pread64)(fd, bytes, count, offset);
 }
 
