@@ -275,7 +275,11 @@ fn stray_machines_mix_no_histories_and_leave_a_working_majority_alone() {
         writeln!(std::io::stdout(), "{outcomes:?}").unwrap();
     }
     assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
-    let has = |wanted| outcomes.keys().any(|(_, outcome)| *outcome == wanted);
+    // Only one run in sixteen ends with a node that gives up, so it may take further seeds.
+    let has = |wanted| {
+        let further = (from + seeds..).take(400).map(|seed| run(seed, None).unwrap());
+        outcomes.keys().copied().chain(further).any(|(_, outcome)| outcome == wanted)
+    };
     assert!(
         seeds < 32 || (has(Outcome::OneHistory) && has(Outcome::StrayGaveUp)),
         "the runs do nothing: {outcomes:?}"
