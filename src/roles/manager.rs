@@ -180,6 +180,12 @@ impl Manager {
         self.seen.replacements.ids()
     }
 
+    /// Whether the replacements that an earlier leader has named must go on waiting.
+    #[must_use]
+    pub fn may_lack_voter(&self) -> bool {
+        self.enabled && !self.seen.replacements.are_voters_up()
+    }
+
     /// Whether [`Effect::Ask`] is also to request the voters' reports. No voter is better than a preferred leader.
     #[must_use]
     pub fn wants_reports(&self, now: Time) -> bool {

@@ -14,6 +14,8 @@ pub(super) struct Replacements {
     newcomers: BTreeSet<NodeId>,
     /// They get a vote when the grace period ends.
     successors: BTreeSet<NodeId>,
+    /// All voters answered at the last check. A new leader does not know yet.
+    are_voters_up: bool,
 }
 
 impl Replacements {
@@ -24,11 +26,16 @@ impl Replacements {
     /// Takes the results of a check. `after_grace` plans the changes for when no server is awaited any more.
     pub fn handle_check(&mut self, servers: &[NodeView], after_grace: impl FnOnce() -> Vec<RoleChange>) {
         if servers.iter().all(|it| it.role != Role::Voter || it.online.is_some()) {
-            *self = Self::default();
+            *self = Self { are_voters_up: true, ..Self::default() };
             return;
         }
+        self.are_voters_up = false;
         self.newcomers.retain(|id| servers.iter().any(|it| it.id == *id));
         self.successors = after_grace().iter().filter(|it| it.role == Role::Voter).map(|it| it.id).collect();
+    }
+
+    pub fn are_voters_up(&self) -> bool {
+        self.are_voters_up
     }
 
     pub fn ids(&self) -> impl Iterator<Item = NodeId> {

@@ -28,7 +28,7 @@
 //!     .tls("node.crt", "node.key")
 //!     .timeout(Duration::from_secs(60))
 //!     .start()?;
-//! node.wait_until_ready(Duration::from_secs(60))?;
+//! node.wait_until_ready(Duration::from_secs(300))?;
 //! # Ok::<(), dqlite_embed::Error>(())
 //! ```
 //!

@@ -87,6 +87,8 @@ impl Node {
     }
 
     /// Waits until the node has a leader, has caught up and has its role, as `/readyz` reports it.
+    ///
+    /// A node that replaces a lost voter gets its role only after the grace period, by default 60 s.
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
         let Some(reason) = self.unready_after(timeout)? else { return Ok(()) };
         Err(Error::new(

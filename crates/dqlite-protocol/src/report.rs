@@ -48,6 +48,7 @@ pub mod item {
     pub const TARGET_VOTERS: Item<i32> = Item::new("target_voters");
     pub const TARGET_STANDBYS: Item<i32> = Item::new("target_standbys");
     pub const REPLACEMENTS: Item<Vec<u64>> = Item::new("replacements");
+    pub const MAY_LACK_VOTER: Item<bool> = Item::new("may_lack_voter");
     pub const LEAD: Item<String> = Item::new("lead");
     pub const DECLINES_LEAD: Item<bool> = Item::new("declines_lead");
     pub const CHOSEN_LEADER: Item<u64> = Item::new("chosen_leader");

@@ -97,6 +97,8 @@ pub struct Cluster {
     /// Whether the file has this list.
     saved: bool,
     shared: LeaderList,
+    /// Whether this server replaces a voter, by the last answer of a leader.
+    is_replacement: bool,
     /// The servers to join, and this one.
     fallback: Option<(Vec<Vec<u8>>, ServerInfo)>,
 }
@@ -116,6 +118,7 @@ impl Cluster {
             members,
             saved: false,
             shared: LeaderList::default(),
+            is_replacement: false,
             fallback: None,
         }
     }
@@ -146,20 +149,21 @@ impl Cluster {
             .ok()
     }
 
-    /// Shares the leader's answers with the health checks. There is a client only if the last attempt has reached it.
-    fn publish(&mut self, own: NodeId) -> LeaderSays {
+    /// Shares the leader's answers with the health checks, and returns whether it manages roles. There is a client only if
+    /// the last attempt has reached it.
+    fn publish(&mut self, own: NodeId) -> bool {
         let budget = self.describe.budget(BUDGET);
         let report = self.client.as_mut().and_then(|client| client.node_report(&budget).ok());
         // A late answer would be taken for that of the next request.
         self.client.take_if(|_| report.is_none());
         let members = self.members.iter().map(|it| (it.id, it.role)).collect();
-        let Some(listed) = self.shared.set(own, report.map(|report| (members, report))) else {
-            return LeaderSays::default();
-        };
+        let answer = report.map(|report| (members, report));
+        let Some(listed) = self.shared.set(own, self.is_replacement, answer) else { return false };
+        self.is_replacement = listed.is_replacement;
         let manages_roles = listed.targets.is_some();
         // A spare behind a one-way link gives no other sign that it runs.
         self.client.take_if(|client| manages_roles && client.announce(own, &budget).is_err());
-        LeaderSays { manages_roles, is_replacement: listed.is_replacement }
+        manages_roles
     }
 
     /// Writes the list of servers to its file, unless it is there.
@@ -214,13 +218,6 @@ impl Cluster {
     }
 }
 
-/// What the leader's report means for the next steps of the refresh.
-#[derive(Default)]
-struct LeaderSays {
-    manages_roles: bool,
-    is_replacement: bool,
-}
-
 /// Wanted numbers of voters and stand-bys.
 #[derive(Clone, Copy, Debug)]
 pub struct RoleTargets {
@@ -270,12 +267,12 @@ impl Refresh {
         let thread = threads::start("dqlite-refresh", move || {
             let (mut missed, mut wanted) = (0, targets);
             loop {
-                let leader = cluster.publish(own);
-                match wanted.map(|targets| cluster.claim_role(own, targets, leader.manages_roles)) {
+                let is_managed = cluster.publish(own);
+                match wanted.map(|targets| cluster.claim_role(own, targets, is_managed)) {
                     Some(Err(text)) => log::info!("server {own} waits for a role: {text}"),
                     Some(Ok(())) | None => wanted = None,
                 }
-                let period = if leader.is_replacement { period.min(REPLACEMENT_PERIOD) } else { period };
+                let period = if cluster.is_replacement { period.min(REPLACEMENT_PERIOD) } else { period };
                 if woken.recv_timeout(period) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }

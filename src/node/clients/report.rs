@@ -36,6 +36,7 @@ pub(in crate::node) struct NodeReport<'a> {
     pub snapshot_bytes: u64,
     pub targets: Option<Targets>,
     pub replacements: Vec<u64>,
+    pub may_lack_voter: bool,
     pub lead: LeadWish,
     pub identity: Option<&'a ClusterIdentity>,
     pub space: DirectorySpace,
@@ -119,6 +120,7 @@ impl NodeReport<'_> {
             report.add(item::TARGET_STANDBYS, standbys);
         }
         report.add(item::REPLACEMENTS, Some(self.replacements.clone()).filter(|ids| !ids.is_empty()));
+        report.add(item::MAY_LACK_VOTER, self.may_lack_voter.then_some(true));
         report.add(item::LEAD, self.lead.preference.name().to_owned());
         report.add(item::DECLINES_LEAD, self.lead.declines.then_some(true));
         report.add(item::CHOSEN_LEADER, self.lead.chosen_leader.map(|id| id.0));

@@ -311,6 +311,7 @@ impl Core {
             snapshot_bytes: self.next_snapshot_bytes(),
             targets: self.membership.targets(),
             replacements: self.membership.replacements().map(|id| id.0).collect(),
+            may_lack_voter: self.membership.may_lack_voter(),
             lead: self.membership.lead_wish(&self.consensus, now),
             identity: self.cluster_identity(),
             space,

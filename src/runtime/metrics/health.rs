@@ -20,13 +20,22 @@ pub struct LeaderList(Arc<Mutex<Option<Listed>>>);
 
 impl LeaderList {
     /// Stores the leader's answers to the node `own`, and returns what they mean; `None` if no leader was reached.
-    pub fn set(&self, own: NodeId, answer: Option<(MemberRoles, Report)>) -> Option<Listed> {
+    ///
+    /// A new leader does not know whom the last one has named. So a node that `was_replacement` stays one until a leader has
+    /// found all voters up.
+    pub fn set(
+        &self,
+        own: NodeId,
+        was_replacement: bool,
+        answer: Option<(MemberRoles, Report)>,
+    ) -> Option<Listed> {
         let listed = answer.map(|(members, report)| {
             let targets = report.get(item::TARGET_VOTERS).zip(report.get(item::TARGET_STANDBYS));
             Listed {
                 members,
                 targets: targets.map(|(voters, standbys)| Targets { voters, standbys }),
-                is_replacement: report.get(item::REPLACEMENTS).is_some_and(|ids| ids.contains(&own.0)),
+                is_replacement: report.get(item::REPLACEMENTS).is_some_and(|ids| ids.contains(&own.0))
+                    || (was_replacement && report.get(item::MAY_LACK_VOTER) == Some(true)),
             }
         });
         lock(&self.0).clone_from(&listed);

@@ -124,6 +124,22 @@ def test_a_replacement_is_not_ready_while_the_dead_voter_has_its_vote(machines):
     until("a ready stand-by", lambda: is_ready(new))
 
 
+@pytest.mark.lasts(15)
+def test_replacements_stay_unready_after_a_change_of_leader(machines):
+    """The new leader has not added them, and would promote only one."""
+    machines.grow(3, LONG_GRACE)
+    dead, successor = machines.followers()
+    dead.kill()
+    new = machines.grow(2, LONG_GRACE, "--metrics=0.0.0.0:9100")
+    wait_for_roles(machines, *["voter"] * 3, *["stand-by"] * 2)
+    until("two replacements", lambda: all("waits to become a voter" in (why_not_ready(node) or "") for node in new))
+    machines.transfer(successor)
+    with pytest.raises(Failure, match="waited 4 s"):
+        until("a ready replacement", lambda: any(map(is_ready, new)), 4)
+    machines.start(dead)
+    until("ready stand-bys", lambda: all(map(is_ready, new)))
+
+
 @pytest.mark.parametrize(
     ("stopped", "members", "grace"),
     [

@@ -27,6 +27,10 @@ impl Membership {
         self.manager.replacements()
     }
 
+    pub fn may_lack_voter(&self) -> bool {
+        self.manager.may_lack_voter()
+    }
+
     pub fn lead_wish(&self, consensus: &Consensus, now: Time) -> LeadWish {
         self.lead.wish(consensus.term(), now)
     }
