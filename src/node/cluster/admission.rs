@@ -35,6 +35,9 @@ const ASKED_MAX: usize = 8;
 /// How long a call of another cluster counts as a problem: several times the longest pause between its dials.
 const CALL_MEMORY: Duration = Duration::from_secs(30);
 
+/// Election timeouts without a leader after which a recovered copy is admitted. A working cluster elects one within two.
+const COPY_WAIT_TIMEOUTS: u32 = 4;
+
 /// What the directory knows of its cluster beside the log.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterFiles {
@@ -63,6 +66,8 @@ pub(super) struct ClusterAdmission {
     confirmed: VecDeque<NodeId>,
     /// The peers about which the members were asked in the last interval.
     asked: Vec<(NodeId, Time)>,
+    /// The first and the last time at which a recovered copy has found this node without a leader.
+    copy_calls: Option<(Time, Time)>,
     /// The last refused peer of another cluster: its address, its cluster and the time.
     foreign_call: Option<(String, ClusterId, Time)>,
 }
@@ -186,14 +191,24 @@ impl ClusterAdmission {
                 let successor = theirs.filter(|_| self.relation(theirs, id, node) == Relation::Successor);
                 // With the copy's identity this node would refuse its own leader, and then follow the higher term.
                 let is_elsewhere = members.get(id).is_some_and(|it| node.consensus.address_of(it) != address);
-                if successor.is_some() && is_elsewhere && node.consensus.active_leader().is_some() {
+                if successor.is_some() && is_elsewhere && !self.has_copy_waited(node) {
                     return Err(format!(
-                        "node {id} at {address} is a recovered copy, and this cluster still has a leader"
+                        "node {id} at {address} is a recovered copy, and this cluster may still have a leader"
                     ));
                 }
                 Ok(successor.cloned())
             }
         }
+    }
+
+    /// Notes the call of a recovered copy. Returns whether this node has been without a leader for longer than a restart or
+    /// an election explains.
+    fn has_copy_waited(&mut self, node: NodeStatus<'_>) -> bool {
+        let (now, wait) = (node.now, COPY_WAIT_TIMEOUTS * node.config.consensus.election_timeout);
+        let recent = self.copy_calls.filter(|(_, last)| now.since(*last) < CALL_MEMORY);
+        let first = recent.map_or(now, |(first, _)| first);
+        self.copy_calls = node.consensus.active_leader().is_none().then_some((first, now));
+        self.copy_calls.is_some() && now.since(first) >= wait
     }
 
     /// Learns from a message that consensus has just handled, while the identity is not bound. `acknowledges`: the

@@ -113,6 +113,9 @@ def test_a_recovered_clone_does_not_depose_its_original(cluster, c_host):
         cluster.assign(node, "stand-by", [clone])
         node.wait_for_line("is a recovered copy")
     write(cluster, "new", two, three)
+    cluster.kill(two, three)
+    for node in (two, three):
+        cluster.start(node)
     assert (words_on(cluster, three, two, three), common_identity([two, three])) == ({"old", "new"}, before)
 
 

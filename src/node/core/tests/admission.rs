@@ -162,3 +162,21 @@ fn an_empty_node_takes_nothing_from_heartbeats_and_drops_their_sender_when_it_ha
         effects(&mut core).iter().any(|effect| matches!(effect, Effect::Close { conn: ConnectionId(2) }))
     );
 }
+
+#[test]
+fn a_recovered_copy_at_another_address_waits_out_a_restart_or_an_election() {
+    let own = identity(7, Origin::Founded);
+    let copy = ClusterIdentity::recovered(Some(&own), &[NodeId(1), NodeId(2)], |_| ClusterId(8));
+    let admits = |core: &mut Core, address, seconds| {
+        core.admit((NodeId(2), address), Some(&copy), NOW.after(Duration::from_secs(seconds))).is_ok()
+    };
+    let started = || node(&[1, 2, 3], Some(own.clone()));
+    assert!(admits(&mut started(), "host2", 0));
+    let mut core = started();
+    let admitted = [0, 11, 100, 111, 112].map(|seconds| admits(&mut core, "clone", seconds));
+    assert_eq!(admitted, [false, false, false, false, true]);
+    let mut core = started();
+    assert!(!admits(&mut core, "clone", 0));
+    lead(&mut core, 3, &own);
+    assert!(!admits(&mut core, "clone", 12));
+}
