@@ -5,6 +5,7 @@ mod embedded;
 pub mod expiry;
 mod extensions;
 mod member;
+mod silent;
 pub mod statements;
 mod survey;
 mod unlisted;

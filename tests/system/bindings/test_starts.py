@@ -171,3 +171,22 @@ def test_health_and_status_find_the_same_problems(python):
         until(lambda: causes(status("--servers", peers[0])["problems"]) == expected)
     """
     python(program, free_address(), free_address())
+
+
+@pytest.mark.lasts(10)
+def test_health_waits_only_once_for_a_silent_spare(python):
+    program = """
+        node, spare = Node("data", address=sys.argv[1], voters=1, standbys=0), Agent()
+        spare(f"Node('spare', address={sys.argv[2]!r}, join={sys.argv[1]!r})")
+        until(lambda: node.health().healthy)
+        os.kill(spare.pid, signal.SIGSTOP)
+        try:
+            until(lambda: "does not answer" in str(node.health().problems))
+            # If each call waited for the spare, these would outlast the deadline.
+            calls = iter(range(100))
+            until(lambda: "does not answer" in str(node.health().problems) and next(calls) == 99)
+        finally:
+            os.kill(spare.pid, signal.SIGCONT)
+        until(lambda: node.health().healthy)
+    """
+    python(program, free_address(), free_address())

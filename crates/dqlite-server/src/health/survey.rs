@@ -8,7 +8,7 @@ use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
 use super::member::Member;
 use super::unlisted::{self, Unlisted};
-use super::{Options, agreement, embedded, expiry, extensions, statements, verification};
+use super::{Options, agreement, embedded, expiry, extensions, silent, statements, verification};
 use crate::archive::ArchiveState;
 use crate::connect;
 
@@ -54,7 +54,10 @@ impl Survey {
                 if options.is_brief && is_silent(it) {
                     return Member::new(it.clone(), Err("the leader has no contact with it".to_owned()));
                 }
-                Member::of(it.clone(), connect::member(cluster, servers, it), options.is_brief)
+                if options.is_brief {
+                    return silent::ask(cluster, servers, it);
+                }
+                Member::of(it.clone(), connect::member(cluster, servers, it), false)
             }));
             asked.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
         });
