@@ -1,25 +1,21 @@
 //! A file with the URL of a database. A comment before the URL changes neither the servers nor the database.
 #![no_main]
-#![allow(unexpected_cfgs, reason = "features of the included files' crate")]
 
-#[path = "../../crates/dqlite-vfs-core/src/certificate.rs"]
+#[path = "../../crates/dqlite-vfs-core/src/stubs/certificate.rs"]
 #[allow(unused)]
 mod certificate;
-#[path = "../../crates/dqlite-vfs-core/src/host.rs"]
-#[allow(unused)]
-mod host;
-#[path = "../../crates/dqlite-vfs-core/src/stub.rs"]
+#[path = "../../crates/dqlite-vfs-core/src/stubs/stub.rs"]
 #[allow(unused)]
 mod stub;
-#[path = "../../crates/dqlite-vfs-core/src/target.rs"]
+#[path = "../../crates/dqlite-vfs-core/src/stubs/target.rs"]
 #[allow(unused)]
 mod target;
-#[path = "../../crates/dqlite-vfs-core/src/trouble.rs"]
-#[allow(unused)]
-mod trouble;
 
-/// `host` names this type. No host is registered here.
-pub enum OwnNode {}
+#[path = "../../crates/dqlite-vfs-core/src/base"]
+#[allow(unused)]
+mod base {
+    pub mod error;
+}
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let parse = |text: &str| {

@@ -181,8 +181,11 @@ const SHARED_SOURCES: &str = "crates/dqlite-server/src";
 
 const EMBED_SOURCES: &str = "crates/dqlite-embed/src";
 
-/// The modules of each crate of the server, from the bottom up. Each may import those before it.
+const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
+
+/// The modules of the VFS and of each crate of the server, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
+(VFS_SOURCES, &["base", "sqlite", "stubs", "pages", "local", "session", "group_commit", "file", "vfs", "host", "lib"]),
     (
         SHARED_SOURCES,
         &[
@@ -901,6 +904,7 @@ fn a_type_of_a_state_machine_has_few_fields_and_few_files() {
 
     let mut sources = sources();
     sources.retain(|source| STATE_MACHINES.contains(&source.module.as_str()));
+    sources.extend(sources_in(Path::new(VFS_SOURCES)));
     assert_none(
         &sources.iter().flat_map(too_many_fields).chain(too_many_impl_files(&sources)).collect::<Vec<_>>(),
     );

@@ -4,56 +4,46 @@
 //! for a database of the cluster: SQLite runs here, over pages that the leader serves, and a commit sends the changed
 //! pages to it. All other files go to the VFS that was there before.
 //!
-//! From the bottom up: `certificate` is for clusters with TLS, `stub` and `target` read stubs, `marker` remembers where
-//! they were, `cache` keeps pages of one `version`, `read_ahead` chooses those to fetch, `link` is a connection to the
-//! leader with its cache, `file` the main file of one SQLite connection, `cookie` the number of its schema, `journal` a
-//! rollback journal in memory, `names` tells to which files such journals belong. `turn` lets concurrent
-//! statements share a commit. They are safe code. `process`, `functions`, `sqlite` and `vfs` are the C side.
+//! Each layer imports only those above it in this table:
 //!
-//! `libdqlitevfs.so` loads this crate into any program. `dqlite-embed` links it, and is its `host`: it offers the
-//! `replica` of the process's `own_node`, from which pages then come.
+//! | Layer | Contents |
+//! |---|---|
+//! | `base` | errors, messages, the process, and what the VFS asks of the program |
+//! | `sqlite` | the program's SQLite, through a table of its functions |
+//! | `stubs` | which database of which cluster a file stands for |
+//! | `pages` | versions of a database, and their cached pages |
+//! | `local` | reads from the node that this process runs |
+//! | `session` | transactions on the leader |
+//! | `group_commit` | one commit for several connections of the process |
+//! | `file` | the main file of one SQLite connection |
+//! | `vfs` | the C interface |
+//! | `host` | registration by code that embeds nodes |
+//!
+//! `libdqlitevfs.so` loads this crate into any program. `dqlite-embed` links it, and is its host.
 #![deny(clippy::print_stderr)]
 
-mod attached_commits;
-mod cache;
-mod certificate;
-mod cookie;
-mod extension_table;
+mod base;
 mod file;
-mod functions;
+mod group_commit;
 mod host;
-mod journal;
-mod link;
-mod local_access;
-mod marker;
-mod names;
-mod node_folder;
-mod outcome;
-mod own_node;
-#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
-#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
-mod platform;
-mod process;
-mod read_ahead;
-mod replica;
+mod local;
+mod pages;
+mod session;
 mod sqlite;
-mod stub;
-mod target;
-mod trouble;
-mod turn;
-mod version;
+mod stubs;
 mod vfs;
 
-pub use extension_table::extension_function;
-pub use functions::Functions;
+pub use base::messages::print;
+pub use base::outcome::Outcome;
 pub use host::Host;
 #[cfg(feature = "linked")]
 pub use host::register_linked;
-pub use node_folder::{EmbeddedStub, STEM_BYTES_MAX};
-pub use outcome::Outcome;
-pub use own_node::OwnNode;
-pub use replica::{Replica, ReplicaReader, ReplicaVersion};
-pub use sqlite::set_table;
-pub use target::check_embedded_stub;
-pub use trouble::print;
+pub use local::node::LocalNode;
+/// The name of [`LocalNode`] in release 6.
+pub use local::node::LocalNode as OwnNode;
+pub use local::replica::{Replica, ReplicaReader};
+pub use pages::version::ReplicaVersion;
+pub use sqlite::{Functions, extension_function, set_table};
+pub use stubs::node_folder::{EmbeddedStub, STEM_BYTES_MAX};
+pub use stubs::target::check_embedded_stub;
 pub use vfs::register;

@@ -1,15 +1,18 @@
 //! The program's SQLite, through the table of its functions.
 #![expect(unsafe_code, reason = "SQLite is called through pointers")]
 
+mod extension_table;
+mod functions;
+
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr;
 use std::sync::OnceLock;
 
 use libsqlite3_sys as ffi;
 
-use crate::file::Intent;
-use crate::functions::Functions;
-use crate::link::Probe;
+use crate::base::program::{Intent, Probe};
+pub use extension_table::extension_function;
+pub use functions::Functions;
 
 static TABLE: OnceLock<Functions> = OnceLock::new();
 

@@ -9,21 +9,24 @@ use std::ptr;
 
 use libsqlite3_sys as ffi;
 
+use crate::base::messages;
 use crate::file::MainFile;
-use crate::journal::Journal;
-use crate::target::Target;
-use crate::trouble;
-use crate::{host, marker, names, node_folder, sqlite, stub};
+use crate::sqlite;
+use crate::stubs::target::Target;
+use crate::stubs::{marker, node_folder, route, stub};
 
 mod below;
+mod journal;
 mod methods;
+mod names;
 mod pragma;
 
+use journal::Journal;
 use methods::{Busy, File, METHODS, RawFile};
 
 /// The name under which the VFS can be asked for. A program with a host may have loaded `libdqlitevfs.so` too.
 fn own_name() -> &'static CStr {
-    if host::get().is_some() { c"dqlite-embed" } else { c"dqlite" }
+    if route::has_host() { c"dqlite-embed" } else { c"dqlite" }
 }
 
 /// How much of a file that is too long for a stub is searched for a URL.
@@ -73,7 +76,7 @@ fn path_of(name: &[u8]) -> &Path {
 
 /// SQLite has no text of its own for this, and nobody could guess the reason.
 fn refuse(name: &[u8], reason: &str) -> c_int {
-    trouble::print(format_args!("{}: {reason}", path_of(name).display()));
+    messages::print(format_args!("{}: {reason}", path_of(name).display()));
     ffi::SQLITE_CANTOPEN
 }
 
@@ -164,8 +167,8 @@ unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
 /// What a main file stands for; `None` if it is an ordinary one.
 fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
     let path = path_of(name);
-    node_folder::prepare(path).map_err(|trouble| trouble.text)?;
-    if host::get().is_some() {
+    node_folder::prepare(path).map_err(|error| error.text)?;
+    if route::has_host() {
         // The program has not asked for other stubs: a file of its users must not make it dial.
         if let Some(content) = stub::read(path)
             && let Ok(target) = Target::parse(&stub::decode(&content), path.parent().unwrap_or(path))
@@ -199,7 +202,7 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     let name = name?;
     if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
         let target = target_of(name).transpose()?;
-        let opened = target.and_then(|target| MainFile::open(&target).map_err(|trouble| trouble.text));
+        let opened = target.and_then(|target| MainFile::open(&target).map_err(|error| error.text));
         return Some(match opened {
             Ok(file) => Ok(File::Main {
                 file: Box::new(file),

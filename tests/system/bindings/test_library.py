@@ -23,7 +23,7 @@ def test_it_needs_only_the_c_runtime_and_exports_only_its_entry_points(loadable)
 
 
 def test_the_positions_in_the_table_of_functions_are_those_of_sqlite():
-    positions = re.findall(r'\(c"sqlite3_(\w+)", (\d+)\)', (ROOT / "crates/dqlite-vfs-core/src/extension_table.rs").read_text())
+    positions = re.findall(r'\(c"sqlite3_(\w+)", (\d+)\)', (ROOT / "crates/dqlite-vfs-core/src/sqlite/extension_table.rs").read_text())
     assert positions
     checks = [f'_Static_assert(offsetof(sqlite3_api_routines, {name}) == {at} * sizeof(void *), "{name}");' for name, at in positions]
     source = "\n".join(["#include <stddef.h>", "#include <sqlite3ext.h>", *checks])

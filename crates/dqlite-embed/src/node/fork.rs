@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use dqlite_vfs_core::OwnNode;
+use dqlite_vfs_core::LocalNode;
 use rustix::fs::{FileType, Mode, OFlags, fstat, open, stat};
 use rustix::net::{SocketAddrUnix, SocketType, getsockname, sockopt};
 use rustix::process::{Resource, getrlimit};
@@ -55,7 +55,7 @@ struct Entry {
     locked: [CString; 3],
     listening: Vec<SocketAddr>,
     /// While this handle runs the node. A child never drops its copy.
-    node: Option<Arc<OwnNode>>,
+    node: Option<Arc<LocalNode>>,
 }
 
 /// A handle's entry in the list, until this is dropped.
@@ -80,7 +80,7 @@ impl Registration {
     }
 
     /// Offers the node to the VFS, or withdraws it.
-    pub fn set_node(&self, node: Option<Arc<OwnNode>>) {
+    pub fn set_node(&self, node: Option<Arc<LocalNode>>) {
         let before = handles()
             .iter_mut()
             .find(|it| it.id == self.0)
@@ -110,7 +110,7 @@ pub fn has_handle(directory: &Path) -> bool {
 }
 
 /// The node that runs in the directory. The newest handle comes first, since older ones may be inherited.
-pub fn node_of(directory: &Path) -> Option<Arc<OwnNode>> {
+pub fn node_of(directory: &Path) -> Option<Arc<LocalNode>> {
     let is_there = |it: &&Entry| it.locked[0].as_bytes() == directory.as_os_str().as_bytes();
     handles().iter().rev().filter(is_there).find_map(|it| it.node.clone())
 }

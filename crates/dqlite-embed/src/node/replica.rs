@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dqlite::admin::{LocalReader, LocalReplica, LocalVersion};
-use dqlite_vfs_core::{OwnNode, Replica, ReplicaReader, ReplicaVersion};
+use dqlite_vfs_core::{LocalNode, Replica, ReplicaReader, ReplicaVersion};
 
-pub fn own_node(replica: Arc<LocalReplica>) -> Option<Arc<OwnNode>> {
-    OwnNode::new(Adapter(replica))
+pub fn own_node(replica: Arc<LocalReplica>) -> Option<Arc<LocalNode>> {
+    LocalNode::new(Adapter(replica))
 }
 
 struct Adapter<T>(T);

@@ -8,16 +8,12 @@ use std::sync::Arc;
 
 use dqlite_btree::{Checked, Pages, header};
 
-use super::{COMMIT_BYTES_MAX, Writes};
-use crate::trouble::{Trouble, code};
+use super::writes::{Writes, check_size};
+use crate::base::error::{VfsError, code};
 
 /// The same database in pages of `page_size` bytes, with a notice for people. `None` if it has such pages already.
-pub fn convert(
-    writes: &Writes,
-    page_size: u32,
-    is_vacuum: bool,
-) -> Result<Option<(Writes, String)>, Trouble> {
-    let Some(first) = writes.pages.get(&1) else { return Ok(None) };
+pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String)>, VfsError> {
+    let Some(first) = writes.get(1) else { return Ok(None) };
     // The leader refuses what is no database.
     let Some(size) = header::page_size(first) else { return Ok(None) };
     let reserved = header::reserved_bytes(first);
@@ -25,12 +21,12 @@ pub fn convert(
         return Ok(None);
     }
     // After a VACUUM, SQLite assumes the new size until its next read: `sqlite3_serialize` would read beyond its pages.
-    if is_vacuum && size != page_size {
+    if writes.is_vacuum() && size != page_size {
         let text = format!(
             "a page size of {page_size} expected, found {size}: VACUUM uses the size that was last set on any database \
              of the connection. Set PRAGMA page_size={page_size} first"
         );
-        return Err(Trouble::new(code::IOERR, text));
+        return Err(VfsError::new(code::IOERR, text));
     }
     let change = format!(
         "from a page size of {size} with {reserved} reserved bytes per page to the cluster's {page_size} with none"
@@ -40,27 +36,24 @@ pub fn convert(
     let (mut pages, mut code) = (BTreeMap::new(), code::IOERR);
     let mut write = |page, image: &[u8]| {
         pages.insert(page, Box::from(image));
-        if pages.len() * (image.len() + size_of::<u32>()) >= COMMIT_BYTES_MAX {
-            code = code::FULL;
-            return Err(format!(
-                "less than {COMMIT_BYTES_MAX} bytes in one transaction expected, found more"
-            ));
-        }
-        Ok(())
+        check_size(&pages, image.len()).map_err(|error| {
+            code = error.code;
+            error.text
+        })
     };
     // The count sizes an allocation.
     read(source.count.max(1))
         .and_then(|_| dqlite_btree::repack(source, page_size, &mut write))
-        .map_err(|text| Trouble::new(code, format!("the database cannot be converted {change}: {text}")))?;
+        .map_err(|text| VfsError::new(code, format!("the database cannot be converted {change}: {text}")))?;
     let n_pages = pages.last_key_value().map_or(0, |(page, _)| *page);
-    Ok(Some((Writes { pages, n_pages }, format!("the database is converted {change}"))))
+    Ok(Some((Writes::new(n_pages, pages), format!("the database is converted {change}"))))
 }
 
 /// A page of `size` bytes out of the file that `writes` has in parts of `part_size` bytes.
 fn read(writes: &Writes, part_size: u32, size: u32, page: u32) -> Checked<Arc<[u8]>> {
     let (start, part_size) = (u64::from(page.saturating_sub(1)) * u64::from(size), u64::from(part_size));
     let bytes_at = |offset: u64| {
-        let part = writes.pages.get(&u32::try_from(offset / part_size + 1).ok()?)?;
+        let part = writes.get(u32::try_from(offset / part_size + 1).ok()?)?;
         let rest = part.get(usize::try_from(offset % part_size).ok()?..)?;
         rest.get(..rest.len().min(size as usize))
     };

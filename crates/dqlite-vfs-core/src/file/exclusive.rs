@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::Access;
 
-use super::locks::TRY;
-use crate::link::Link;
-use crate::target::Target;
-use crate::trouble::{self, Trouble, code};
-use crate::version::Version;
+use super::busy::TRY;
+use crate::base::error::{VfsError, code};
+use crate::base::messages;
+use crate::pages::version::Version;
+use crate::session::LeaderSession;
+use crate::stubs::target::Target;
 
 /// Follows the database's name in that of its companion.
 const SUFFIX: &str = ".dqlite-exclusive";
@@ -23,30 +24,30 @@ const TRUSTED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Exclusive {
-    companion: Option<Link>,
-    /// When the lock was last confirmed, and how often the database's link had connected by then.
+    companion: Option<LeaderSession>,
+    /// When the lock was last confirmed, and how often the database's session had connected by then.
     held: Option<(Instant, u64)>,
     /// The version with which the last transaction ended; `None` before the first, and where a leader took it along.
     last: Option<Version>,
 }
 
 impl Exclusive {
-    /// Takes the lock for the database of `link`, or confirms it: it is lost with a leader.
-    pub fn hold(&mut self, link: &Link) -> Result<(), Trouble> {
-        let connects = link.counts.connects;
+    /// Takes the lock for the database of `session`, or confirms it: it is lost with a leader.
+    pub fn hold(&mut self, session: &LeaderSession) -> Result<(), VfsError> {
+        let connects = session.counts().connects;
         let is_trusted = self.held.is_some_and(|(at, then)| then == connects && at.elapsed() < TRUSTED);
-        if is_trusted && link.is_own() {
+        if is_trusted && session.is_own() {
             return Ok(());
         }
         self.held = None;
         let companion = match &mut self.companion {
             Some(companion) => companion,
             None => {
-                let database = format!("{}{SUFFIX}", link.database());
-                self.companion.insert(Link::open(&Target {
+                let database = format!("{}{SUFFIX}", session.database());
+                self.companion.insert(LeaderSession::open(&Target {
                     database,
                     literal: None,
-                    ..link.target().clone()
+                    ..session.target().clone()
                 })?)
             }
         };
@@ -56,24 +57,24 @@ impl Exclusive {
                 self.held = Some((Instant::now(), connects));
                 Ok(())
             }
-            Err(trouble) if trouble.code == code::BUSY => {
+            Err(error) if error.code == code::BUSY => {
                 std::thread::sleep(TRY);
-                Err(Trouble::new(
+                Err(VfsError::new(
                     code::BUSY,
                     "another connection has written with locking_mode=EXCLUSIVE, and is open",
                 ))
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 
     /// Refuses the first read while another connection has the lock. Readers do not keep it: on a file they share one.
-    pub fn admit_reader(&mut self, link: &Link) -> Result<(), Trouble> {
+    pub fn admit_reader(&mut self, session: &LeaderSession) -> Result<(), VfsError> {
         if self.last.is_some() || self.held.is_some() {
             return Ok(());
         }
-        match self.hold(link) {
-            Err(trouble) if trouble.code == code::BUSY => return Err(trouble),
+        match self.hold(session) {
+            Err(error) if error.code == code::BUSY => return Err(error),
             // A program that may only read cannot ask. `check_begin` tells it of a writer.
             Ok(()) | Err(_) => self.release(),
         }
@@ -81,7 +82,7 @@ impl Exclusive {
     }
 
     /// A transaction begins on this version. Fails, once, if the last one ended with another: on a file it could not.
-    pub fn check_begin(&mut self, version: Option<Version>) -> Result<(), Trouble> {
+    pub fn check_begin(&mut self, version: Option<Version>) -> Result<(), VfsError> {
         let differs = |(last, now): (Version, Version)| match now.has_content_of(&last) {
             Some(is_same) => !is_same,
             // Leaders of earlier releases give no digest, and each has numbers of its own.
@@ -92,8 +93,8 @@ impl Exclusive {
         }
         let text = "another connection has written although this one has locking_mode=EXCLUSIVE, which in a cluster \
                     keeps out only connections with the same mode: read the data again";
-        trouble::print(text);
-        Err(Trouble::new(code::IOERR, text))
+        messages::print(text);
+        Err(VfsError::new(code::IOERR, text))
     }
 
     /// This connection has tried to commit. `version` is the result, if that is known.

@@ -1,15 +1,14 @@
 //! Lineage: whether the version of a transaction belongs to the same history as that of the last one. Only then does a
 //! schema cookie stand for one schema.
 
-use crate::replica::ReplicaVersion;
-use crate::version::Version;
+use crate::pages::version::{ReplicaVersion, Version};
 
 /// Where a version came from. All versions of one origin have one history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// The number of a link's connection to a leader.
-    Link(u64),
-    /// The instance of the database on the own node, and its schema epoch.
+    /// The number of a session's connection to a leader.
+    Session(u64),
+    /// The instance of the database on the local node, and its schema epoch.
     Replica(u64, u64),
 }
 
@@ -25,7 +24,7 @@ pub(super) struct Lineage {
     last: Option<(Origin, Version)>,
     /// The origin before that one, if both have one history. Reads and writes alternate between the two.
     twin: Option<Origin>,
-    /// An origin on the own node, and a version of a leader that it has had.
+    /// An origin on the local node, and a version of a leader that it has had.
     proof: Option<(Origin, Version)>,
 }
 
@@ -62,21 +61,21 @@ impl Lineage {
 #[cfg(test)]
 mod tests {
     use super::Lineage;
-    use super::Origin::{Link, Replica};
+    use super::Origin::{Replica, Session};
     use crate::ReplicaVersion;
 
     #[test]
     fn two_origins_alternate_without_doubt_only_after_they_had_the_same_content() {
         let mut lineage = Lineage::default();
         for (origin, digest, continues) in [
-            (Link(1), 1, true),
+            (Session(1), 1, true),
             (Replica(7, 1), 2, false),
-            (Link(1), 3, false),
+            (Session(1), 3, false),
             (Replica(7, 1), 3, true),
-            (Link(1), 4, true),
+            (Session(1), 4, true),
             (Replica(7, 1), 5, true),
             (Replica(7, 3), 6, false),
-            (Link(1), 7, false),
+            (Session(1), 7, false),
         ] {
             let version = ReplicaVersion {
                 id: (0, 0),

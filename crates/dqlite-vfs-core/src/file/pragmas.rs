@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dqlite_wire::Access;
 
-use super::{Intent, Lock, MainFile, Program, header};
-use crate::trouble::{self, Trouble};
+use super::{Lock, MainFile, Transaction, field, header};
+use crate::base::error::{VfsError, code};
+use crate::base::messages;
+use crate::base::program::{Intent, Program};
 
 /// In the order in which SQLite matches abbreviations.
 const JOURNAL_MODES: [&str; 6] = ["delete", "persist", "off", "truncate", "memory", "wal"];
@@ -33,7 +35,7 @@ impl MainFile {
         name: &str,
         value: Option<&str>,
         program: &mut dyn Program,
-    ) -> Result<Answer, Trouble> {
+    ) -> Result<Answer, VfsError> {
         let value = value.map(str::to_ascii_lowercase);
         Ok(match (name.to_ascii_lowercase().as_str(), value.as_deref()) {
             ("journal_mode", value) => self.set_journal_mode(value),
@@ -42,19 +44,27 @@ impl MainFile {
             ("auto_vacuum", Some(value)) => self.set_auto_vacuum(value, program)?,
             ("delete_database", None) => self.request_deletion()?,
             ("dqlite_wait", value) => self.wait(value.unwrap_or_default(), program)?,
-            ("dqlite_last_code", _) => Answer::Text(self.siblings.take_last_code().to_string()),
-            ("dqlite_status", _) => Answer::Text(self.status()),
+            ("dqlite_last_code", _) => Answer::Text(self.failures.siblings().take_last_code().to_string()),
+            ("dqlite_status", _) => Answer::Text(self.source.status(self.failures.text())),
             _ => Answer::Pass,
         })
     }
 
+    fn request_deletion(&mut self) -> Result<Answer, VfsError> {
+        let Transaction::Writing(writes) = &mut self.transaction else {
+            let text = "PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.";
+            return Err(VfsError::new(code::ERROR, text));
+        };
+        writes.mark_deletion(field(self.source.page(1)?, header::USER_VERSION)).map(Answer::SetUserVersion)
+    }
+
     /// SQLite gives a VFS no way to answer with an integer, so the position is a text.
-    fn wait(&mut self, argument: &str, program: &dyn Program) -> Result<Answer, Trouble> {
-        if self.lock > Lock::None || program.intent() != Intent::Read {
+    fn wait(&mut self, argument: &str, program: &dyn Program) -> Result<Answer, VfsError> {
+        if self.transaction.lock() > Lock::None || program.intent() != Intent::Read {
             let text = "dqlite_wait: not possible within a transaction, which would never see the change";
-            return Err(Trouble::new(trouble::code::ERROR, text));
+            return Err(VfsError::new(code::ERROR, text));
         }
-        let position = self.link()?.wait(argument)?;
+        let position = self.source.session()?.wait(argument)?;
         Ok(position.map_or(Answer::Pass, |position| Answer::Text(position.to_string())))
     }
 
@@ -89,39 +99,39 @@ impl MainFile {
         if let Some(size) = integer(value).filter(is_valid).filter(|size| *size != self.page_size) {
             let text = format!("the page size {size} is ignored: that of the cluster is {}", self.page_size);
             if !HAS_WARNED.swap(true, Ordering::Relaxed) {
-                trouble::print(&text);
+                messages::print(&text);
             }
-            self.failure.0 = text;
+            self.failures.set_notice(text);
         }
         Answer::PassZero
     }
 
     /// SQLite switches auto-vacuum on only in an empty file, and a new database of a cluster has a page already. So this
     /// commits the header that SQLite would have.
-    fn set_auto_vacuum(&mut self, value: &str, program: &mut dyn Program) -> Result<Answer, Trouble> {
+    fn set_auto_vacuum(&mut self, value: &str, program: &mut dyn Program) -> Result<Answer, VfsError> {
         let is_incremental = match (value, integer(value)) {
             ("full", _) | (_, Some(1)) => false,
             ("incremental", _) | (_, Some(2)) => true,
             _ => return Ok(Answer::Pass),
         };
-        if self.lock > Lock::None || self.is_read_only || self.n_pages() > 1 {
+        if self.transaction.lock() > Lock::None || self.is_read_only() || self.n_pages() > 1 {
             return Ok(Answer::Pass);
         }
-        self.failure.1 = false;
-        self.local.leave();
+        self.failures.note_begin();
+        self.source.leave_local_node();
         self.exclude_others(program)?;
         self.begin(Access::Write { shows_no_row: false }, program)?;
         let is_one_page = self.n_pages() == 1;
-        let changed = self.link()?.page(1).map(Box::<[u8]>::from).and_then(|mut first| {
+        let changed = self.source.session()?.page(1).map(Box::<[u8]>::from).and_then(|mut first| {
             if is_one_page && header::set_auto_vacuum(&mut first, is_incremental) {
                 self.send_commit(1, BTreeMap::from([(1, first)])).map(|()| Answer::PassReloaded)
             } else {
                 Ok(Answer::Pass)
             }
         });
-        let link = self.link()?;
-        let ended = link.end();
-        link.release();
+        let session = self.source.session()?;
+        let ended = session.end();
+        session.release();
         changed.and_then(|answer| ended.map(|()| answer))
     }
 }

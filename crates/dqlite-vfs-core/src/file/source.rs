@@ -1,107 +1,168 @@
-//! The source of a main file's version: the own node, or the link. A transaction can move from the first to the second.
+//! The source of a main file's version: the local node, or the leader. A transaction can move from the first to the second.
 
-use super::lineage::Origin;
-use super::local::LocalReads;
-use super::{Intent, MainFile};
-use crate::link::Link;
-use crate::target::Target;
-use crate::trouble::{Trouble, code};
-use crate::version::Version;
+use super::lineage::{Lineage, Origin};
+use crate::base::error::{VfsError, code};
+use crate::base::program::Intent;
+use crate::group_commit::GroupMember;
+use crate::local::reads::LocalReads;
+use crate::pages::version::Version;
+use crate::session::{Counts, LeaderSession};
+use crate::stubs::target::Target;
 
-impl MainFile {
-    /// Needs no leader if the own node has the database.
-    pub fn open(target: &Target) -> Result<Self, Trouble> {
+pub struct Source {
+    leader: GroupMember,
+    local: LocalReads,
+    lineage: Lineage,
+    /// The last transaction that read first went on to write.
+    has_upgraded: bool,
+    /// The current version may belong to another history than the last one.
+    is_doubted: bool,
+}
+
+impl Source {
+    /// Needs no leader if the local node has the database.
+    pub fn open(target: &Target) -> Result<Self, VfsError> {
         let local = LocalReads::open(target);
-        let Some(version) = local.version() else { return Link::open(target).map(Self::new) };
-        let mut file = Self::new(Link::open_unconnected(target)?);
-        (file.local, file.page_size) = (local, version.page_size);
-        Ok(file)
+        let open =
+            if local.version().is_some() { LeaderSession::open_unconnected } else { LeaderSession::open };
+        let leader = GroupMember::new(open(target)?);
+        Ok(Self { leader, local, lineage: Lineage::default(), has_upgraded: false, is_doubted: false })
     }
 
-    /// The version in hand.
-    pub(super) fn version(&self) -> Option<Version> {
-        self.local.version().map(Version::from).or_else(|| self.link.as_ref()?.version())
+    pub fn close(self) {
+        self.leader.close();
     }
 
-    /// Returns whether the transaction has begun on the own node. Otherwise the link has to begin it.
-    pub(super) fn begin_locally(&mut self, intent: Intent) -> bool {
-        let Some(link) = &mut self.link else { return false };
+    pub fn target(&self) -> &Target {
+        self.leader.session().target()
+    }
+
+    pub fn leader(&mut self) -> &mut GroupMember {
+        &mut self.leader
+    }
+
+    pub fn session(&mut self) -> Result<&mut LeaderSession, VfsError> {
+        self.leader.session_mut()
+    }
+
+    pub fn version(&self) -> Option<Version> {
+        self.local.version().map(Version::from).or_else(|| self.leader.version())
+    }
+
+    /// Returns whether the transaction has begun on the local node. Otherwise the leader has to begin it.
+    pub fn begin_locally(&mut self, intent: Intent) -> Result<bool, VfsError> {
+        let session = self.leader.session_mut()?;
         let is_suitable = match intent {
             Intent::Read => true,
-            // The move to the link costs a round trip.
+            // The move to the leader costs a round trip.
             Intent::Deferred => {
-                let may_write = std::mem::take(&mut self.has_upgraded) || link.expects_write();
-                !may_write || link.target().allows_any_age
+                let may_write = std::mem::take(&mut self.has_upgraded) || session.expects_write();
+                !may_write || session.target().allows_any_age
             }
             Intent::Write { .. } => false,
         };
-        let has_begun = is_suitable && self.local.begin(link.target());
+        let has_begun = is_suitable && self.local.begin(session.target());
         if has_begun {
-            link.expire()
+            session.expire()
         } else {
-            self.local.leave()
+            self.leave_local_node()
         }
-        has_begun
+        Ok(has_begun)
     }
 
-    /// Moves a transaction from the own node to the link. If that fails, it stays where it is.
-    pub(super) fn move_to_link(&mut self) -> Result<(), Trouble> {
-        let (Some(version), Some(link)) = (self.local.version(), &mut self.link) else { return Ok(()) };
-        link.continue_read(&version.into()).inspect_err(|_| self.local.note_seen(link.version()))?;
+    /// The leader's version is the current one from now on.
+    pub fn leave_local_node(&mut self) {
         self.local.leave();
-        self.check_cookie();
+    }
+
+    /// A transaction that has read is about to write.
+    pub fn prepare_upgrade(&mut self) -> Result<(), VfsError> {
+        self.has_upgraded = true;
+        self.move_to_leader()
+    }
+
+    /// If this fails, the transaction stays where it is.
+    fn move_to_leader(&mut self) -> Result<(), VfsError> {
+        let Some(version) = self.local.version() else { return Ok(()) };
+        let session = self.leader.session_mut()?;
+        session.continue_read(&version.into()).inspect_err(|_| self.local.note_seen(session.version()))?;
+        self.local.leave();
+        self.check_lineage();
         Ok(())
     }
 
-    /// A page of the version in hand.
-    pub(super) fn stored_image(&mut self, page: u32) -> Result<&[u8], Trouble> {
+    /// A page of the current version.
+    pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
         if self.local.version().is_some() {
             match self.local.load(page) {
                 Ok(()) => return Ok(self.local.loaded(page)),
                 Err(reason) => self
-                    .move_to_link()
-                    .map_err(|it| Trouble::new(code::IOERR, format!("{reason}; {}", it.text)))?,
+                    .move_to_leader()
+                    .map_err(|it| VfsError::new(code::IOERR, format!("{reason}; {}", it.text)))?,
             }
         }
-        self.link()?.page(page)
+        self.leader.page(page)
+    }
+
+    pub fn note_commit(&mut self) {
+        if let Some((origin, version)) = self.origin() {
+            self.lineage.note_commit(origin, version);
+        }
     }
 
     /// No transaction is open any more.
-    pub(super) fn release_version(&mut self) {
+    pub fn release(&mut self) {
         if self.local.version().is_some() {
             self.local.release();
-        } else if let Some(link) = &mut self.link {
-            self.local.note_seen(link.version());
-            link.release();
+        } else {
+            self.local.note_seen(self.leader.version());
+            self.leader.release();
         }
     }
 
-    pub(super) fn origin(&self) -> Option<(Origin, Version)> {
-        let origin = match self.local.version() {
-            Some(version) => version.into(),
-            None => Origin::Link(self.link.as_ref()?.counts.connects),
-        };
+    fn origin(&self) -> Option<(Origin, Version)> {
+        let origin =
+            self.local.version().map_or_else(|| Origin::Session(self.leader.counts().connects), Origin::from);
         Some((origin, self.version()?))
     }
 
-    /// A transaction begins. After a doubt on the link, SQLite reads the schema and repeats its statement. That read has to
+    /// A transaction begins. After a doubt at the leader, SQLite reads the schema and repeats its statement. That read has to
     /// end the doubt: otherwise both would alternate for as long as others write.
-    pub(super) fn check_cookie(&mut self) {
+    pub fn check_lineage(&mut self) {
         let Some((origin, version)) = self.origin() else { return };
-        let is_on_link = matches!(origin, Origin::Link(_));
+        let is_at_leader = matches!(origin, Origin::Session(_));
         if let Some(theirs) = self.local.take_matched() {
             self.lineage.note_proof(origin, theirs);
-        } else if is_on_link
+        } else if is_at_leader
             && !self.lineage.knows(origin)
             && let Some(own) = self.local.peek().filter(|own| own.id.0 == version.id.0)
         {
             self.lineage.note_proof(own.into(), version);
         }
         if !self.lineage.continues(origin, version) {
-            self.cookie.doubt();
-            if is_on_link {
+            self.is_doubted = true;
+            if is_at_leader {
                 self.local.request_proof();
             }
         }
+    }
+
+    /// Whether the schema cookie may have come to stand for another schema since the last call.
+    pub fn take_doubt(&mut self) -> bool {
+        std::mem::take(&mut self.is_doubted)
+    }
+
+    /// The answer to `PRAGMA dqlite_status`. `failure` is the file's last one, or empty.
+    pub fn status(&mut self, failure: &str) -> String {
+        let (session, Counts { connects, begins, reads, commits }) =
+            (self.leader.session(), self.leader.counts());
+        let (leader, local) = self.local.status(session.target()).unwrap_or_default();
+        let reason = if failure.is_empty() { session.last_error() } else { failure };
+        format!(
+            "leader {}, cache {} KiB, {connects} connects, {begins} begins, {reads} reads, {commits} commits{local}{}{reason}",
+            leader.as_deref().unwrap_or(session.leader()),
+            session.cached_bytes() >> 10,
+            if reason.is_empty() { "" } else { "; last error: " },
+        )
     }
 }

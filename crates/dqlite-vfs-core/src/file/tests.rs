@@ -3,8 +3,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::pragmas::Answer;
-use super::{Intent, Link, Lock, MainFile, Probe, Program, Trouble, Writes, code, field};
-use crate::link::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
+use super::{Lock, MainFile, Transaction, VfsError, Writes, code, field};
+use crate::base::program::{Intent, Probe, Program};
+use crate::session::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
 
 impl Program for Intent {
     fn intent(&self) -> Intent {
@@ -24,7 +25,7 @@ impl Program for Intent {
 fn a_version_that_was_lost_with_its_leader_is_not_read_as_zeros() {
     // The next leader knows that the commit succeeded.
     let (target, _) = leader(|_| Plan { refused: None, ..PLAN });
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     let mut page = [0; 4096];
     // Page size, change counter and page count.
@@ -44,11 +45,11 @@ fn a_version_that_was_lost_with_its_leader_is_not_read_as_zeros() {
 #[test]
 fn no_other_failure_hides_a_commit_in_doubt_until_its_code_is_read() {
     let (target, _) = leader(|_| PLAN);
-    let mut file = MainFile::new(Link::open(&target).unwrap());
-    file.note_failure(&Trouble::new(code::IOERR, "earlier"));
-    file.note_failure(&Trouble::new(code::IN_DOUBT, "in doubt"));
+    let mut file = MainFile::open(&target).unwrap();
+    file.note_failure(&VfsError::new(code::IOERR, "earlier"));
+    file.note_failure(&VfsError::new(code::IN_DOUBT, "in doubt"));
     file.lock(Lock::Shared, &mut Intent::Read).unwrap();
-    file.note_failure(&Trouble::new(code::BUSY, "later"));
+    file.note_failure(&VfsError::new(code::BUSY, "later"));
     for expected in ["7690", "0"] {
         assert_eq!(
             file.pragma("dqlite_last_code", None, &mut Intent::Read),
@@ -61,7 +62,7 @@ fn no_other_failure_hides_a_commit_in_doubt_until_its_code_is_read() {
 fn sqlite_keeps_no_page_of_a_commit_that_failed() {
     // The database is locked.
     let (target, _) = leader(|_| Plan { last: None, refused: Some((COMMIT, 5)), ..PLAN });
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     let mut page = [0; 4096];
     file.read(0, &mut page).unwrap();
@@ -84,14 +85,14 @@ fn sqlite_keeps_no_page_of_a_commit_that_failed() {
 #[test]
 fn what_a_statement_writes_elsewhere_is_read_from_a_committed_version() {
     let (target, _) = leader(|_| PLAN);
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     let mut inserts = Intent::Write { shows_no_row: true };
     for (level, hidden) in [(Lock::Reserved, true), (Lock::Shared, false)] {
         file.lock(level, &mut inserts).unwrap();
         file.read(24, &mut [0; 16]).unwrap();
-        assert!(file.link().unwrap().is_hidden());
+        assert!(file.source.session().unwrap().is_hidden());
         file.read(4096, &mut [0; 4096]).unwrap();
-        assert_eq!(file.link().unwrap().is_hidden(), hidden);
+        assert_eq!(file.source.session().unwrap().is_hidden(), hidden);
         file.unlock(Lock::None);
     }
 }
@@ -99,15 +100,15 @@ fn what_a_statement_writes_elsewhere_is_read_from_a_committed_version() {
 #[test]
 fn a_statement_that_writes_elsewhere_keeps_no_write_lock() {
     let (target, _) = leader(|_| PLAN);
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     for (level, shows_no_row) in
         [(Lock::Shared, false), (Lock::Shared, true), (Lock::Reserved, false), (Lock::Reserved, true)]
     {
         file.lock(level, &mut Intent::Write { shows_no_row }).unwrap();
         file.read(24, &mut [0; 16]).unwrap();
-        assert!(file.writer);
+        assert!(file.transaction.has_write_lock());
         file.read(4096, &mut [0; 4096]).unwrap();
-        assert_eq!(file.writer, level == Lock::Reserved);
+        assert_eq!(file.transaction.has_write_lock(), level == Lock::Reserved);
         file.unlock(Lock::None);
     }
 }
@@ -115,7 +116,7 @@ fn a_statement_that_writes_elsewhere_keeps_no_write_lock() {
 #[test]
 fn a_statement_that_failed_on_a_lost_version_fails_the_next_one() {
     let (target, _) = leader(|_| Plan { entry: 0, last: Some(END), ..PLAN });
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     let mut inserts = Intent::Write { shows_no_row: true };
     file.lock(Lock::Reserved, &mut inserts).unwrap();
     // SQLite asks whether a commit has succeeded, but not whether a rollback has.
@@ -123,19 +124,19 @@ fn a_statement_that_failed_on_a_lost_version_fails_the_next_one() {
     file.unlock(Lock::None);
     file.lock(Lock::Reserved, &mut inserts).unwrap();
     file.unlock(Lock::None);
-    let trouble = file.lock(Lock::Shared, &mut Intent::Read).unwrap_err();
-    assert!(trouble.text.contains("the last statement failed on a version that is lost"), "{trouble:?}");
+    let error = file.lock(Lock::Shared, &mut Intent::Read).unwrap_err();
+    assert!(error.text.contains("the last statement failed on a version that is lost"), "{error:?}");
     file.lock(Lock::Shared, &mut Intent::Read).unwrap();
 }
 
 #[test]
 fn a_transaction_is_refused_before_it_takes_more_memory_than_a_commit_may() {
     let (target, commits) = leader(|_| PLAN);
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     file.page_size = 65536;
     let pages = (1..16383).map(|page| (page, Box::default())).collect();
-    file.writes = Some(Writes { pages, n_pages: 16382 });
+    file.transaction = Transaction::Writing(Writes::new(16382, pages));
     file.write(16382 << 16, &[7; 65536]).unwrap();
     assert_eq!(file.write(16383 << 16, &[7; 65536]).unwrap_err().code, code::FULL);
     // SQLite may end the rollback without writing the old pages back.
@@ -147,13 +148,14 @@ fn a_transaction_is_refused_before_it_takes_more_memory_than_a_commit_may() {
 fn a_database_grows_past_a_gibibyte_without_the_page_that_sqlite_leaves_out() {
     let (target, _) = leader(|_| PLAN);
     for (page_size, lock_page) in [(512, 2_097_153), (4096, 262_145), (65536, 16385)] {
-        let mut file = MainFile::new(Link::open(&target).unwrap());
+        let mut file = MainFile::open(&target).unwrap();
         file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
         file.page_size = page_size;
-        file.writes = Some(Writes { pages: BTreeMap::new(), n_pages: lock_page - 2 });
+        file.transaction = Transaction::Writing(Writes::new(lock_page - 2, BTreeMap::new()));
         let offset = u64::from(lock_page) * u64::from(page_size);
         file.write(offset, &vec![7; page_size as usize]).unwrap();
-        let written: Vec<u32> = file.writes.take().unwrap().pages.into_keys().collect();
+        let Transaction::Writing(writes) = file.transaction else { panic!() };
+        let written: Vec<u32> = writes.into_pages().into_keys().collect();
         assert_eq!(written, [lock_page - 1, lock_page + 1]);
     }
 }
@@ -164,7 +166,7 @@ fn the_version_is_released_when_the_last_lock_is_and_not_before() {
     let counts = Arc::clone(&is_open);
     let (target, released) =
         leader(move |_| Plan { last: counts.load(Ordering::Relaxed).then_some(RELEASE), ..PLAN });
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     is_open.store(true, Ordering::Relaxed);
     file.unlock(Lock::Shared);
@@ -182,7 +184,7 @@ fn another_content_on_another_connection_is_shown_with_a_new_schema_cookie() {
             0 => Plan { last: Some(END), ..PLAN },
             _ => Plan { digest, ..PLAN },
         });
-        let mut file = MainFile::new(Link::open(&target).unwrap());
+        let mut file = MainFile::open(&target).unwrap();
         let cookies = [Lock::Reserved, Lock::Shared].map(|level| {
             let mut cookie = [0; 4];
             file.lock(level, &mut Intent::Read).unwrap();
@@ -197,7 +199,7 @@ fn another_content_on_another_connection_is_shown_with_a_new_schema_cookie() {
 #[test]
 fn a_page_that_is_too_short_is_neither_read_nor_written_with_zeros() {
     let (target, _) = leader(|_| PLAN);
-    let mut file = MainFile::new(Link::open(&target).unwrap());
+    let mut file = MainFile::open(&target).unwrap();
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     file.page_size = 8192;
     for offset in [4000, 5000] {

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use libsqlite3_sys as ffi;
 
-use super::{name_of, pragma};
-use crate::file::{Intent, Lock, MainFile, Program};
-use crate::journal::Journal;
-use crate::link::Probe;
-use crate::trouble::{self, Trouble};
-use crate::{names, sqlite};
+use super::journal::Journal;
+use super::{name_of, names, pragma};
+use crate::base::error::{self, VfsError};
+use crate::base::messages;
+use crate::base::program::{Intent, Probe, Program};
+use crate::file::{Lock, MainFile};
+use crate::sqlite;
+use crate::stubs::route;
 
 /// The state behind a file of ours.
 pub enum File {
@@ -130,18 +132,18 @@ unsafe fn with_file(
 
 /// Runs `body` on a main file, and returns SQLite's code. The reason of a failure is kept, and printed if `DQLITE_TRACE`
 /// is set.
-fn run(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<c_int, Trouble>) -> c_int {
-    body(file).unwrap_or_else(|trouble| {
-        let reported = file.note_failure(&trouble);
+fn run(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<c_int, VfsError>) -> c_int {
+    body(file).unwrap_or_else(|error| {
+        let reported = file.note_failure(&error);
         if std::env::var_os("DQLITE_TRACE").is_some() {
-            trouble::print(format_args!("{reported}: {}", trouble.text));
+            messages::print(format_args!("{reported}: {}", error.text));
         }
         reported
     })
 }
 
 /// As [`run`], for a method without a result.
-fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), Trouble>) -> c_int {
+fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), VfsError>) -> c_int {
     run(file, |file| body(file).map(|()| ffi::SQLITE_OK))
 }
 
@@ -159,7 +161,12 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     }
     // SAFETY: it came from `Box::into_raw` in `open`, and is taken out once.
     let inner = unsafe { Box::from_raw(inner) };
-    catch_unwind(AssertUnwindSafe(|| drop(inner))).map_or(ffi::SQLITE_IOERR_CLOSE, |()| ffi::SQLITE_OK)
+    let close = move || {
+        if let File::Main { file, .. } = *inner {
+            file.close();
+        }
+    };
+    catch_unwind(AssertUnwindSafe(close)).map_or(ffi::SQLITE_IOERR_CLOSE, |()| ffi::SQLITE_OK)
 }
 
 unsafe extern "C" fn read(
@@ -196,7 +203,7 @@ unsafe extern "C" fn write(
     let body = |file: &mut File| match file {
         // SQLite announces both when it opens a file, by the same means as each commit.
         File::Main { db, busy: Busy { function: None, .. }, .. } if db.is_null() => {
-            trouble::print(
+            messages::print(
                 "a VFS on top of this one does not pass xFileControl on, so no write could be committed",
             );
             ffi::SQLITE_IOERR_WRITE
@@ -208,7 +215,7 @@ unsafe extern "C" fn write(
         },
         File::SuperJournal if lists_ours(bytes) => ffi::SQLITE_OK,
         File::SuperJournal => {
-            trouble::print(
+            messages::print(
                 "a transaction cannot write a local file along with a main database that is named by a URL: use a stub",
             );
             ffi::SQLITE_CANTOPEN
@@ -314,10 +321,7 @@ unsafe extern "C" fn file_control(
         match operation {
             // After a commit there is nothing left to end.
             ffi::SQLITE_FCNTL_COMMIT_PHASETWO => code(file, MainFile::end_write),
-            ffi::SQLITE_FCNTL_OVERWRITE => {
-                file.note_vacuum();
-                ffi::SQLITE_OK
-            }
+            ffi::SQLITE_FCNTL_OVERWRITE => code(file, MainFile::note_vacuum),
             ffi::SQLITE_FCNTL_PDB => {
                 *db = argument.cast();
                 ffi::SQLITE_OK
@@ -340,8 +344,7 @@ unsafe extern "C" fn file_control(
         }
     };
     // A panic may come after the commit was sent, and `Outcome` takes the plain code for a safe retry.
-    let failure =
-        if commits && crate::host::get().is_some() { trouble::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
+    let failure = if commits && route::has_host() { error::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, failure, body) }
 }
@@ -359,7 +362,7 @@ unsafe fn handle_pragma(file: *mut ffi::sqlite3_file, texts: *mut *mut c_char) -
         code(file, |file| {
             let answer = file.pragma(&text(1).unwrap_or_default(), text(2).as_deref(), &mut caller);
             // SAFETY: by the contract above. SQLite shows the text of this failure.
-            let answer = answer.inspect_err(|trouble| unsafe { texts.write(sqlite::text(&trouble.text)) })?;
+            let answer = answer.inspect_err(|error| unsafe { texts.write(sqlite::text(&error.text)) })?;
             answered = Some((answer, caller.db));
             Ok(())
         })

@@ -1,0 +1,10 @@
+//! What all layers use.
+
+pub mod error;
+pub mod messages;
+pub mod outcome;
+#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "base/platform/linux.rs")]
+#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "base/platform/portable.rs")]
+pub mod platform;
+pub mod process;
+pub mod program;

@@ -1,0 +1,86 @@
+//! The commit of a main file.
+
+use dqlite_btree::header::{self, field};
+
+use super::{Lock, MainFile, Transaction, convert};
+use crate::base::error::{VfsError, code};
+use crate::base::messages;
+use crate::base::program::{Intent, Program};
+use crate::pages::Pages;
+
+impl MainFile {
+    /// SQLite has written all pages of a transaction, or of its rollback.
+    pub fn commit(&mut self, program: &dyn Program) -> Result<(), VfsError> {
+        self.commit_writes().map_err(|error| {
+            // After a COMMIT that finds the database locked, SQLite keeps the transaction open, and the program may
+            // repeat the COMMIT. But this transaction is lost.
+            let repeats = error.code & 0xff == code::BUSY
+                && matches!(program.intent(), Intent::Read | Intent::Deferred);
+            VfsError { code: if repeats { code::ABORT_ROLLBACK } else { error.code }, ..error }
+        })?;
+        if self.is_lockless && self.transaction.has_write_lock() {
+            self.unlock(Lock::Shared);
+        }
+        Ok(())
+    }
+
+    fn commit_writes(&mut self) -> Result<(), VfsError> {
+        // Fails the rollback, so that SQLite drops its cache: with several databases, that may still have the new pages.
+        if self.transaction.ignores_writes() {
+            return Err(VfsError::new(code::IOERR, "a rollback after the commit"));
+        }
+        let Transaction::Writing(writes) = &mut self.transaction else { return Ok(()) };
+        let Some(first) = writes.get(1).filter(|first| !self.shown.is_rollback(first)) else { return Ok(()) };
+        // SQLite has only "disk I/O error" for a failure, and no retry helps.
+        let converted =
+            convert::convert(writes, self.page_size).inspect_err(|it| messages::print(&it.text))?;
+        let is_converted = converted.is_some();
+        // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.
+        let is_as_shown = first.get(header::FORMATS..header::RESERVED) == Some(&[1, 1]);
+        // SQLite cuts the file after the commit: its new size is in page 1.
+        let (counter, n_pages) = (field(first, header::COUNTER), field(first, header::PAGE_COUNT));
+        if writes.is_deletion()? {
+            writes.truncate(0);
+        } else if let Some((converted, notice)) = converted {
+            messages::print(&notice);
+            self.failures.set_notice(notice);
+            *writes = converted;
+        } else if n_pages > 0 {
+            writes.truncate(n_pages);
+        }
+        let (n_pages, mut pages) = (writes.n_pages(), std::mem::take(writes).into_pages());
+        self.shown.note_written(counter, pages.get_mut(&1).map(|first| &mut **first));
+        // The leader ends the transaction, whatever comes of it.
+        self.transaction = Transaction::Unreadable;
+        self.source.leader().watch(None);
+        self.send_commit(n_pages, pages)?;
+        self.failures.siblings().note_commit();
+        self.source.note_commit();
+        if let Some(version) = self.source.version().filter(|_| !is_converted) {
+            self.transaction = Transaction::Ended;
+            if is_as_shown {
+                self.shown.note_committed(version);
+            }
+        }
+        Ok(())
+    }
+
+    /// A commit that leaves no page deletes the database.
+    pub(super) fn send_commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
+        let source = &mut self.source;
+        let committed =
+            if n_pages == 0 { source.session()?.delete() } else { source.leader().commit(n_pages, pages) };
+        // A statement with RETURNING may commit when it is reset, and Rust's bindings discard that result.
+        if let (Err(error), Some(_)) = (&committed, &source.target().directory) {
+            messages::print(format_args!(
+                "{:?}: a commit has failed: {}",
+                source.target().database,
+                error.text
+            ));
+        }
+        if let Some(exclusive) = &mut self.exclusive {
+            exclusive.note_commit(source.version().filter(|_| committed.is_ok()));
+        }
+        committed
+    }
+}

@@ -1,0 +1,57 @@
+//! The state of a main file's transaction.
+//!
+//! | State | SQLite's lock | The leader's write lock |
+//! |---|---|---|
+//! | `None` | none | no |
+//! | `Reading` | shared | no |
+//! | `LockedEarly` | shared | yes |
+//! | `Writing`, `Abandoned` | reserved | yes |
+//! | `Ended`, `Unreadable` | reserved | no |
+
+use super::writes::Writes;
+
+/// SQLite's lock levels, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lock {
+    None,
+    Shared,
+    Reserved,
+}
+
+#[derive(Debug)]
+pub enum Transaction {
+    None,
+    Reading,
+    /// The statement is expected to write, and SQLite has not asked for that yet.
+    LockedEarly,
+    Writing(Writes),
+    /// A write has failed, and SQLite rolls back.
+    Abandoned(Writes),
+    /// It has committed, or has ended without a change.
+    Ended,
+    /// SQLite's pages fit no version that is available: the commit has failed or was converted, or its version is gone.
+    Unreadable,
+}
+
+impl Transaction {
+    pub fn lock(&self) -> Lock {
+        match self {
+            Self::None => Lock::None,
+            Self::Reading | Self::LockedEarly => Lock::Shared,
+            Self::Writing(_) | Self::Abandoned(_) | Self::Ended | Self::Unreadable => Lock::Reserved,
+        }
+    }
+
+    pub fn has_write_lock(&self) -> bool {
+        matches!(self, Self::LockedEarly | Self::Writing(_) | Self::Abandoned(_))
+    }
+
+    pub fn writes(&self) -> Option<&Writes> {
+        if let Self::Writing(writes) | Self::Abandoned(writes) = self { Some(writes) } else { None }
+    }
+
+    /// Whether nobody needs what SQLite writes: the old pages of a rollback, and zeros where the file looks too short.
+    pub fn ignores_writes(&self) -> bool {
+        matches!(self, Self::Abandoned(_) | Self::Unreadable)
+    }
+}

@@ -1,0 +1,93 @@
+//! What a write transaction has changed.
+
+use dqlite_btree::header::{self, field};
+
+use crate::base::error::{VfsError, code};
+use crate::base::messages;
+use crate::pages::Pages;
+
+/// The largest transaction, in bytes: leaders close the connection of a longer request. On 32 bits there are no
+/// addresses for so many pages and their request.
+const COMMIT_BYTES_MAX: usize = if usize::BITS == 32 { 1 << 29 } else { 1 << 30 };
+
+#[derive(Debug, Default)]
+pub struct Writes {
+    pages: Pages,
+    n_pages: u32,
+    is_vacuum: bool,
+    /// SQLite tells a VFS nothing of savepoints, so `PRAGMA delete_database` writes this random mark as the user version.
+    /// A commit that still has the mark deletes the database.
+    deletion_mark: Option<u32>,
+}
+
+impl Writes {
+    pub fn new(n_pages: u32, pages: Pages) -> Self {
+        Self { pages, n_pages, ..Self::default() }
+    }
+
+    pub fn n_pages(&self) -> u32 {
+        self.n_pages
+    }
+
+    pub fn get(&self, page: u32) -> Option<&[u8]> {
+        self.pages.get(&page).map(|image| &**image)
+    }
+
+    pub fn into_pages(self) -> Pages {
+        self.pages
+    }
+
+    pub fn is_vacuum(&self) -> bool {
+        self.is_vacuum
+    }
+
+    pub fn note_vacuum(&mut self) {
+        self.is_vacuum = true;
+    }
+
+    /// Replaces or adds a page. After a failure the transaction cannot commit.
+    pub fn insert(&mut self, page: u32, image: &[u8], page_size: u32) -> Result<(), VfsError> {
+        // Pages that were cut off before come back as zeros. The lock page exists in the numbering only.
+        let lock_page = header::pending_page(page_size);
+        for between in (self.n_pages.saturating_add(1)..page).filter(|between| *between != lock_page) {
+            self.pages.insert(between, vec![0; image.len()].into());
+        }
+        self.pages.insert(page, image.into());
+        self.n_pages = self.n_pages.max(page);
+        check_size(&self.pages, image.len())
+    }
+
+    pub fn truncate(&mut self, n_pages: u32) {
+        let _behind_the_end = self.pages.split_off(&n_pages.saturating_add(1));
+        self.n_pages = self.n_pages.min(n_pages);
+    }
+
+    /// Returns the user version that asks for the deletion. `stored` is the one that a rollback would leave.
+    pub fn mark_deletion(&mut self, stored: u32) -> Result<u32, VfsError> {
+        // Positive for SQLite.
+        let mark = getrandom::u32().map_err(|_| VfsError::new(code::IOERR, "no random numbers"))? >> 1;
+        Ok(*self.deletion_mark.get_or_insert(mark ^ u32::from(mark == stored)))
+    }
+
+    /// Whether the commit means a deletion. Other changes would be lost with it, so they fail the commit.
+    pub fn is_deletion(&self) -> Result<bool, VfsError> {
+        let is_marked = |mark| self.get(1).is_some_and(|first| field(first, header::USER_VERSION) == mark);
+        let deletes = self.deletion_mark.is_some_and(is_marked);
+        if deletes && self.pages.len() > 1 {
+            let text = "PRAGMA delete_database must be the only statement run in the transaction.";
+            messages::print(text);
+            return Err(VfsError::new(code::ERROR, text));
+        }
+        Ok(deletes)
+    }
+}
+
+pub fn check_size(pages: &Pages, page_size: usize) -> Result<(), VfsError> {
+    if pages.len() * (page_size + size_of::<u32>()) < COMMIT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(VfsError::new(
+        code::FULL,
+        format!("less than {COMMIT_BYTES_MAX} bytes in one transaction expected, found more"),
+    ))
+}

@@ -1,0 +1,39 @@
+//! Group commit for the autocommit statements of one process.
+//!
+//! A group is one transaction on the leader. Statements of several connections run in it one after the other, each on
+//! the pages of those before, and one commit carries them all. Only statements that show no row take part, since those
+//! pages are not committed. `queue` decides who runs, and `batch` has the pages. Neither has I/O, clocks or threads:
+//! `writers` and `member` add them.
+
+mod batch;
+mod member;
+mod queue;
+mod writers;
+
+use batch::{Batch, Receipt, Transaction};
+pub use member::GroupMember;
+use queue::{Order, Queue};
+
+/// Faults that the simulation must find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SeededBug {
+    EarlyResult,
+    ReadsBelowBatch,
+    KeepsCutPages,
+    IgnoresFailure,
+    MergesLargeStatement,
+    NoFlush,
+    EndlessGroup,
+    NoStall,
+}
+
+#[cfg(not(test))]
+fn has_bug(_: SeededBug) -> bool {
+    false
+}
+
+#[cfg(test)]
+use tests::has_bug;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,268 @@
+//! One connection's transactions on the leader: in its own session, or in a group's. Meanwhile its own session rests.
+//!
+//! Invariant: a statement that has passed the group on reads nothing more. One that may have to ends the group, and takes
+//! over its connection.
+
+use std::sync::Arc;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::{Duration, Instant};
+
+use super::writers::{CHECK, Group, Writers, lock};
+use super::{Order, Receipt, Transaction};
+use crate::base::error::{VfsError, code};
+use crate::base::program::Probe;
+use crate::pages::Pages;
+use crate::pages::version::Version;
+use crate::session::{Counts, HIDDEN, LeaderSession};
+
+pub struct GroupMember {
+    session: LeaderSession,
+    /// What it has done in groups.
+    counts: Counts,
+    writers: Option<Arc<Writers>>,
+    role: Role,
+    /// The last try outside a group has failed. Its repetitions skip the queue, or each would prolong the busy timeout.
+    retries_alone: bool,
+}
+
+enum Role {
+    None,
+    Alone {
+        _counted: Arc<()>,
+    },
+    Running(Statement),
+    /// The statement has ended, and its version is gone.
+    Left,
+}
+
+/// A statement that runs in a group.
+struct Statement {
+    writers: Arc<Writers>,
+    group: Arc<Group>,
+    version: Version,
+    since: Instant,
+    /// The page that was read last.
+    image: Vec<u8>,
+    /// Whether SQLite may read after it has given the write lock back.
+    reads_on: bool,
+}
+
+fn left() -> VfsError {
+    VfsError::new(code::IOERR, "the statement has ended, and its version is no longer kept")
+}
+
+impl GroupMember {
+    pub fn new(session: LeaderSession) -> Self {
+        Self { session, counts: Counts::default(), writers: None, role: Role::None, retries_alone: false }
+    }
+
+    pub fn close(self) {
+        // First: this may close the sessions of groups, and the next connection takes the one that was closed last.
+        drop(self.writers);
+        self.session.close();
+    }
+
+    pub fn session(&self) -> &LeaderSession {
+        &self.session
+    }
+
+    /// Fails while the open transaction is a group's.
+    pub fn session_mut(&mut self) -> Result<&mut LeaderSession, VfsError> {
+        if self.is_joined() { Err(left()) } else { Ok(&mut self.session) }
+    }
+
+    pub fn counts(&self) -> Counts {
+        let (own, Counts { begins, reads, commits, .. }) = (self.session.counts(), self.counts);
+        Counts {
+            begins: own.begins + begins,
+            reads: own.reads + reads,
+            commits: own.commits + commits,
+            ..own
+        }
+    }
+
+    pub fn version(&self) -> Option<Version> {
+        match &self.role {
+            Role::None | Role::Alone { .. } => self.session.version(),
+            Role::Running(statement) => Some(statement.version),
+            Role::Left => None,
+        }
+    }
+
+    /// Whether the open transaction began in a group.
+    fn is_joined(&self) -> bool {
+        matches!(self.role, Role::Running(_) | Role::Left)
+    }
+
+    /// Replaces pages. The new version is the current one, unless it is lost or stays with a group.
+    pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
+        if self.is_joined() {
+            self.leave_group(Some((n_pages, pages)))
+        } else {
+            self.session.commit(n_pages, pages, false)
+        }
+    }
+
+    /// See [`LeaderSession::end`].
+    pub fn end(&mut self) -> Result<(), VfsError> {
+        if self.is_joined() { self.leave_group(None) } else { self.session.end() }
+    }
+
+    /// No transaction is open.
+    pub fn release(&mut self) {
+        self.role = Role::None;
+        self.session.release();
+    }
+
+    /// Begins a statement that commits by itself and shows no row: in a group, if others of this process are writing.
+    pub fn begin_autocommit(&mut self, wait: Duration) -> Result<(), VfsError> {
+        let Some(writers) = self.writers() else { return self.session.begin(HIDDEN, wait) };
+        // A session that writes in close succession may have the lock already.
+        let order = if self.session.has_streak() || self.retries_alone || !self.session.is_own() {
+            Order::Alone
+        } else {
+            writers.wait_for_order()
+        };
+        let group = match order {
+            Order::Alone => None,
+            Order::Open => {
+                writers.open(&mut self.session, wait).map_err(|error| self.session.failed(error))?
+            }
+            Order::Run(group) => Some(group),
+            Order::Busy => return Err(self.session.failed(VfsError::new(code::BUSY, "database is locked"))),
+        };
+        let Some(group) = group else {
+            let role = Role::Alone { _counted: writers.count_alone() };
+            self.retries_alone = true;
+            self.session.begin(HIDDEN, wait)?;
+            (self.role, self.retries_alone) = (role, false);
+            return Ok(());
+        };
+        let version = group.base.changed_in_group(lock(&group.batch).as_ref().ok_or_else(left)?.n_pages());
+        let (since, image) = (Instant::now(), Vec::new());
+        self.role = Role::Running(Statement { writers, group, version, since, image, reads_on: true });
+        self.session.expire();
+        self.counts.begins += 1;
+        Ok(())
+    }
+
+    fn writers(&mut self) -> Option<Arc<Writers>> {
+        let (pid, leadership) = (std::process::id(), self.session.leadership()?);
+        if !self.writers.as_ref().is_some_and(|writers| writers.is_of(pid, leadership)) {
+            self.writers = Writers::find(pid, self.session.target(), leadership);
+        }
+        self.writers.clone()
+    }
+
+    /// SQLite commits or rolls back. `reads_on` tells whether it may read before its next transaction.
+    pub fn note_statement_end(&mut self, reads_on: impl FnOnce() -> bool) {
+        if let Role::Running(statement) = &mut self.role {
+            statement.reads_on = reads_on();
+        }
+    }
+
+    /// See [`LeaderSession::watch`].
+    pub fn watch(&self, probe: Option<Probe>) {
+        self.with_active(|session| session.watch(probe));
+    }
+
+    pub fn note_use(&self) {
+        self.with_active(LeaderSession::note_use);
+    }
+
+    /// Calls `act` with the session of the open transaction.
+    fn with_active(&self, act: impl FnOnce(&LeaderSession)) {
+        let Role::Running(statement) = &self.role else { return act(&self.session) };
+        if self.session.is_own()
+            && let Some(batch) = &*lock(&statement.group.batch)
+        {
+            act(batch.transaction());
+        }
+    }
+
+    /// The image of a page of the current version.
+    pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
+        if !self.is_joined() {
+            return self.session.page(page);
+        }
+        self.session.check_own()?;
+        let Role::Running(statement) = &mut self.role else { return Err(left()) };
+        let mut batch = lock(&statement.group.batch);
+        let batch = batch.as_mut().ok_or_else(left)?;
+        // Those that wait hardly get the mutex from a statement that fetches page after page.
+        if statement.since.elapsed() >= CHECK {
+            batch.flush();
+        }
+        let before = batch.transaction().counts().reads;
+        batch.page(page)?.clone_into(&mut statement.image);
+        self.counts.reads += batch.transaction().counts().reads - before;
+        Ok(&statement.image)
+    }
+
+    /// Ends the statement, and waits until its changes and all that it has read are committed.
+    fn leave_group(&mut self, changes: Option<(u32, Pages)>) -> Result<(), VfsError> {
+        let Role::Running(statement) = std::mem::replace(&mut self.role, Role::Left) else {
+            return Err(left());
+        };
+        if !self.session.is_own() {
+            // The group stays with the parent.
+            std::mem::forget(statement);
+            return changes.map_or(Ok(()), |_| self.session.check_own());
+        }
+        let (Statement { writers, group, reads_on, .. }, commits) = (statement, changes.is_some());
+        // With `stale`, a later read must not go back behind what a statement without changes has found.
+        let reads_on = reads_on || (!commits && !self.session.releases());
+        let added = lock(&group.batch).as_mut().map(|batch| (batch.add(changes), batch.takes_more()));
+        let (receipt, takes_more) = added.ok_or_else(left)?;
+        let next = (takes_more && !reads_on).then(|| Arc::clone(&group));
+        if !writers.handle(|queue, now| queue.handle_statement_end(next, now)) {
+            let batch = lock(&group.batch).take().ok_or_else(left)?;
+            batch.finish(|mut session, has_failed| {
+                if reads_on && !has_failed {
+                    self.session.exchange(&mut session);
+                    self.role = Role::None;
+                }
+                writers.keep(session);
+                writers.handle(|queue, now| queue.handle_finished(has_failed, now));
+            });
+        }
+        self.wait_for_result(&group, &receipt).map_err(|error| self.session.failed(error))?;
+        self.counts.commits += u64::from(commits);
+        Ok(())
+    }
+
+    fn wait_for_result(&self, group: &Group, receipt: &Receipt) -> Result<(), VfsError> {
+        loop {
+            match receipt.recv_timeout(CHECK) {
+                Ok(result) => return result,
+                Err(RecvTimeoutError::Timeout) => {
+                    if let Ok(Some(batch)) = group.batch.try_lock().as_deref_mut() {
+                        batch.flush();
+                    }
+                }
+                Err(RecvTimeoutError::Disconnected) => {
+                    let text = "commit in doubt: the thread that sent it has panicked";
+                    return Err(VfsError::new(self.session.target().code_in_doubt(), text));
+                }
+            }
+        }
+    }
+}
+
+impl Transaction for LeaderSession {
+    fn is_open(&self) -> bool {
+        self.has_lock()
+    }
+
+    fn read(&mut self, page: u32) -> Result<&[u8], VfsError> {
+        self.page(page)
+    }
+
+    fn write(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError> {
+        self.commit(n_pages, pages, keeps_lock)
+    }
+
+    fn unlock(&mut self) -> Result<(), VfsError> {
+        self.end()
+    }
+}

@@ -1,0 +1,162 @@
+//! Writers: the sessions of this process that write to one database on one leader, and the queue and sessions of their groups.
+//!
+//! Invariant: a forked process takes no mutex that a thread of its parent may have held.
+
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use super::{Batch, Order, Queue};
+use crate::base::error::{VfsError, code};
+use crate::pages::version::Version;
+use crate::session::{HIDDEN, LeaderSession, Leadership};
+use crate::stubs::target::Target;
+
+/// How often a statement that waits for another checks on it.
+pub(super) const CHECK: Duration = Duration::from_millis(50);
+
+/// How long a group looks for the leader, to which its statements are connected already.
+const CONNECT: Duration = Duration::from_secs(1);
+
+static ALL: Mutex<Vec<Weak<Writers>>> = Mutex::new(Vec::new());
+
+pub(super) struct Group {
+    /// The version on which it began.
+    pub(super) base: Version,
+    /// `None` once its last statement has ended.
+    pub(super) batch: Mutex<Option<Batch<LeaderSession>>>,
+}
+
+type GroupQueue = Queue<SyncSender<Order<Arc<Group>>>, Arc<Group>>;
+
+pub(super) struct Writers {
+    pid: u32,
+    target: Target,
+    leadership: Leadership,
+    queue: Mutex<GroupQueue>,
+    /// Sessions between two groups. The last one has the newest pages.
+    spare: Mutex<Vec<LeaderSession>>,
+    /// Each statement that writes outside a group has a clone.
+    alone: Arc<()>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Writers {
+    /// `None` while another thread looks them up.
+    pub(super) fn find(pid: u32, target: &Target, leadership: Leadership) -> Option<Arc<Self>> {
+        let mut all = ALL.try_lock().ok()?;
+        all.retain(|writers| writers.strong_count() > 0);
+        let fits = |it: &Arc<Self>| it.is_of(pid, leadership) && it.target == *target;
+        let found = all.iter().filter_map(Weak::upgrade).find(fits);
+        found.or_else(|| {
+            let (target, queue) = (target.clone(), Mutex::new(Queue::new(Instant::now())));
+            let new = Arc::new(Self {
+                pid,
+                target,
+                leadership,
+                queue,
+                spare: Mutex::default(),
+                alone: Arc::default(),
+            });
+            all.push(Arc::downgrade(&new));
+            Some(new)
+        })
+    }
+
+    pub(super) fn is_of(&self, pid: u32, leadership: Leadership) -> bool {
+        (self.pid, self.leadership) == (pid, leadership)
+    }
+
+    /// Counts a statement outside groups, until the result is dropped.
+    pub(super) fn count_alone(&self) -> Arc<()> {
+        Arc::clone(&self.alone)
+    }
+
+    /// Passes an event to the queue, and wakes those that get an order.
+    pub(super) fn handle<R>(&self, event: impl FnOnce(&mut GroupQueue, Instant) -> R) -> R {
+        let mut queue = lock(&self.queue);
+        let result = event(&mut queue, Instant::now());
+        let orders: Vec<_> = std::iter::from_fn(|| queue.poll_order()).collect();
+        drop(queue);
+        for (waiter, order) in orders {
+            let _waits_until_it_has_one = waiter.send(order);
+        }
+        result
+    }
+
+    /// Waits for a statement's order. The only writer of the process needs no group.
+    pub(super) fn wait_for_order(&self) -> Order<Arc<Group>> {
+        if Arc::strong_count(&self.alone) == 1 && lock(&self.queue).is_idle() {
+            return Order::Alone;
+        }
+        let (waiter, orders) = sync_channel(1);
+        self.handle(|queue, now| queue.handle_arrival(waiter, now));
+        loop {
+            match orders.recv_timeout(CHECK) {
+                Ok(order) => return order,
+                Err(_) => self.handle(Queue::handle_timeout),
+            }
+        }
+    }
+
+    /// Takes the write lock for a new group, on behalf of `own`. `None`: that session has to ask by itself.
+    pub(super) fn open(
+        &self,
+        own: &mut LeaderSession,
+        wait: Duration,
+    ) -> Result<Option<Arc<Group>>, VfsError> {
+        if let Some(mut session) = self.connected_session(own) {
+            // It looks for no other leader: each session has to notice that change by itself.
+            let asked = Instant::now();
+            match session.begin_by(HIDDEN, wait, || asked).map(|()| session.version()) {
+                Ok(Some(base)) if session.leadership() == Some(self.leadership) => {
+                    self.handle(Queue::handle_opened);
+                    let batch = Mutex::new(Some(Batch::new(session, base.n_pages)));
+                    return Ok(Some(Arc::new(Group { base, batch })));
+                }
+                Ok(_) => {
+                    let _nothing_was_read = session.end();
+                }
+                Err(error) if error.code == code::BUSY => {
+                    self.keep(session);
+                    self.handle(|queue, _| queue.handle_busy());
+                    return Err(error);
+                }
+                // Else it would wait for a silent machine as long again.
+                Err(_) if !session.is_connected() && asked.elapsed() >= CONNECT => own.drop_connection(),
+                Err(_) => {}
+            }
+        }
+        self.handle(Queue::handle_not_opened);
+        Ok(None)
+    }
+
+    fn connected_session(&self, own: &LeaderSession) -> Option<LeaderSession> {
+        let spare = lock(&self.spare).pop();
+        let mut session = match spare.or_else(|| LeaderSession::take_idle(&self.target)) {
+            Some(session) => session,
+            None => LeaderSession::new(&self.target, own.database()).ok()?,
+        };
+        session.stop_early_locks();
+        if !session.is_connected() {
+            session.connect(Instant::now() + CONNECT).ok()?;
+        }
+        Some(session)
+    }
+
+    /// Keeps a session for the next group.
+    pub(super) fn keep(&self, mut session: LeaderSession) {
+        session.release();
+        lock(&self.spare).push(session);
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        let spare = self.spare.get_mut().unwrap_or_else(PoisonError::into_inner);
+        spare.drain(..).filter(LeaderSession::is_own).for_each(LeaderSession::close);
+    }
+}

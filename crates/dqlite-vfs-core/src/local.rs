@@ -1,0 +1,7 @@
+//! The node that this process runs, as a source of versions and pages.
+
+mod attached_commits;
+pub mod node;
+pub mod pages;
+pub mod reads;
+pub mod replica;

@@ -1,0 +1,245 @@
+//! Local node: the node that this process runs, and what its connections share to read from it.
+//!
+//! Invariant: a forked child neither calls nor drops anything of its parent's node, whose mutexes may be locked for ever.
+
+use std::path::Path;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use dqlite_wire::{Access, Connection};
+
+use super::attached_commits;
+use super::replica::{Replica, ReplicaReader};
+use crate::base::platform::Uptime;
+use crate::base::process;
+use crate::pages::version::{ReplicaVersion, Version};
+use crate::stubs::route;
+use crate::stubs::target::Target;
+
+type Find = fn(&Path) -> Option<Arc<LocalNode>>;
+
+/// Set by the host: gives the node of a data directory, if this process runs it.
+pub static FIND: OnceLock<Find> = OnceLock::new();
+
+/// How long a reader waits for the node to apply an entry. Then it reads from the leader.
+const APPLY_WAIT: Duration = Duration::from_millis(250);
+
+/// How long a position request looks for a leader. The session has the patient search, and the error.
+const SEARCH: Duration = Duration::from_secs(1);
+
+/// Limit for idle connections to the leader; the oldest is closed.
+const IDLE_MAX: usize = 64;
+
+/// One run of a node in this process.
+pub struct LocalNode {
+    replica: Box<dyn Replica>,
+    fork_generation: u64,
+    /// Commits of this process before this time were not recorded.
+    since: Uptime,
+    /// The log entry that covers all commits of this process, except unplaced ones.
+    last_commit: AtomicU64,
+    /// The number of commits whose entry in this node's log is unknown, and how many of them were placed since.
+    unplaced: AtomicU64,
+    placed: AtomicU64,
+    /// The leader's entry after the last `PRAGMA dqlite_wait`, which all connections should see.
+    awaited: AtomicU64,
+    /// An entry that was not applied in time. Nobody waits for the node again until it is.
+    overdue: AtomicU64,
+    /// Connections for position requests, each after its database.
+    idle: Mutex<Vec<(String, Connection)>>,
+}
+
+impl LocalNode {
+    /// `None` if the system cannot report forks.
+    pub fn new(replica: impl Replica + 'static) -> Option<Arc<Self>> {
+        let [last_commit, unplaced, placed, awaited, overdue] = Default::default();
+        let (replica, since, idle) = (Box::new(replica), Uptime::now(), Mutex::default());
+        let fork_generation = process::fork_generation()?;
+        Some(Arc::new(Self {
+            replica,
+            fork_generation,
+            since,
+            last_commit,
+            unplaced,
+            placed,
+            awaited,
+            overdue,
+            idle,
+        }))
+    }
+
+    /// The node has stopped. Connections of the program may keep this object for long.
+    pub fn close(&self) {
+        self.idle().clear();
+    }
+
+    pub(crate) fn replica(&self) -> &dyn Replica {
+        &*self.replica
+    }
+
+    /// Whether this run had begun by then. A restart can take the databases back.
+    pub(crate) fn ran_at(&self, time: Uptime) -> bool {
+        self.since <= time
+    }
+
+    /// Whether the node has all commits that are `limit` old, and all from before those of this process were recorded.
+    pub(crate) fn is_younger_than(&self, limit: Duration) -> bool {
+        let limit = limit.min(self.since.elapsed());
+        self.replica.age().is_some_and(|age| age < limit)
+    }
+
+    /// This process has committed. `index`: the entry up to which the node must apply to have that, if it is known.
+    pub(crate) fn note_commit(&self, index: Option<u64>) {
+        match index {
+            Some(index) => self.last_commit.fetch_max(index, SeqCst),
+            None => self.unplaced.fetch_add(1, SeqCst),
+        };
+    }
+
+    pub(crate) fn note_wait(&self, target: &Target) {
+        match self.ask_position(target) {
+            Some(version) => _ = self.awaited.fetch_max(version.position().0, SeqCst),
+            None => self.note_commit(None),
+        }
+    }
+
+    pub(crate) fn awaited(&self) -> u64 {
+        self.awaited.load(SeqCst)
+    }
+
+    /// Whether the node has applied all commits of this process, and entry `seen`. Waits briefly for that.
+    pub(crate) fn has_own_commits(&self, seen: u64) -> bool {
+        if self.placed.load(SeqCst) != self.unplaced.load(SeqCst) {
+            return false;
+        }
+        let index = self.last_commit.load(SeqCst).max(seen);
+        self.replica.applied() >= index
+            || (!self.lags() && (self.replica.wait_for(index, APPLY_WAIT) || self.check_applied(index)))
+    }
+
+    /// Passes a leader's position on to the node.
+    pub(crate) fn hint(&self, leader: &str, version: &Version) {
+        if let (index, Some(identity)) = version.position() {
+            self.replica.hint_commit(leader, index, identity.term);
+        }
+    }
+
+    pub(crate) fn lags(&self) -> bool {
+        self.replica.applied() < self.overdue.load(SeqCst)
+    }
+
+    /// Asks the leader for its version, and pins the same one here. Returns both.
+    pub(crate) fn pin_as_leader(
+        &self,
+        target: &Target,
+        reader: &mut dyn ReplicaReader,
+    ) -> Option<(ReplicaVersion, Version)> {
+        let unplaced = self.unplaced.load(SeqCst);
+        let theirs = self.ask_position(target).filter(Version::is_committed)?;
+        let (applied, identity) = theirs.position();
+        let pinned = reader.pin_matching(theirs.entries(), identity?.digest, APPLY_WAIT);
+        if pinned.is_none() {
+            self.check_applied(*theirs.entries().start());
+        } else {
+            self.place(unplaced, applied);
+        }
+        Some((pinned?, theirs))
+    }
+
+    /// Pins the newest version, if the node leads with a lease.
+    pub(crate) fn pin_leased(&self, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
+        let unplaced = self.unplaced.load(SeqCst);
+        reader.pin_leased().inspect(|pinned| self.place(unplaced, pinned.entries.1))
+    }
+
+    /// A linearizable read has shown that entry `applied` covers the first `unplaced` commits without a known entry.
+    fn place(&self, unplaced: u64, applied: u64) {
+        if unplaced > self.placed.load(SeqCst) {
+            self.note_commit(Some(applied));
+            self.placed.fetch_max(unplaced, SeqCst);
+        }
+    }
+
+    /// A wait for this entry is over. Returns whether it is applied.
+    fn check_applied(&self, index: u64) -> bool {
+        self.overdue.fetch_max(index, SeqCst);
+        self.replica.applied() >= index
+    }
+
+    /// Begins and releases a read without pages. Readers share connections but no requests, so none waits for another.
+    fn ask_position(&self, target: &Target) -> Option<Version> {
+        let mut idle = self.idle();
+        let known = idle.iter().rposition(|it| it.0 == target.database).map(|at| idle.remove(at));
+        drop(idle);
+        // The session may have the same lost leader, and would wait for it once more.
+        known
+            .and_then(|it| self.ask_on(it))
+            .or_else(|| self.ask_on((target.database.clone(), connect(target)?)))
+    }
+
+    fn ask_on(&self, (database, mut leader): (String, Connection)) -> Option<Version> {
+        let Ok(set) = leader.begin_pages(Access::Read, None, Duration::ZERO, 0, true) else {
+            self.idle().retain(|(_, other)| other.address() != leader.address());
+            return None;
+        };
+        let version = Version::from(&set);
+        self.hint(leader.address(), &version);
+        if set.identity.is_none() || leader.release_pages().is_ok() {
+            let mut idle = self.idle();
+            if idle.len() == IDLE_MAX {
+                idle.remove(0);
+            }
+            idle.push((database, leader));
+        }
+        Some(version)
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<(String, Connection)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_inherited(&self) -> bool {
+        process::fork_generation() != Some(self.fork_generation)
+    }
+
+    fn runs_here(&self) -> bool {
+        !self.is_inherited() && !self.replica.is_closed()
+    }
+}
+
+fn connect(target: &Target) -> Option<Connection> {
+    let mut leader = route::cluster(target).ok()?.0.leader(SEARCH).ok()?;
+    (leader.has_extensions().ok()? && leader.open(&target.database).is_ok()).then_some(leader)
+}
+
+/// A reader on the local node, which follows restarts and takeovers.
+#[derive(Default)]
+pub struct Attachment(Option<(Arc<LocalNode>, Box<dyn ReplicaReader>)>);
+
+impl Attachment {
+    /// The node that runs here now.
+    pub fn attach(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
+        let directory = target.directory.as_deref()?;
+        if !self.0.as_ref().is_some_and(|(node, _)| node.runs_here()) {
+            let node = FIND.get()?(directory).filter(|node| node.runs_here());
+            node.iter()
+                .for_each(|node| attached_commits::hand_over(directory, |index| node.note_commit(index)));
+            *self = Self(node.map(|node| (Arc::clone(&node), node.replica.reader(&target.database))));
+        }
+        self.get()
+    }
+
+    /// The node of the last [`Self::attach`], which may have stopped since.
+    pub fn get(&mut self) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
+        let (node, reader) = self.0.as_mut().filter(|(node, _)| !node.is_inherited())?;
+        Some((node, &mut **reader))
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        std::mem::forget(self.0.take_if(|(node, _)| node.is_inherited()));
+    }
+}

@@ -1,0 +1,73 @@
+//! The local node beside a session with the leader: it supplies unchanged pages, and is told of commits.
+
+use dqlite_wire::PageSet;
+
+use super::attached_commits;
+use super::node::Attachment;
+use crate::pages::history::VersionHistory;
+use crate::pages::version::Version;
+use crate::stubs::target::Target;
+
+#[derive(Default)]
+pub struct LocalPages {
+    node: Attachment,
+    history: VersionHistory,
+    /// What the node had applied when the last version came, and when the one before it did.
+    applied: [u64; 2],
+}
+
+impl LocalPages {
+    /// The session has the version of this response from `leader` now.
+    pub fn note_version(&mut self, target: &Target, leader: &str, set: &PageSet) {
+        let Some((node, _)) = self.node.attach(target) else {
+            *self = Self::default();
+            return;
+        };
+        self.applied = [node.replica().applied(), self.applied[0]];
+        node.hint(leader, &set.into());
+        self.history.note_changed(set.changed.as_deref().unwrap_or_default().iter().copied());
+        self.history.note_version(set.into());
+    }
+
+    /// The session's commit has changed these pages.
+    pub fn note_written(&mut self, pages: impl ExactSizeIterator<Item = u32>) {
+        self.history.note_changed(pages);
+    }
+
+    /// Any page may have changed.
+    pub fn clear(&mut self) {
+        self.history = VersionHistory::default();
+    }
+
+    /// A page of the session's version, if the node has it.
+    pub fn read(&mut self, page: u32, page_size: u32) -> Option<Box<[u8]>> {
+        let (_, reader) = self.node.get()?;
+        if let Some(local) = reader.pin() {
+            self.history.move_anchor(&local.into());
+        }
+        reader.release();
+        let (id, mut image) = (self.history.source_of(page)?, vec![0; page_size as usize]);
+        reader.read_unchanged(id, page, &mut image).then(|| image.into())
+    }
+
+    /// Stale reads of this process must include the commit that has just succeeded. Returns whether the node supplies pages.
+    pub fn note_commit(&mut self, target: &Target, version: Option<Version>) -> bool {
+        let index = version.map(|version| version.position().0);
+        if let Some(directory) = &target.directory
+            && self.node.attach(target).is_none()
+        {
+            attached_commits::note(directory, index);
+        }
+        let Some((node, reader)) = self.node.attach(target) else { return false };
+        // If the node had this entry before the commit, either no page has changed, or its log has another history.
+        let is_placed = index > Some(self.applied[1])
+            || reader.pin().zip(version).is_some_and(|(local, version)| version.matches(&local.into()));
+        reader.release();
+        node.note_commit(index.filter(|_| is_placed));
+        node.replica().is_readable() && !node.lags()
+    }
+
+    pub fn note_wait(&mut self, target: &Target) {
+        self.node.attach(target).into_iter().for_each(|(node, _)| node.note_wait(target));
+    }
+}

@@ -1,0 +1,196 @@
+//! Local reads: transactions of one main file on the local node, without its session.
+//!
+//! | The local node | A read begins with |
+//! |---|---|
+//! | leads, with a lease | a pin |
+//! | is fresh enough for `stale`, and has this process's commits | a pin |
+//! | otherwise | a request for the leader's position, and a pin of exactly that version |
+//! | cannot supply that | nothing here: the session reads |
+
+use std::time::Duration;
+
+use crate::base::platform::Uptime;
+use crate::local::node::{Attachment, LocalNode};
+use crate::local::replica::ReplicaReader;
+use crate::pages::version::{ReplicaVersion, Version};
+use crate::stubs::target::Target;
+
+/// For so long after a transaction on the session, `stale=forever` prefers the leader to a node that lags. SQLite may be
+/// compiling a write again, for a schema that the node lacks.
+const LEADER_PREFERRED: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct LocalReads {
+    node: Attachment,
+    /// The version of the open transaction or of the last one, unless that was the session's.
+    version: Option<ReplicaVersion>,
+    freshness: Freshness,
+    /// Page 1, which each transaction reads, and the ID of its version.
+    first: (Vec<u8>, Option<(u64, u64)>),
+    /// The other page that was read last.
+    buffer: Vec<u8>,
+    begins: u64,
+}
+
+/// What a connection knows of the leader's versions.
+#[derive(Default)]
+struct Freshness {
+    /// When the last position request was sent whose version the node had.
+    confirmed: Option<Uptime>,
+    /// The log entry up to which the session has shown changes since the last local read.
+    seen: u64,
+    /// When the session last had a version.
+    seen_at: Option<Uptime>,
+    /// The next read needs a position request, whatever `stale` allows.
+    must_ask: bool,
+    /// The response for the transaction that has just begun.
+    matched: Option<Version>,
+    requests: u64,
+}
+
+impl LocalReads {
+    /// Has a version if the node has the database. Any age will do for the header that SQLite reads at its open.
+    pub fn open(target: &Target) -> Self {
+        let mut local = Self::default();
+        local.version = local.node.attach(target).and_then(|(_, reader)| reader.pin());
+        if local.load(1).is_err() {
+            local.version = None;
+        }
+        local.release();
+        local
+    }
+
+    pub fn version(&self) -> Option<ReplicaVersion> {
+        self.version
+    }
+
+    /// Returns whether a transaction has begun.
+    pub fn begin(&mut self, target: &Target) -> bool {
+        self.version =
+            self.node.attach(target).and_then(|(node, reader)| self.freshness.pin(target, node, reader));
+        self.begins += u64::from(self.version.is_some());
+        self.version.is_some()
+    }
+
+    pub fn release(&mut self) {
+        self.node.get().into_iter().for_each(|(_, reader)| reader.release());
+    }
+
+    /// The session's version is the file's from now on.
+    pub fn leave(&mut self) {
+        self.release();
+        self.version = None;
+        self.freshness.matched = None;
+    }
+
+    /// The session has had this version: later reads should not go back behind it.
+    pub fn note_seen(&mut self, version: Option<Version>) {
+        if let Some(version) = version {
+            (self.freshness.seen, self.freshness.seen_at) = (version.position().0, Some(Uptime::now()));
+        }
+    }
+
+    /// The next read is to show whether the node has the leader's history.
+    pub fn request_proof(&mut self) {
+        self.freshness.must_ask = true;
+    }
+
+    /// The leader's version that the transaction has begun on, if it has asked for that.
+    pub fn take_matched(&mut self) -> Option<Version> {
+        self.freshness.matched.take()
+    }
+
+    /// The node's newest version. No local transaction may be open.
+    pub fn peek(&mut self) -> Option<ReplicaVersion> {
+        let newest = self.node.get()?.1.pin();
+        self.release();
+        newest
+    }
+
+    /// Makes a page available to [`Self::loaded`].
+    pub fn load(&mut self, page: u32) -> Result<(), String> {
+        let version = self.version.ok_or("no transaction is open")?;
+        if page == 1 && self.first.1 == Some(version.id) {
+            return Ok(());
+        }
+        let (_, reader) = self.node.get().ok_or("the process was forked within this transaction")?;
+        let image = if page == 1 { &mut self.first.0 } else { &mut self.buffer };
+        image.resize(version.page_size as usize, 0);
+        reader.read(page, image)?;
+        if page == 1 {
+            self.first.1 = Some(version.id);
+        }
+        Ok(())
+    }
+
+    pub fn loaded(&self, page: u32) -> &[u8] {
+        if page == 1 { &self.first.0 } else { &self.buffer }
+    }
+
+    /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` unless the node runs here.
+    pub fn status(&mut self, target: &Target) -> Option<(Option<String>, String)> {
+        let (node, _) = self.node.attach(target)?;
+        let (replica, confirmed) = (node.replica(), self.freshness.confirmed.filter(|at| node.ran_at(*at)));
+        let age = replica.age().into_iter().chain(confirmed.map(Uptime::elapsed)).min();
+        let age = age.map_or("unknown".to_owned(), |age| format!("{} ms", age.as_millis()));
+        let (begins, requests) = (self.begins, self.freshness.requests);
+        Some((
+            replica.leader(),
+            format!(", {begins} local transactions, {requests} position requests, age {age}"),
+        ))
+    }
+}
+
+impl Freshness {
+    fn pin(
+        &mut self,
+        target: &Target,
+        node: &LocalNode,
+        reader: &mut dyn ReplicaReader,
+    ) -> Option<ReplicaVersion> {
+        let seen = self.seen.max(node.awaited());
+        // Later no statement is being repeated, and the node may be cut off.
+        let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
+        let pinned = node.pin_leased(reader).or_else(|| {
+            if !must_ask && self.allows_age(target, node) && node.has_own_commits(seen) {
+                return reader.pin();
+            }
+            self.pin_as_leader(target, node, reader).or_else(|| {
+                reader.release();
+                (target.allows_any_age && !self.has_leader() && node.has_own_commits(0))
+                    .then(|| reader.pin())?
+            })
+        })?;
+        self.seen = 0;
+        Some(pinned)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.seen_at.is_some_and(|at| at.elapsed() < LEADER_PREFERRED)
+    }
+
+    fn allows_age(&self, target: &Target, node: &LocalNode) -> bool {
+        let is_confirmed = || self.confirmed.is_some_and(|at| node.ran_at(at) && at.elapsed() < target.stale);
+        target.allows_any_age
+            || (!target.stale.is_zero() && (node.is_younger_than(target.stale) || is_confirmed()))
+    }
+
+    fn pin_as_leader(
+        &mut self,
+        target: &Target,
+        node: &LocalNode,
+        reader: &mut dyn ReplicaReader,
+    ) -> Option<ReplicaVersion> {
+        if node.lags() || !reader.watch() {
+            return None;
+        }
+        let asked = Uptime::now();
+        self.requests += 1;
+        let (pinned, theirs) = node.pin_as_leader(target, reader)?;
+        (self.confirmed, self.matched) = (Some(asked), Some(theirs));
+        Some(pinned)
+    }
+}
+
+#[cfg(test)]
+mod tests;

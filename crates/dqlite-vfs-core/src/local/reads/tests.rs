@@ -1,0 +1,99 @@
+//! How `stale=forever` begins a read on a node that reaches no leader.
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::Duration;
+
+use super::{Freshness, LocalNode, ReplicaReader, ReplicaVersion, Target};
+use crate::local::attached_commits;
+use crate::local::replica::Replica;
+
+const APPLIED: u64 = 10;
+
+struct CutOff;
+
+impl Replica for CutOff {
+    fn reader(&self, _: &str) -> Box<dyn ReplicaReader> {
+        Box::new(Reader::default())
+    }
+    fn is_closed(&self) -> bool {
+        false
+    }
+    fn is_readable(&self) -> bool {
+        true
+    }
+    fn applied(&self) -> u64 {
+        APPLIED
+    }
+    fn age(&self) -> Option<Duration> {
+        None
+    }
+    fn leader(&self) -> Option<String> {
+        None
+    }
+    fn hint_commit(&self, _: &str, _: u64, _: u64) {}
+    fn wait_for(&self, index: u64, _: Duration) -> bool {
+        index <= APPLIED
+    }
+}
+
+#[derive(Default)]
+struct Reader {
+    has_lease: bool,
+}
+
+impl ReplicaReader for Reader {
+    fn pin(&mut self) -> Option<ReplicaVersion> {
+        let entries = (APPLIED, APPLIED);
+        Some(ReplicaVersion { id: (1, 1), entries, digest: 2, n_pages: 2, page_size: 512, schema_epoch: 0 })
+    }
+    fn pin_leased(&mut self) -> Option<ReplicaVersion> {
+        self.pin().filter(|_| self.has_lease)
+    }
+    fn watch(&mut self) -> bool {
+        true
+    }
+    fn pin_matching(&mut self, _: RangeInclusive<u64>, _: u64, _: Duration) -> Option<ReplicaVersion> {
+        None
+    }
+    fn release(&mut self) {}
+    fn read(&self, _: u32, _: &mut [u8]) -> Result<(), String> {
+        Err("no pages".to_owned())
+    }
+    fn read_unchanged(&self, _: (u64, u64), _: u32, _: &mut [u8]) -> bool {
+        false
+    }
+}
+
+/// Without a host, each position request fails at once.
+fn begins(freshness: &mut Freshness, node: &LocalNode, has_lease: bool) -> bool {
+    let target = Target::parse("dqlite://@../app?stale=forever", Path::new("data/stubs")).unwrap();
+    freshness.pin(&target, node, &mut Reader { has_lease }).is_some()
+}
+
+#[test]
+fn a_commit_whose_answer_was_lost_blocks_reads_only_until_one_with_a_lease() {
+    let (node, mut freshness) = (LocalNode::new(CutOff).unwrap(), Freshness::default());
+    node.note_commit(None);
+    assert_eq!(
+        [false, true, false].map(|has_lease| begins(&mut freshness, &node, has_lease)),
+        [false, true, true]
+    );
+}
+
+#[test]
+fn a_doubt_without_a_recent_transaction_at_the_leader_causes_no_request() {
+    let mut freshness = Freshness { must_ask: true, ..Freshness::default() };
+    assert!(begins(&mut freshness, &LocalNode::new(CutOff).unwrap(), false));
+    assert_eq!(freshness.requests, 0);
+}
+
+#[test]
+fn after_a_takeover_a_read_needs_the_commits_made_while_attached() {
+    for (index, is_local) in [(Some(APPLIED + 1), false), (None, false), (Some(APPLIED), true)] {
+        let (node, directory) = (LocalNode::new(CutOff).unwrap(), Path::new("taken-over"));
+        attached_commits::note(directory, index);
+        attached_commits::hand_over(directory, |index| node.note_commit(index));
+        assert_eq!(begins(&mut Freshness::default(), &node, false), is_local, "{index:?}");
+    }
+}

@@ -1,0 +1,9 @@
+//! Versions of a database, and the pages that a connection keeps of them. Nothing here has I/O.
+
+pub mod cache;
+pub mod history;
+pub mod read_ahead;
+pub mod version;
+
+/// Images by the numbers of their pages.
+pub type Pages = std::collections::BTreeMap<u32, Box<[u8]>>;

@@ -1,0 +1,147 @@
+//! Version: one state of a database as a leader has named it, and whether another leader has the same state.
+
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use dqlite_wire::{Identity, PageSet};
+
+/// A committed version of a database on the local node.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaVersion {
+    /// The database's number in this run of the node, and that of the version.
+    pub id: (u64, u64),
+    /// The first and the last log entry at which the database is known to have had this content.
+    pub entries: (u64, u64),
+    /// Stands for the content, on any node.
+    pub digest: u64,
+    /// The size of the database in pages.
+    pub n_pages: u32,
+    /// The size of a page in bytes.
+    pub page_size: u32,
+    /// Changes whenever a schema cookie may have come to stand for another schema.
+    pub schema_epoch: u64,
+}
+
+/// A version of the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The database's number in one run of the leader, and that of the version.
+    pub id: (u64, u64),
+    /// The last log entry that may have changed the database; 0 if it is not known.
+    entry: u64,
+    /// The last log entry that the leader had applied.
+    applied: u64,
+    /// `None` from leaders of earlier releases.
+    identity: Option<Identity>,
+    pub n_pages: u32,
+    pub page_size: u32,
+}
+
+impl From<&PageSet> for Version {
+    fn from(set: &PageSet) -> Self {
+        let PageSet { version: id, entry, applied, identity, n_pages, page_size, .. } = *set;
+        Self { id, entry, applied, identity, n_pages, page_size }
+    }
+}
+
+impl From<ReplicaVersion> for Version {
+    fn from(local: ReplicaVersion) -> Self {
+        let ReplicaVersion { id, entries: (entry, applied), digest, n_pages, page_size, .. } = local;
+        // No commit is based on this version, so nothing asks for its leadership.
+        Self { id, entry, applied, identity: Some(Identity { digest, term: 0, run: 0 }), n_pages, page_size }
+    }
+}
+
+impl Version {
+    /// The log entries at which a committed version is known to have been the newest.
+    pub fn entries(&self) -> RangeInclusive<u64> {
+        self.entry..=self.applied
+    }
+
+    /// Whether both are of one database during one leadership.
+    pub fn has_leadership_of(&self, other: &Self) -> bool {
+        self.id.0 == other.id.0
+            && self.identity.zip(other.identity).is_some_and(|(a, b)| (a.term, a.run) == (b.term, b.run))
+    }
+
+    /// Whether a version of any node is proven to be this one, whichever node is ahead.
+    pub fn matches(&self, other: &Self) -> bool {
+        self.id == other.id
+            || (self.has_content_of(other) == Some(true)
+                && (self.is_same_as(other) || other.is_same_as(self)))
+    }
+
+    /// Where the leader's log stood, for questions about later entries.
+    pub fn position(&self) -> (u64, Option<Identity>) {
+        (self.applied, self.identity)
+    }
+
+    /// This version with the changes of a group, which no leader has named: its number is one that none reaches. It
+    /// keeps the identity, by which the schema cookie is trusted.
+    pub fn changed_in_group(&self, n_pages: u32) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(1 << 63);
+        let id = (self.id.0, NEXT.fetch_add(1, Ordering::Relaxed));
+        Self { id, entry: 0, n_pages, ..*self }
+    }
+
+    /// Whether it is known to have been committed.
+    pub fn is_committed(&self) -> bool {
+        self.entry != 0
+    }
+
+    /// Whether both have the same digest; `None` if a leader gave none.
+    pub fn has_content_of(&self, other: &Self) -> Option<bool> {
+        Some(self.identity?.digest == other.identity?.digest)
+    }
+
+    /// Whether a log entry has changed the database that the last leader had not applied.
+    pub fn was_changed_after(&self, last: &Self) -> bool {
+        self.entry > last.applied
+    }
+
+    /// Whether a transaction on the last leader's version can go on with this one of the next leader.
+    ///
+    /// Log entries show that nothing has changed the database since what the last leader had applied, if the next one has
+    /// the same log. After a recovery or a restore it has another one with the same numbers, and only the digests differ.
+    pub fn is_same_as(&self, last: &Self) -> bool {
+        self.is_committed()
+            && last.is_committed()
+            && (self.entry..=self.applied).contains(&last.applied)
+            && (self.n_pages, self.page_size) == (last.n_pages, last.page_size)
+            && self.has_content_of(last) != Some(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Identity, Version};
+
+    fn version((entry, applied): (u64, u64), digest: Option<u64>) -> Version {
+        let identity = digest.map(|digest| Identity { digest, term: 2, run: 3 });
+        Version { id: (1, 2), entry, applied, identity, n_pages: 1, page_size: 4096 }
+    }
+
+    #[test]
+    fn a_cluster_that_was_restored_from_a_backup_is_not_taken_for_the_next_leader() {
+        for (last, digest) in [(None, None), (None, Some(7)), (Some(7), None), (Some(7), Some(7))] {
+            let last = version((40, 5000), last);
+            for (next, same) in [
+                ((40, 5000), true),
+                ((4000, 5001), true),
+                ((5001, 5001), false),
+                ((0, 5001), false),
+                // A log that began anew.
+                ((1, 45), false),
+            ] {
+                assert_eq!(version(next, digest).is_same_as(&last), same, "{next:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn equal_entries_and_terms_do_not_make_another_content_the_same() {
+        assert!(!version((40, 5000), Some(8)).is_same_as(&version((40, 5000), Some(7))));
+        let without_digest = version((40, 5000), None);
+        assert!(!Version { n_pages: 2, ..without_digest }.is_same_as(&without_digest));
+    }
+}

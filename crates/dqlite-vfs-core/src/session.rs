@@ -1,0 +1,434 @@
+//! Session: a connection to the leader, its transaction, and the version of the database that it read last.
+//!
+//! Invariants: between transactions a lost leader is replaced without a word; within one, too, if nobody has written since
+//! the transaction began. Else its loss is an error. The leader is told when a transaction is over, unless the next one may
+//! begin without asking it.
+
+mod commit;
+mod connection;
+mod current;
+mod dialer;
+mod early;
+mod forecast;
+mod idle;
+mod wait;
+
+use std::cell::LazyCell;
+use std::time::{Duration, Instant};
+
+use dqlite_settings::Unit;
+use dqlite_wire::{Access, Connection, Error, PageSet};
+
+use crate::base::error::{VfsError, code};
+use crate::base::program::Probe;
+use crate::pages::Pages;
+use crate::pages::cache::Cache;
+use crate::pages::version::Version;
+use crate::stubs::route::NodeRun;
+use crate::stubs::target::Target;
+use connection::SharedConnection;
+use current::{Asked, CurrentVersion};
+use dialer::{Dialer, is_another_leaders};
+use forecast::Forecast;
+use wait::WaitConnection;
+
+/// The access of a statement that commits by itself, and shows no row before that.
+pub const HIDDEN: Access = Access::Write { shows_no_row: true };
+
+/// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
+const TRY_AGAIN: Duration = Duration::from_secs(2);
+
+/// Images that come along with the start of a transaction, or deltas of that size.
+const BEGIN_IMAGES: u64 = 16;
+
+/// Pages that one session keeps, in KiB, unless `DQLITE_CACHE_KIB` says otherwise.
+const CACHE_KIB: usize = 64 << 10;
+
+/// The instance of a database, and the term and run of its leader. Within one, a schema cookie stands for one schema.
+pub type Leadership = (u64, u64, u64);
+
+/// What a session has done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub connects: u64,
+    pub begins: u64,
+    pub reads: u64,
+    pub commits: u64,
+}
+
+/// What a transaction finds on the next leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resumed {
+    /// Its version: it goes on.
+    Same,
+    /// Another program has written since.
+    Overtaken,
+    /// A version whose relation to its own is not known.
+    Lost,
+}
+
+/// What is known of the other end of the connection.
+#[derive(Default)]
+struct Leader {
+    /// `None` before its first version, and from leaders that do not know the request to release one.
+    leadership: Option<Leadership>,
+    /// It can keep the write lock over a commit.
+    offers_flush: bool,
+    /// It may keep a version for this session.
+    is_pinned: bool,
+}
+
+pub struct LeaderSession {
+    target: Target,
+    dialer: Dialer,
+    run: NodeRun,
+    connection: SharedConnection,
+    leader: Leader,
+    waits: WaitConnection,
+    current: CurrentVersion,
+    /// How the current transaction began. All but reads have the write lock.
+    access: Access,
+    forecast: Forecast,
+    counts: Counts,
+    last_error: String,
+}
+
+impl LeaderSession {
+    /// A session without a connection, for one of the names that the target may stand for.
+    pub fn new(target: &Target, database: &str) -> Result<Self, VfsError> {
+        let kib = std::env::var("DQLITE_CACHE_KIB")
+            .ok()
+            .and_then(|kib| Unit::Kib.parse_within(&kib, 0..=usize::MAX).ok());
+        let (dialer, only_reads) = Dialer::new(target, database)?;
+        Ok(Self {
+            // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
+            target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
+            dialer,
+            run: NodeRun::of(target),
+            connection: SharedConnection::new(std::process::id()),
+            leader: Leader::default(),
+            waits: WaitConnection::default(),
+            current: CurrentVersion::new(Cache::new(kib.unwrap_or(CACHE_KIB).saturating_mul(1 << 10))),
+            access: Access::Read,
+            forecast: Forecast::default(),
+            counts: Counts::default(),
+            last_error: String::new(),
+        })
+    }
+
+    /// Whether this process may use the connection: not one that was forked since.
+    pub fn is_own(&self) -> bool {
+        self.connection.is_own()
+    }
+
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    pub fn version(&self) -> Option<Version> {
+        self.current.get()
+    }
+
+    pub fn cached_bytes(&self) -> usize {
+        self.current.cache().bytes()
+    }
+
+    pub fn leader(&self) -> &str {
+        self.connection.address().unwrap_or("none")
+    }
+
+    pub fn database(&self) -> &str {
+        self.dialer.database()
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    pub fn last_error(&self) -> &str {
+        &self.last_error
+    }
+
+    /// `None` unless the leader can keep the write lock over a commit, without which there are no groups.
+    pub fn leadership(&self) -> Option<Leadership> {
+        self.leader.leadership.filter(|_| self.leader.offers_flush)
+    }
+
+    /// False once the write lock is known to be gone.
+    pub fn has_lock(&self) -> bool {
+        self.access != Access::Read && self.current.get().is_some()
+    }
+
+    pub fn is_connected(&self) -> bool {
+        self.connection.address().is_some()
+    }
+
+    /// Keeps the leader from taking the transaction for an idle one while the probe shows work. `None` ends that.
+    pub fn watch(&self, probe: Option<Probe>) {
+        self.connection.watch(probe);
+    }
+
+    /// SQLite reads or writes a page: that is work too.
+    pub fn note_use(&self) {
+        self.connection.note_use();
+    }
+
+    /// Fails in a process that was forked since: the connection belongs to the parent.
+    pub fn check_own(&mut self) -> Result<(), VfsError> {
+        if self.is_own() {
+            return Ok(());
+        }
+        let text = "the process was forked within this transaction: begin it again";
+        Err(self.failed(VfsError::new(code::IOERR, text)))
+    }
+
+    /// Whether the current version may be read without asking the leader.
+    pub fn is_fresh(&self) -> bool {
+        let stale = self.target.stale;
+        !stale.is_zero() && self.is_own() && self.is_connected() && self.current.is_younger_than(stale)
+    }
+
+    /// The program has read elsewhere, so the current version may be older than what it has seen.
+    pub fn expire(&mut self) {
+        self.current.set_validated(None);
+    }
+
+    /// Finds the leader and opens the database there.
+    pub fn connect(&mut self, deadline: Instant) -> Result<(), VfsError> {
+        self.current.forget();
+        let connection = self.dialer.connect(deadline).map_err(|error| self.failed(error.into()))?;
+        self.leader = Leader { offers_flush: connection.offers_flush(), ..Leader::default() };
+        self.connection.set(Some(connection));
+        self.counts.connects += 1;
+        Ok(())
+    }
+
+    /// Exchanges connections, transactions, versions and pages.
+    pub fn exchange(&mut self, other: &mut Self) {
+        self.counts.connects += u64::from(self.leadership() != other.leadership());
+        std::mem::swap(&mut self.connection, &mut other.connection);
+        std::mem::swap(&mut self.leader, &mut other.leader);
+        std::mem::swap(&mut self.run, &mut other.run);
+        std::mem::swap(&mut self.current, &mut other.current);
+        std::mem::swap(&mut self.access, &mut other.access);
+    }
+
+    /// `PRAGMA dqlite_wait`.
+    pub fn wait(&mut self, argument: &str) -> Result<Option<i64>, VfsError> {
+        let waited = self.waits.wait(&self.dialer, self.target.connect, argument);
+        waited.inspect(|_| self.current.note_wait(&self.target)).map_err(|error| self.failed(error.into()))
+    }
+
+    /// Continues a read that began on the local node, if its version is still the leader's.
+    pub fn continue_read(&mut self, local: &Version) -> Result<(), VfsError> {
+        self.begin(Access::Read, Duration::ZERO)?;
+        if self.current.get().is_some_and(|version| version.matches(local)) {
+            return Ok(());
+        }
+        self.release();
+        self.forecast.handle_conflict(Instant::now());
+        Err(self.overtaken())
+    }
+
+    /// Begins a transaction. A leader that was lost since the last one is replaced, and so is the connection of a parent
+    /// process.
+    pub fn begin(&mut self, access: Access, wait: Duration) -> Result<(), VfsError> {
+        if access != Access::Upgrade && !self.is_own() {
+            (self.connection, self.forecast) =
+                (SharedConnection::new(std::process::id()), Forecast::default());
+            self.drop_connection();
+        }
+        if self.begin_early(access) {
+            return Ok(());
+        }
+        let (asked, before, limit) = (Instant::now(), self.current.id(), self.target.connect);
+        let begun = self.begin_by(access, wait, || Instant::now() + limit);
+        match &begun {
+            Ok(()) => self.forecast.handle_begin(access, asked, before == self.current.id()),
+            Err(error) if access == Access::Upgrade && error.code & 0xff == code::BUSY => {
+                self.forecast.handle_conflict(Instant::now());
+            }
+            Err(_) => {}
+        }
+        begun
+    }
+
+    /// As [`LeaderSession::begin`]. The deadline to find a leader is asked for once there is none: noticing that the machine of the
+    /// old one has vanished may take as long.
+    pub fn begin_by(
+        &mut self,
+        access: Access,
+        wait: Duration,
+        deadline: impl FnOnce() -> Instant,
+    ) -> Result<(), VfsError> {
+        self.check_own()?;
+        let (deadline, base) = (LazyCell::new(deadline), self.current.get());
+        if access == Access::Upgrade && base.is_none() {
+            // The leader would take the newest version for the one of which SQLite has pages.
+            return Err(self.lost());
+        }
+        loop {
+            if !self.is_connected() {
+                if access == Access::Upgrade {
+                    return match self.begin_again(base, true)? {
+                        Resumed::Same => Ok(()),
+                        // As it would have on the last leader.
+                        Resumed::Overtaken => Err(self.overtaken()),
+                        Resumed::Lost => Err(self.lost()),
+                    };
+                }
+                self.connect(*deadline)?;
+            }
+            let (known, releases) = (self.current.id(), self.releases());
+            let asked = Asked::now();
+            self.counts.begins += 1;
+            self.leader.is_pinned = true;
+            let answer = self
+                .connection
+                .ask(|leader| leader.begin_pages_with_deltas(access, known, wait, BEGIN_IMAGES, releases));
+            match answer.ok_or_else(|| self.lost())? {
+                Ok(set) => {
+                    self.advance(&set, Pages::new());
+                    self.access = access;
+                    self.current.set_validated((!self.is_hidden()).then_some(asked));
+                    return Ok(());
+                }
+                Err(error) if is_another_leaders(&error) => {
+                    self.drop_connection();
+                    if Instant::now() >= *deadline {
+                        return Err(self.failed(error.into()));
+                    }
+                }
+                Err(error) => return Err(self.failed(error.into())),
+            }
+        }
+    }
+
+    /// Begins a transaction anew that was lost with its leader.
+    fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<Resumed, VfsError> {
+        let Some(base) = base.filter(Version::is_committed) else { return Ok(Resumed::Lost) };
+        let access = if writes { Access::Write { shows_no_row: false } } else { Access::Read };
+        self.begin(access, TRY_AGAIN)?;
+        let resumed = match self.current.get() {
+            Some(version) if version.is_same_as(&base) => return Ok(Resumed::Same),
+            Some(version) if version.was_changed_after(&base) => Resumed::Overtaken,
+            _ => Resumed::Lost,
+        };
+        self.end()?;
+        self.current.forget();
+        Ok(resumed)
+    }
+
+    /// The image of a page of the current version.
+    pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
+        if !self.current.load(page) {
+            self.fetch(page)?;
+        }
+        match self.current.cache().get(page) {
+            Some(image) => Ok(image),
+            None => Err(VfsError::new(code::IOERR, format!("the leader did not send page {page}"))),
+        }
+    }
+
+    /// Asks for a page, if need be on the next leader.
+    fn fetch(&mut self, page: u32) -> Result<(), VfsError> {
+        self.check_own()?;
+        let (base, writes) = (self.current.get(), self.access != Access::Read);
+        match self.ask_for(page) {
+            Err(_) if !self.is_connected() && self.begin_again(base, writes) == Ok(Resumed::Same) => {
+                self.ask_for(page)
+            }
+            done => done,
+        }
+    }
+
+    /// Asks for a page, and for those that are likely to be read next.
+    fn ask_for(&mut self, page: u32) -> Result<(), VfsError> {
+        let Some(pages) = self.current.pages_to_fetch(page) else { return Err(self.lost()) };
+        self.counts.reads += 1;
+        self.leader.is_pinned = true;
+        let answer = self.connection.ask(|leader| leader.read_pages(&pages));
+        match answer.ok_or_else(|| self.lost())? {
+            Ok(set) => {
+                self.current.keep(&set);
+                Ok(())
+            }
+            Err(error) => {
+                if !matches!(error, Error::Refused { .. }) || is_another_leaders(&error) {
+                    self.drop_connection();
+                }
+                // The transaction cannot go on, whatever the leader's code: after others SQLite would keep it open.
+                Err(self.failed(VfsError::new(code::IOERR, error.to_string())))
+            }
+        }
+    }
+
+    /// Whether the current version may never be committed: nothing that depends on it may be shown before the end.
+    pub fn is_hidden(&self) -> bool {
+        self.access == HIDDEN
+    }
+
+    /// Gives the write lock back. Fails if the version was hidden until now, and is lost.
+    pub fn end(&mut self) -> Result<(), VfsError> {
+        let (hidden, base) = (self.is_hidden(), self.current.get());
+        self.access = Access::Read;
+        // A lost connection was reported by the call that lost it.
+        let Some(Err(error)) = self.connection.ask(Connection::end_pages) else { return Ok(()) };
+        // The server ends the transaction of a connection that is closed.
+        self.drop_connection();
+        let error = self.failed(error.into());
+        if !hidden || self.begin_again(base, false)? == Resumed::Same { Ok(()) } else { Err(error) }
+    }
+
+    /// Whether the leader is told of the end of each transaction. With `stale`, the next one may need the same version.
+    pub fn releases(&self) -> bool {
+        self.target.stale.is_zero()
+    }
+
+    /// No transaction is open: the leader need not keep the current version. This takes no round trip.
+    pub fn release(&mut self) {
+        if self.connection.claim_reserved() {
+            let _nothing_was_hidden = self.end();
+        }
+        if std::mem::take(&mut self.leader.is_pinned)
+            && self.leader.leadership.is_some()
+            && self.releases()
+            && !self.connection.awaits_next()
+            && matches!(self.connection.ask(Connection::release_pages), Some(Err(_)))
+        {
+            self.drop_connection();
+        }
+    }
+
+    /// The version of this response is the current one now. `written` has the pages of the commit that made it.
+    fn advance(&mut self, set: &PageSet, written: Pages) {
+        self.leader.leadership = set.identity.map(|it| (set.version.0, it.term, it.run));
+        self.current.advance(&self.target, self.connection.address().unwrap_or_default(), set, written);
+    }
+
+    pub fn drop_connection(&mut self) {
+        self.connection.set(None);
+        self.leader = Leader::default();
+        self.current.forget();
+    }
+
+    fn overtaken(&mut self) -> VfsError {
+        let text = "another program has written since the transaction began: begin it again";
+        self.failed(VfsError::new(code::BUSY_SNAPSHOT, text))
+    }
+
+    fn lost(&mut self) -> VfsError {
+        self.failed(VfsError::new(code::IOERR, "the leader was lost within the transaction: begin it again"))
+    }
+
+    /// Notes a failure. The next transaction asks the leader, since the current version may be the reason: a newer one
+    /// was written, or the leader does not keep this one any more.
+    pub fn failed(&mut self, error: VfsError) -> VfsError {
+        self.expire();
+        error.text.clone_into(&mut self.last_error);
+        error
+    }
+}
+
+#[cfg(test)]
+pub mod tests;

@@ -1,0 +1,287 @@
+//! The connection of a session, shared with a timer thread that acts while SQLite does not call.
+//!
+//! The timer tells the leader that a long statement still works, and gives back a write lock that was taken early and
+//! is not used. It runs only while there is such a thing to do.
+//!
+//! Invariants: no request follows one that failed on the timer before its failure is reported. A forked process
+//! never takes the mutex, which the parent's timer may have held.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use dqlite_wire::{Connection, Error};
+
+use crate::base::process;
+use crate::base::program::Probe;
+
+/// How often the leader is told that a statement still works.
+const KEEPALIVE: Duration = Duration::from_millis(250);
+
+/// How long a write lock that was taken early may be unused: others may wait for it.
+pub const UNUSED_MAX: Duration = Duration::from_millis(20);
+
+/// How long a transaction keeps such a lock while it fetches pages.
+const RESERVATION_MAX: Duration = Duration::from_millis(250);
+
+/// The purpose of a write lock that was taken before SQLite asked for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Early {
+    /// For the next statement. It was asked for along with a commit.
+    Next,
+    /// For the open transaction, which is expected to write.
+    Reserved { since: Instant },
+}
+
+#[derive(Default)]
+struct State {
+    connection: Option<Connection>,
+    failure: Option<Error>,
+    /// The answer to the request for [`Early::Next`] is not read yet.
+    is_answer_due: bool,
+    /// With the time at which it is given back.
+    early: Option<(Early, Instant)>,
+    /// While SQLite has the write lock; with the time of the next check.
+    probe: Option<(Probe, Instant)>,
+    /// With the time at which it wakes.
+    timer: Option<(Thread, Instant)>,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    /// SQLite has read or written a page since the last check.
+    was_used: AtomicBool,
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Connections that have taken a lock early, with their processes.
+static EARLY: Mutex<Vec<(u32, Weak<Shared>)>> = Mutex::new(Vec::new());
+
+/// A parent exits with its timer, while a child keeps a copy of the socket, and so the lock.
+extern "C" fn give_back_all() {
+    let _must_not_reach_c = std::panic::catch_unwind(|| {
+        let Ok(connections) = EARLY.try_lock().map(|connections| connections.clone()) else { return };
+        let own = connections.iter().filter(|(pid, _)| *pid == std::process::id());
+        for shared in own.filter_map(|(_, shared)| shared.upgrade()) {
+            // A connection that is locked is in use, or its timer is giving the lock back.
+            if let Ok(mut state) = shared.state.try_lock() {
+                state.give_back();
+            }
+        }
+    });
+}
+
+pub struct SharedConnection {
+    shared: Arc<Shared>,
+    /// The process that made the connection.
+    pub(super) pid: u32,
+    /// The leader, while there is a connection.
+    address: Option<String>,
+    is_listed: bool,
+}
+
+impl SharedConnection {
+    pub fn new(pid: u32) -> Self {
+        Self { shared: Arc::default(), pid, address: None, is_listed: false }
+    }
+
+    /// Whether this process may use the connection: not one that was forked since.
+    pub fn is_own(&self) -> bool {
+        self.pid == std::process::id()
+    }
+
+    pub fn address(&self) -> Option<&str> {
+        self.address.as_deref()
+    }
+
+    fn state(&self) -> Option<MutexGuard<'_, State>> {
+        self.is_own().then(|| self.shared.lock())
+    }
+
+    /// Replaces the connection.
+    pub fn set(&mut self, connection: Option<Connection>) {
+        self.address = connection.as_ref().map(|connection| connection.address().to_owned());
+        if let Some(mut state) = self.state() {
+            (state.connection, state.failure, state.early) = (connection, None, None);
+            state.is_answer_due = false;
+        }
+    }
+
+    /// Makes a request. `None` without a connection.
+    pub fn ask<T>(
+        &self,
+        request: impl FnOnce(&mut Connection) -> Result<T, Error>,
+    ) -> Option<Result<T, Error>> {
+        let mut state = self.state()?;
+        let answer = state.ask(request);
+        if let Some((Early::Reserved { since }, until)) = &mut state.early {
+            *until = (Instant::now() + UNUSED_MAX).min(*since + RESERVATION_MAX);
+        }
+        answer
+    }
+
+    /// Keeps the write lock alive while the probe or [`Self::note_use`] shows work. `None` ends that: afterwards the
+    /// probe is not called any more.
+    pub fn watch(&self, probe: Option<Probe>) {
+        if let Some(mut state) = self.state() {
+            state.probe = probe.map(|probe| (probe, Instant::now() + KEEPALIVE));
+            // Without a timer a long statement counts as idle, and fails with that reason.
+            let _runs = self.set_timer(&mut state);
+        }
+    }
+
+    pub fn note_use(&self) {
+        self.shared.was_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a lock may be taken early: forks and the exit are known to give it back.
+    pub fn may_lock_early(&mut self) -> bool {
+        static HAS_HANDLER: OnceLock<bool> = OnceLock::new();
+        if !self.is_listed
+            && let Ok(mut connections) = EARLY.try_lock()
+            && *HAS_HANDLER.get_or_init(|| process::before_fork_and_exit(give_back_all))
+        {
+            connections.retain(|(_, shared)| shared.strong_count() > 0);
+            connections.push((self.pid, Arc::downgrade(&self.shared)));
+            self.is_listed = true;
+        }
+        self.is_listed
+    }
+
+    /// The write lock was taken early, or for [`Early::Next`] asked for. It is given back unless it is claimed soon.
+    pub fn keep_early(&self, early: Early) {
+        let Some(mut state) = self.state() else { return };
+        (state.early, state.is_answer_due) =
+            (Some((early, Instant::now() + UNUSED_MAX)), early == Early::Next);
+        if !self.set_timer(&mut state) {
+            state.give_back();
+        }
+    }
+
+    pub fn awaits_next(&self) -> bool {
+        self.state().is_some_and(|state| matches!(state.early, Some((Early::Next, _))))
+    }
+
+    /// Takes over the lock for the next statement, and returns its version. Else the caller's next transaction ends it.
+    pub fn claim_next(&self) -> Option<(u64, u64)> {
+        let mut state = self.state()?;
+        let (early, until) = state.early.take()?;
+        // A process that was suspended may have lost it long ago.
+        let is_fresh = early == Early::Next && Instant::now() < until;
+        state.read_due_answer().filter(|_| is_fresh)
+    }
+
+    /// Takes over the lock that is reserved for the open transaction. False if there is none any more.
+    pub fn claim_reserved(&self) -> bool {
+        let is_reserved = |(early, _): &mut (Early, Instant)| *early != Early::Next;
+        self.state().is_some_and(|mut state| state.early.take_if(is_reserved).is_some())
+    }
+
+    /// Makes sure that the timer wakes in time. False if there is no thread for it.
+    fn set_timer(&self, state: &mut State) -> bool {
+        let Some(due) = state.due() else { return true };
+        match &mut state.timer {
+            Some((_, wakes)) if *wakes <= due => {}
+            Some((thread, wakes)) => {
+                *wakes = due;
+                thread.unpark();
+            }
+            None => {
+                let shared = Arc::downgrade(&self.shared);
+                state.timer = process::spawn(move || run_timer(&shared)).map(|thread| (thread, due));
+            }
+        }
+        state.timer.is_some()
+    }
+}
+
+impl Drop for SharedConnection {
+    fn drop(&mut self) {
+        // The timer may keep the state for a moment.
+        if let Some(State { timer: Some((thread, _)), .. }) =
+            self.state().map(|mut it| std::mem::take(&mut *it))
+        {
+            thread.unpark();
+        }
+    }
+}
+
+fn run_timer(shared: &Weak<Shared>) {
+    // It starts with a sleep: most transactions are over before their first check.
+    let step = || {
+        let shared = shared.upgrade()?;
+        let mut state = shared.lock();
+        let (thread, wakes) = state.timer.take()?;
+        let wakes = if Instant::now() < wakes { wakes } else { state.handle_timeout(&shared.was_used)? };
+        state.timer = Some((thread, wakes));
+        Some(wakes)
+    };
+    while let Some(wakes) = step() {
+        std::thread::park_timeout(wakes.saturating_duration_since(Instant::now()));
+    }
+}
+
+impl State {
+    fn ask<T>(
+        &mut self,
+        request: impl FnOnce(&mut Connection) -> Result<T, Error>,
+    ) -> Option<Result<T, Error>> {
+        self.read_due_answer();
+        let connection = self.connection.as_mut()?;
+        Some(self.failure.take().map_or_else(|| request(connection), Err))
+    }
+
+    /// The version on which the lock for the next statement was granted.
+    fn read_due_answer(&mut self) -> Option<(u64, u64)> {
+        let connection = self.connection.as_mut().filter(|_| std::mem::take(&mut self.is_answer_due))?;
+        match connection.next_begun() {
+            Ok(set) => return Some(set.version),
+            // Another program has the lock, or the next request is refused too.
+            Err(Error::Refused { .. }) => {}
+            Err(error) => self.failure = Some(error),
+        }
+        None
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.early.map(|(_, until)| until).into_iter().chain(self.probe.as_ref().map(|(_, at)| *at)).min()
+    }
+
+    /// Does what is due, and returns when to come back.
+    fn handle_timeout(&mut self, was_used: &AtomicBool) -> Option<Instant> {
+        let now = Instant::now();
+        if self.early.is_some_and(|(_, until)| until <= now) {
+            self.give_back();
+        }
+        if let Some((probe, at)) = self.probe.as_mut().filter(|(_, at)| *at <= now) {
+            *at = now + KEEPALIVE;
+            if was_used.swap(false, Ordering::Relaxed) || probe() {
+                // Any request restarts the leader's idle timeout, also in earlier releases.
+                self.failure = self.ask(|connection| connection.read_pages(&[])).and_then(Result::err);
+            }
+        }
+        self.due()
+    }
+
+    /// Gives back a lock that was taken early.
+    fn give_back(&mut self) {
+        let Some((early, _)) = self.early.take() else { return };
+        let ended = self.ask(|connection| {
+            connection.end_pages()?;
+            if early == Early::Next { connection.release_pages() } else { Ok(()) }
+        });
+        if let (Some(Err(error)), Some(connection)) = (ended, &self.connection) {
+            // As after a broken connection, the session makes a new one, and the leader ends what the old one had.
+            let (address, error) =
+                (connection.address().to_owned(), std::io::Error::other(error.to_string()));
+            self.failure = Some(Error::Io { address, error });
+        }
+    }
+}

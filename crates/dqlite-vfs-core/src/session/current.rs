@@ -1,0 +1,164 @@
+//! The version that a session has read last, with pages of it.
+//!
+//! Invariant: all pages in the cache are of that version.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dqlite_wire::PageSet;
+
+use crate::base::platform::Uptime;
+use crate::local::pages::LocalPages;
+use crate::pages::Pages;
+use crate::pages::cache::Cache;
+use crate::pages::read_ahead::{Limits, ReadAhead};
+use crate::pages::version::Version;
+use crate::stubs::target::Target;
+
+/// What a session caches while the local node supplies pages: enough for those that each commit changes.
+const LOCAL_CACHE_BYTES: usize = 256 << 10;
+
+/// Counts the commits of this process, and its waits for commits: it always sees both.
+static COMMITS: AtomicU64 = AtomicU64::new(0);
+
+/// The moment before a request, since the answer may have been on its way for long.
+#[derive(Clone, Copy, Debug)]
+pub struct Asked {
+    at: Uptime,
+    commits: u64,
+}
+
+impl Asked {
+    pub fn now() -> Self {
+        Self { at: Uptime::now(), commits: COMMITS.load(Ordering::Acquire) }
+    }
+}
+
+pub struct CurrentVersion {
+    version: Option<Version>,
+    /// When it was known to be the newest one that is committed.
+    validated: Option<Asked>,
+    cache: Cache,
+    read_ahead: ReadAhead,
+    local: LocalPages,
+}
+
+impl CurrentVersion {
+    pub fn new(cache: Cache) -> Self {
+        Self {
+            version: None,
+            validated: None,
+            cache,
+            read_ahead: ReadAhead::default(),
+            local: LocalPages::default(),
+        }
+    }
+
+    pub fn get(&self) -> Option<Version> {
+        self.version
+    }
+
+    pub fn id(&self) -> Option<(u64, u64)> {
+        self.version.map(|version| version.id)
+    }
+
+    pub fn cache(&self) -> &Cache {
+        &self.cache
+    }
+
+    pub fn set_validated(&mut self, asked: Option<Asked>) {
+        self.validated = asked;
+    }
+
+    #[cfg(test)]
+    pub fn validated_at(&self) -> Option<Uptime> {
+        self.validated.map(|asked| asked.at)
+    }
+
+    /// Whether the version has all commits that are `limit` old, and all of this process.
+    pub fn is_younger_than(&self, limit: Duration) -> bool {
+        self.version.is_some()
+            && self
+                .validated
+                .is_some_and(|it| it.at.elapsed() < limit && it.commits == COMMITS.load(Ordering::Acquire))
+    }
+
+    /// Moves on to the version of a response from `leader`. `written` has the pages of the commit that made it.
+    pub fn advance(&mut self, target: &Target, leader: &str, set: &PageSet, written: Pages) {
+        self.local.note_written(written.keys().copied());
+        match &set.changed {
+            Some(changed) => {
+                changed.iter().for_each(|page| self.cache.update(*page, |image| set.update(*page, image)))
+            }
+            None => self.clear_cache(),
+        }
+        if self.version.is_some_and(|old| set.n_pages < old.n_pages) {
+            self.cache.truncate(set.n_pages);
+        }
+        self.keep(set);
+        self.version = Some(set.into());
+        self.local.note_version(target, leader, set);
+        written.into_iter().for_each(|(page, image)| self.cache.insert(page, image));
+    }
+
+    /// Keeps the images. The first one, which is needed, comes last into the cache, so that it is not the first to leave.
+    pub fn keep(&mut self, set: &PageSet) {
+        for (page, image) in set.images().collect::<Vec<_>>().into_iter().rev() {
+            self.cache.insert(page, image.into());
+        }
+    }
+
+    /// Returns whether the page is in the cache, if need be from the local node.
+    pub fn load(&mut self, page: u32) -> bool {
+        if self.cache.get(page).is_some() {
+            return true;
+        }
+        let Some(image) = self.version.and_then(|it| self.local.read(page, it.page_size)) else {
+            return false;
+        };
+        self.cache.insert(page, image);
+        self.cache.shrink_to(LOCAL_CACHE_BYTES);
+        // The few misses that remain would add up to requests for whole regions.
+        self.read_ahead = ReadAhead::default();
+        true
+    }
+
+    /// A missing page, then those that are likely to be read next. `None` without a version.
+    pub fn pages_to_fetch(&mut self, page: u32) -> Option<Vec<u32>> {
+        let version = self.version?;
+        let page_size = version.page_size as usize;
+        let capacity = self.cache.bytes_max() / page_size;
+        let room = capacity.saturating_sub(self.cache.bytes() / page_size);
+        let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
+        let is_wanted =
+            |other: &u32| *other != page && *other <= version.n_pages && self.cache.get(*other).is_none();
+        Some(std::iter::once(page).chain(ahead.filter(is_wanted)).collect())
+    }
+
+    /// A commit has succeeded. If another connection of this process has committed meanwhile, its version may be newer.
+    pub fn note_commit(&mut self, target: &Target, asked: Asked) {
+        if self.local.note_commit(target, self.version) {
+            self.cache.shrink_to(LOCAL_CACHE_BYTES);
+        }
+        let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == asked.commits;
+        self.validated = is_newest.then_some(Asked { commits: asked.commits + 1, ..asked });
+    }
+
+    /// A wait for commits has ended. With `stale`, the next read of any session would otherwise stay on its old version.
+    pub fn note_wait(&mut self, target: &Target) {
+        COMMITS.fetch_add(1, Ordering::AcqRel);
+        self.local.note_wait(target);
+    }
+
+    /// Forgets the version, and so its pages.
+    pub fn forget(&mut self) {
+        (self.version, self.validated) = (None, None);
+        self.clear_cache();
+    }
+
+    fn clear_cache(&mut self) {
+        self.cache.clear();
+        self.local.clear();
+        self.read_ahead = ReadAhead::default();
+    }
+}

@@ -1,0 +1,45 @@
+//! `PRAGMA dqlite_wait`, which the leader answers. It has a connection of its own, so the session's timer can still give
+//! back a write lock meanwhile.
+
+use std::time::{Duration, Instant};
+
+use dqlite_wire::{Connection, Error, Value};
+
+use super::dialer::{Dialer, PAUSE, is_another_leaders};
+
+/// The connection of a session's waits, with the process that made it.
+#[derive(Default)]
+pub struct WaitConnection(Option<(u32, Connection)>);
+
+impl WaitConnection {
+    /// The position of the database after the wait. `None` from a leader of an earlier release. `limit` is for finding a leader.
+    pub fn wait(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<Option<i64>, Error> {
+        let (mut argument, mut deadline) = (argument, None);
+        loop {
+            match self.ask(dialer, limit, argument) {
+                Err(error)
+                    if is_another_leaders(&error)
+                        && !error.is_refusal_for_good()
+                        && Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + limit) =>
+                {
+                    // The wait ends early: the next leader only tells the position.
+                    argument = "0 0";
+                    std::thread::sleep(PAUSE);
+                }
+                done => return done,
+            }
+        }
+    }
+
+    fn ask(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<Option<i64>, Error> {
+        let pid = std::process::id();
+        let mut leader = match self.0.take() {
+            Some((owner, leader)) if owner == pid => leader,
+            _ => dialer.connect_once(limit)?,
+        };
+        let sql = format!("PRAGMA dqlite_wait('{}')", argument.replace('\'', "''"));
+        let row = leader.query(&sql)?.next_row()?;
+        self.0 = Some((pid, leader));
+        Ok(if let Some([Value::Integer(position)]) = row.as_deref() { Some(*position) } else { None })
+    }
+}
