@@ -311,6 +311,17 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
     }
 }
 
+/// Runs these seeds, and then others until `run` says that all rare events have occurred.
+fn run_until_covered(usual: u64, mut run: impl FnMut(u64) -> Result<bool, String>) {
+    let mut run = |seed| run(seed).unwrap_or_else(|text| panic!("DQLITE_TEST_NODE_SEED={seed}: {text}"));
+    let results: Vec<bool> = seeds(usual).map(&mut run).collect();
+    let is_one_seed = number("DQLITE_TEST_NODE_SEED").is_some();
+    assert!(
+        is_one_seed || results.contains(&true) || (seeds(usual).end..).take(100).any(run),
+        "the runs do nothing"
+    );
+}
+
 #[test]
 fn whatever_happens_clients_are_told_the_truth_and_the_node_starts_again() {
     let mut refreshed = 0;
@@ -346,14 +357,11 @@ fn a_node_on_a_small_disk_frees_all_space_that_can_be_freed() {
 #[test]
 fn clients_of_a_cluster_whose_disks_fill_are_answered() {
     let mut counts = cluster::space::Counts::default();
-    for seed in seeds(CLUSTER_SPACE_SEEDS) {
-        if let Err(text) = Cluster::new(seed, None).run_on_small_disks(&mut counts) {
-            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
-        }
-    }
+    run_until_covered(CLUSTER_SPACE_SEEDS, |seed| {
+        Cluster::new(seed, None).run_on_small_disks(&mut counts)?;
+        Ok(counts.undecided > 0 && counts.refused_reads > 0)
+    });
     println!("{counts:?}");
-    let is_one_seed = std::env::var_os("DQLITE_TEST_NODE_SEED").is_some();
-    assert!(is_one_seed || (counts.undecided > 0 && counts.refused_reads > 0), "{counts:?}");
 }
 
 #[test]
@@ -383,14 +391,11 @@ fn clients_of_a_cluster_are_told_the_truth_while_leaders_die() {
 #[test]
 fn a_leader_that_is_ahead_of_its_disk_loses_no_write_when_it_dies_or_the_disk_fails_or_fills() {
     let mut counts = cluster::ahead::Counts::default();
-    for seed in seeds(AHEAD_SEEDS) {
-        if let Err(text) = Cluster::new(seed, None).run_with_stalling_leaders(&mut counts) {
-            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
-        }
-    }
+    run_until_covered(AHEAD_SEEDS, |seed| {
+        Cluster::new(seed, None).run_with_stalling_leaders(&mut counts)?;
+        Ok(counts.killed.min(counts.failed).min(counts.full) > 0)
+    });
     println!("{counts:?}");
-    let is_one_seed = std::env::var_os("DQLITE_TEST_NODE_SEED").is_some();
-    assert!(is_one_seed || counts.killed.min(counts.failed).min(counts.full) > 0, "{counts:?}");
 }
 
 #[test]

@@ -4,7 +4,8 @@
 //! other disks. Raft's own invariants end there, and these take their place:
 //!
 //! 1. No node mixes histories: a command is applied only to the state for which it was made.
-//! 2. A majority that works when the stray machines return goes on working, with all that it had committed.
+//! 2. A majority that works when the stray machines return goes on working, with all that it had committed, unless they
+//!    have a majority of their own that has got ahead.
 //! 3. No second leader lasts, except where the manual says that nothing can detect it.
 
 mod recoveries;
@@ -187,6 +188,7 @@ impl Simulation {
             self.leaders().first().map(|id| self.node(*id)).filter(|it| it.consensus.has_applied_own_term());
         let working = working.map(|it| (it.consensus.configuration().clone(), it.machine.sum));
         let strays = self.histories.off.clone();
+        let term = self.leaders().first().map(|id| self.node(*id).consensus.term());
         self.bring_back(&strays)?;
         let mut outcome = Outcome::OneHistory;
         for id in 1..=self.count() {
@@ -196,6 +198,15 @@ impl Simulation {
             }
         }
         let Some((members, state)) = working else { return Ok(Outcome::NoMajority) };
+        let has_got_ahead = |id: &u64| {
+            let stray = &self.node(*id).consensus;
+            strays.contains(id)
+                && Some(stray.term()) > term
+                && looks_elected(*id, stray.configuration(), &members)
+        };
+        if accident == Accident::OthersRolledBack && self.leaders().iter().any(has_got_ahead) {
+            return Ok(Outcome::UndetectableLeader);
+        }
         let leader = self.check_majority(&members, &strays, state)?;
         for id in self.leaders().into_iter().filter(|id| *id != leader) {
             let is_reached = members.get(NodeId(id)).is_some_and(|it| it.role != Role::Spare);
@@ -232,6 +243,13 @@ impl Simulation {
         }
         self.node(voters[0]).consensus.leader().map(|id| id.0).ok_or_else(|| "there is no leader".to_owned())
     }
+}
+
+/// Whether a stray voter of `members` has a majority of its `own` voters among the machines that hear no leader.
+fn looks_elected(stray: u64, own: &Configuration, members: &Configuration) -> bool {
+    let is_unreached = |id| members.get(id).is_none_or(|it| it.role == Role::Spare);
+    let backers = own.voters().filter(|it| is_unreached(it.id)).count();
+    is_voter(members, NodeId(stray)) && backers > 0 && 2 * (backers + 1) > own.voters().count()
 }
 
 fn run(seed: u64, bug: Option<SeededBug>) -> Result<(Accident, Outcome), String> {
