@@ -99,6 +99,7 @@ pub use leader::snapshot_pause;
 pub use membership_change::{Change, Started};
 pub use read_index::ReadIndexId;
 pub use seeded_bugs::SeededBug;
+pub use votes::LeaderLoss;
 
 use crate::base::{Entry, Index, NodeId, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};

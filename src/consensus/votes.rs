@@ -30,6 +30,16 @@ use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, RequestVote, TimeoutNow, VoteResult};
 
+/// How the last leadership has ended, as far as this node has seen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LeaderLoss {
+    Handover,
+    /// Its connections have ended, or it was this node's own.
+    #[default]
+    Closed,
+    Silence,
+}
+
 /// This node's part in elections: a promise delays them, and doubts about the leader bring them forward.
 ///
 /// In all methods, `installing` says that a snapshot is being installed, and `settled` that the rest of the node
@@ -38,6 +48,7 @@ use crate::codec::peer::{AppendEntries, RequestVote, TimeoutNow, VoteResult};
 pub(super) struct Elections {
     promise: Promise,
     failover: Failover,
+    loss: LeaderLoss,
 }
 
 impl Elections {
@@ -47,6 +58,10 @@ impl Elections {
 
     pub(super) fn promise_mut(&mut self) -> &mut Promise {
         &mut self.promise
+    }
+
+    pub(super) fn take_loss(&mut self) -> LeaderLoss {
+        std::mem::take(&mut self.loss)
     }
 
     /// Bytes of an append of the accepted leader have arrived.
@@ -63,6 +78,7 @@ impl Elections {
         now: Time,
     ) -> u64 {
         self.failover.handle_leader_heard();
+        self.loss = LeaderLoss::Silence;
         self.promise.handle_tag(replica, from, append, now)
     }
 
@@ -73,6 +89,7 @@ impl Elections {
         leader: (NodeId, String),
         now: Time,
     ) {
+        self.loss = LeaderLoss::Closed;
         self.failover.handle_leader_closed(replica, leader, self.promise.end(), now);
     }
 
@@ -109,7 +126,7 @@ impl Elections {
 
     /// The leader hands over to this node. The order is obeyed only if this log is as long as the leader's.
     pub(super) fn handle_timeout_now(
-        &self,
+        &mut self,
         replica: &mut RaftReplica,
         from: NodeId,
         request: TimeoutNow,
@@ -125,6 +142,7 @@ impl Elections {
             && (request.last_index, request.last_term) == last;
         let promised = self.promise.holds(now) && !replica.has_bug(SeededBug::TakeOverWhilePromised);
         if wanted && settled && !promised {
+            self.loss = LeaderLoss::Handover;
             replica.step(raft_message(MessageType::MsgTimeoutNow, from, replica.id(), request.term));
         }
     }

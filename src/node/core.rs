@@ -239,6 +239,9 @@ impl Core {
                 log::info!("this node leads term {term}");
                 self.outbox.note(now, Event::Leads, [term.0, 0]);
                 self.leader_monitor.handle_elected();
+                if let Some(loss) = self.consensus.take_leader_loss() {
+                    self.clients.handle_elected(loss, now);
+                }
                 self.replica.handle_elected(&mut self.consensus, &mut self.databases);
             }
             Raft::BecameFollower { term, leader } => {

@@ -10,7 +10,7 @@ use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
 use crate::consensus::replica::raft_message;
-use crate::consensus::{Effect, Offer, Probed, common_prefix, recovery};
+use crate::consensus::{Effect, LeaderLoss, Offer, Probed, common_prefix, recovery};
 
 impl Consensus {
     /// A message arrived from the peer that connected as `from`, at `from_address`.
@@ -258,6 +258,11 @@ impl Consensus {
         let Some((_, address)) = self.leader_place().filter(|(leader, _)| *leader == id) else { return };
         let address = address.to_owned();
         self.elections.handle_leader_closed(&self.replica, (id, address), now);
+    }
+
+    /// After an election: how the last leadership has ended. `None` for the only voter.
+    pub fn take_leader_loss(&mut self) -> Option<LeaderLoss> {
+        Some(self.elections.take_loss()).filter(|_| !self.is_only_voter())
     }
 
     /// The [`Effect::ProbeLeader`] with this number has ended.

@@ -176,6 +176,10 @@ impl Client {
         self.program.last_request()
     }
 
+    pub fn resumes_commit(&self) -> bool {
+        self.program.resumes_commit()
+    }
+
     pub fn wants_follower_reads(&self) -> bool {
         self.options.follower_reads
     }

@@ -12,14 +12,14 @@
 //! |---|---|
 //! | a statement, or a PREPARE that fails | unless it only begins a transaction, its transaction has the write lock and goes on, or its version was confirmed for an earlier statement |
 //! | a PREPARE that succeeds | by the statement's execution |
-//! | the beginning or end of a program's transaction, a commit's outcome, a load | unless the program shows no row before its commit |
+//! | the beginning or end of a program's transaction, a commit's outcome, a load | always |
 //! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
 //! | OPEN by a client that may not create the database | before it is refused |
 
 use std::collections::VecDeque;
 
 use super::context::Context;
-use crate::codec::client::pages::{Access, PagesRequest};
+use crate::codec::client::pages::PagesRequest;
 use crate::consensus::{ReadIndexId, SeededBug};
 use crate::engine::jobs::{Outcome, Stage};
 use crate::engine::{ConnectionId, DatabaseId};
@@ -143,12 +143,9 @@ impl Confirmation {
         node: &mut Context<'_>,
     ) {
         self.reply = match sql {
-            Sql::Finalize { .. }
-            | Sql::Pages(
-                PagesRequest::Read { .. }
-                | PagesRequest::Commit { .. }
-                | PagesRequest::Begin { access: Access::Write { shows_no_row: true }, .. },
-            ) => Wait::Nothing,
+            Sql::Finalize { .. } | Sql::Pages(PagesRequest::Read { .. } | PagesRequest::Commit { .. }) => {
+                Wait::Nothing
+            }
             Sql::Pages(
                 PagesRequest::Begin { .. }
                 | PagesRequest::End

@@ -13,6 +13,7 @@ pub(in crate::node) mod drain;
 mod dump;
 mod follow;
 mod follower_reads;
+mod head_start;
 mod idle_programs;
 mod interruptions;
 mod linearizable_reads;
@@ -43,8 +44,8 @@ use context::Context;
 use drain::Drain;
 use dump::Dumps;
 use follow::Streams;
+use head_start::HeadStart;
 use linearizable_reads::ReadQueue;
-use pages::PagesAccess;
 use reader_limits::Readers;
 use told::Told;
 use waits::Waits;
@@ -59,9 +60,9 @@ pub(in crate::node) struct Clients {
     waits: Waits,
     readers: Readers,
     drain: Drain,
+    head_start: HeadStart,
     /// Interrupts that arrived together with their statements, in the order of the times when they take effect.
     early_interrupts: VecDeque<(Time, ConnectionId, u64)>,
-    pages_access: PagesAccess,
     told: Told,
     counters: ClientCounters,
     events: VecDeque<ClientEvent>,
@@ -87,7 +88,6 @@ pub(in crate::node) enum Closed {
 impl Clients {
     pub fn new(settings: &CoreSettings) -> Self {
         Self {
-            pages_access: settings.pages,
             readers: Readers::new(settings.readers),
             counters: ClientCounters {
                 activity: ActivityMonitor::new(settings.activity),
@@ -106,6 +106,7 @@ impl Clients {
         Time::earliest([
             self.readers.poll_timeout(),
             self.drain.poll_timeout(),
+            self.head_start.poll_timeout(),
             self.counters.activity.slow_log.poll_timeout(),
             self.watchers_due_at(),
             interrupt,

@@ -54,9 +54,11 @@ pub(super) struct Program {
     last: Option<LastRequest>,
     /// The current request asks for the outcome of a commit that was made on another log than this node's.
     asks_of_other_log: bool,
-    /// Its last transaction began as a single statement that commits by itself, and took deltas. Programs that are
+    /// Its last transaction began on a provisional version, and took deltas. Programs that are
     /// answered together return in any order: without deltas, more changes than fit a response would cost round trips.
     autocommits: bool,
+    /// The last reply has told it that its commit is lost.
+    resumes_commit: bool,
 }
 
 /// A client's last request for pages.
@@ -76,6 +78,10 @@ impl Program {
 
     pub(super) fn autocommits(&self) -> bool {
         self.autocommits
+    }
+
+    pub(super) fn resumes_commit(&self) -> bool {
+        self.resumes_commit
     }
 
     /// A request for pages starts. `is_draining`: a transfer of leadership waits for other programs.
@@ -104,6 +110,7 @@ impl Program {
             last: Some(LastRequest { at: node.now, releases, is_late_reader }),
             asks_of_other_log,
             autocommits,
+            resumes_commit: false,
         };
     }
 
@@ -111,7 +118,7 @@ impl Program {
     /// same version under another number.
     ///
     /// A commit on another log is not called lost: it may have come here within a backup, without its id.
-    pub(super) fn complete(&self, reply: &mut Reply, database: Option<DatabaseId>, node: &Context<'_>) {
+    pub(super) fn complete(&mut self, reply: &mut Reply, database: Option<DatabaseId>, node: &Context<'_>) {
         if let Reply::Pages { set, .. } = reply
             && let Some(state) = database.and_then(|db| node.databases.get(db))
         {
@@ -122,6 +129,7 @@ impl Program {
                 "the outcome of this commit is not known here: the cluster was recovered or restored since";
             *reply = Reply::Failure(Failure::new(failure::BAD_ID.code, text));
         }
+        self.resumes_commit = *reply == Reply::Failure(COMMIT_LOST);
     }
 }
 

@@ -4,9 +4,11 @@ use super::client::{Client, Queued};
 use super::context::Context;
 use super::drain::{DrainStep, PlannedTransfer};
 use super::dump::DumpStep;
+use super::head_start::HeadStart;
 use super::{ClientEvent, Clients, follower_reads};
-use crate::base::{NodeId, PageNo, Role, limits};
+use crate::base::{NodeId, PageNo, Role, Time, limits};
 use crate::codec::client::{Failure, failure};
+use crate::consensus::LeaderLoss;
 use crate::engine::jobs::SqlRequest;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::effect::Effect;
@@ -94,7 +96,9 @@ impl Clients {
     }
 
     fn handle_sql(&mut self, conn: ConnectionId, sql: Sql, node: &mut Context<'_>) {
-        if (node.replica.is_ready() && !self.drain.holds(&sql)) || matches!(sql, Sql::Finalize { .. }) {
+        if (node.replica.is_ready() && !self.holds(conn, &sql, node.now))
+            || matches!(sql, Sql::Finalize { .. })
+        {
             self.run_sql(conn, sql, node);
         } else if node.replica.is_leading() {
             self.queue(conn, Queued::Sql(sql));
@@ -106,8 +110,19 @@ impl Clients {
         }
     }
 
+    /// Whether a program's request has to wait for the transactions of other programs.
+    fn holds(&mut self, conn: ConnectionId, sql: &Sql, now: Time) -> bool {
+        self.drain.holds(sql)
+            || (self.head_start.handle_request(sql, now) && !self.is(conn, Client::resumes_commit))
+    }
+
+    /// This node has won an election among several voters.
+    pub fn handle_elected(&mut self, loss: LeaderLoss, now: Time) {
+        self.head_start = HeadStart::after(loss, now);
+    }
+
     fn run_sql(&mut self, conn: ConnectionId, sql: Sql, node: &mut Context<'_>) {
-        let (access, is_draining) = (self.pages_access, self.drain.is_waiting());
+        let (access, is_draining) = (node.config.settings.pages, self.drain.is_waiting());
         let started = match self.connected.get(&conn).and_then(|client| client.wait_pragma(&sql)) {
             Some(pragma) => Some(self.start_wait(conn, (&sql, pragma), node)),
             None => self.with(conn, node, |client| client.run_sql(sql, access, is_draining)),
@@ -178,17 +193,19 @@ impl Clients {
     }
 
     pub fn advance_drain(&mut self, node: &Context<'_>) -> Option<DrainStep> {
-        self.drain.advance(&self.connected, node)
+        self.drain
+            .advance(&self.connected, node)
+            .or_else(|| self.head_start.advance(node.now).then_some(DrainStep::Resume))
     }
 
-    /// A transfer has ended: programs begin their transactions. After a lost leadership these have failed already.
+    /// A transfer or a head start has ended: programs begin their transactions. After a lost leadership these have failed already.
     pub fn resume_programs(&mut self, node: &mut Context<'_>) {
         let is_ready = node.replica.is_ready();
         for conn in self.connections() {
             if let Some(Queued::Sql(sql)) =
                 self.take_queued(conn, |it| is_ready && matches!(it, Queued::Sql(_)))
             {
-                self.run_sql(conn, sql, node);
+                self.handle_sql(conn, sql, node);
             }
         }
     }

@@ -48,7 +48,7 @@ impl SqlConn {
             PagesRequest::Begin { access, known, images_max, deltas, .. } => {
                 let hidden = access == Access::Write { shows_no_row: true };
                 match begin(file, access) {
-                    // The client shows nothing of this version before its commit or end: the reply need not wait.
+                    // The client accepts a version that may be lost: the reply need not wait.
                     // But it compiles statements for the committed schema, and cannot run them on another one.
                     Ok(()) if hidden && has_committed_schema(file) => {
                         let _hidden = file.control().read_seq();

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::codec::client::activity::{Activity, CancelOutcome, State};
-use crate::codec::client::pages::{Access, PagesRequest};
+use crate::codec::client::pages::{Access, COMMIT_LOST, PagesRequest};
+use crate::consensus::LeaderLoss;
 use crate::node::clients::pages::PagesAccess;
 use crate::roles::{LeadPreference, LeadWish, NodeMetadata, Targets, VoterReport};
 
@@ -27,6 +28,7 @@ impl World {
         self.open(A);
         self.open(B);
         self.ask_to_begin(A, Access::Write { shows_no_row: true });
+        self.confirm_reads();
         let database = &self.databases[&A];
         database.reserve(WriterId(A.0), &database.pin(View::Head)).unwrap();
         self.answer_program(true);
@@ -48,7 +50,7 @@ impl World {
         self.collect();
     }
 
-    fn ask_to_begin(&mut self, conn: ConnectionId, access: Access) {
+    pub(super) fn ask_to_begin(&mut self, conn: ConnectionId, access: Access) {
         let begin = PagesRequest::Begin {
             access,
             known: None,
@@ -226,4 +228,38 @@ fn all_who_wait_are_answered_when_the_leadership_is_lost_meanwhile() {
     world.core.handle_persist_failed(ticket, None, "input/output error", world.now);
     world.collect();
     assert_eq!([B, C].map(|conn| world.answers(conn).len()), [1, 1]);
+}
+
+#[test]
+fn after_a_failover_only_new_writes_of_programs_wait() {
+    const WRITE: Access = Access::Write { shows_no_row: false };
+    for (loss, quiet_steps, steps) in [
+        (LeaderLoss::Handover, 0, 0),
+        (LeaderLoss::Closed, 9, 5),
+        (LeaderLoss::Silence, 9, 16),
+        (LeaderLoss::Silence, 200, 0),
+    ] {
+        let mut world = World::with_settings(|settings| settings.pages = PagesAccess::Write);
+        [A, B, C].into_iter().for_each(|conn| world.open(conn));
+        world.core.clients.handle_elected(loss, world.now);
+        world.pass(quiet_steps * STEP);
+        world.ask_to_begin(B, WRITE);
+        if steps > 0 {
+            world.ask_to_begin(A, Access::Read);
+            world.answer_program(false);
+            let outcome = PagesRequest::Outcome { id: [1; 16], entry: 0, leader: None };
+            world.send(A, &Request::Pages { body: &outcome.encode() });
+            world.end_job(Outcome { reply: Some(Reply::Failure(COMMIT_LOST)), ..Outcome::default() });
+            assert_eq!(world.answers(A), ["failure 4 this commit is lost"]);
+            world.ask_to_begin(A, WRITE);
+            world.answer_program(false);
+            world.exec(C, "INSERT INTO t VALUES(1)");
+            world.answer_program(false);
+        }
+        for _ in 0..steps {
+            assert!(world.jobs.is_empty(), "{loss:?}");
+            world.pass(STEP);
+        }
+        assert_eq!(world.end_job(Outcome { reply: Some(Reply::Empty), ..Outcome::default() }), B);
+    }
 }

@@ -26,6 +26,12 @@ impl World {
         world
     }
 
+    pub(super) fn confirm_reads(&mut self) {
+        for label in self.labels() {
+            self.peer_says(1, label, Index(0));
+        }
+    }
+
     fn peer_says(&mut self, term: u64, rejected: u64, last_index: Index) {
         let result = AppendResult { term: Term(term), rejected, last_index, features: Some(0) };
         let message = Message::AppendResult(result);
@@ -133,6 +139,22 @@ fn only_a_confirmed_leader_says_that_a_commit_is_lost() {
     let [label] = world.labels()[..] else { panic!("one label") };
     world.peer_says(1, label, Index(0));
     assert_eq!(world.answers(A), ["failure 10506 leadership lost"]);
+}
+
+#[test]
+fn only_a_confirmed_leader_begins_the_transaction_of_a_program() {
+    use crate::codec::client::pages::Access;
+    for access in [Access::Read, Access::Write { shows_no_row: false }, Access::Write { shows_no_row: true }]
+    {
+        let mut world =
+            World::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
+        world.open(A);
+        world.ask_to_begin(A, access);
+        world.end_job(Outcome { reply: Some(Reply::Empty), ..Outcome::default() });
+        assert_eq!(world.answers(A), NOTHING);
+        world.confirm_reads();
+        assert_eq!(world.answers(A), ["empty"]);
+    }
 }
 
 #[test]
