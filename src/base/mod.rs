@@ -19,11 +19,11 @@ pub mod page_pool;
 pub mod prng;
 pub mod role;
 pub mod space;
-pub mod sql_tokens;
 pub mod time;
 
 pub use backlog::Backlog;
 pub use chunk::Chunk;
+pub use dqlite_protocol::sql_tokens;
 pub use dqlite_protocol::{DecodeError, Part, Reader, Writer, bytes, health};
 pub use entry::{Entry, EntryKind, Payload, Unread};
 pub use flight_recorder::{Event, FlightRecorder};

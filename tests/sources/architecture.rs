@@ -185,7 +185,22 @@ const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
 
 /// The modules of the VFS and of each crate of the server, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
-(VFS_SOURCES, &["base", "sqlite", "stubs", "pages", "local", "session", "group_commit", "file", "vfs", "host", "lib"]),
+    (
+        VFS_SOURCES,
+        &[
+            "base",
+            "sqlite",
+            "stubs",
+            "pages",
+            "local",
+            "session",
+            "group_commit",
+            "file",
+            "vfs",
+            "host",
+            "lib",
+        ],
+    ),
     (
         SHARED_SOURCES,
         &[

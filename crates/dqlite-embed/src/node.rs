@@ -53,6 +53,7 @@ impl Node {
     ///
     /// | Option | Meaning |
     /// |---|---|
+    /// | `provisional` | writes build on commits that are still being replicated: faster with many writers, but only a successful commit is certain |
     /// | `stale=5s` | reads may be this old, and then need no message to the leader |
     /// | `stale=forever` | reads use this node's newest committed state, even while it is cut off |
     /// | `wait=10s` | how long to wait for the write lock without a busy handler |

@@ -24,6 +24,7 @@ pub mod report;
 pub mod request;
 pub mod response;
 pub mod rows;
+pub mod sql_tokens;
 pub mod value;
 pub mod verify;
 

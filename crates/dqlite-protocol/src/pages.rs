@@ -79,7 +79,7 @@ pub enum Access {
     Read,
     /// It takes the write lock and starts from the newest version.
     Write {
-        /// The client shows nothing before the response to its commit or end, so the version may be uncommitted.
+        /// The version may be uncommitted: the client relies on it only after the response to its commit or end.
         shows_no_row: bool,
     },
     /// The reader of the current version wants to write. It fails with 517 if that is not the newest version.
@@ -299,12 +299,22 @@ pub fn encode_commit<'a>(
     pages: impl Iterator<Item = (u32, &'a [u8])> + Clone,
     keeps_lock: bool,
 ) -> Option<Vec<u8>> {
+    let mut message = encode_commit_start(id, n_pages, pages.clone(), keeps_lock)?;
+    pages.for_each(|(_, image)| message.extend_from_slice(image));
+    message.resize(message.len().next_multiple_of(8), 0);
+    Some(message)
+}
+
+/// That message up to the images, which follow in their order and are padded to a whole word.
+pub fn encode_commit_start<'a>(
+    id: &CommitId,
+    n_pages: u32,
+    pages: impl Iterator<Item = (u32, &'a [u8])> + Clone,
+    keeps_lock: bool,
+) -> Option<Vec<u8>> {
     let (mut w, numbers): (_, Vec<_>) = (begin(), pages.clone().map(|(page, _)| PageNo(page)).collect());
     encode_commit_head(&mut w, id, n_pages, &numbers, keeps_lock);
-    for (_, image) in pages {
-        w.bytes(image);
-    }
-    finish(w, PAGES, 0)
+    finish_head(w, PAGES, 0, pages.map(|(_, image)| image.len() as u64).sum::<u64>().next_multiple_of(8))
 }
 
 fn encode_commit_head(w: &mut Writer, id: &CommitId, n_pages: u32, pages: &[PageNo], keeps_lock: bool) {

@@ -1,6 +1,7 @@
 //! What all layers use.
 
 pub mod error;
+pub mod memory;
 pub mod messages;
 pub mod outcome;
 #[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "base/platform/linux.rs")]

@@ -9,6 +9,7 @@ mod convert;
 mod cookie;
 mod exclusive;
 mod failures;
+mod known_writes;
 mod lineage;
 mod locks;
 mod pragmas;
@@ -25,6 +26,7 @@ use crate::stubs::target::Target;
 use busy::BusyWait;
 use exclusive::Exclusive;
 use failures::Failures;
+use known_writes::KnownWrites;
 pub use pragmas::Answer;
 use shown::ShownHeader;
 use source::Source;
@@ -43,6 +45,7 @@ pub struct MainFile {
     shown: ShownHeader,
     failures: Failures,
     busy: BusyWait,
+    known_writes: KnownWrites,
     /// SQLite takes no locks: `immutable=1` or `nolock=1`.
     is_lockless: bool,
     /// The journal mode that is only answered; `None` for one that SQLite really has.
@@ -61,6 +64,7 @@ impl MainFile {
             shown: ShownHeader::default(),
             failures: Failures::default(),
             busy: BusyWait::new(target.wait),
+            known_writes: KnownWrites::default(),
             is_lockless: false,
             journal_mode: Some("wal"),
             exclusive: None,
@@ -86,13 +90,19 @@ impl MainFile {
         Ok(())
     }
 
+    pub fn note_journal(&mut self) {
+        if let Transaction::Writing(writes) = &mut self.transaction {
+            writes.note_journal();
+        }
+    }
+
     pub fn is_read_only(&self) -> bool {
         self.source.target().is_read_only
     }
 
     /// SQLite is told of a failure, with the returned code: `PRAGMA dqlite_status` has its reason.
     pub fn note_failure(&mut self, error: &VfsError) -> i32 {
-        self.failures.report(error, self.transaction.lock() == Lock::Reserved)
+        self.failures.report(error, &self.transaction)
     }
 
     fn n_stored_pages(&self) -> u32 {
@@ -119,7 +129,7 @@ impl MainFile {
             self.lock_unasked(Lock::Shared)?;
         }
         // SQLite asks for the lock to write after it has read page 1 alone: this statement writes another database.
-        if matches!(self.transaction, Transaction::LockedEarly) && offset >= u64::from(self.page_size) {
+        if self.transaction.lock() == Lock::Shared && offset >= u64::from(self.page_size) {
             self.end_write()?;
         }
         if self.transaction.lock() > Lock::None && self.source.version().is_none() {

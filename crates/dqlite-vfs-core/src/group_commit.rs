@@ -1,9 +1,8 @@
-//! Group commit for the autocommit statements of one process.
+//! Group commit for the provisional writes of one process.
 //!
 //! A group is one transaction on the leader. Statements of several connections run in it one after the other, each on
-//! the pages of those before, and one commit carries them all. Only statements that show no row take part, since those
-//! pages are not committed. `queue` decides who runs, and `batch` has the pages. Neither has I/O, clocks or threads:
-//! `writers` and `member` add them.
+//! the pages of those before, and one commit carries them all. An explicit transaction counts as one statement here.
+//! `queue` decides who runs, and `batch` has the pages. Neither has I/O, clocks or threads: `writers` and `member` add them.
 
 mod batch;
 mod member;

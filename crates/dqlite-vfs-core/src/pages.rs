@@ -2,6 +2,7 @@
 
 pub mod cache;
 pub mod history;
+pub mod pool;
 pub mod read_ahead;
 pub mod version;
 

@@ -16,7 +16,6 @@ mod wait;
 use std::cell::LazyCell;
 use std::time::{Duration, Instant};
 
-use dqlite_settings::Unit;
 use dqlite_wire::{Access, Connection, Error, PageSet};
 
 use crate::base::error::{VfsError, code};
@@ -32,17 +31,17 @@ use dialer::{Dialer, is_another_leaders};
 use forecast::Forecast;
 use wait::WaitConnection;
 
-/// The access of a statement that commits by itself, and shows no row before that.
-pub const HIDDEN: Access = Access::Write { shows_no_row: true };
+/// A write on a committed version.
+pub const EXACT: Access = Access::Write { shows_no_row: false };
+
+/// A write on the newest version, which may never be committed.
+pub const PROVISIONAL: Access = Access::Write { shows_no_row: true };
 
 /// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
 const TRY_AGAIN: Duration = Duration::from_secs(2);
 
 /// Images that come along with the start of a transaction, or deltas of that size.
 const BEGIN_IMAGES: u64 = 16;
-
-/// Pages that one session keeps, in KiB, unless `DQLITE_CACHE_KIB` says otherwise.
-const CACHE_KIB: usize = 64 << 10;
 
 /// The instance of a database, and the term and run of its leader. Within one, a schema cookie stands for one schema.
 pub type Leadership = (u64, u64, u64);
@@ -76,6 +75,8 @@ struct Leader {
     offers_flush: bool,
     /// It may keep a version for this session.
     is_pinned: bool,
+    /// It granted the write lock before the transaction began, and may have been replaced since.
+    has_granted_early: bool,
 }
 
 pub struct LeaderSession {
@@ -96,9 +97,6 @@ pub struct LeaderSession {
 impl LeaderSession {
     /// A session without a connection, for one of the names that the target may stand for.
     pub fn new(target: &Target, database: &str) -> Result<Self, VfsError> {
-        let kib = std::env::var("DQLITE_CACHE_KIB")
-            .ok()
-            .and_then(|kib| Unit::Kib.parse_within(&kib, 0..=usize::MAX).ok());
         let (dialer, only_reads) = Dialer::new(target, database)?;
         Ok(Self {
             // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
@@ -108,7 +106,7 @@ impl LeaderSession {
             connection: SharedConnection::new(std::process::id()),
             leader: Leader::default(),
             waits: WaitConnection::default(),
-            current: CurrentVersion::new(Cache::new(kib.unwrap_or(CACHE_KIB).saturating_mul(1 << 10))),
+            current: CurrentVersion::new(Cache::of_process()),
             access: Access::Read,
             forecast: Forecast::default(),
             counts: Counts::default(),
@@ -233,18 +231,32 @@ impl LeaderSession {
     /// Begins a transaction. A leader that was lost since the last one is replaced, and so is the connection of a parent
     /// process.
     pub fn begin(&mut self, access: Access, wait: Duration) -> Result<(), VfsError> {
+        self.begin_as(access, false, wait)
+    }
+
+    /// Begins a write in the target's mode. `is_single`: it is one statement.
+    pub fn begin_write(&mut self, is_single: bool, wait: Duration) -> Result<(), VfsError> {
+        self.begin_as(self.write_access(), is_single || self.target.is_provisional, wait)
+    }
+
+    fn write_access(&self) -> Access {
+        if self.target.is_provisional { PROVISIONAL } else { EXACT }
+    }
+
+    /// `may_follow`: the transaction may use a lock that came with the last commit.
+    fn begin_as(&mut self, access: Access, may_follow: bool, wait: Duration) -> Result<(), VfsError> {
         if access != Access::Upgrade && !self.is_own() {
             (self.connection, self.forecast) =
                 (SharedConnection::new(std::process::id()), Forecast::default());
             self.drop_connection();
         }
-        if self.begin_early(access) {
+        if self.begin_early(access, may_follow) {
             return Ok(());
         }
         let (asked, before, limit) = (Instant::now(), self.current.id(), self.target.connect);
         let begun = self.begin_by(access, wait, || Instant::now() + limit);
         match &begun {
-            Ok(()) => self.forecast.handle_begin(access, asked, before == self.current.id()),
+            Ok(()) => self.forecast.handle_begin(may_follow, asked, before == self.current.id()),
             Err(error) if access == Access::Upgrade && error.code & 0xff == code::BUSY => {
                 self.forecast.handle_conflict(Instant::now());
             }
@@ -289,8 +301,8 @@ impl LeaderSession {
             match answer.ok_or_else(|| self.lost())? {
                 Ok(set) => {
                     self.advance(&set, Pages::new());
-                    self.access = access;
-                    self.current.set_validated((!self.is_hidden()).then_some(asked));
+                    (self.access, self.leader.has_granted_early) = (access, false);
+                    self.current.set_validated((!self.is_provisional()).then_some(asked));
                     return Ok(());
                 }
                 Err(error) if is_another_leaders(&error) => {
@@ -307,7 +319,7 @@ impl LeaderSession {
     /// Begins a transaction anew that was lost with its leader.
     fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<Resumed, VfsError> {
         let Some(base) = base.filter(Version::is_committed) else { return Ok(Resumed::Lost) };
-        let access = if writes { Access::Write { shows_no_row: false } } else { Access::Read };
+        let access = if writes { EXACT } else { Access::Read };
         self.begin(access, TRY_AGAIN)?;
         let resumed = match self.current.get() {
             Some(version) if version.is_same_as(&base) => return Ok(Resumed::Same),
@@ -324,7 +336,7 @@ impl LeaderSession {
         if !self.current.load(page) {
             self.fetch(page)?;
         }
-        match self.current.cache().get(page) {
+        match self.current.page(page) {
             Some(image) => Ok(image),
             None => Err(VfsError::new(code::IOERR, format!("the leader did not send page {page}"))),
         }
@@ -345,6 +357,7 @@ impl LeaderSession {
     /// Asks for a page, and for those that are likely to be read next.
     fn ask_for(&mut self, page: u32) -> Result<(), VfsError> {
         let Some(pages) = self.current.pages_to_fetch(page) else { return Err(self.lost()) };
+        self.current.check_memory(pages.len())?;
         self.counts.reads += 1;
         self.leader.is_pinned = true;
         let answer = self.connection.ask(|leader| leader.read_pages(&pages));
@@ -363,21 +376,31 @@ impl LeaderSession {
         }
     }
 
-    /// Whether the current version may never be committed: nothing that depends on it may be shown before the end.
-    pub fn is_hidden(&self) -> bool {
-        self.access == HIDDEN
+    /// Whether the current version may never be committed.
+    pub fn is_provisional(&self) -> bool {
+        self.access == PROVISIONAL
     }
 
-    /// Gives the write lock back. Fails if the version was hidden until now, and is lost.
+    /// Whether a leader has to vouch for the version before the transaction may succeed.
+    fn is_unconfirmed(&self) -> bool {
+        self.is_provisional() || (self.access == EXACT && self.leader.has_granted_early)
+    }
+
+    /// Waits until the version is committed and known to be the newest. The write lock stays.
+    pub fn confirm(&mut self) -> Result<(), VfsError> {
+        if self.is_unconfirmed() { self.begin(Access::Upgrade, Duration::ZERO) } else { Ok(()) }
+    }
+
+    /// Gives the write lock back. Fails if the version cannot be confirmed.
     pub fn end(&mut self) -> Result<(), VfsError> {
-        let (hidden, base) = (self.is_hidden(), self.current.get());
+        let (is_unconfirmed, base) = (self.is_unconfirmed(), self.current.get());
         self.access = Access::Read;
         // A lost connection was reported by the call that lost it.
         let Some(Err(error)) = self.connection.ask(Connection::end_pages) else { return Ok(()) };
         // The server ends the transaction of a connection that is closed.
         self.drop_connection();
         let error = self.failed(error.into());
-        if !hidden || self.begin_again(base, false)? == Resumed::Same { Ok(()) } else { Err(error) }
+        if !is_unconfirmed || self.begin_again(base, false)? == Resumed::Same { Ok(()) } else { Err(error) }
     }
 
     /// Whether the leader is told of the end of each transaction. With `stale`, the next one may need the same version.
@@ -388,7 +411,7 @@ impl LeaderSession {
     /// No transaction is open: the leader need not keep the current version. This takes no round trip.
     pub fn release(&mut self) {
         if self.connection.claim_reserved() {
-            let _nothing_was_hidden = self.end();
+            let _the_version_is_committed = self.end();
         }
         if std::mem::take(&mut self.leader.is_pinned)
             && self.leader.leadership.is_some()

@@ -3,6 +3,7 @@
 
 mod extension_table;
 mod functions;
+mod statement;
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr;
@@ -15,18 +16,6 @@ pub use extension_table::extension_function;
 pub use functions::Functions;
 
 static TABLE: OnceLock<Functions> = OnceLock::new();
-
-/// Statements that change rows, and may commit without showing one.
-const CHANGES: [&[u8]; 4] = [b"INSERT", b"UPDATE", b"DELETE", b"REPLACE"];
-
-/// Whether the statement writes the temporary database alone.
-fn makes_temporary(text: &[u8]) -> bool {
-    let mut words = text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-    let mut next_is = |names: &[&[u8]]| {
-        words.next().is_some_and(|word| names.iter().any(|name| word.eq_ignore_ascii_case(name)))
-    };
-    next_is(&[b"CREATE"]) && next_is(&[b"TEMP", b"TEMPORARY"])
-}
 
 /// Takes the table over. False: that of another SQLite of this process is in use, for whose connections this one is
 /// wrong.
@@ -69,42 +58,41 @@ pub fn table() -> Option<&'static Functions> {
 /// # Safety
 /// `db` is null or the connection on which the calling VFS method runs.
 pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
-    let Some(Functions {
-        next_stmt: Some(next),
-        stmt_busy: Some(is_busy),
-        stmt_readonly: Some(only_reads),
-        sql: Some(sql),
-        get_autocommit: Some(autocommit),
-        column_count: Some(columns),
-        ..
-    }) = table()
+    let Some(Functions { stmt_readonly: Some(only_reads), get_autocommit: Some(autocommit), .. }) =
+        table().filter(|_| !db.is_null())
     else {
         return Intent::Read;
     };
-    if db.is_null() {
-        return Intent::Read;
-    }
     // SAFETY: the caller is within a call on this connection, so nobody closes it or its statements, and its mutex is
     // held by this thread.
     unsafe {
-        let mut statement = next(db, ptr::null_mut());
-        while !statement.is_null() {
-            if is_busy(statement) != 0
-                && only_reads(statement) == 0
-                && let text = sql(statement)
-                && let text = if text.is_null() { &[] } else { CStr::from_ptr(text).to_bytes() }
-                && !makes_temporary(text)
-            {
-                let word = text.trim_ascii_start().split(|byte| !byte.is_ascii_alphabetic()).next();
-                let changes =
-                    CHANGES.iter().any(|name| word.is_some_and(|word| word.eq_ignore_ascii_case(name)));
-                let alone = autocommit(db) != 0 && columns(statement) == 0;
-                return Intent::Write { shows_no_row: changes && alone };
-            }
-            statement = next(db, statement);
-        }
-        if autocommit(db) == 0 { Intent::Deferred } else { Intent::Read }
+        let is_autocommit = autocommit(db) != 0;
+        let mut writing = running(db).filter(|it| only_reads(*it) == 0);
+        let found = writing.find_map(|it| statement::intent(text_of(it).unwrap_or_default(), is_autocommit));
+        found.unwrap_or(if is_autocommit { Intent::Read } else { Intent::Deferred })
     }
+}
+
+/// The statements of a connection that have begun and not ended. An open blob counts as one.
+///
+/// # Safety
+/// As for [`intent`], for as long as the result lives.
+unsafe fn running(db: *mut ffi::sqlite3) -> impl Iterator<Item = *mut ffi::sqlite3_stmt> {
+    let functions = table().filter(|_| !db.is_null()).and_then(|table| table.next_stmt.zip(table.stmt_busy));
+    // SAFETY: as in `intent`.
+    functions.into_iter().flat_map(move |(next, is_busy)| unsafe {
+        let after = move |last| Some(next(db, last)).filter(|it| !it.is_null());
+        std::iter::successors(after(ptr::null_mut()), move |last| after(*last))
+            .filter(move |it| is_busy(*it) != 0)
+    })
+}
+
+/// # Safety
+/// The statement outlives the result.
+unsafe fn text_of<'a>(statement: *mut ffi::sqlite3_stmt) -> Option<&'a [u8]> {
+    let sql = table()?.sql?;
+    // SAFETY: by the contract above; SQLite gives a C string or null.
+    unsafe { Some(sql(statement)).filter(|text| !text.is_null()).map(|text| CStr::from_ptr(text).to_bytes()) }
 }
 
 /// Tells whether a connection that takes the write lock is within a call of SQLite: then its mutex is held. A connection
@@ -142,50 +130,38 @@ pub unsafe fn probe(db: *mut ffi::sqlite3) -> Probe {
 /// # Safety
 /// As for [`intent`].
 unsafe fn writes_alone(db: *mut ffi::sqlite3) -> bool {
-    let Some(Functions {
-        next_stmt: Some(next),
-        stmt_busy: Some(is_busy),
-        sql: Some(sql),
-        get_autocommit: Some(autocommit),
-        column_count: Some(columns),
-        ..
-    }) = table().filter(|_| !db.is_null())
-    else {
-        return false;
-    };
-    // SAFETY: as in `intent`.
-    unsafe {
-        let found = |statement: *mut ffi::sqlite3_stmt| Some(statement).filter(|it| !it.is_null());
-        let statements =
-            std::iter::successors(found(next(db, ptr::null_mut())), |last| found(next(db, *last)));
-        // BEGIN IMMEDIATE takes the lock before it ends autocommit.
-        let begins = |text: *const c_char| {
-            text.is_null()
-                || CStr::from_ptr(text).to_bytes().windows(5).any(|word| word.eq_ignore_ascii_case(b"BEGIN"))
-        };
-        let mut running = statements.filter(|it| is_busy(*it) != 0).peekable();
-        autocommit(db) != 0
-            && running.peek().is_some()
-            && running.all(|it| columns(it) == 0 && !begins(sql(it)))
-    }
-}
-
-/// Whether exactly one statement of the connection is running. An open blob counts as one.
-///
-/// # Safety
-/// As for [`intent`].
-pub unsafe fn runs_one_statement(db: *mut ffi::sqlite3) -> bool {
-    let Some(Functions { next_stmt: Some(next), stmt_busy: Some(is_busy), .. }) =
+    let Some(Functions { get_autocommit: Some(autocommit), column_count: Some(columns), .. }) =
         table().filter(|_| !db.is_null())
     else {
         return false;
     };
     // SAFETY: as in `intent`.
     unsafe {
-        let after = |last| Some(next(db, last)).filter(|it| !it.is_null());
-        let statements = std::iter::successors(after(ptr::null_mut()), |last| after(*last));
-        statements.filter(|it| is_busy(*it) != 0).count() == 1
+        let mut running = running(db).peekable();
+        // BEGIN IMMEDIATE takes the lock before it ends autocommit.
+        autocommit(db) != 0
+            && running.peek().is_some()
+            && running.all(|it| columns(it) == 0 && !text_of(it).is_none_or(statement::begins_transaction))
     }
+}
+
+/// Whether exactly one statement of the connection is running.
+///
+/// # Safety
+/// As for [`intent`].
+pub unsafe fn runs_one_statement(db: *mut ffi::sqlite3) -> bool {
+    // SAFETY: by the contract above.
+    unsafe { running(db) }.count() == 1
+}
+
+/// The main file to which a journal belongs; null before SQLite 3.32.
+///
+/// # Safety
+/// `journal` is the name of a rollback journal, as SQLite passed it to `xOpen`.
+pub unsafe fn main_file_of(journal: ffi::sqlite3_filename) -> *mut ffi::sqlite3_file {
+    let find = table().and_then(|table| table.database_file_object);
+    // SAFETY: by the contract above.
+    find.map_or(ptr::null_mut(), |find| unsafe { find(journal) })
 }
 
 /// The names of a connection's databases.
@@ -263,23 +239,5 @@ pub fn text(text: &str) -> *mut c_char {
             copy.add(text.len()).write(0);
         }
         copy.cast()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::makes_temporary;
-
-    #[test]
-    fn statements_that_make_temporary_tables_are_known() {
-        for (text, expected) in [
-            (&b" CREATE TEMP TABLE x AS SELECT 1"[..], true),
-            (b"create\n temporary view x AS SELECT 1", true),
-            (b"CREATE TABLE temp AS SELECT 1", false),
-            (b"INSERT INTO temp SELECT 1", false),
-            (b"", false),
-        ] {
-            assert_eq!(makes_temporary(text), expected);
-        }
     }
 }

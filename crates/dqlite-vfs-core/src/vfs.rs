@@ -120,6 +120,10 @@ unsafe extern "C" fn open(
                 flags & !(ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_CREATE) | ffi::SQLITE_OPEN_READONLY;
         }
     }
+    if let Ok(File::Journal(_)) = file {
+        // SAFETY: the name of a journal, as SQLite passed it. No method of its main file is running.
+        unsafe { methods::note_journal(sqlite::main_file_of(name)) };
+    }
     let (raw, code) = match file {
         Ok(file) => {
             let base = ffi::sqlite3_file { pMethods: &METHODS };
@@ -202,6 +206,8 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     let name = name?;
     if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
         let target = target_of(name).transpose()?;
+        let is_read_only = flags & ffi::SQLITE_OPEN_READONLY != 0;
+        let target = target.map(|it| Target { is_read_only: it.is_read_only || is_read_only, ..it });
         let opened = target.and_then(|target| MainFile::open(&target).map_err(|error| error.text));
         return Some(match opened {
             Ok(file) => Ok(File::Main {

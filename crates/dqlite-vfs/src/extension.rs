@@ -17,8 +17,16 @@ pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
     _error: *mut *mut c_char,
     table: *const *mut c_void,
 ) -> c_int {
-    // SAFETY: SQLite gives its table. That of an older release is shorter, but has these functions.
-    let functions = unsafe { Functions::by_name(|name| vfs::extension_function(table, name)) };
+    // SAFETY: SQLite gives its table. That of an older release is shorter, but lacks only the function that is skipped.
+    let functions = unsafe {
+        let version: Option<unsafe extern "C" fn() -> c_int> =
+            std::mem::transmute(vfs::extension_function(table, c"sqlite3_libversion_number"));
+        let is_old = version.is_none_or(|version| version() < 3_032_000);
+        Functions::by_name(|name| match is_old && name == c"sqlite3_database_file_object" {
+            true => std::ptr::null_mut(),
+            false => vfs::extension_function(table, name),
+        })
+    };
     let Some(functions) = functions else { return ffi::SQLITE_ERROR };
     // SAFETY: they are those of the calling SQLite, which stays.
     if !unsafe { vfs::set_table(functions) } {

@@ -34,6 +34,7 @@ mod waiting;
 pub use cluster::{Cluster, FoundLeader};
 pub use codec::{Role, Server, Value};
 pub use connection::{Changes, Connection, Statement};
+pub use dqlite_protocol::sql_tokens;
 pub use error::{Error, code};
 pub use files::{CopyError, Files};
 pub use identity::NodeView;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dqlite_protocol::delta::Delta;
-use dqlite_protocol::pages::{self, LOST, Leadership, PagesRequest, RELEASE_BODY, encode_commit};
+use dqlite_protocol::pages::{self, LOST, Leadership, PagesRequest, RELEASE_BODY, encode_commit_start};
 use dqlite_protocol::{DecodeError, PageNo, Part, Request};
 
 use crate::codec::answer;
@@ -11,6 +11,9 @@ use crate::connection::{Connection, Encoded};
 use crate::error::Error;
 
 pub use dqlite_protocol::pages::{Access, CommitId};
+
+/// A larger commit is sent in parts of this size, so that it needs no second copy of its pages.
+const PART_BYTES: usize = 256 << 10;
 
 /// What tells a version apart from those of a cluster that was recovered or restored, where log entries have the same
 /// numbers.
@@ -126,7 +129,8 @@ impl Connection {
         n_pages: u32,
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
     ) -> Result<PageSet, Error> {
-        self.ask_pages(encode_commit(&id, n_pages, pages, false))
+        let rest = self.send_most_of_commit(id, n_pages, pages, false)?;
+        self.ask_pages(rest)
     }
 
     /// As [`Self::commit_pages`], but keeps the write lock if it succeeds. Only if [`Self::offers_flush`].
@@ -136,7 +140,8 @@ impl Connection {
         n_pages: u32,
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
     ) -> Result<PageSet, Error> {
-        self.ask_pages(encode_commit(&id, n_pages, pages, true))
+        let rest = self.send_most_of_commit(id, n_pages, pages, true)?;
+        self.ask_pages(rest)
     }
 
     /// As [`Self::commit_pages`], and begins the next transaction in the same round trip if the write lock is free.
@@ -148,9 +153,31 @@ impl Connection {
         pages: impl ExactSizeIterator<Item = (u32, &'a [u8])> + Clone,
         next: Access,
     ) -> Result<PageSet, Error> {
-        self.tell(encode_commit(&id, n_pages, pages, false))?;
+        let rest = self.send_most_of_commit(id, n_pages, pages, false)?;
+        self.tell(rest)?;
         // Servers answer in order: this reads the answer to the commit.
         self.ask_pages(begin(next, None, Duration::ZERO, 0, true))
+    }
+
+    /// Returns the last part of the message, which is all of a small one.
+    fn send_most_of_commit<'a>(
+        &mut self,
+        id: CommitId,
+        n_pages: u32,
+        pages: impl Iterator<Item = (u32, &'a [u8])> + Clone,
+        keeps_lock: bool,
+    ) -> Result<Encoded, Error> {
+        let Some(mut part) = encode_commit_start(&id, n_pages, pages.clone(), keeps_lock) else {
+            return Ok(None);
+        };
+        for (_, image) in pages {
+            if part.len() >= PART_BYTES && part.len().is_multiple_of(8) {
+                self.tell(Some(std::mem::take(&mut part)))?;
+            }
+            part.extend_from_slice(image);
+        }
+        part.resize(part.len().next_multiple_of(8), 0);
+        Ok(Some(part))
     }
 
     /// The version of the transaction that [`Self::commit_pages_and_begin`] began, without changes or images.

@@ -9,11 +9,14 @@ pub mod code {
     pub const IOERR: i32 = 10;
     pub const FULL: i32 = 13;
     pub const CANTOPEN: i32 = 14;
+    pub const SCHEMA: i32 = 17;
     pub const AUTH: i32 = 23;
     /// The transaction was rolled back.
     pub const ABORT_ROLLBACK: i32 = 516;
     /// Another program has written since the transaction began: it can be run again.
     pub const BUSY_SNAPSHOT: i32 = 517;
+    /// SQLite rolls back, and reports code 7.
+    pub const IOERR_NOMEM: i32 = 3082;
     /// `SQLITE_IOERR_COMMIT_ATOMIC`: the transaction may have been committed. Only for embedded nodes.
     pub const IN_DOUBT: i32 = 7690;
 }

@@ -3,16 +3,26 @@
 /// Tells, on any thread, whether SQLite is running a statement of the connection.
 pub type Probe = Box<dyn Fn() -> bool + Send>;
 
-/// What the statement that asks for a lock is going to do.
+/// What the statement that asks for a lock is going to do. It decides when the write lock is taken, never what may be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     Read,
     /// It is the first read of an explicit transaction, which may write later.
     Deferred,
+    /// It may only read this database, outside a transaction.
+    MayWrite(StatementKey),
     Write {
-        /// It commits by itself, and returns no row before that.
-        shows_no_row: bool,
+        /// It is a transaction of its own.
+        is_single: bool,
     },
+}
+
+/// Stands for statements with the same kind and target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StatementKey {
+    pub hash: u64,
+    /// If one of them writes a database, the next one will. `CREATE TABLE IF NOT EXISTS` will not.
+    pub writes_again: bool,
 }
 
 /// The program that runs SQLite.

@@ -69,7 +69,7 @@ impl MainFile {
     pub(super) fn send_commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
         let source = &mut self.source;
         let committed =
-            if n_pages == 0 { source.session()?.delete() } else { source.leader().commit(n_pages, pages) };
+            if n_pages == 0 { source.leader().delete() } else { source.leader().commit(n_pages, pages) };
         // A statement with RETURNING may commit when it is reset, and Rust's bindings discard that result.
         if let (Err(error), Some(_)) = (&committed, &source.target().directory) {
             messages::print(format_args!(

@@ -7,13 +7,11 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_wire::Access;
-
 use super::busy::TRY;
 use crate::base::error::{VfsError, code};
 use crate::base::messages;
 use crate::pages::version::Version;
-use crate::session::LeaderSession;
+use crate::session::{EXACT, LeaderSession};
 use crate::stubs::target::Target;
 
 /// Follows the database's name in that of its companion.
@@ -52,7 +50,7 @@ impl Exclusive {
             }
         };
         // The leader rolls an idle holder back only for those who wait in its queue.
-        match companion.begin(Access::Write { shows_no_row: false }, Duration::ZERO) {
+        match companion.begin(EXACT, Duration::ZERO) {
             Ok(()) => {
                 self.held = Some((Instant::now(), connects));
                 Ok(())

@@ -1,6 +1,7 @@
 //! What a main file has told SQLite of its failures, for `PRAGMA dqlite_status` and `PRAGMA dqlite_last_code`.
 
 use super::siblings::Siblings;
+use super::transaction::{Lock, Transaction};
 use crate::base::error::{VfsError, code};
 
 #[derive(Default)]
@@ -9,8 +10,6 @@ pub struct Failures {
     text: String,
     /// That failure has ended the open transaction: later ones follow from it.
     is_final: bool,
-    /// A failure that SQLite had no way to report: the next transaction fails with it.
-    unreported: Option<VfsError>,
     siblings: Siblings,
 }
 
@@ -31,20 +30,18 @@ impl Failures {
         self.text = text;
     }
 
-    pub fn postpone(&mut self, error: VfsError) {
-        self.unreported = Some(error);
-    }
-
-    pub fn check_postponed(&mut self) -> Result<(), VfsError> {
-        self.unreported.take().map_or(Ok(()), Err)
-    }
-
     /// Returns the code for SQLite.
-    pub fn report(&mut self, error: &VfsError, is_writing: bool) -> i32 {
+    pub fn report(&mut self, error: &VfsError, transaction: &Transaction) -> i32 {
+        // SQLite repeats the statement, and the program learns nothing of it.
+        if error.code == code::SCHEMA {
+            return error.code;
+        }
+        let is_writing = transaction.lock() == Lock::Reserved;
         let reported = if is_writing && self.siblings.has_committed() { code::IN_DOUBT } else { error.code };
         self.siblings.note_failure(reported, self.is_final);
         if !self.is_final {
-            (self.text, self.is_final) = (error.text.clone(), reported & 0xff != code::BUSY);
+            error.text.clone_into(&mut self.text);
+            self.is_final = reported & 0xff != code::BUSY || transaction.ignores_writes();
         }
         reported
     }

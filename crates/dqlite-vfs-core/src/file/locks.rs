@@ -1,11 +1,13 @@
 //! SQLite's locks on a main file, as transactions on the leader.
 
+use std::time::Duration;
+
 use dqlite_wire::Access;
 
 use super::busy::TRY;
 use super::{Exclusive, Lock, MainFile, Transaction, Writes};
 use crate::base::error::{VfsError, code};
-use crate::base::program::{Intent, Probe, Program};
+use crate::base::program::{Intent, Probe, Program, StatementKey};
 use crate::pages::Pages;
 use crate::session::LeaderSession;
 
@@ -44,6 +46,10 @@ impl MainFile {
             self.exclude_others(program)?;
         }
         match self.transaction {
+            Transaction::Writing(ref writes) if level == Lock::Exclusive && writes.may_be_empty() => {
+                return self.confirm(program);
+            }
+            Transaction::Undecided(key) => self.upgrade_or_restart(key, program)?,
             Transaction::Writing(_) | Transaction::Abandoned(_) | Transaction::Unreadable => return Ok(()),
             Transaction::LockedEarly => {}
             Transaction::None | Transaction::Reading | Transaction::Ended => {
@@ -52,8 +58,34 @@ impl MainFile {
             }
         }
         self.transaction = Transaction::Writing(Writes::new(self.n_stored_pages(), Pages::new()));
+        self.known_writes.note_locked();
         self.source.leader().watch(Some(program.probe()));
         Ok(())
+    }
+
+    /// A COMMIT without changes here may store elsewhere what it has read, and SQLite would then ignore a later failure.
+    fn confirm(&mut self, program: &dyn Program) -> Result<(), VfsError> {
+        if !self.source.target().is_provisional
+            || !matches!(program.intent(), Intent::Read | Intent::Deferred)
+        {
+            return Ok(());
+        }
+        self.source.leader().confirm().map_err(|error| VfsError { code: code::IOERR, ..error })
+    }
+
+    /// A statement that began as a read writes after all. It has done nothing yet, so after a conflict SQLite can begin it
+    /// again: for a busy handler by itself, and otherwise as after a change of the schema.
+    fn upgrade_or_restart(&mut self, key: StatementKey, program: &mut dyn Program) -> Result<(), VfsError> {
+        self.known_writes.add(key);
+        self.transaction = Transaction::Reading;
+        self.source.session()?.begin(Access::Upgrade, Duration::ZERO).map_err(|error| {
+            match error.code & 0xff {
+                code::BUSY => {
+                    VfsError { code: if program.busy() { code::BUSY } else { code::SCHEMA }, ..error }
+                }
+                _ => error,
+            }
+        })
     }
 
     /// Takes a lock that SQLite would have asked for, if it took any.
@@ -63,33 +95,36 @@ impl MainFile {
 
     fn begin_transaction(&mut self, program: &mut dyn Program) -> Result<(), VfsError> {
         self.failures.note_begin();
-        self.failures.check_postponed()?;
         self.source.session()?.leave_earlier_node()?;
-        let intent = if self.is_read_only() { Intent::Read } else { program.intent() };
-        let writes = matches!(intent, Intent::Write { .. });
-        if !writes {
+        let intent =
+            if self.is_read_only() { Intent::Read } else { self.known_writes.resolve(program.intent()) };
+        if !matches!(intent, Intent::Write { .. }) {
             self.ask_exclusive(program, Exclusive::admit_reader)?;
         }
         match intent {
             _ if self.source.begin_locally(intent)? => {}
             Intent::Read if self.source.session()?.is_fresh() => {}
-            Intent::Read => self.begin(Access::Read, program)?,
+            Intent::Read | Intent::MayWrite(_) => self.begin(Access::Read, program)?,
             Intent::Deferred => self.source.session()?.begin_deferred()?,
-            Intent::Write { shows_no_row: true } if self.exclusive.is_none() => {
-                self.busy.retry(program, || self.source.leader().begin_autocommit(TRY))?;
+            Intent::Write { is_single } if self.exclusive.is_none() => {
+                self.busy.retry(program, || self.source.leader().begin_write(is_single, TRY))?;
             }
-            Intent::Write { shows_no_row } => {
+            Intent::Write { is_single } => {
                 // First, so that the holder does not wait for one who waits for it.
                 self.exclude_others(program)?;
-                self.begin(Access::Write { shows_no_row }, program)?;
+                self.busy.retry(program, || self.source.session()?.begin_write(is_single, TRY))?;
             }
         }
-        self.transaction = if writes { Transaction::LockedEarly } else { Transaction::Reading };
+        self.transaction = match intent {
+            Intent::Read | Intent::Deferred => Transaction::Reading,
+            Intent::MayWrite(key) => Transaction::Undecided(key),
+            Intent::Write { .. } => Transaction::LockedEarly,
+        };
         let version = self.source.version();
         if version.is_some_and(|version| version.page_size != self.page_size) {
             return Err(VfsError::new(code::IOERR, "the database has another page size now: reopen it"));
         }
-        self.source.check_lineage();
+        self.source.note_begin(intent);
         if let Some(Err(error)) = self.exclusive.as_mut().map(|exclusive| exclusive.check_begin(version)) {
             self.unlock(Lock::None);
             return Err(error);
@@ -124,11 +159,7 @@ impl MainFile {
 
     pub fn unlock(&mut self, level: Lock) {
         if level <= Lock::Shared && self.transaction.lock() > Lock::None {
-            // SQLite has rolled back, most likely since a constraint failed, and will say just that.
-            if let Err(error) = self.end_write() {
-                let text = format!("the last statement failed on a version that is lost: {}", error.text);
-                self.failures.postpone(VfsError::new(code::IOERR, text));
-            }
+            let _a_rollback_cannot_fail = self.end_write();
             self.transaction = Transaction::Reading;
         }
         if level == Lock::None {
@@ -140,6 +171,10 @@ impl MainFile {
     /// Ends a transaction that has changed nothing. Fails if what it found is lost.
     pub fn end_write(&mut self) -> Result<(), VfsError> {
         self.transaction = match self.transaction {
+            Transaction::Undecided(_) => {
+                self.transaction = Transaction::Reading;
+                return Ok(());
+            }
             Transaction::LockedEarly => Transaction::Reading,
             Transaction::Writing(_) => Transaction::Ended,
             Transaction::Abandoned(_) => Transaction::Unreadable,

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dqlite_wire::Access;
-
 use super::{Lock, MainFile, Transaction, field, header};
 use crate::base::error::{VfsError, code};
 use crate::base::messages;
 use crate::base::program::{Intent, Program};
+use crate::session::EXACT;
 
 /// In the order in which SQLite matches abbreviations.
 const JOURNAL_MODES: [&str; 6] = ["delete", "persist", "off", "truncate", "memory", "wal"];
@@ -82,14 +81,14 @@ impl MainFile {
         self.journal_mode.map_or(Answer::Pass, |mode| Answer::Text(mode.to_owned()))
     }
 
-    /// SQLite never learns of it: in exclusive mode it would leave the change counter as it is.
+    /// SQLite never learns of exclusive mode, in which it would leave the change counter as it is.
     fn set_locking_mode(&mut self, value: Option<&str>) -> Answer {
         match value {
             Some("exclusive") => drop(self.exclusive.get_or_insert_default()),
             Some("normal") => self.exclusive = None,
             _ => {}
         }
-        Answer::Text(if self.exclusive.is_some() { "exclusive" } else { "normal" }.to_owned())
+        if self.exclusive.is_some() { Answer::Text("exclusive".to_owned()) } else { Answer::Pass }
     }
 
     /// Another size is ignored, as in WAL mode. SQLite would keep the wish for the next VACUUM, which would fail.
@@ -120,7 +119,7 @@ impl MainFile {
         self.failures.note_begin();
         self.source.leave_local_node();
         self.exclude_others(program)?;
-        self.begin(Access::Write { shows_no_row: false }, program)?;
+        self.begin(EXACT, program)?;
         let is_one_page = self.n_pages() == 1;
         let changed = self.source.session()?.page(1).map(Box::<[u8]>::from).and_then(|mut first| {
             if is_one_page && header::set_auto_vacuum(&mut first, is_incremental) {

@@ -19,7 +19,11 @@ pub struct ShownHeader {
 impl ShownHeader {
     /// A transaction begins.
     pub fn note_version(&mut self, version: Option<Version>) {
-        if std::mem::replace(&mut self.version, version).map(|it| it.id) != version.map(|it| it.id) {
+        // The leader and the local node have different numbers for one version.
+        if !std::mem::replace(&mut self.version, version)
+            .zip(version)
+            .is_some_and(|(last, now)| now.matches(&last))
+        {
             self.counter = self.counter.wrapping_add(1);
         }
     }

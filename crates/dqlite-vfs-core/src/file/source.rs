@@ -4,7 +4,7 @@ use super::lineage::{Lineage, Origin};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Intent;
 use crate::group_commit::GroupMember;
-use crate::local::reads::LocalReads;
+use crate::local::reads::{Floor, LocalReads};
 use crate::pages::version::Version;
 use crate::session::{Counts, LeaderSession};
 use crate::stubs::target::Target;
@@ -59,7 +59,7 @@ impl Source {
                 let may_write = std::mem::take(&mut self.has_upgraded) || session.expects_write();
                 !may_write || session.target().allows_any_age
             }
-            Intent::Write { .. } => false,
+            Intent::MayWrite(_) | Intent::Write { .. } => false,
         };
         let has_begun = is_suitable && self.local.begin(session.target());
         if has_begun {
@@ -104,7 +104,16 @@ impl Source {
         self.leader.page(page)
     }
 
+    /// A transaction has got its version.
+    pub fn note_begin(&mut self, intent: Intent) {
+        let is_provisional = self.target().is_provisional && matches!(intent, Intent::Write { .. });
+        let known = self.version().filter(|version| version.is_committed() || !is_provisional);
+        self.local.set_floor(known.map_or(Floor::Unknown, Floor::Version));
+        self.check_lineage();
+    }
+
     pub fn note_commit(&mut self) {
+        self.local.set_floor(self.version().map_or(Floor::OwnCommits, Floor::Version));
         if let Some((origin, version)) = self.origin() {
             self.lineage.note_commit(origin, version);
         }
@@ -128,7 +137,7 @@ impl Source {
 
     /// A transaction begins. After a doubt at the leader, SQLite reads the schema and repeats its statement. That read has to
     /// end the doubt: otherwise both would alternate for as long as others write.
-    pub fn check_lineage(&mut self) {
+    fn check_lineage(&mut self) {
         let Some((origin, version)) = self.origin() else { return };
         let is_at_leader = matches!(origin, Origin::Session(_));
         if let Some(theirs) = self.local.take_matched() {

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::pragmas::Answer;
 use super::{Lock, MainFile, Transaction, VfsError, Writes, code, field};
 use crate::base::program::{Intent, Probe, Program};
-use crate::session::tests::{COMMIT, END, PLAN, Plan, RELEASE, leader};
+use crate::session::tests::{BEGIN, COMMIT, END, PLAN, Plan, RELEASE, leader};
+use crate::stubs::target::Target;
 
 impl Program for Intent {
     fn intent(&self) -> Intent {
@@ -73,9 +74,13 @@ fn sqlite_keeps_no_page_of_a_commit_that_failed() {
     page[24..28].copy_from_slice(&failed.to_be_bytes());
     page[28..32].copy_from_slice(&[0, 0, 0, 1]);
     file.write(0, &page).unwrap();
-    file.commit(&Intent::Read).unwrap_err();
     // With several databases, SQLite may end the rollback without writing the old pages back.
-    file.commit(&Intent::Read).unwrap_err();
+    for code in [code::BUSY, code::IOERR] {
+        let error = file.commit(&Intent::Write { is_single: true }).unwrap_err();
+        assert_eq!(file.note_failure(&error), code);
+    }
+    assert!(!file.failures.text().contains("rollback"), "the status has the reason of the commit");
+    assert_eq!(file.failures.siblings().take_last_code(), code::BUSY);
     file.unlock(Lock::None);
     file.lock(Lock::Shared, &mut Intent::Read).unwrap();
     file.read(0, &mut page).unwrap();
@@ -85,14 +90,14 @@ fn sqlite_keeps_no_page_of_a_commit_that_failed() {
 #[test]
 fn what_a_statement_writes_elsewhere_is_read_from_a_committed_version() {
     let (target, _) = leader(|_| PLAN);
-    let mut file = MainFile::open(&target).unwrap();
-    let mut inserts = Intent::Write { shows_no_row: true };
+    let mut file = MainFile::open(&Target { is_provisional: true, ..target }).unwrap();
+    let mut inserts = Intent::Write { is_single: true };
     for (level, hidden) in [(Lock::Reserved, true), (Lock::Shared, false)] {
         file.lock(level, &mut inserts).unwrap();
         file.read(24, &mut [0; 16]).unwrap();
-        assert!(file.source.session().unwrap().is_hidden());
+        assert!(file.source.session().unwrap().is_provisional());
         file.read(4096, &mut [0; 4096]).unwrap();
-        assert_eq!(file.source.session().unwrap().is_hidden(), hidden);
+        assert_eq!(file.source.session().unwrap().is_provisional(), hidden);
         file.unlock(Lock::None);
     }
 }
@@ -101,10 +106,10 @@ fn what_a_statement_writes_elsewhere_is_read_from_a_committed_version() {
 fn a_statement_that_writes_elsewhere_keeps_no_write_lock() {
     let (target, _) = leader(|_| PLAN);
     let mut file = MainFile::open(&target).unwrap();
-    for (level, shows_no_row) in
+    for (level, is_single) in
         [(Lock::Shared, false), (Lock::Shared, true), (Lock::Reserved, false), (Lock::Reserved, true)]
     {
-        file.lock(level, &mut Intent::Write { shows_no_row }).unwrap();
+        file.lock(level, &mut Intent::Write { is_single }).unwrap();
         file.read(24, &mut [0; 16]).unwrap();
         assert!(file.transaction.has_write_lock());
         file.read(4096, &mut [0; 4096]).unwrap();
@@ -114,19 +119,31 @@ fn a_statement_that_writes_elsewhere_keeps_no_write_lock() {
 }
 
 #[test]
-fn a_statement_that_failed_on_a_lost_version_fails_the_next_one() {
-    let (target, _) = leader(|_| Plan { entry: 0, last: Some(END), ..PLAN });
-    let mut file = MainFile::open(&target).unwrap();
-    let mut inserts = Intent::Write { shows_no_row: true };
-    file.lock(Lock::Reserved, &mut inserts).unwrap();
-    // SQLite asks whether a commit has succeeded, but not whether a rollback has.
-    file.end_write().unwrap_err();
-    file.unlock(Lock::None);
-    file.lock(Lock::Reserved, &mut inserts).unwrap();
-    file.unlock(Lock::None);
-    let error = file.lock(Lock::Shared, &mut Intent::Read).unwrap_err();
-    assert!(error.text.contains("the last statement failed on a version that is lost"), "{error:?}");
-    file.lock(Lock::Shared, &mut Intent::Read).unwrap();
+fn only_the_option_lets_a_write_begin_on_a_version_that_may_be_lost() {
+    for (is_provisional, is_single) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (target, _) = leader(|_| Plan { entry: 0, last: Some(END), ..PLAN });
+        let mut file = MainFile::open(&Target { is_provisional, ..target }).unwrap();
+        file.lock(Lock::Reserved, &mut Intent::Write { is_single }).unwrap();
+        assert_eq!(file.source.session().unwrap().is_provisional(), is_provisional);
+        assert_eq!(file.end_write().is_err(), is_provisional);
+    }
+}
+
+#[test]
+fn a_provisional_commit_without_changes_fails_before_another_file_commits() {
+    for has_changes in [false, true] {
+        let is_lost = Arc::new(AtomicBool::new(false));
+        let ends = Arc::clone(&is_lost);
+        let (target, _) =
+            leader(move |_| Plan { entry: 0, last: ends.load(Ordering::Relaxed).then_some(BEGIN), ..PLAN });
+        let mut file = MainFile::open(&Target { is_provisional: true, ..target }).unwrap();
+        file.lock(Lock::Reserved, &mut Intent::Write { is_single: false }).unwrap();
+        if has_changes {
+            file.note_journal();
+        }
+        is_lost.store(true, Ordering::Relaxed);
+        assert_eq!(file.lock(Lock::Exclusive, &mut Intent::Read).is_ok(), has_changes);
+    }
 }
 
 #[test]

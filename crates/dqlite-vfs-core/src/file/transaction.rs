@@ -3,12 +3,13 @@
 //! | State | SQLite's lock | The leader's write lock |
 //! |---|---|---|
 //! | `None` | none | no |
-//! | `Reading` | shared | no |
+//! | `Reading`, `Undecided` | shared | no |
 //! | `LockedEarly` | shared | yes |
 //! | `Writing`, `Abandoned` | reserved | yes |
 //! | `Ended`, `Unreadable` | reserved | no |
 
 use super::writes::Writes;
+use crate::base::program::StatementKey;
 
 /// SQLite's lock levels, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,12 +17,16 @@ pub enum Lock {
     None,
     Shared,
     Reserved,
+    /// SQLite is about to commit, or to write pages that its cache cannot hold.
+    Exclusive,
 }
 
 #[derive(Debug)]
 pub enum Transaction {
     None,
     Reading,
+    /// The statement may ask for the write lock next.
+    Undecided(StatementKey),
     /// The statement is expected to write, and SQLite has not asked for that yet.
     LockedEarly,
     Writing(Writes),
@@ -37,7 +42,7 @@ impl Transaction {
     pub fn lock(&self) -> Lock {
         match self {
             Self::None => Lock::None,
-            Self::Reading | Self::LockedEarly => Lock::Shared,
+            Self::Reading | Self::Undecided(_) | Self::LockedEarly => Lock::Shared,
             Self::Writing(_) | Self::Abandoned(_) | Self::Ended | Self::Unreadable => Lock::Reserved,
         }
     }

@@ -3,7 +3,7 @@
 use dqlite_btree::header::{self, field};
 
 use crate::base::error::{VfsError, code};
-use crate::base::messages;
+use crate::base::{memory, messages};
 use crate::pages::Pages;
 
 /// The largest transaction, in bytes: leaders close the connection of a longer request. On 32 bits there are no
@@ -15,6 +15,8 @@ pub struct Writes {
     pages: Pages,
     n_pages: u32,
     is_vacuum: bool,
+    /// SQLite has opened a journal, so it has changed a page.
+    has_journal: bool,
     /// SQLite tells a VFS nothing of savepoints, so `PRAGMA delete_database` writes this random mark as the user version.
     /// A commit that still has the mark deletes the database.
     deletion_mark: Option<u32>,
@@ -45,12 +47,22 @@ impl Writes {
         self.is_vacuum = true;
     }
 
+    pub fn note_journal(&mut self) {
+        self.has_journal = true;
+    }
+
+    /// SQLite keeps changed pages to itself until it commits.
+    pub fn may_be_empty(&self) -> bool {
+        !self.has_journal && self.pages.is_empty()
+    }
+
     /// Replaces or adds a page. After a failure the transaction cannot commit.
     pub fn insert(&mut self, page: u32, image: &[u8], page_size: u32) -> Result<(), VfsError> {
         // Pages that were cut off before come back as zeros. The lock page exists in the numbering only.
         let lock_page = header::pending_page(page_size);
         for between in (self.n_pages.saturating_add(1)..page).filter(|between| *between != lock_page) {
             self.pages.insert(between, vec![0; image.len()].into());
+            check_size(&self.pages, image.len())?;
         }
         self.pages.insert(page, image.into());
         self.n_pages = self.n_pages.max(page);
@@ -82,9 +94,10 @@ impl Writes {
     }
 }
 
+/// A page was added. Fails if there may be no further one.
 pub fn check_size(pages: &Pages, page_size: usize) -> Result<(), VfsError> {
     if pages.len() * (page_size + size_of::<u32>()) < COMMIT_BYTES_MAX {
-        return Ok(());
+        return memory::check(page_size);
     }
     Err(VfsError::new(
         code::FULL,

@@ -47,6 +47,11 @@ impl<T: Transaction> Batch<T> {
         &self.transaction
     }
 
+    /// Only after a flush.
+    pub fn into_transaction(self) -> T {
+        self.transaction
+    }
+
     pub fn n_pages(&self) -> u32 {
         self.n_pages
     }
@@ -97,6 +102,13 @@ impl<T: Transaction> Batch<T> {
         let result = checked.and_then(|()| self.transaction.write(self.n_pages, pages, true));
         self.has_failed = result.is_err();
         tell(statements, &result);
+    }
+
+    /// Returns once all that the running statement has read is committed. `confirm` does that for the transaction's version.
+    pub fn confirm(&mut self, confirm: impl FnOnce(&mut T) -> Result<(), VfsError>) -> Result<(), VfsError> {
+        self.flush();
+        self.check()?;
+        confirm(&mut self.transaction).inspect_err(|_| self.has_failed = true)
     }
 
     /// Commits the rest, and gives the write lock back. `ended` gets the transaction and whether it has failed, before

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
+use dqlite_btree::header::{COOKIE, field};
+
 use super::writers::{CHECK, Group, Writers, lock};
 use super::{Order, Receipt, Transaction};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Probe;
 use crate::pages::Pages;
 use crate::pages::version::Version;
-use crate::session::{Counts, HIDDEN, LeaderSession};
+use crate::session::{Counts, LeaderSession};
 
 pub struct GroupMember {
     session: LeaderSession,
@@ -96,11 +98,43 @@ impl GroupMember {
 
     /// Replaces pages. The new version is the current one, unless it is lost or stays with a group.
     pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
-        if self.is_joined() {
-            self.leave_group(Some((n_pages, pages)))
-        } else {
-            self.session.commit(n_pages, pages, false)
+        if !self.is_joined() {
+            return self.session.commit(n_pages, pages, false);
         }
+        // No other connection may parse a schema that can be lost: its cookie would be used again.
+        if self.page(1).ok().map(|first| field(first, COOKIE))
+            != pages.get(&1).map(|first| field(first, COOKIE))
+        {
+            self.note_statement_end(|| true);
+        }
+        self.leave_group(Some((n_pages, pages)))
+    }
+
+    /// Deletes the database, which takes a commit of its own.
+    pub fn delete(&mut self) -> Result<(), VfsError> {
+        if self.is_joined() {
+            self.confirm().inspect_err(|_| drop(self.leave_group(None)))?;
+            let Role::Running(Statement { writers, group, .. }) =
+                std::mem::replace(&mut self.role, Role::Left)
+            else {
+                return Err(left());
+            };
+            let batch = lock(&group.batch).take().ok_or_else(left)?;
+            self.session.exchange(&mut batch.into_transaction());
+            self.role = Role::None;
+            writers.handle(|queue, now| {
+                queue.handle_statement_end(None, now);
+                queue.handle_finished(true, now);
+            });
+        }
+        self.session.delete()
+    }
+
+    /// See [`LeaderSession::confirm`].
+    pub fn confirm(&mut self) -> Result<(), VfsError> {
+        let Role::Running(statement) = &self.role else { return self.session_mut()?.confirm() };
+        self.session.check_own()?;
+        lock(&statement.group.batch).as_mut().ok_or_else(left)?.confirm(LeaderSession::confirm)
     }
 
     /// See [`LeaderSession::end`].
@@ -114,9 +148,9 @@ impl GroupMember {
         self.session.release();
     }
 
-    /// Begins a statement that commits by itself and shows no row: in a group, if others of this process are writing.
-    pub fn begin_autocommit(&mut self, wait: Duration) -> Result<(), VfsError> {
-        let Some(writers) = self.writers() else { return self.session.begin(HIDDEN, wait) };
+    /// Begins a write: in a group, if it is provisional and others of this process are writing.
+    pub fn begin_write(&mut self, is_single: bool, wait: Duration) -> Result<(), VfsError> {
+        let Some(writers) = self.writers() else { return self.session.begin_write(is_single, wait) };
         // A session that writes in close succession may have the lock already.
         let order = if self.session.has_streak() || self.retries_alone || !self.session.is_own() {
             Order::Alone
@@ -134,7 +168,7 @@ impl GroupMember {
         let Some(group) = group else {
             let role = Role::Alone { _counted: writers.count_alone() };
             self.retries_alone = true;
-            self.session.begin(HIDDEN, wait)?;
+            self.session.begin_write(is_single, wait)?;
             (self.role, self.retries_alone) = (role, false);
             return Ok(());
         };
@@ -147,7 +181,8 @@ impl GroupMember {
     }
 
     fn writers(&mut self) -> Option<Arc<Writers>> {
-        let (pid, leadership) = (std::process::id(), self.session.leadership()?);
+        let leadership = self.session.leadership().filter(|_| self.session.target().is_provisional)?;
+        let pid = std::process::id();
         if !self.writers.as_ref().is_some_and(|writers| writers.is_of(pid, leadership)) {
             self.writers = Writers::find(pid, self.session.target(), leadership);
         }

@@ -1,4 +1,4 @@
-//! Queue of one process's autocommit statements for one database.
+//! Queue of one process's provisional writes for one database.
 //!
 //! Invariants: one group at a time runs statements, one at a time and in the order of arrival. Each waiter gets exactly
 //! one order. Whenever groups do not advance, statements ask the leader by themselves, so its timeouts apply as usual.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::{Batch, Order, Queue};
 use crate::base::error::{VfsError, code};
 use crate::pages::version::Version;
-use crate::session::{HIDDEN, LeaderSession, Leadership};
+use crate::session::{LeaderSession, Leadership, PROVISIONAL};
 use crate::stubs::target::Target;
 
 /// How often a statement that waits for another checks on it.
@@ -111,7 +111,7 @@ impl Writers {
         if let Some(mut session) = self.connected_session(own) {
             // It looks for no other leader: each session has to notice that change by itself.
             let asked = Instant::now();
-            match session.begin_by(HIDDEN, wait, || asked).map(|()| session.version()) {
+            match session.begin_by(PROVISIONAL, wait, || asked).map(|()| session.version()) {
                 Ok(Some(base)) if session.leadership() == Some(self.leadership) => {
                     self.handle(Queue::handle_opened);
                     let batch = Mutex::new(Some(Batch::new(session, base.n_pages)));

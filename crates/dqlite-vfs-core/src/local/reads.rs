@@ -3,7 +3,7 @@
 //! | The local node | A read begins with |
 //! |---|---|
 //! | leads, with a lease | a pin |
-//! | is fresh enough for `stale`, and has this process's commits | a pin |
+//! | is fresh enough for `stale`, and has this process's commits and what the connection has seen | a pin |
 //! | otherwise | a request for the leader's position, and a pin of exactly that version |
 //! | cannot supply that | nothing here: the session reads |
 
@@ -32,9 +32,33 @@ pub struct LocalReads {
     begins: u64,
 }
 
+/// What a connection has seen, and so each later read must include.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Floor {
+    #[default]
+    OwnCommits,
+    Version(Version),
+    /// A provisional version: only the leader knows where it stands in the log.
+    Unknown,
+}
+
+impl Floor {
+    fn admits(self, local: &ReplicaVersion) -> bool {
+        match self {
+            Self::OwnCommits => true,
+            Self::Version(seen) => {
+                let entry = if seen.is_committed() { *seen.entries().start() } else { seen.position().0 };
+                local.entries.1 >= entry || seen.has_content_of(&(*local).into()) == Some(true)
+            }
+            Self::Unknown => false,
+        }
+    }
+}
+
 /// What a connection knows of the leader's versions.
 #[derive(Default)]
 struct Freshness {
+    floor: Floor,
     /// When the last position request was sent whose version the node had.
     confirmed: Option<Uptime>,
     /// The log entry up to which the session has shown changes since the last local read.
@@ -88,6 +112,10 @@ impl LocalReads {
         if let Some(version) = version {
             (self.freshness.seen, self.freshness.seen_at) = (version.position().0, Some(Uptime::now()));
         }
+    }
+
+    pub fn set_floor(&mut self, floor: Floor) {
+        self.freshness.floor = floor;
     }
 
     /// The next read is to show whether the node has the leader's history.
@@ -152,17 +180,29 @@ impl Freshness {
         // Later no statement is being repeated, and the node may be cut off.
         let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
         let pinned = node.pin_leased(reader).or_else(|| {
-            if !must_ask && self.allows_age(target, node) && node.has_own_commits(seen) {
-                return reader.pin();
+            if !must_ask
+                && self.allows_age(target, node)
+                && node.has_own_commits(seen)
+                && let Some(pinned) = self.pin_newest(reader)
+            {
+                return Some(pinned);
             }
             self.pin_as_leader(target, node, reader).or_else(|| {
                 reader.release();
                 (target.allows_any_age && !self.has_leader() && node.has_own_commits(0))
-                    .then(|| reader.pin())?
+                    .then(|| self.pin_newest(reader))?
             })
         })?;
         self.seen = 0;
         Some(pinned)
+    }
+
+    fn pin_newest(&self, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
+        let pinned = reader.pin().filter(|pinned| self.floor.admits(pinned));
+        if pinned.is_none() {
+            reader.release();
+        }
+        pinned
     }
 
     fn has_leader(&self) -> bool {

@@ -1,27 +1,70 @@
 //! Cache: pages of one version of a database, up to a limit in bytes; the oldest leave first.
+//!
+//! The images are in the process's [`Pool`], which may drop any but those of page 1 and of the page that was used last.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, OnceLock, Weak};
 
-/// Pages with their images.
+use dqlite_settings::Unit;
+
+use super::pool::{Image, Pool};
+
+/// The default of `DQLITE_CACHE_KIB`, in bytes.
+const CACHE_BYTES: usize = 64 << 20;
+
+#[derive(Debug)]
+struct Entry {
+    number: u64,
+    bytes: usize,
+    image: Weak<Image>,
+}
+
 #[derive(Debug)]
 pub struct Cache {
-    pages: HashMap<u32, (u64, Box<[u8]>)>,
+    pool: Arc<Pool>,
+    pages: HashMap<u32, Entry>,
     /// Pages with the number of their entry, oldest first. One that was replaced since has another number.
     order: VecDeque<(u32, u64)>,
+    /// SQLite reads the header of page 1 before it begins a transaction.
+    first: Option<Arc<Image>>,
+    last_used: Option<Arc<Image>>,
     entries: u64,
     bytes: usize,
     bytes_max: usize,
 }
 
 impl Cache {
+    /// A cache in the pool of the process, with the limits of the environment.
+    pub fn of_process() -> Self {
+        static POOL: OnceLock<Arc<Pool>> = OnceLock::new();
+        let bytes = |name| {
+            let kib = Unit::Kib.parse_within(&std::env::var(name).ok()?, 0..=usize::MAX).ok()?;
+            Some(kib.saturating_mul(1 << 10))
+        };
+        let each = bytes("DQLITE_CACHE_KIB").unwrap_or(CACHE_BYTES);
+        let all = bytes("DQLITE_PROCESS_CACHE_KIB").unwrap_or(each.max(CACHE_BYTES));
+        Self::in_pool(POOL.get_or_init(|| Arc::new(Pool::new(all))), each.min(all))
+    }
+
+    #[cfg(test)]
     pub fn new(bytes_max: usize) -> Self {
-        Self { pages: HashMap::new(), order: VecDeque::new(), entries: 0, bytes: 0, bytes_max }
+        Self::in_pool(&Arc::new(Pool::new(usize::MAX)), bytes_max)
     }
 
-    pub fn get(&self, page: u32) -> Option<&[u8]> {
-        self.pages.get(&page).map(|(_, image)| &**image)
+    fn in_pool(pool: &Arc<Pool>, bytes_max: usize) -> Self {
+        let (pool, pages, order) = (Arc::clone(pool), HashMap::new(), VecDeque::new());
+        Self { pool, pages, order, first: None, last_used: None, entries: 0, bytes: 0, bytes_max }
     }
 
+    pub fn contains(&self, page: u32) -> bool {
+        self.pages.get(&page).is_some_and(|entry| entry.image.strong_count() > 0)
+    }
+
+    pub fn get(&mut self, page: u32) -> Option<&[u8]> {
+        Some(self.last_used.insert(self.pages.get(&page)?.image.upgrade()?).bytes())
+    }
+
+    /// Includes pages that the pool has dropped.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -32,9 +75,11 @@ impl Cache {
 
     pub fn insert(&mut self, page: u32, image: Box<[u8]>) {
         self.remove(page);
+        let (bytes, (kept, image)) = (image.len(), self.pool.add(image));
+        *if page == 1 { &mut self.first } else { &mut self.last_used } = Some(kept);
         self.entries += 1;
-        self.bytes += image.len();
-        self.pages.insert(page, (self.entries, image));
+        self.bytes += bytes;
+        self.pages.insert(page, Entry { number: self.entries, bytes, image });
         self.order.push_back((page, self.entries));
         self.shrink_to(self.bytes_max);
     }
@@ -43,28 +88,31 @@ impl Cache {
     pub fn shrink_to(&mut self, bytes: usize) {
         while self.bytes > bytes
             && self.pages.len() > 1
-            && let Some((page, entry)) = self.order.pop_front()
+            && let Some((page, number)) = self.order.pop_front()
         {
-            if self.pages.get(&page).is_some_and(|(current, _)| *current == entry) {
+            if self.pages.get(&page).is_some_and(|entry| entry.number == number) {
                 self.remove(page);
             }
         }
         if self.order.len() > 2 * self.pages.len() + 64 {
             let pages = &self.pages;
-            self.order.retain(|(page, entry)| pages.get(page).is_some_and(|(current, _)| current == entry));
+            self.order.retain(|(page, number)| pages.get(page).is_some_and(|entry| entry.number == *number));
         }
     }
 
     /// Lets `update` change the image of a page. The page leaves if that returns false.
     pub fn update(&mut self, page: u32, update: impl FnOnce(&mut [u8]) -> bool) {
-        if self.pages.get_mut(&page).is_some_and(|(_, image)| !update(image)) {
-            self.remove(page);
+        match self.get(page).map(Box::<[u8]>::from).and_then(|mut image| update(&mut image).then_some(image))
+        {
+            Some(image) => self.insert(page, image),
+            None => self.remove(page),
         }
     }
 
-    pub fn remove(&mut self, page: u32) {
-        if let Some((_, image)) = self.pages.remove(&page) {
-            self.bytes -= image.len();
+    fn remove(&mut self, page: u32) {
+        if let Some(entry) = self.pages.remove(&page) {
+            self.bytes -= entry.bytes;
+            self.pool.release(entry.image);
         }
     }
 
@@ -75,13 +123,24 @@ impl Cache {
     }
 
     pub fn clear(&mut self) {
-        *self = Self::new(self.bytes_max);
+        *self = Self::in_pool(&self.pool, self.bytes_max);
+    }
+
+    /// Drops the images of all caches of the process.
+    pub fn clear_pool(&self) {
+        self.pool.clear();
+    }
+}
+
+impl Drop for Cache {
+    fn drop(&mut self) {
+        self.pages.drain().for_each(|(_, entry)| self.pool.release(entry.image));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Cache;
+    use super::{Arc, Cache, Pool};
 
     fn image(byte: u8) -> Box<[u8]> {
         vec![byte; 100].into()
@@ -95,15 +154,39 @@ mod tests {
             cache.insert(1, image(2));
         }
         assert_eq!(cache.bytes(), 1000);
-        assert_eq!((cache.get(1), cache.get(2), cache.get(20)), (Some(&*image(2)), None, Some(&*image(1))));
+        assert_eq!(
+            [1, 2, 20].map(|page| cache.get(page).map(Box::from)),
+            [Some(image(2)), None, Some(image(1))]
+        );
         for _ in 0..10_000 {
             cache.insert(1, image(3));
         }
         assert!(cache.order.len() < 100);
         cache.truncate(19);
-        assert_eq!((cache.get(20), cache.bytes()), (None, 900));
+        assert_eq!((cache.contains(20), cache.bytes()), (false, 900));
         let mut tiny = Cache::new(10);
         tiny.insert(1, image(1));
         assert!(tiny.get(1).is_some());
+    }
+
+    #[test]
+    fn caches_share_equal_images_and_one_limit() {
+        let pool = Arc::new(Pool::new(1000));
+        let [mut idle, mut busy] = [(); 2].map(|()| Cache::in_pool(&pool, 1000));
+        for cache in [&mut idle, &mut busy] {
+            (1..=8).for_each(|page| cache.insert(page.into(), image(page)));
+        }
+        assert_eq!(pool.bytes(), 800);
+        busy.update(2, |image| {
+            image.fill(99);
+            true
+        });
+        assert_eq!((idle.get(2), busy.get(2)), (Some(&*image(2)), Some(&*image(99))));
+        (11..=20).for_each(|page| busy.insert(page.into(), image(page)));
+        assert_eq!(pool.bytes(), 1000);
+        assert!((11..=20).all(|page| busy.contains(page)));
+        assert_eq!([1, 2, 3].map(|page| idle.contains(page)), [true, true, false]);
+        drop(busy);
+        assert_eq!(pool.bytes(), 0);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use dqlite_wire::{Access, Error};
 
 use super::connection::Early;
-use super::{Asked, HIDDEN, LeaderSession, Resumed, is_another_leaders};
+use super::{Asked, EXACT, LeaderSession, Resumed, is_another_leaders};
 use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
 use crate::pages::version::Version;
@@ -49,8 +49,8 @@ impl LeaderSession {
         let (base, asked) = (self.current.get(), Asked::now());
         self.access = Access::Read;
         let images = pages.iter().map(|(page, image)| (*page, &**image));
-        let next = self.expects_next().then_some(HIDDEN);
-        let mut is_next_due = false;
+        let next = self.expects_next().then(|| self.write_access());
+        let (mut is_next_due, sent) = (false, Instant::now());
         let keeps_lock = keeps_lock && self.leader.offers_flush;
         let answer = self.connection.ask(|leader| {
             if keeps_lock {
@@ -62,12 +62,12 @@ impl LeaderSession {
             answer
         });
         if is_next_due {
-            self.connection.keep_early(Early::Next);
+            self.connection.keep_early(Early::Next, sent);
         }
         let error = match answer.ok_or_else(|| self.lost())? {
             Ok(set) => {
                 if keeps_lock {
-                    self.access = Access::Write { shows_no_row: false };
+                    (self.access, self.leader.has_granted_early) = (EXACT, false);
                 }
                 self.forecast.handle_commit(Instant::now());
                 self.advance(&set, pages);
@@ -86,8 +86,12 @@ impl LeaderSession {
                 return Ok(());
             }
         } else if is_another_leaders(&error) {
-            // It hands over: nothing of the transaction is in the log.
-            self.drop_connection();
+            // It hands over: nothing of the transaction is in the log. But the next leader lets those go first that ask.
+            if let Err(error) = self.is_committed(id, base)
+                && !self.is_connected()
+            {
+                return Err(error);
+            }
         } else {
             self.current.forget();
             // It may have been refused before it came to the transaction.

@@ -22,8 +22,8 @@ const KEEPALIVE: Duration = Duration::from_millis(250);
 /// How long a write lock that was taken early may be unused: others may wait for it.
 pub const UNUSED_MAX: Duration = Duration::from_millis(20);
 
-/// How long a transaction keeps such a lock while it fetches pages.
-const RESERVATION_MAX: Duration = Duration::from_millis(250);
+/// How old such a lock may get while its transaction fetches pages, or while the response with it is on its way.
+const EARLY_MAX: Duration = Duration::from_millis(250);
 
 /// The purpose of a write lock that was taken before SQLite asked for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,21 @@ pub enum Early {
     /// For the next statement. It was asked for along with a commit.
     Next,
     /// For the open transaction, which is expected to write.
-    Reserved { since: Instant },
+    Reserved,
+}
+
+#[derive(Clone, Copy)]
+struct EarlyLock {
+    purpose: Early,
+    since: Instant,
+    /// When it is given back.
+    until: Instant,
+}
+
+impl EarlyLock {
+    fn new(purpose: Early, since: Instant) -> Self {
+        Self { purpose, since, until: (Instant::now() + UNUSED_MAX).min(since + EARLY_MAX) }
+    }
 }
 
 #[derive(Default)]
@@ -40,8 +54,7 @@ struct State {
     failure: Option<Error>,
     /// The answer to the request for [`Early::Next`] is not read yet.
     is_answer_due: bool,
-    /// With the time at which it is given back.
-    early: Option<(Early, Instant)>,
+    early: Option<EarlyLock>,
     /// While SQLite has the write lock; with the time of the next check.
     probe: Option<(Probe, Instant)>,
     /// With the time at which it wakes.
@@ -121,8 +134,8 @@ impl SharedConnection {
     ) -> Option<Result<T, Error>> {
         let mut state = self.state()?;
         let answer = state.ask(request);
-        if let Some((Early::Reserved { since }, until)) = &mut state.early {
-            *until = (Instant::now() + UNUSED_MAX).min(*since + RESERVATION_MAX);
+        if let Some(lock) = state.early.as_mut().filter(|it| it.purpose == Early::Reserved) {
+            *lock = EarlyLock::new(lock.purpose, lock.since);
         }
         answer
     }
@@ -156,31 +169,30 @@ impl SharedConnection {
     }
 
     /// The write lock was taken early, or for [`Early::Next`] asked for. It is given back unless it is claimed soon.
-    pub fn keep_early(&self, early: Early) {
+    pub fn keep_early(&self, early: Early, since: Instant) {
         let Some(mut state) = self.state() else { return };
-        (state.early, state.is_answer_due) =
-            (Some((early, Instant::now() + UNUSED_MAX)), early == Early::Next);
+        (state.early, state.is_answer_due) = (Some(EarlyLock::new(early, since)), early == Early::Next);
         if !self.set_timer(&mut state) {
             state.give_back();
         }
     }
 
     pub fn awaits_next(&self) -> bool {
-        self.state().is_some_and(|state| matches!(state.early, Some((Early::Next, _))))
+        self.state().is_some_and(|state| state.early.is_some_and(|it| it.purpose == Early::Next))
     }
 
     /// Takes over the lock for the next statement, and returns its version. Else the caller's next transaction ends it.
     pub fn claim_next(&self) -> Option<(u64, u64)> {
         let mut state = self.state()?;
-        let (early, until) = state.early.take()?;
+        let EarlyLock { purpose, until, .. } = state.early.take()?;
         // A process that was suspended may have lost it long ago.
-        let is_fresh = early == Early::Next && Instant::now() < until;
+        let is_fresh = purpose == Early::Next && Instant::now() < until;
         state.read_due_answer().filter(|_| is_fresh)
     }
 
     /// Takes over the lock that is reserved for the open transaction. False if there is none any more.
     pub fn claim_reserved(&self) -> bool {
-        let is_reserved = |(early, _): &mut (Early, Instant)| *early != Early::Next;
+        let is_reserved = |lock: &mut EarlyLock| lock.purpose == Early::Reserved;
         self.state().is_some_and(|mut state| state.early.take_if(is_reserved).is_some())
     }
 
@@ -251,13 +263,13 @@ impl State {
     }
 
     fn due(&self) -> Option<Instant> {
-        self.early.map(|(_, until)| until).into_iter().chain(self.probe.as_ref().map(|(_, at)| *at)).min()
+        self.early.map(|it| it.until).into_iter().chain(self.probe.as_ref().map(|(_, at)| *at)).min()
     }
 
     /// Does what is due, and returns when to come back.
     fn handle_timeout(&mut self, was_used: &AtomicBool) -> Option<Instant> {
         let now = Instant::now();
-        if self.early.is_some_and(|(_, until)| until <= now) {
+        if self.early.is_some_and(|it| it.until <= now) {
             self.give_back();
         }
         if let Some((probe, at)) = self.probe.as_mut().filter(|(_, at)| *at <= now) {
@@ -272,10 +284,10 @@ impl State {
 
     /// Gives back a lock that was taken early.
     fn give_back(&mut self) {
-        let Some((early, _)) = self.early.take() else { return };
+        let Some(EarlyLock { purpose, .. }) = self.early.take() else { return };
         let ended = self.ask(|connection| {
             connection.end_pages()?;
-            if early == Early::Next { connection.release_pages() } else { Ok(()) }
+            if purpose == Early::Next { connection.release_pages() } else { Ok(()) }
         });
         if let (Some(Err(error)), Some(connection)) = (ended, &self.connection) {
             // As after a broken connection, the session makes a new one, and the leader ends what the old one had.

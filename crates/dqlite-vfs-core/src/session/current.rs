@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use dqlite_wire::PageSet;
 
+use crate::base::error::VfsError;
+use crate::base::memory;
 use crate::base::platform::Uptime;
 use crate::local::pages::LocalPages;
 use crate::pages::Pages;
@@ -64,6 +66,19 @@ impl CurrentVersion {
 
     pub fn cache(&self) -> &Cache {
         &self.cache
+    }
+
+    pub fn page(&mut self, page: u32) -> Option<&[u8]> {
+        self.cache.get(page)
+    }
+
+    /// Fails unless there is memory to receive and to cache so many pages, if need be in place of all cached ones.
+    pub fn check_memory(&self, pages: usize) -> Result<(), VfsError> {
+        let bytes = 2 * pages * self.version.map_or(0, |version| version.page_size as usize);
+        memory::check(bytes).or_else(|_| {
+            self.cache.clear_pool();
+            memory::check(bytes)
+        })
     }
 
     pub fn set_validated(&mut self, asked: Option<Asked>) {
@@ -131,7 +146,7 @@ impl CurrentVersion {
         let room = capacity.saturating_sub(self.cache.bytes() / page_size);
         let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
         let is_wanted =
-            |other: &u32| *other != page && *other <= version.n_pages && self.cache.get(*other).is_none();
+            |other: &u32| *other != page && *other <= version.n_pages && !self.cache.contains(*other);
         Some(std::iter::once(page).chain(ahead.filter(is_wanted)).collect())
     }
 

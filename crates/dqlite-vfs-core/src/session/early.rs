@@ -2,7 +2,7 @@
 //!
 //! | After | The lock is taken | So that |
 //! |---|---|---|
-//! | autocommit writes in close succession, and none of others | along with the commit | the next one takes one round trip |
+//! | single or provisional writes in close succession, and none of others | along with the commit | the next one takes one round trip |
 //! | a transaction that read, and then could not write | when later ones begin, as long as most of them write | they are not refused |
 //!
 //! No statement runs twice, and none runs on a guess: a lock that is not used soon is given back, and a transaction
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use dqlite_wire::Access;
 
 use super::connection::Early;
-use super::{Forecast, HIDDEN, LeaderSession};
+use super::{EXACT, Forecast, LeaderSession};
 use crate::base::error::{VfsError, code};
 
 /// How long a transaction that reads first waits for the lock. Then it reads without.
@@ -40,7 +40,7 @@ impl LeaderSession {
                 Ok(()) => {
                     self.access = Access::Read;
                     self.forecast.handle_reserved();
-                    self.connection.keep_early(Early::Reserved { since: Instant::now() });
+                    self.connection.keep_early(Early::Reserved, Instant::now());
                     return Ok(());
                 }
                 // There is no leader.
@@ -56,7 +56,7 @@ impl LeaderSession {
     /// Takes the write lock for a transaction that may only read. The leader rolls an idle holder back for those in its
     /// queue, so this queues only where the lock is known to change hands.
     fn reserve(&mut self) -> Result<(), VfsError> {
-        let (access, since) = (Access::Write { shows_no_row: false }, Instant::now());
+        let (access, since) = (EXACT, Instant::now());
         if self.forecast.has_recent_conflict(since) {
             return self.begin(access, RESERVATION_WAIT);
         }
@@ -78,19 +78,19 @@ impl LeaderSession {
     }
 
     /// Begins with a lock that was taken early, if there is one for this access.
-    pub(super) fn begin_early(&mut self, access: Access) -> bool {
+    pub(super) fn begin_early(&mut self, access: Access, may_follow: bool) -> bool {
         let is_claimed = if access == Access::Upgrade {
             self.connection.claim_reserved() && self.current.get().is_some()
         } else {
             let granted = self.connection.claim_next();
-            access == HIDDEN && granted.is_some() && granted == self.current.id()
+            may_follow && granted.is_some() && granted == self.current.id()
         };
         if !is_claimed {
             return false;
         }
-        if access == HIDDEN {
-            self.forecast.handle_begin(access, Instant::now(), true);
-            self.leader.is_pinned = true;
+        if may_follow {
+            self.forecast.handle_begin(true, Instant::now(), true);
+            (self.leader.is_pinned, self.leader.has_granted_early) = (true, true);
             self.expire();
             self.counts.begins += 1;
         } else {

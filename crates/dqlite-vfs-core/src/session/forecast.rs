@@ -2,12 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_wire::Access;
-
-use super::HIDDEN;
 use super::connection::UNUSED_MAX;
 
-/// Autocommit writes that have followed another closely before one more is expected.
+/// Writes that have followed another closely before one more is expected.
 const STREAK_MIN: u32 = 2;
 
 /// How long after a conflict transactions are expected to write.
@@ -33,10 +30,9 @@ pub struct Forecast {
 
 impl Forecast {
     /// A transaction was asked for at `asked`. `is_unchanged`: nobody else has written since the last one.
-    pub fn handle_begin(&mut self, access: Access, asked: Instant, is_unchanged: bool) {
+    pub fn handle_begin(&mut self, may_follow: bool, asked: Instant, is_unchanged: bool) {
         let follows = self.committed.take().is_some_and(|at| asked.duration_since(at) < UNUSED_MAX);
-        self.streak =
-            if access == HIDDEN && follows && is_unchanged { self.streak.saturating_add(1) } else { 0 };
+        self.streak = if may_follow && follows && is_unchanged { self.streak.saturating_add(1) } else { 0 };
         self.is_contended = !is_unchanged;
     }
 
@@ -86,7 +82,7 @@ impl Forecast {
 mod tests {
     use std::time::Instant;
 
-    use super::{Access, CONFLICT_MEMORY, CREDIT_MAX, Forecast, HIDDEN, UNUSED_MAX};
+    use super::{CONFLICT_MEMORY, CREDIT_MAX, Forecast, UNUSED_MAX};
 
     /// Runs transactions that write or not, each after a long pause. Returns which ones began with the lock.
     fn after_pauses(forecast: &mut Forecast, now: &mut Instant, writes: &[bool]) -> Vec<bool> {
@@ -120,20 +116,19 @@ mod tests {
     }
 
     #[test]
-    fn only_autocommit_writes_that_follow_closely_and_alone_make_a_streak() {
+    fn only_writes_that_follow_closely_and_alone_make_a_streak() {
         let now = Instant::now();
-        for (access, asked, is_unchanged, streak) in [
-            (HIDDEN, now, true, 3),
-            (HIDDEN, now + UNUSED_MAX, true, 0),
-            (HIDDEN, now, false, 0),
-            (Access::Read, now, true, 0),
-            (Access::Write { shows_no_row: false }, now, true, 0),
+        for (may_follow, asked, is_unchanged, streak) in [
+            (true, now, true, 3),
+            (true, now + UNUSED_MAX, true, 0),
+            (true, now, false, 0),
+            (false, now, true, 0),
         ] {
             let mut forecast = Forecast { streak: 2, ..Forecast::default() };
             forecast.handle_commit(now);
-            forecast.handle_begin(access, asked, is_unchanged);
+            forecast.handle_begin(may_follow, asked, is_unchanged);
             assert_eq!(forecast.streak, streak);
-            forecast.handle_begin(HIDDEN, now, true);
+            forecast.handle_begin(true, now, true);
             assert_eq!(forecast.streak, 0, "the last one did not commit");
         }
     }

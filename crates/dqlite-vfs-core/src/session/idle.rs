@@ -29,7 +29,7 @@ impl LeaderSession {
     /// before it begins a transaction.
     pub fn open(target: &Target) -> Result<Self, VfsError> {
         let mut session = Self::open_unconnected(target)?;
-        if session.current.cache().get(1).is_none() {
+        if !session.current.cache().contains(1) {
             session.current.forget();
             session.begin(Access::Read, Duration::ZERO)?;
             session.release();

@@ -52,7 +52,7 @@ fn databases_that_were_closed_keep_no_more_pages_than_one_that_is_open() {
 }
 
 /// Operations of requests for pages.
-const BEGIN: u8 = 0;
+pub const BEGIN: u8 = 0;
 const READ: u8 = 1;
 pub const COMMIT: u8 = 2;
 pub const END: u8 = 3;

@@ -1,7 +1,7 @@
 //! Targets: which database of which cluster a file stands for.
 //!
 //! `dqlite://SERVER[,SERVER...]/DATABASE`, as the name of a file or as its content. Options may follow, as in a query:
-//! `?stale=MS&wait=MS&connect=MS&mode=ro&cert=FILE&key=FILE&ca=FILE`.
+//! `?stale=MS&wait=MS&connect=MS&mode=ro&provisional&cert=FILE&key=FILE&ca=FILE`.
 //!
 //! The server `@..` is the embedded node whose data directory contains the stub's folder.
 
@@ -41,6 +41,8 @@ pub struct Target {
     /// How long to look for a leader.
     pub connect: Duration,
     pub is_read_only: bool,
+    /// Write transactions may build on commits that are still being replicated.
+    pub is_provisional: bool,
     pub certificate: Certificate,
 }
 
@@ -75,6 +77,7 @@ impl Target {
             wait: Duration::from_secs(10),
             connect: CONNECT,
             is_read_only: false,
+            is_provisional: false,
             certificate: Certificate::default(),
         };
         for option in options.split('&').map(str::trim).filter(|option| !option.is_empty()) {
@@ -109,13 +112,17 @@ impl Target {
             }
             ("mode", "ro" | "rw") => self.is_read_only = value == "ro",
             ("mode", _) => return Err(expected("'ro' or 'rw'")),
+            ("provisional", "1" | "true" | "on" | "yes") => self.is_provisional = true,
+            ("provisional", "") if option == name => self.is_provisional = true,
+            ("provisional", "0" | "false" | "off" | "no") => self.is_provisional = false,
+            ("provisional", _) => return Err(expected("'true' or 'false'")),
             ("cert", _) => self.certificate.cert = file(folder, value),
             ("key", _) => self.certificate.key = file(folder, value),
             ("ca", _) => self.certificate.ca = file(folder, value),
             _ => {
                 let option = option.escape_debug();
                 return Err(format!(
-                    "stale, wait, connect, mode, cert, key or ca expected, found '{option}'"
+                    "provisional, stale, wait, connect, mode, cert, key or ca expected, found '{option}'"
                 ));
             }
         }
@@ -131,7 +138,8 @@ pub fn check_embedded_stub(text: &str) -> Result<bool, String> {
     let target = Target::parse(text, Path::new("data/stubs"))?;
     if target.certificate != Certificate::default() {
         return Err(
-            "stale, wait, connect or mode expected: cert, key and ca are options of the node".to_owned()
+            "provisional, stale, wait, connect or mode expected: cert, key and ca are options of the node"
+                .to_owned(),
         );
     }
     Ok(target.allows_any_age)
@@ -239,12 +247,20 @@ mod tests {
                 "connect: milliseconds, a duration such as 5s, or 'forever' expected",
             ),
             ("dqlite://a:1/app?mode=r", "mode: 'ro' or 'rw' expected"),
-            ("dqlite://a:1/app?old=1", "stale, wait, connect, mode, cert, key or ca expected"),
+            ("dqlite://a:1/app?old=1", "provisional, stale, wait, connect, mode, cert, key or ca expected"),
             ("http://a", "something else"),
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(missing), "{error}");
         }
+    }
+
+    #[test]
+    fn provisional_is_a_choice() {
+        let chosen = |options| parse(&format!("dqlite://a:1/app?{options}")).ok().map(|it| it.is_provisional);
+        assert_eq!(["provisional", "provisional=true&wait=1", "provisional=1"].map(chosen), [Some(true); 3]);
+        assert_eq!(["", "provisional=false"].map(chosen), [Some(false); 2]);
+        assert_eq!(["provisional=", "provisional=maybe"].map(chosen), [None; 2]);
     }
 
     #[test]

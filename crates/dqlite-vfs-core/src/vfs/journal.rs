@@ -1,5 +1,7 @@
 //! Journal: what SQLite needs to roll back a transaction of its own, in memory. The cluster needs none.
 
+use crate::base::memory;
+
 /// A file in memory.
 #[derive(Debug, Default)]
 pub struct Journal(Vec<u8>);
@@ -23,7 +25,7 @@ impl Journal {
             return false;
         };
         if end > self.0.len() {
-            if self.0.try_reserve(end - self.0.len()).is_err() {
+            if self.0.try_reserve(end - self.0.len()).is_err() || memory::check(bytes.len()).is_err() {
                 return false;
             }
             self.0.resize(end, 0);

@@ -147,6 +147,23 @@ fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), VfsE
     run(file, |file| body(file).map(|()| ffi::SQLITE_OK))
 }
 
+/// SQLite has opened the journal of this file, which may belong to a VFS on top of this one.
+///
+/// # Safety
+/// `file` is null or open, and not borrowed.
+pub unsafe fn note_journal(file: *mut ffi::sqlite3_file) {
+    let body = |file: &mut File| {
+        file.main().into_iter().for_each(|(file, _)| file.note_journal());
+        ffi::SQLITE_OK
+    };
+    // SAFETY: by the contract above; a file with these methods is one of ours.
+    unsafe {
+        if file.as_ref().is_some_and(|file| ptr::eq(file.pMethods, &METHODS)) {
+            with_file(file, ffi::SQLITE_OK, body);
+        }
+    }
+}
+
 fn complete(complete: bool) -> c_int {
     if complete { ffi::SQLITE_OK } else { ffi::SQLITE_IOERR_SHORT_READ }
 }
@@ -262,12 +279,13 @@ unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, out: *mut i64) -> c
     unsafe { with_file(file, ffi::SQLITE_IOERR_FSTAT, body) }
 }
 
-/// The level with SQLite's number; what is above RESERVED needs nothing more here.
+/// The level with SQLite's number.
 fn level(number: c_int) -> Lock {
     match number {
         ffi::SQLITE_LOCK_NONE => Lock::None,
         ffi::SQLITE_LOCK_SHARED => Lock::Shared,
-        _ => Lock::Reserved,
+        ffi::SQLITE_LOCK_RESERVED => Lock::Reserved,
+        _ => Lock::Exclusive,
     }
 }
 
@@ -333,6 +351,11 @@ unsafe extern "C" fn file_control(
                     let function = pair.cast::<Option<unsafe extern "C" fn(*mut c_void) -> c_int>>().read();
                     Busy { function, argument: pair.add(1).read() }
                 };
+                ffi::SQLITE_OK
+            }
+            ffi::SQLITE_FCNTL_MMAP_SIZE => {
+                // SAFETY: a place for the limit. Nothing is mapped.
+                unsafe { argument.cast::<i64>().write(0) };
                 ffi::SQLITE_OK
             }
             ffi::SQLITE_FCNTL_VFSNAME => {

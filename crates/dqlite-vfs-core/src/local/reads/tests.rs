@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Freshness, LocalNode, ReplicaReader, ReplicaVersion, Target};
+use super::{Floor, Freshness, LocalNode, ReplicaReader, ReplicaVersion, Target};
 use crate::local::attached_commits;
 use crate::local::replica::Replica;
 
@@ -95,5 +95,22 @@ fn after_a_takeover_a_read_needs_the_commits_made_while_attached() {
         attached_commits::note(directory, index);
         attached_commits::hand_over(directory, |index| node.note_commit(index));
         assert_eq!(begins(&mut Freshness::default(), &node, false), is_local, "{index:?}");
+    }
+}
+
+#[test]
+fn a_read_never_goes_back_behind_what_the_connection_has_seen() {
+    let seen = |entries, digest| {
+        Floor::Version(ReplicaVersion { entries, digest, ..Reader::default().pin().unwrap() }.into())
+    };
+    for (floor, is_local) in [
+        (seen((APPLIED + 1, APPLIED + 1), 3), false),
+        (seen((0, APPLIED + 1), 3), false),
+        (seen((APPLIED - 1, APPLIED + 5), 3), true),
+        (seen((APPLIED + 1, APPLIED + 1), 2), true),
+        (Floor::Unknown, false),
+    ] {
+        let mut freshness = Freshness { floor, ..Freshness::default() };
+        assert_eq!(begins(&mut freshness, &LocalNode::new(CutOff).unwrap(), false), is_local, "{floor:?}");
     }
 }

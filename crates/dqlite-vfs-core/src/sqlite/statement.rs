@@ -1,0 +1,90 @@
+//! Whether a statement that SQLite calls a write will ask for the write lock of a database that it opens. A wrong answer
+//! costs a wait or a round trip, and changes no result.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use dqlite_wire::sql_tokens::{Token, Tokens};
+
+use crate::base::program::{Intent, StatementKey};
+
+/// How many tokens are examined: a statement may have megabytes of values.
+const TOKENS_MAX: usize = 512;
+
+pub fn begins_transaction(text: &[u8]) -> bool {
+    Tokens::new(text).accept(&["BEGIN"])
+}
+
+/// `None` if it writes only the temporary database.
+pub fn intent(text: &[u8], is_autocommit: bool) -> Option<Intent> {
+    let mut tokens = Tokens::new(text);
+    let first = tokens.next().unwrap_or(Token::Symbol(b';'));
+    if first.is(&["CREATE"]) && tokens.accept(&["TEMP", "TEMPORARY"]) {
+        return None;
+    }
+    // That of a DELETE names its target.
+    tokens.accept(&["FROM"]);
+    let has = |words| tokens.clone().take(TOKENS_MAX).any(|token| token.is(words));
+    let changes_rows = first.is(&["INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"]);
+    Some(if first.is(&["VACUUM"]) && has(&["INTO"]) {
+        Intent::Read
+    } else if !is_autocommit || first.is(&["BEGIN"]) {
+        // Had it begun as a read, a later write of the transaction could be refused.
+        Intent::Write { is_single: false }
+    } else if first.is(&["PRAGMA"]) || has(&["SELECT", "FROM", "EXISTS"]) {
+        Intent::MayWrite(StatementKey { hash: hash_head(text), writes_again: changes_rows })
+    } else {
+        Intent::Write { is_single: true }
+    })
+}
+
+/// Hashes the words up to the statement's target.
+fn hash_head(text: &[u8]) -> u64 {
+    let ends = |token: &Token<'_>| token.is(&["SET", "VALUES", "SELECT", "WHERE"]);
+    let mut hasher = DefaultHasher::new();
+    for token in Tokens::new(text).take(TOKENS_MAX).take_while(|token| !ends(token)) {
+        if let Token::Word(word) = token {
+            hasher.write(word);
+        }
+    }
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Intent, begins_transaction, intent};
+
+    fn alone(text: &str) -> Option<Intent> {
+        intent(text.as_bytes(), true)
+    }
+
+    #[test]
+    fn only_statements_that_can_read_without_writing_are_uncertain() {
+        for text in [
+            "/* BEGIN */ insert into t(begin_date) values('select')",
+            "DELETE FROM t",
+            "CREATE TABLE temp(a)",
+            "",
+        ] {
+            assert_eq!(alone(text), Some(Intent::Write { is_single: true }), "{text}");
+            assert!(!begins_transaction(text.as_bytes()));
+        }
+        for text in [
+            "DROP TABLE IF EXISTS t",
+            "UPDATE a SET b = c FROM d",
+            "PRAGMA wal_checkpoint",
+            "CREATE TABLE a AS SELECT 1",
+        ] {
+            assert!(matches!(alone(text), Some(Intent::MayWrite(_))), "{text}");
+            assert_eq!(intent(text.as_bytes(), false), Some(Intent::Write { is_single: false }));
+        }
+        assert_eq!(alone("-- note\n begin immediate"), Some(Intent::Write { is_single: false }));
+        assert_eq!(alone("create\n temporary view x AS SELECT 1"), None);
+        assert_eq!(intent(b"VACUUM main INTO ?", false), Some(Intent::Read));
+    }
+
+    #[test]
+    fn a_key_depends_on_the_target_and_not_on_values() {
+        assert_eq!(alone("INSERT INTO a SELECT 'x'"), alone("INSERT INTO a SELECT 'y'"));
+        assert_ne!(alone("INSERT INTO a SELECT 'x'"), alone("INSERT INTO report.a SELECT 'x'"));
+    }
+}
