@@ -13,5 +13,9 @@ better.connect("app", { readonly: true }) satisfies Database.Database;
 // @ts-expect-error A connection of the other binding.
 better.connect("app") satisfies DatabaseSync;
 
+better.connect("app", { provisional: true });
+// @ts-expect-error A choice is a boolean.
+better.database("app", { provisional: "yes" });
+
 // @ts-expect-error Milliseconds are a number.
 await start("data", { timeout: "1m" });

@@ -36,8 +36,8 @@ class Node {
    * @param {string} name
    * @param {api.DatabaseOptions} [options]
    */
-  connect(name, { stale, mode, wait, connect, ...options } = {}) {
-    const path = this.database(name, { stale, mode, wait, connect });
+  connect(name, { provisional, stale, mode, wait, connect, ...options } = {}) {
+    const path = this.database(name, { provisional, stale, mode, wait, connect });
     // The default busy handler of better-sqlite3 would take precedence over `wait`.
     return /** @type {InstanceType<B>} */ (new this.#Sqlite(path, wait === undefined ? options : { timeout: 0, ...options }));
   }
@@ -46,8 +46,14 @@ class Node {
    * @param {string} name
    * @param {api.DatabaseOptions} [options]
    */
-  database(name, { stale, mode, wait, connect } = {}) {
-    const options = { mode, stale: duration("stale", stale), wait: duration("wait", wait), connect: duration("connect", connect) };
+  database(name, { provisional, stale, mode, wait, connect } = {}) {
+    const options = {
+      mode,
+      stale: duration("stale", stale),
+      wait: duration("wait", wait),
+      connect: duration("connect", connect),
+      provisional: provisional || undefined,
+    };
     checkString("name", name);
     return this.#library.call("database", this.#handle, name, JSON.stringify(options));
   }

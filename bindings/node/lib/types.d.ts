@@ -38,6 +38,11 @@ export interface StartOptions<B extends Binding = typeof DatabaseSync> extends W
 
 /** A duration is a number of milliseconds, or a text such as "5s". */
 export interface DatabaseOptions {
+  /**
+   * Write transactions build on commits that are still being replicated. That is faster with many writers, but only a
+   * successful commit is certain: an error, or a read before a rollback, may rest on a lost commit.
+   */
+  provisional?: boolean;
   /** How old a read may be, or `Infinity`. By default, reads see the latest commit. */
   stale?: number | string;
   /** With "ro", the connection cannot write. */

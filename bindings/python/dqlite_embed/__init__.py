@@ -81,14 +81,26 @@ class Node:
         self._number: int = call_interruptibly("start", os.fsencode(directory), json.dumps(options, default=_encode))
         _running.add(self._number)
 
-    def database(self, name: str, *, stale: _Duration = None, mode: _Mode = None, wait: _Duration = None, connect: _Duration = None) -> str:
+    def database(
+        self,
+        name: str,
+        *,
+        provisional: bool = False,
+        stale: _Duration = None,
+        mode: _Mode = None,
+        wait: _Duration = None,
+        connect: _Duration = None,
+    ) -> str:
         """The path under which `sqlite3` opens a database of the cluster. A copy of that file is not a backup.
+
+        With `provisional`, write transactions build on commits that are still being replicated. That is faster with many
+        writers, but only a successful commit is certain: an error, or a read before a rollback, may rest on a lost commit.
 
         Reads may return data that is `stale` old. `mode="ro"` refuses writes. `wait` limits the wait for the write lock
         on a connection with `timeout=0`, and `connect` the search for a leader. A duration is a number of seconds, a
         `timedelta`, or a text such as "500ms". `stale` and `connect` may be "forever".
         """
-        given = {"stale": stale, "mode": mode, "wait": wait, "connect": connect}
+        given = {"stale": stale, "mode": mode, "wait": wait, "connect": connect, "provisional": provisional or None}
         options = {key: "forever" if value == math.inf else value for key, value in given.items()}
         return os.fsdecode(call("database", self._number, name, json.dumps(options, default=_encode)))
 
@@ -96,6 +108,7 @@ class Node:
         self,
         name: str,
         *arguments: Any,
+        provisional: bool = False,
         stale: _Duration = None,
         mode: _Mode = None,
         wait: _Duration = None,
@@ -106,7 +119,8 @@ class Node:
         if wait is not None and not arguments:
             # The default busy handler would take precedence.
             keywords.setdefault("timeout", 0)
-        return sqlite3.connect(self.database(name, stale=stale, mode=mode, wait=wait, connect=connect), *arguments, **keywords)
+        path = self.database(name, provisional=provisional, stale=stale, mode=mode, wait=wait, connect=connect)
+        return sqlite3.connect(path, *arguments, **keywords)
 
     def databases(self) -> list[str]:
         """The names of the cluster's databases, sorted. A database exists from its first write."""
