@@ -215,6 +215,7 @@ const NOT_IN_TRANSCRIPTS: &[Failure] = &[
     failure::TOO_BIG,
     failure::NO_MEMORY,
     failure::STALLED,
+    failure::STOPPING,
 ];
 
 #[test]

@@ -110,7 +110,11 @@ fn replay(release: &str) {
         if back.is_none() {
             let (mut stream, _) = listener.accept().unwrap();
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-            assert_eq!(read(&mut stream, opening.len(), what), opening, "{release}");
+            // Our CONNECT has two more words, with the ID that `hello` has given.
+            let receiver = format!("to node {}", u64::from_le_bytes(hello[16..24].try_into().unwrap()));
+            let mut ours = [&opening[..], format!("{receiver:\0<16}").as_bytes()].concat();
+            ours[8] += 2;
+            assert_eq!(read(&mut stream, ours.len(), what), ours, "{release}");
             back = Some(stream);
             expected = &expected[opening.len()..];
         }
