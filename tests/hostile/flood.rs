@@ -1,19 +1,14 @@
 //! Many connections, and silent connections.
 
-use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
 use dqlite::codec::client::Request;
+use rustix::net::{AddressFamily, SocketType, socket};
 
 use crate::support::client::{Answer, Client};
 use crate::support::node::TestNode;
-use crate::{Alone, await_that, descriptors, set_descriptors, while_others_are_served};
-
-/// Opens all descriptors that the process may still have.
-fn take_descriptors() -> Vec<File> {
-    std::iter::from_fn(|| File::open("/dev/null").ok()).collect()
-}
+use crate::{Alone, await_that, set_descriptors, while_others_are_served};
 
 #[test]
 fn connections_that_say_nothing_are_in_nobodys_way() {
@@ -63,26 +58,18 @@ fn a_client_is_accepted_once_there_are_descriptors_again() {
     let node = TestNode::start();
     let mut first = Client::connect(node.address()).unwrap();
     first.leader().ok();
-    // More than the node's threads close in the meantime: some must be left to release.
-    set_descriptors(descriptors() as u64 + 16);
-    let mut taken = take_descriptors();
-    // One for the client, and none for the node.
-    let mut late = loop {
-        drop(taken.pop().unwrap());
-        if let Ok(client) = Client::connect(node.address()) {
-            break client;
-        }
-    };
+    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+    // Not even a descriptor that the node closes is available again.
+    set_descriptors(0);
+    let mut late = Client::connect_socket(socket, node.address()).unwrap();
     late.request(&Request::Leader).unwrap();
     late.set_patience(Duration::from_millis(100)).unwrap();
     assert_eq!(late.answer().unwrap_err().kind(), ErrorKind::WouldBlock, "accepted without a descriptor");
     first.leader().ok();
     // No new client arrives that would wake the node.
-    assert!(!taken.is_empty(), "nothing to give back");
-    drop(taken);
+    set_descriptors(u64::MAX);
     late.set_patience(crate::support::client::TIMEOUT).unwrap();
     late.answer().unwrap().ok();
-    set_descriptors(u64::MAX);
     first.leader().ok();
     alone.assert_no_panic();
 }

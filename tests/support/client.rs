@@ -138,6 +138,18 @@ impl Client {
             stream.set_nodelay(true)?;
             Stream::Tcp(stream)
         };
+        Self::on(stream)
+    }
+
+    /// Connects a TCP socket that exists already, and sends the protocol word.
+    pub fn connect_socket(socket: std::os::fd::OwnedFd, address: &str) -> io::Result<Self> {
+        rustix::net::connect(&socket, &address.parse::<std::net::SocketAddr>().map_err(io::Error::other)?)?;
+        let mut client = Self::on(Stream::Tcp(socket.into()))?;
+        client.send(&PROTOCOL_VERSION.to_le_bytes())?;
+        Ok(client)
+    }
+
+    fn on(stream: Stream) -> io::Result<Self> {
         let client = Self { stream, frames: FrameReader::new(u64::MAX), context: Context::default() };
         client.set_patience(TIMEOUT)?;
         Ok(client)
