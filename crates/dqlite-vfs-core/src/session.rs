@@ -356,8 +356,8 @@ impl LeaderSession {
 
     /// Asks for a page, and for those that are likely to be read next.
     fn ask_for(&mut self, page: u32) -> Result<(), VfsError> {
-        let Some(pages) = self.current.pages_to_fetch(page) else { return Err(self.lost()) };
-        self.current.check_memory(pages.len())?;
+        let Some(mut pages) = self.current.pages_to_fetch(page) else { return Err(self.lost()) };
+        self.current.fit_to_memory(&mut pages)?;
         self.counts.reads += 1;
         self.leader.is_pinned = true;
         let answer = self.connection.ask(|leader| leader.read_pages(&pages));

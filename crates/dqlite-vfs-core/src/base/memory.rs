@@ -17,6 +17,11 @@ pub fn check(bytes: usize) -> Result<(), VfsError> {
     if UNCHECKED.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes) < STEP_BYTES {
         return Ok(());
     }
+    check_now(bytes)
+}
+
+/// As [`check`], however little was taken since the last time.
+pub fn check_now(bytes: usize) -> Result<(), VfsError> {
     // After a failure small requests pass again: the program is freeing memory.
     UNCHECKED.store(0, Ordering::Relaxed);
     let mut probe = Vec::<u8>::new();

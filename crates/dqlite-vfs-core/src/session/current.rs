@@ -72,12 +72,14 @@ impl CurrentVersion {
         self.cache.get(page)
     }
 
-    /// Fails unless there is memory to receive and to cache so many pages, if need be in place of all cached ones.
-    pub fn check_memory(&self, pages: usize) -> Result<(), VfsError> {
-        let bytes = 2 * pages * self.version.map_or(0, |version| version.page_size as usize);
-        memory::check(bytes).or_else(|_| {
+    /// Fails unless there is memory to receive and to cache these pages, or else the first one in place of all cached ones.
+    pub fn fit_to_memory(&mut self, pages: &mut Vec<u32>) -> Result<(), VfsError> {
+        let bytes_each = 2 * self.version.map_or(0, |version| version.page_size as usize);
+        memory::check(pages.len() * bytes_each).or_else(|_| {
             self.cache.clear_pool();
-            memory::check(bytes)
+            self.read_ahead = ReadAhead::default();
+            pages.truncate(1);
+            memory::check_now(bytes_each)
         })
     }
 

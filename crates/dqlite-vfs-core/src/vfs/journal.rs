@@ -25,7 +25,11 @@ impl Journal {
             return false;
         };
         if end > self.0.len() {
-            if self.0.try_reserve(end - self.0.len()).is_err() || memory::check(bytes.len()).is_err() {
+            // The capacity doubles, so one step can take all that was left.
+            let doubled = if end > self.0.capacity() { self.0.capacity() } else { 0 };
+            if memory::check(doubled + bytes.len()).is_err()
+                || self.0.try_reserve(end - self.0.len()).is_err()
+            {
                 return false;
             }
             self.0.resize(end, 0);
