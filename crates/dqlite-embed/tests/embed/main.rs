@@ -11,4 +11,5 @@ mod reads;
 #[rustfmt::skip]
 #[allow(dead_code, clippy::all, reason = "a released program, which is only compiled")]
 mod release_6;
+mod shared_commits;
 mod support;
