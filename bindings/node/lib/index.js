@@ -3,8 +3,8 @@
 /** @import * as api from "./types" */
 
 const { isMainThread } = require("node:worker_threads");
+const { correctBinding } = require("./corrections");
 const { DqliteError, Library } = require("./library");
-const { reportFailedCommits } = require("./returning");
 
 /**
  * @template {api.Binding} B
@@ -105,7 +105,7 @@ const start = async (directory, { sqlite, signal, timeout, ...options } = {}) =>
   const Sqlite = /** @type {NonNullable<typeof sqlite>} */ (sqlite ?? builtInBinding());
   const json = JSON.stringify({ ...options, timeout: seconds("timeout", timeout) });
   const library = new Library(Sqlite);
-  reportFailedCommits(Sqlite);
+  correctBinding(Sqlite);
   const handle = await library.callAsync("start", [directory, json], signal);
   // A worker that is terminated runs no more JavaScript.
   if (!isMainThread) library.call("detach_with_thread", handle);

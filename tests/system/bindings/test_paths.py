@@ -25,6 +25,19 @@ def test_the_file_name_decides_which_database_a_path_opens(python, dist):
     assert "a copy of the stub" in python(program, free_address(), free_address(), dist / "libdqlitevfs.so").stderr
 
 
+def test_provisional_is_an_option_of_a_path(python):
+    python("""
+        node = Node("data")
+        exact, provisional = node.database("app"), node.database("app", provisional=True)
+        assert node.database("app", provisional=False) == exact != provisional
+        db = node.connect("app", provisional=True)
+        assert os.path.samefile(db.execute("PRAGMA database_list").fetchone()[2], provisional)
+        db.execute("CREATE TABLE t AS SELECT 7")
+        assert run(exact, "SELECT * FROM t") == [7]
+        assert failure(lambda: node.database("app", provisional="maybe")).kind == "invalid-option"
+    """)
+
+
 def test_health_names_a_local_database_with_the_command_that_loads_it(python):
     python("""
         os.makedirs("my data/dqlite-embed")

@@ -54,6 +54,12 @@ test("connect passes options to the binding and to the node", async () => {
   assert.deepEqual(values(reader), [1]);
   assert.throws(() => reader.exec("DELETE FROM t"), /readonly/);
   assert.equal(new Set([undefined, 500, Infinity].map((stale) => node.database("app", { stale }))).size, 3);
+  assert.equal(node.database("app", { provisional: false }), node.database("app"));
+  const provisional = node.connect("app", { provisional: true });
+  assert.match(provisional.prepare("PRAGMA database_list").get().file, /provisional/);
+  provisional.exec("INSERT INTO t VALUES(2)");
+  assert.deepEqual(values(node.connect("app")), [1, 2]);
+  assert.throws(() => node.database("app", { provisional: "maybe" }), { kind: "invalid-option" });
   assert.throws(() => node.connect(), { kind: "misuse", message: /^name: / });
   assert.throws(() => node.connect("app-wal"), { kind: "invalid-name" });
   await node.stop();
@@ -70,6 +76,28 @@ test("get() reports the failed commit of a write with RETURNING", async () => {
   const byPath = new db.constructor(node.database("app"));
   assert.throws(() => byPath.prepare("INSERT INTO t VALUES(2, 99) RETURNING a").get(), /FOREIGN KEY/);
   assert.deepEqual(values(db), [1]);
+  await node.stop();
+});
+
+test("PRAGMAs name their columns as on a file", async () => {
+  const node = await start("pragmas");
+  const db = node.connect("app");
+  const file = new db.constructor("pragmas.db");
+  const calls = [(it) => it.get(), (it) => it.all(), (it) => [...it.iterate()], (it) => it.columns?.()];
+  if (sqlite) calls.push(...["pluck", "raw", "expand"].map((mode) => (it) => it[mode]().get()));
+  // Defensive mode ignores OFF.
+  file.unsafeMode?.();
+  file.enableDefensive?.(false);
+  const journal = ["journal_mode=WAL", 'main."JOURNAL_MODE"', "journal_mode=OFF", "journal_mode=MEMORY"];
+  for (const pragma of [...journal, "locking_mode", "locking_mode=EXCLUSIVE", "table_info(journal_mode)"]) {
+    const sql = `/* at the start */ pragma ${pragma}`;
+    for (const call of calls) assert.deepEqual(call(db.prepare(sql)), call(file.prepare(sql)), `${pragma}: ${call}`);
+    for (const simple of [false, true]) assert.deepEqual(db.pragma?.(pragma, { simple }), file.pragma?.(pragma, { simple }));
+  }
+  for (const it of [file, new db.constructor(node.database("other"))]) {
+    assert.deepEqual({ ...it.prepare("PRAGMA journal_mode=WAL").get() }, { journal_mode: "wal" });
+    assert.deepEqual({ ...it.prepare("SELECT 'wal' AS wal -- PRAGMA journal_mode").get() }, { wal: "wal" });
+  }
   await node.stop();
 });
 
