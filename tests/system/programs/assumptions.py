@@ -1,0 +1,85 @@
+"""Checks, by their effects, what the VFS needs of SQLite and SQLite does not promise. usage: assumptions.py STUB PROVISIONAL_STUB
+It prints SQLite's version. Python's own module does not load on every release, so this calls the C API."""
+
+import ctypes
+import re
+import sys
+from ctypes import POINTER, byref, c_char_p, c_int, c_void_p
+
+ctypes.CDLL("libsqlite3.so.0", ctypes.RTLD_GLOBAL)
+# The preloaded VFS comes first.
+API = ctypes.CDLL(None)
+API.sqlite3_errmsg.restype = API.sqlite3_libversion.restype = c_char_p
+ON_ROW = ctypes.CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
+ON_BUSY = ctypes.CFUNCTYPE(c_int, c_void_p, c_int)
+READWRITE_WITH_URI = 0x42
+STUB, PROVISIONAL = sys.argv[1:]
+
+
+class Connection:
+    def __init__(self, name):
+        self.db = c_void_p()
+        assert API.sqlite3_open_v2(name.encode(), byref(self.db), READWRITE_WITH_URI, None) == 0
+
+    def __call__(self, sql):
+        """The first value of each row."""
+        values = []
+        code = API.sqlite3_exec(self.db, sql.encode(), ON_ROW(lambda _, __, row, ___: values.append(row[0].decode()) or 0), None, None)
+        assert code == 0, (sql, code, API.sqlite3_errmsg(self.db))
+        return values
+
+    def begins_of(self, sql):
+        before, *_, after = self(f"PRAGMA dqlite_status; {sql}; PRAGMA dqlite_status")
+        return int(re.search(r"(\d+) begins", after)[1]) - int(re.search(r"(\d+) begins", before)[1])
+
+
+def a_file_is_told_its_connection():
+    """Without SQLITE_FCNTL_PDB, the write would begin as a read, and then ask again."""
+    assert main.begins_of("INSERT INTO t VALUES(1)") == 1
+
+
+def reads_show_the_start_of_a_transaction_without_locks():
+    lockless = Connection(f"file:{STUB}?nolock=1")
+    # The read at the open must not begin a transaction, and each later check of the cache must.
+    for value in "23":
+        main(f"UPDATE t SET a = {value}")
+        assert lockless("SELECT a FROM t") == [value]
+
+
+def a_refused_write_lock_restarts_the_statement(goes_on):
+    """A handler that gives up counts as none: then xLock returns SQLITE_SCHEMA, and otherwise SQLITE_BUSY."""
+    other, due = Connection(STUB), ["COMMIT"]
+
+    @ON_BUSY
+    def commit_the_rival(*_):
+        while due:
+            main(due.pop())
+        return goes_on
+
+    API.sqlite3_busy_handler(other.db, commit_the_rival, None)
+    main("BEGIN IMMEDIATE; DELETE FROM t; INSERT INTO t VALUES(7)")
+    assert other("INSERT INTO t SELECT a + 1 FROM t; SELECT a FROM t") == ["7", "8"]
+
+
+def the_exclusive_lock_precedes_a_commit_and_a_journal_precedes_changes():
+    """The second begin confirms the version. Only a transaction without changes needs that."""
+    db = Connection(PROVISIONAL)
+    db("CREATE TABLE t(a)")
+    assert db.begins_of("BEGIN IMMEDIATE; COMMIT") == 2
+    assert db.begins_of("BEGIN IMMEDIATE; INSERT INTO t VALUES(1); COMMIT") == 1
+
+
+def the_value_of_a_pragma_can_be_overwritten():
+    assert main("PRAGMA page_size = 1024; VACUUM; PRAGMA page_size") == ["4096"]
+    assert main("VACUUM INTO 'copy'; ATTACH 'copy' AS copy; PRAGMA copy.page_size") == ["4096"]
+
+
+main = Connection(STUB)
+main("CREATE TABLE t(a)")
+a_file_is_told_its_connection()
+reads_show_the_start_of_a_transaction_without_locks()
+a_refused_write_lock_restarts_the_statement(goes_on=False)
+a_refused_write_lock_restarts_the_statement(goes_on=True)
+the_exclusive_lock_precedes_a_commit_and_a_journal_precedes_changes()
+the_value_of_a_pragma_can_be_overwritten()
+print(API.sqlite3_libversion().decode())
