@@ -37,7 +37,7 @@ def test_killed_leaders_lose_no_write_and_disturb_no_reader(three, programs, siz
 
 @pytest.mark.lasts(10)
 def test_threads_that_share_commits_are_told_the_truth_when_leaders_are_killed(three, programs, size):
-    database = programs.stub("shared")
+    database = programs.stub("shared", "?provisional")
     programs.output("sqlite3", database, "CREATE TABLE t(name UNIQUE, before, slept)")
     writers = [Worker(programs, f"threads{number}", "threads.py", database) for number in range(2)]
     for kills in range(size("kills", 2) + 1):

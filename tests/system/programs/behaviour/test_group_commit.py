@@ -1,4 +1,4 @@
-"""Autocommit statements of several threads, which share the write lock and their commits."""
+"""Provisional writes of several threads, which share the write lock and their commits."""
 
 import textwrap
 
@@ -26,7 +26,11 @@ def threaded(code):
     return THREADS + textwrap.dedent(code)
 
 
-class Turns(Case):
+class GroupCommit(Case):
+    def setUp(self):
+        super().setUp()
+        self.url += "?provisional"
+
     def test_concurrent_statements_share_round_trips_and_run_once(self):
         code = threaded("""
             main.executescript("DROP TABLE IF EXISTS t; CREATE TABLE t(a)")
@@ -43,7 +47,7 @@ class Turns(Case):
 
         def takes_few():
             before = relay.round_trips
-            self.assertEqual(self.python(code, f"dqlite://{address}/app"), ("320 320", ""))
+            self.assertEqual(self.python(code, f"dqlite://{address}/app?provisional"), ("320 320", ""))
             return relay.round_trips - before < 640
 
         with self.serve(self.folder / "node", address, "--new-cluster", "--bind", bind):
@@ -106,7 +110,7 @@ class Turns(Case):
         """)
         self.assertEqual(self.python(code, self.stub()), ("720 80", ""))
 
-    def test_another_process_writes_between_the_turns(self):
+    def test_another_process_writes_between_the_groups(self):
         code = threaded("""
             main.execute("CREATE TABLE t AS SELECT 0 ours, 0 theirs")
             other = elsewhere("UPDATE t SET theirs = theirs + 1;" * 20)
@@ -125,3 +129,15 @@ class Turns(Case):
             print(*set(in_threads(lambda db, _: attempt(lambda: db.executescript("PRAGMA busy_timeout = 5; INSERT INTO t VALUES(1)")))))
         """)
         self.assertEqual(self.assert_as_on_a_file(code), "database is locked")
+
+    def test_a_database_is_deleted_between_the_transactions_of_others(self):
+        code = threaded("""
+            def work(db, thread):
+                for step in range(6):
+                    if step == thread:
+                        db.executescript("BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT")
+                    db.executescript("BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1); COMMIT")
+            in_threads(work, 4)
+            print(3 <= one(main, "SELECT count(*) FROM t") <= 18, one(main, "PRAGMA integrity_check"))
+        """)
+        self.assertEqual(self.python(code, self.stub()), ("True ok", ""))
