@@ -174,7 +174,7 @@ impl Clients {
     pub fn run_queued(&mut self, conn: ConnectionId, node: &mut Context<'_>) {
         match self.take_queued(conn, |_| true) {
             Some(Queued::Open(name)) => _ = self.with(conn, node, |client| client.open(name)),
-            Some(Queued::Sql(sql)) => self.run_sql(conn, sql, node),
+            Some(Queued::Sql(sql)) => self.handle_sql(conn, sql, node),
             Some(Queued::Dump { name, in_parts }) => self.start_dump(conn, name, in_parts, node),
             Some(Queued::Follow(request)) => self.start_stream(conn, *request, node),
             Some(Queued::Wait) => self.end_wait(conn, node),

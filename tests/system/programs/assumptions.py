@@ -46,8 +46,8 @@ def reads_show_the_start_of_a_transaction_without_locks():
         assert lockless("SELECT a FROM t") == [value]
 
 
-def a_refused_write_lock_restarts_the_statement(goes_on):
-    """A handler that gives up counts as none: then xLock returns SQLITE_SCHEMA, and otherwise SQLITE_BUSY."""
+def beside_a_rival(goes_on):
+    """A connection whose busy handler lets the rival commit. A handler that gives up counts as none."""
     other, due = Connection(STUB), ["COMMIT"]
 
     @ON_BUSY
@@ -58,7 +58,19 @@ def a_refused_write_lock_restarts_the_statement(goes_on):
 
     API.sqlite3_busy_handler(other.db, commit_the_rival, None)
     main("BEGIN IMMEDIATE; DELETE FROM t; INSERT INTO t VALUES(7)")
-    assert other("INSERT INTO t SELECT a + 1 FROM t; SELECT a FROM t") == ["7", "8"]
+    other.handler = commit_the_rival
+    return other
+
+
+def a_refused_write_lock_restarts_the_statement(goes_on):
+    """With a handler xLock returns SQLITE_BUSY, and otherwise SQLITE_SCHEMA."""
+    assert beside_a_rival(goes_on)("CREATE TABLE IF NOT EXISTS u AS SELECT a + 1 FROM t; SELECT * FROM u; DROP TABLE u") == ["8"]
+
+
+def the_first_prepare_function_needs_no_restart_to_change_rows():
+    other, statement = beside_a_rival(goes_on=False), c_void_p()
+    assert API.sqlite3_prepare(other.db, b"INSERT INTO t SELECT a + 1 FROM t", -1, byref(statement), None) == 0
+    assert (API.sqlite3_step(statement), API.sqlite3_finalize(statement), other("SELECT a FROM t")) == (101, 0, ["7", "8"])
 
 
 def the_exclusive_lock_precedes_a_commit_and_a_journal_precedes_changes():
@@ -80,6 +92,7 @@ a_file_is_told_its_connection()
 reads_show_the_start_of_a_transaction_without_locks()
 a_refused_write_lock_restarts_the_statement(goes_on=False)
 a_refused_write_lock_restarts_the_statement(goes_on=True)
+the_first_prepare_function_needs_no_restart_to_change_rows()
 the_exclusive_lock_precedes_a_commit_and_a_journal_precedes_changes()
 the_value_of_a_pragma_can_be_overwritten()
 print(API.sqlite3_libversion().decode())

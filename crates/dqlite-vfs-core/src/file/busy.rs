@@ -20,6 +20,10 @@ impl BusyWait {
         Self { limit, has_handler: false }
     }
 
+    pub fn has_handler(&self) -> bool {
+        self.has_handler
+    }
+
     /// Tries to get a lock. SQLite asks a busy handler between its tries by itself; for a program without one this waits.
     pub fn retry(
         &mut self,

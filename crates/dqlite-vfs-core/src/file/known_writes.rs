@@ -11,9 +11,12 @@ const KEYS_MAX: usize = 64;
 pub struct KnownWrites(VecDeque<StatementKey>);
 
 impl KnownWrites {
-    pub fn resolve(&self, intent: Intent) -> Intent {
+    /// `can_restart`: SQLite is known to begin a change of rows again after a conflict.
+    pub fn resolve(&self, intent: Intent, can_restart: bool) -> Intent {
         match intent {
-            Intent::MayWrite(key) if self.0.contains(&key) => Intent::Write { is_single: true },
+            Intent::MayWrite(key) if self.0.contains(&key) || (key.writes_again && !can_restart) => {
+                Intent::Write { is_single: true }
+            }
             _ => intent,
         }
     }

@@ -96,8 +96,13 @@ impl MainFile {
     fn begin_transaction(&mut self, program: &mut dyn Program) -> Result<(), VfsError> {
         self.failures.note_begin();
         self.source.session()?.leave_earlier_node()?;
-        let intent =
-            if self.is_read_only() { Intent::Read } else { self.known_writes.resolve(program.intent()) };
+        // Without a handler that takes `sqlite3_prepare_v2`. Bindings use it, but an old program on a stub may not.
+        let can_restart = self.busy.has_handler() || self.source.target().directory.is_some();
+        let intent = if self.is_read_only() {
+            Intent::Read
+        } else {
+            self.known_writes.resolve(program.intent(), can_restart)
+        };
         if !matches!(intent, Intent::Write { .. }) {
             self.ask_exclusive(program, Exclusive::admit_reader)?;
         }
