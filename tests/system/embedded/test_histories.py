@@ -1,6 +1,6 @@
 """Processes that are both node and writer are killed, paused, cut off and stopped, and their disks fail.
 
-What they were told must be strictly serialisable.
+What they were told must be strictly serialisable. Without `provisional`, that includes errors and the reads of transactions that did not commit.
 """
 
 import itertools
@@ -19,7 +19,7 @@ from harness.disk import Disk
 from histories import checker
 
 # `Retry` promises that nothing was committed. `Failed` is missing: none of these transactions would fail on a file.
-OUTCOMES = {"Ok": checker.OK, "Retry": checker.FAILED, "MayHaveCommitted": checker.UNKNOWN}
+OUTCOMES = {"Ok": checker.OK, "RolledBack": checker.ROLLED_BACK, "Retry": checker.FAILED, "MayHaveCommitted": checker.UNKNOWN}
 FIRST_GROUP = 60000
 SQLITE_FULL = 13
 BALLAST_TABLE, BALLAST_MEGABYTE = "CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS a;", "UPDATE t SET a = randomblob(1000000);"
@@ -34,9 +34,9 @@ class Writer(Process):
 class Writers:
     """Four processes on three directories: the first and the last share one."""
 
-    def __init__(self, program, server, folder, seed, threads=2, has_groups=False):
+    def __init__(self, program, server, folder, seed, threads=2, has_groups=False, is_provisional=False):
         """`has_groups`: each directory's processes get a group ID, by which the packet filter knows their sockets."""
-        self.threads, self.has_groups = threads, has_groups
+        self.threads, self.has_groups, self.is_provisional = threads, has_groups, is_provisional
         self.program, self.server, self.folder = program, server, folder
         self.peers = [free_address() for _ in range(3)]
         self.processes = [Writer([], {}, folder / f"writer{n}.log") for n in range(4)]
@@ -53,7 +53,7 @@ class Writers:
             n, self.runs[process] = self.processes.index(process) % 3, next(self.next_run)
             arguments = [self.folder / f"data{n}", self.peers[n], ",".join(self.peers), self.file, str(self.runs[process])]
             wrapper = ["setpriv", "--keep-groups", f"--regid={FIRST_GROUP + n}"] if self.has_groups else []
-            process.launch([*wrapper, self.program, *arguments, str(self.threads)], self.environment(n))
+            process.launch([*wrapper, self.program, *arguments, str(self.threads), json.dumps(self.is_provisional)], self.environment(n))
         self.wait_for_commits(without)
 
     def environment(self, _n):
@@ -167,23 +167,27 @@ class Writers:
         shutil.rmtree(stale)
         self.start([survivor])
 
-    def lose_quorum(self):
-        """Returns whether a commit has been left in doubt."""
+    def lose_quorum(self, loses_commits=False):
+        """Returns whether a commit has been left in doubt. If it `loses_commits`, the others go on without the leader's log."""
         leading = self.at_leader()
         others = [process for process in self.processes if process not in leading]
         for process in others:
             process.kill()
         offset = self.file.stat().st_size
         until("failures without a leader", lambda: sum(event.get("code", 0) & 0xFF == 10 for event in self.events(offset)) >= 2 * len(leading))
-        self.start(others)
+        if loses_commits:
+            for process in leading:
+                process.kill()
+            self.start(others, without=leading)
+        self.start(leading if loses_commits else others)
         return any(event.get("outcome") == "MayHaveCommitted" for event in self.events())
 
 
 class WritersOnDisks(Writers):
     """Each directory is a file system that can hang or fill up."""
 
-    def __init__(self, disks, shim, *arguments):
-        super().__init__(*arguments, threads=5)
+    def __init__(self, disks, shim, *arguments, **options):
+        super().__init__(*arguments, threads=5, **options)
         self.disks, self.shim = disks, shim
 
     def environment(self, n):
@@ -216,7 +220,7 @@ class WritersOnDisks(Writers):
         self.wait_for_commits()
 
 
-def transactions(events, refusals=()):
+def transactions(events, refusals=(), is_provisional=False):
     """A transaction without an end was in a process that was killed. `refusals` are further codes, which must commit nothing."""
     ends = {event["id"]: (at, event) for at, event in enumerate(events) if "outcome" in event}
     for begin, event in enumerate(events):
@@ -224,14 +228,15 @@ def transactions(events, refusals=()):
             end, result = ends.get(event["id"], (math.inf, {"outcome": "MayHaveCommitted"}))
             outcome = checker.FAILED if result.get("code") in refusals else OUTCOMES.get(result["outcome"])
             assert outcome is not None and result.get("by_pragma", result["outcome"]) == result["outcome"], result
-            facts = [("list", key, tuple(values)) for key, values in result.get("lists", ())]
-            facts += [("append", key, event["id"]) for key in event["appends"]]
+            reads = [(kind, key, tuple(found) if kind == "list" else found) for kind, key, found in result.get("reads", ())]
+            writes = [("append", key, event["id"]) for key in event["appends"]]
             stale = f"of run {event['run']}" if event["stale"] else None
-            yield checker.Transaction(event["run"], -math.inf if stale else begin, end, outcome, facts, connection=stale)
+            yield from checker.of_program(event["run"], -math.inf if stale else begin, end, outcome, reads, writes, is_provisional, connection=stale)
 
 
-def test_histories_of_embedded_writers_are_strictly_serialisable(examples, server, folder, seed, chance):
-    with closing(Writers(examples / "history_writer", server, folder, seed)) as writers:
+@pytest.mark.parametrize("is_provisional", [False, True], ids=["exact", "provisional"])
+def test_histories_of_embedded_writers_are_strictly_serialisable(examples, server, folder, seed, chance, size, is_provisional):
+    with closing(Writers(examples / "history_writer", server, folder, seed, is_provisional=is_provisional)) as writers:
         everyone = writers.processes
         writers.start(everyone)
         faults = [
@@ -243,14 +248,17 @@ def test_histories_of_embedded_writers_are_strictly_serialisable(examples, serve
             writers.pause_leader,
             lambda: until("a commit in doubt", writers.lose_quorum, 300),
         ]
-        check_history(writers, chance.sample(faults, len(faults)))
+        # The modes begin at opposite ends, so together they meet every fault.
+        chance.shuffle(faults)
+        order = itertools.cycle(reversed(faults) if is_provisional else faults)
+        check_history(writers, itertools.islice(order, size("faults", len(faults) // 2)))
 
 
 @pytest.mark.soak
 def test_local_reads_are_linearizable_through_cuts_snapshots_and_restores(examples, server, folder, seed, chance, private_network):
     require("nft")
     require("setpriv")
-    with closing(Writers(examples / "history_writer", server, folder, seed, threads=5, has_groups=True)) as writers:
+    with closing(Writers(examples / "history_writer", server, folder, seed, threads=5, has_groups=True, is_provisional=seed % 2 == 1)) as writers:
         writers.start(writers.processes)
         faults = [
             lambda: writers.cut_off(writers.at_leader(), can_dial=False),
@@ -266,7 +274,8 @@ def test_local_reads_are_linearizable_through_cuts_snapshots_and_restores(exampl
 def test_all_processes_go_on_while_one_disk_hangs_or_is_full(examples, server, folder, seed, chance, disk_faults):
     with ExitStack() as stack:
         disks = [stack.enter_context(closing(Disk(folder / f"data{n}", 192, "tmpfs"))) for n in range(3)]
-        writers = stack.enter_context(closing(WritersOnDisks(disks, disk_faults, examples / "history_writer", server, folder, seed)))
+        writers = WritersOnDisks(disks, disk_faults, examples / "history_writer", server, folder, seed, is_provisional=seed % 2 == 1)
+        stack.callback(writers.close)
         writers.start(writers.processes)
         faults = [
             lambda: writers.hang_disk(writers.at_leader()[0]),
@@ -295,12 +304,35 @@ def test_the_checker_finds_a_seeded_bug_of_local_reads(examples, server, folder,
         print(until("a stale read", find, 600)[0])
 
 
+@pytest.mark.soak
+def test_errors_and_reads_reveal_nothing_of_lost_commits(examples, server, folder, seed, size):
+    with closing(Writers(examples / "history_writer", server, folder, seed)) as writers:
+        writers.start(writers.processes)
+        check_history(writers, [lambda: writers.lose_quorum(loses_commits=True)] * size("faults", 3))
+
+
+@pytest.mark.soak
+def test_the_checker_finds_provisional_errors_as_a_seeded_bug(examples, server, folder):
+    with closing(Writers(examples / "history_writer", server, folder, 1, is_provisional=True)) as writers:
+        writers.start(writers.processes)
+
+        def find():
+            server.wait_until_healthy(writers.peers)
+            writers.lose_quorum(loses_commits=True)
+            events = list(writers.events())
+            errors = [it for it in transactions(events) if it.facts and it.facts[0][0] == "present"]
+            return checker.check([*transactions(events, is_provisional=True), *errors])
+
+        print(until("a duplicate of a row that was not committed", find, 600)[0])
+
+
 def check_history(writers, faults, refusals=()):
     server = writers.server
     for fault in faults:
         server.wait_until_healthy(writers.peers)
         writers.wait_for_local_reads()
         fault()
+    until("an error for a duplicate", lambda: '"present"' in writers.file.read_text())
     servers, lists = ",".join(writers.peers), defaultdict(list)
     assert server.sql(servers, "PRAGMA integrity_check") == ["ok"]
     before_last_read = len(list(writers.events())) - 0.5
@@ -311,11 +343,14 @@ def check_history(writers, faults, refusals=()):
     assert not any("panicked" in process.log() for process in writers.processes)
 
     events = list(writers.events())
-    history = list(transactions(events, refusals))
+    history = list(transactions(events, refusals, writers.is_provisional))
     keys = {key for event in events for key in event.get("appends", ())}
     last_read = checker.Transaction(0, before_last_read, len(events), checker.OK, [("list", key, tuple(lists[key])) for key in keys])
     print(Counter(event["outcome"] for event in events if "outcome" in event))
-    assert checker.check([*history, last_read]) == []
+    revealed = Counter(fact[0] for event in events if event.get("outcome") != "Ok" for fact in event.get("reads", ()))
+    print("reads without a commit:", revealed)
+    wrong = checker.check(whole := [*history, last_read])
+    assert not wrong, "\n".join(f"#{at} {whole[at]}" for at in wrong[0][2])
 
     # The checker would notice lost commits.
     last_read.facts = [("list", key, ()) for key in keys]

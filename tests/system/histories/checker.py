@@ -4,10 +4,12 @@ What transactions did is told in facts about keys, each with a history of its ow
   ("append", key, value)  ("list", key, values)              lists that only grow; a read shows all of it
   ("write", key, version, value)  ("read", key, version, value)     registers that count their versions; None: not known
   ("add", key, value)     ("set", key, values)               sets that only grow
+  ("present", key, value) ("absent", key, value)     whether a list has another transaction's value, as a constraint's error reveals
 Every value is written once for each key. Who read or wrote before whom follows from that, and makes a graph, with an edge also from each
 transaction that had ended to those that began later. A cycle in it is a history that no order explains. Elle works like this.
 
 What a transaction has read counts if its COMMIT or ROLLBACK succeeded. Much of it counts at once, too: see `read_at_once`.
+Programs on the VFS have other rules: see `of_program`.
 """
 import bisect
 import collections
@@ -38,7 +40,7 @@ def shorten(fact):
     return f"{fact[0]}({', '.join(map(str, fact[1:-1]))}, {last})"
 
 
-WRITES, READS = ("append", "write", "add"), ("list", "read", "set")
+WRITES, READS = ("append", "write", "add"), ("list", "read", "set", "present")
 
 
 def read_at_once(statements, began, immediate, provisional):
@@ -63,6 +65,16 @@ def read_at_once(statements, began, immediate, provisional):
     return began, first, facts
 
 
+def of_program(client, begin, end, outcome, reads, writes, provisional, connection=None):
+    """The transactions that stand for one of a program on the VFS, whose `reads` came before its `writes`.
+
+    Its rows and errors are true however it ends. With `provisional`, they are true only if it commits."""
+    if outcome == OK:
+        return [Transaction(client, begin, end, OK, reads + writes, connection=connection)]
+    revealed = [Transaction(client, begin, end, OK, reads, f"reads of one that ended as {outcome}", connection)] if reads and not provisional else []
+    return [*revealed, Transaction(client, begin, end, outcome, writes)]
+
+
 class Checker:
     def __init__(self, history):
         self.history, self.wrong = history, []
@@ -70,6 +82,7 @@ class Checker:
         self.writer = {}                       # (key, value): transaction
         self.order = collections.defaultdict(dict)   # key: {position: value}
         self.seen = set()
+        self.present = set()                   # revealed by errors, which tell no position
         self.check()
 
     def fail(self, kind, text, *which):
@@ -83,21 +96,25 @@ class Checker:
         self.observe()
         self.committed = [self.is_committed(at) for at in range(len(self.history))]
         for (key, value), at in self.writer.items():
-            if (key, value) in self.seen and not self.committed[at]:
+            if self.is_revealed(key, value) and not self.committed[at]:
                 self.fail("aborted read", f"{value} of {key} is there, though its transaction {self.history[at].outcome}", at, self.seen_by(key, value))
         self.versions()
         self.sets()
+        self.errors()
         self.cycles()
 
     def is_committed(self, at):
         transaction = self.history[at]
         if transaction.outcome != UNKNOWN:
             return transaction.outcome == OK
-        return any(fact[0] in WRITES and (fact[1], fact[-1]) in self.seen for fact in transaction.facts)
+        return any(fact[0] in WRITES and self.is_revealed(fact[1], fact[-1]) for fact in transaction.facts)
+
+    def is_revealed(self, key, value):
+        return (key, value) in self.seen or (key, value) in self.present
 
     def seen_by(self, key, value):
         def shows(fact):
-            return fact[0] in READS and fact[1] == key and (value == fact[-1] if fact[0] == "read" else value in fact[-1])
+            return fact[0] in READS and fact[1] == key and (value == fact[-1] if fact[0] in ("read", "present") else value in fact[-1])
 
         return next(at for at, transaction in enumerate(self.history)
                     if at != self.writer.get((key, value)) and self.reads(at) and any(shows(fact) for fact in transaction.facts))
@@ -131,6 +148,8 @@ class Checker:
                     self.place(key, fact[2], fact[3], at)
                     self.seen.add((key, fact[3]))
                     self.positions[at].append((key, fact[2]))
+                elif kind == "present":
+                    self.present.add((key, fact[2]))
                 elif kind == "set":
                     self.seen.update((key, value) for value in fact[2] if value not in own[key])
         for key, reads in lists.items():
@@ -206,6 +225,19 @@ class Checker:
                             self.edge(by, at, f"added to {fact[1]} what was read by")
                         else:
                             self.edge(at, by, f"read {fact[1]} without what was added by")
+
+    def errors(self):
+        """Edges between those who appended a value and those who found it present or absent."""
+        for at, transaction in enumerate(self.history):
+            for kind, key, value in (fact for fact in transaction.facts if fact[0] in ("present", "absent") and self.reads(at)):
+                by = self.writer.get((key, value))
+                if by is None:
+                    if kind == "present":
+                        self.fail("from nowhere", f"{value} of {key} was never written", at)
+                elif kind == "present":
+                    self.edge(by, at, f"wrote what of {key} was a duplicate for")
+                elif self.committed[by]:
+                    self.edge(at, by, f"found no duplicate in {key} of what was written by")
 
     def edge(self, one, two, why):
         if one != two:

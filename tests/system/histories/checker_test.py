@@ -3,10 +3,11 @@
 
 usage: checker_test.py      exit 1 when a fault goes unnoticed, or is seen where none is
 """
+import itertools
 import random
 import sys
 
-from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, Transaction, check, read_at_once
+from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, Transaction, check, of_program, read_at_once
 
 
 def t(begin, end, *facts, outcome=OK, connection=None):
@@ -79,6 +80,31 @@ def misjudged_ends():
             yield f"{name}: expected {'a fault' if is_wrong else 'nothing'}, told {wrong or 'nothing'}"
 
 
+PRESENT, ABSENT, IN_DOUBT = ("present", "a", 1), ("absent", "a", 1), t(0, 1, ("append", "a", 1), outcome=UNKNOWN)
+# What a program learns from time 2 to 3: the case, the kind that must be told if the fact counts, the fact, the others.
+REVEALED = [
+    ("duplicate of a refused row", "aborted read", PRESENT, [LOST]),
+    ("duplicate of a row in doubt that is lost", "cycle", PRESENT, [IN_DOUBT, t(4, 5, ("list", "a", ()))]),
+    ("duplicate of a row that commits only later", "cycle", PRESENT, [IN_DOUBT, t(4, 5, ABSENT), t(6, 7, ("list", "a", (1,)))]),
+    ("duplicate of a row from the future", "cycle", PRESENT, [t(4, 5, ("append", "a", 1))]),
+    ("duplicate of no row", "from nowhere", PRESENT, []),
+    ("duplicate of a row in doubt that is kept", None, PRESENT, [IN_DOUBT, t(4, 5, ("list", "a", (1,)))]),
+    ("no duplicate of a committed row", "cycle", ABSENT, [APPEND_1]),
+    ("no duplicate of a row that commits later", None, ABSENT, [IN_DOUBT, t(4, 5, PRESENT)]),
+    ("no duplicate of a rolled-back row", None, ABSENT, [t(0, 1, ("append", "a", 1), outcome=ROLLED_BACK)]),
+    ("a refused row", "aborted read", ("list", "a", (1,)), [LOST]),
+    ("old rows", "cycle", ("list", "a", ()), [APPEND_1]),
+]
+
+
+def misjudged_programs():
+    for (name, kind, fact, others), outcome, provisional in itertools.product(REVEALED, (OK, FAILED, UNKNOWN, ROLLED_BACK), (False, True)):
+        told = {wrong[0] for wrong in check(others + of_program("test", 2, 3, outcome, [fact], [("append", "b", 2)], provisional))}
+        expected = {kind} if kind and (outcome == OK or not provisional) else set()
+        if told != expected:
+            yield f"{name} ({outcome}, {provisional=}): expected {expected or 'nothing'}, told {told or 'nothing'}"
+
+
 def sound(seed):
     """A history with each transaction done at one moment of its time; where the outcome is unknown or a failure, clients are told so."""
     choice, now, lists, registers, sets, history = random.Random(seed), 0.0, {}, {}, {}, []
@@ -112,7 +138,7 @@ def sound(seed):
 
 
 def main():
-    missed = list(misjudged_ends())
+    missed = [*misjudged_ends(), *misjudged_programs()]
     for name, kind, history in ANOMALIES:
         told = {wrong[0] for wrong in check(history)}
         if kind not in told:
@@ -125,7 +151,8 @@ def main():
             missed.append(f"a sound history (seed {seed}) is told to be wrong: {wrong[0]}")
     for line in missed:
         print(f"checker_test: {line}")
-    print(f"checker_test: {'FAILED' if missed else 'ok'}, {len(ANOMALIES)} anomalies, {len(ENDS)} ends of transactions, 40 sound histories")
+    print(f"checker_test: {'FAILED' if missed else 'ok'}, {len(ANOMALIES)} anomalies, {len(ENDS)} ends of transactions,"
+          f" {len(REVEALED)} rows and errors of programs, 40 sound histories")
     sys.exit(bool(missed))
 
 
