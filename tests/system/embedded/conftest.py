@@ -1,4 +1,5 @@
 import pytest
+from bindings.conftest import loadable, site, wheel  # noqa: F401
 from harness.tools import TARGET
 
 
