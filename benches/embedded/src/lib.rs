@@ -38,6 +38,8 @@ pub enum Operation {
     Scan,
     ScanOnNewConnection,
     Write,
+    /// The same as `Write` for contenders without that option.
+    ProvisionalWrite,
 }
 
 impl Operation {
@@ -48,6 +50,7 @@ impl Operation {
             "scan" => Self::Scan,
             "new-scan" => Self::ScanOnNewConnection,
             "write" => Self::Write,
+            "provisional-write" => Self::ProvisionalWrite,
             _ => bail!("an operation expected, found {name:?}"),
         })
     }
@@ -57,7 +60,7 @@ impl Operation {
         match self {
             Self::Read | Self::StaleRead => "SELECT length(value) AS result FROM t WHERE key = ?1",
             Self::Scan | Self::ScanOnNewConnection => "SELECT count(value) AS result FROM t WHERE key <> ?1",
-            Self::Write => "UPDATE t SET version = version + 1 WHERE key = ?1",
+            Self::Write | Self::ProvisionalWrite => "UPDATE t SET version = version + 1 WHERE key = ?1",
         }
     }
 }
@@ -91,7 +94,7 @@ impl Client {
         let expected = match self.operation {
             Operation::Read | Operation::StaleRead => VALUE_BYTES,
             Operation::Scan | Operation::ScanOnNewConnection => self.rows - 1,
-            Operation::Write => 1,
+            Operation::Write | Operation::ProvisionalWrite => 1,
         };
         ensure!(found == expected, "{:?}: {expected} expected, found {found}", self.operation);
         let (begun, now) = (self.last_answer, Instant::now());

@@ -45,7 +45,9 @@ async fn run_client(node: hiqlite::Client, mut client: Client) -> Result<Client>
 async fn perform(node: &hiqlite::Client, operation: Operation, key: i64) -> Result<i64> {
     let (sql, parameters) = (operation.sql(), vec![key.into()]);
     let mut rows = match operation {
-        Operation::Write => return Ok(node.execute(sql, parameters).await?.try_into()?),
+        Operation::Write | Operation::ProvisionalWrite => {
+            return Ok(node.execute(sql, parameters).await?.try_into()?);
+        }
         Operation::StaleRead => node.query_raw(sql, parameters).await?,
         // Its connections are in a pool of its own, so none is new.
         Operation::Read | Operation::Scan | Operation::ScanOnNewConnection => {

@@ -20,22 +20,20 @@ struct Host {
     /// The node and its address.
     node: Option<(Node, String)>,
     path: PathBuf,
-    stale_path: PathBuf,
 }
 
 impl Host {
     fn on_file(directory: &Path) -> Result<Self> {
         let path = directory.join("load.db");
         Connection::open(&path)?.pragma_update(None, "journal_mode", "WAL")?;
-        Ok(Self { pool: RefCell::default(), node: None, stale_path: path.clone(), path })
+        Ok(Self { pool: RefCell::default(), node: None, path })
     }
 
     fn on_node(directory: &Path, address: &str, peers: &[String]) -> Result<Self> {
         let node = Node::builder(directory).address(address).peers(peers).timeout(TIMEOUT).start()?;
         node.wait_until_ready(TIMEOUT)?;
         let path = node.database("load")?;
-        let stale_path = node.database_with("load", "stale=1000")?;
-        Ok(Self { pool: RefCell::default(), node: Some((node, address.to_owned())), path, stale_path })
+        Ok(Self { pool: RefCell::default(), node: Some((node, address.to_owned())), path })
     }
 }
 
@@ -52,7 +50,11 @@ impl Contender for Host {
 
     fn run(&self, mut clients: Vec<Client>) -> Result<Vec<Client>> {
         let operation = clients.first().context("at least one client expected")?.operation();
-        let path = if operation == Operation::StaleRead { &self.stale_path } else { &self.path };
+        let path = &match (&self.node, operation) {
+            (Some((node, _)), Operation::StaleRead) => node.database_with("load", "stale=1000")?,
+            (Some((node, _)), Operation::ProvisionalWrite) => node.database_with("load", "provisional")?,
+            _ => self.path.clone(),
+        };
         let mut pool = self.pool.borrow_mut();
         pool.retain(|(opened_for, _)| *opened_for == operation);
         pool.truncate(clients.len());
@@ -82,7 +84,7 @@ fn run_client(client: &mut Client, connection: &Connection, path: &Path) -> Resu
     let mut statement = connection.prepare_cached(sql)?;
     while let Some(key) = client.next_key() {
         client.handle_result(match client.operation() {
-            Operation::Write => statement.execute([key])?.try_into()?,
+            Operation::Write | Operation::ProvisionalWrite => statement.execute([key])?.try_into()?,
             Operation::ScanOnNewConnection => connect(path)?.query_row(sql, [key], |row| row.get(0))?,
             Operation::Read | Operation::StaleRead | Operation::Scan => {
                 statement.query_row([key], |row| row.get(0))?
