@@ -39,7 +39,8 @@ class Process:
     def __init__(self, stack: ExitStack, *command: str | Path) -> None:
         self._process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         stack.callback(self._process.kill)
-        self._proc = Path(f"/proc/{self._process.pid}")
+        self.pid = self._process.pid
+        self._proc = Path(f"/proc/{self.pid}")
         self.namespace = self._proc / "ns/net"
 
     def read_line(self) -> str:
@@ -48,8 +49,11 @@ class Process:
             raise SystemExit(f"{self._process.args!r} has ended, or has not answered within {TIMEOUT} s")
         return line
 
-    def ask(self, *words: object) -> list[float]:
+    def write_line(self, *words: object) -> None:
         print(*words, file=self._process.stdin, flush=True)
+
+    def ask(self, *words: object) -> list[float]:
+        self.write_line(*words)
         return [float(word) for word in self.read_line().split()]
 
     def processor_seconds(self) -> float:
