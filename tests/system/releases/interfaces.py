@@ -63,7 +63,9 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
             raise Failure(f"the archiver does not report {ARCHIVER_KEYS - found}")
         # The requests of a front end add keys and metrics.
         found |= {*_requests(node), *_shell(installation, address), *_waits(installation, node), *_stubs(installation, scratch, address)}
-        found |= _collect(lambda: [*_reports(installation, node), *_status(installation, node)], awaited("verify-key", "top-key", "status-key"))
+        # The second archive, which one of them reports, is forgotten with the archiver's next report.
+        keys = awaited("verify-key", "top-key", "status-key")
+        found |= _collect(lambda: [*_reports(installation, node), *_requests(node), *_status(installation, node)], keys)
         # Some metrics appear only after a failure, or with a second member.
         with suppress(Failure):
             client.query("SELECT no_such_column")
@@ -167,7 +169,7 @@ def _flags(command: str, usage: str) -> Iterator[str]:
         if head := re.match(r"\s*(?:(-\w), )?(--[\w-]+)", block):
             yield from _lines(f"flag {command}", filter(None, head.groups()))
             values = re.findall(r"^\s+- (\w+)", block, re.MULTILINE)
-            for listed in re.findall(r"\[possible values: (.*?)\]", block):
+            for listed in re.findall(r"\[possible values: (.*?)\]", " ".join(block.split())):
                 values += listed.split(", ")
             yield from _lines(f"flag-value {command} {head[2]}", values)
 
