@@ -326,7 +326,7 @@ soak-machines: shared vfs
 	$(SCENARIOS) tests/system/machines
 
 # dqlite-embed: crates outside the checkout, which share a build folder; more histories; more of the oracle.
-soak-embedded: shared
+soak-embedded: shared programs package-parts
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/embedded -m soak --numprocesses=1
 	$(SCENARIOS) tests/system/embedded/test_histories.py -k 'not seeded_bug' --seeds=20

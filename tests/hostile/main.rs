@@ -71,11 +71,6 @@ fn set_descriptors(count: u64) {
     setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
 }
 
-/// The number of open descriptors.
-fn descriptors() -> usize {
-    std::fs::read_dir("/proc/self/fd").unwrap().count()
-}
-
 /// The number of open sockets; a node may open files at any time.
 fn sockets() -> usize {
     let links = std::fs::read_dir("/proc/self/fd").unwrap();

@@ -239,13 +239,7 @@ impl Node {
                     let read = pages.into_iter().map(read).collect();
                     self.core.handle_pages_read(conn, (db, version.seq()), read, self.now);
                 }
-                // A read has failed. The simulated disk changes no page, so the repair finds them all intact.
-                Effect::Repair(order) => {
-                    let repaired = order.damaged.into_iter().map(DamageEvent::Repaired);
-                    for event in repaired.chain([DamageEvent::RepairEnded]) {
-                        self.core.handle_damage(event, self.now);
-                    }
-                }
+                Effect::Repair(order) => self.repair(order.damaged.into_iter().map(DamageEvent::Repaired)),
                 Effect::Verify { .. } | Effect::Digest { .. } | Effect::StoreOutvoted(_) => {
                     unreachable!("no client verifies")
                 }
@@ -263,6 +257,13 @@ impl Node {
                 | Effect::MeasureSpace { .. }
                 | Effect::Drop(_) => {}
             }
+        }
+    }
+
+    /// A read has failed. The simulated disk changes no page, so the repair finds them all intact.
+    fn repair(&mut self, repaired: impl Iterator<Item = DamageEvent>) {
+        for event in repaired.chain([DamageEvent::RepairEnded]) {
+            self.core.handle_damage(event, self.now);
         }
     }
 

@@ -29,8 +29,8 @@ pub fn register_linked(host: Host) -> Result<(), String> {
     crate::base::messages::PRINT.get_or_init(|| host.print);
     crate::local::node::FIND.get_or_init(|| host.replica_of);
     crate::stubs::route::note_start(host.cluster_of);
-    // SAFETY: the linker has bound these functions for the life of the process.
     if crate::sqlite::table().is_none()
+        // SAFETY: the linker has bound these functions for the life of the process.
         && !unsafe { crate::sqlite::set_table(crate::sqlite::Functions::linked()) }
     {
         return Err("one SQLite in a process expected, found a second one".to_owned());

@@ -38,6 +38,7 @@ enum Kind {
     Old,
 }
 
+#[allow(clippy::large_enum_variant, reason = "a simulation has only a few")]
 enum Server {
     Ours(Box<Ours>),
     CNode(Box<CNode>),
