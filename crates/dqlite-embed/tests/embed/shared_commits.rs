@@ -31,7 +31,7 @@ fn log_entries(node: &Node, options: &str, transaction: &str) -> usize {
     let (before, row_count) = (position(&observer), rows(&observer).len());
     together(0..THREADS, |_| {
         let db = Connection::open(&path).unwrap();
-        db.busy_timeout(LIMIT).unwrap();
+        db.pragma_update(None, "busy_timeout", LIMIT.as_millis().to_string()).unwrap();
         for sql in (0..WRITES_PER_THREAD).flat_map(|_| transaction.split("; ")) {
             let mut statement = db.prepare(sql).unwrap();
             let mut found = statement.query([]).unwrap();
