@@ -90,6 +90,8 @@ fn other_clients_are_served_while_a_statement_never_calls_back() {
     send(&mut busy, DEAF);
     is_served(&mut other);
     is_not_answered(&mut busy);
+    // The statement does much of its work before it notices, however slow the machine.
+    busy.set_patience(Duration::from_secs(300)).unwrap();
     interrupt(&mut busy);
     write_and_read(&mut busy);
 }

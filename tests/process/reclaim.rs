@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use support::client::Client;
 use support::node::TestNode;
 
-/// The resident memory of this process.
+/// The resident memory of this process, without its code.
 fn resident_mib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
+    let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
 }
 
@@ -68,8 +68,8 @@ fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     {
         client.exec(statement, &[]).ok();
     }
-    // The database has two pages now. The log's cache and the free page buffers stay in memory.
-    wait_until_below(64);
+    // The database has two pages now. The log's cache and the free page buffers stay in memory, with up to 48 MiB.
+    wait_until_below(56);
     // The program may go on without the node.
     assert!(dqlite::base::memory::has_reserve());
     drop((client, node));
