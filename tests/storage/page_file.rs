@@ -305,7 +305,13 @@ fn a_start_and_a_look_at_the_log_read_neither_pages_nor_the_data_of_old_entries(
             .append(&[vec![Entry { index, term: Term(1), kind: EntryKind::Command, payload }]])
             .unwrap();
     }
-    node.database.apply_pages((2..=500).map(|no| (PageNo(no), image(no, 1).into())).collect()).unwrap();
+    let mut first = node.database.pin(View::Committed).held(PageNo(1)).unwrap().as_slice().to_vec();
+    // A start drops the pages beyond this size.
+    first[28..32].copy_from_slice(&500_u32.to_be_bytes());
+    let rest = (2..=500).map(|no| (PageNo(no), image(no, 1).into()));
+    node.database
+        .apply_pages(std::iter::once((PageNo(1), Arc::<[u8]>::from(first).into())).chain(rest).collect())
+        .unwrap();
     let files =
         write(disk.clone(), node.file.as_deref(), node.pin(), true, 1, &AtomicBool::new(false)).unwrap();
     node.writer.install_snapshot_files(files, 100).and_then(|()| node.writer.close()).unwrap();
