@@ -29,18 +29,19 @@ platforms-short:
 	@tools/deps check $(SYSTEM_TOOLS) i386
 	@$(CHECK_PLATFORMS) 'platform-macos-arm64 clippy-macos-amd64 clippy-freebsd-amd64' 'i386-test platform-portable'
 
-# One lane compiles, one tests the optimised build, and one the unoptimised build. Markers select the scenarios.
+# One lane compiles, two test the optimised build, and one the unoptimised build. Markers select the scenarios.
 .PHONY: shipped-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test shipped-large-test \
 	other-systems-check portable-short short-platforms-test static-test platform-tools shipped-slice-test
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
 # The portable build replaces the server in target/debug, so it comes last in the only lane that uses that server.
-LANE_portability := clippy doc short-platforms-test other-systems-check oldest-rust-check
-LANE_optimised   := shipped-build shipped-programs-test shipped-library-test shipped-slice-test
-LANE_faults      := crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test portable-short
+LANE_portability := 'clippy doc short-platforms-test other-systems-check oldest-rust-check'
+LANE_optimised   := 'shipped-programs-test shipped-slice-test' shipped-library-test
+LANE_faults      := 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test portable-short'
 # Only the command line sets it.
 LANES := portability optimised faults
 shipped-check:
-	@CI=true CARGO_INCREMENTAL=0 $(CHECK) platform-tools $(if $(filter faults,$(LANES)),all) then $(foreach lane,$(LANES),'$(LANE_$(lane))')
+	@CI=true CARGO_INCREMENTAL=0 $(CHECK) platform-tools $(if $(filter faults,$(LANES)),all) \
+		$(if $(filter optimised,$(LANES)),shipped-build) then $(foreach lane,$(LANES),$(LANE_$(lane)))
 
 # apt and rustup run only once at a time, so the tools of the second lane are installed before the first needs its own.
 platform-tools:
