@@ -172,7 +172,7 @@ impl ArbitraryPeers {
             95 => self.read_entries(),
             96 => self.notice(),
             97 => self.fill()?,
-            98 => self.fail(),
+            98 => self.fail()?,
             _ => self.bogus(),
         }
         self.settle()
@@ -234,6 +234,7 @@ impl ArbitraryPeers {
 
     /// The disk is full: the queued work is lost, and nothing that was applied as a follower.
     fn fill(&mut self) -> Verdict {
+        self.hear_all_reports()?;
         let first = self.server.disk.jobs.iter().filter_map(|job| match job {
             Job::Write(work, _) => work.truncate_from.or(work.entries.first().map(|entry| entry.index)),
             _ => None,
@@ -241,7 +242,6 @@ impl ArbitraryPeers {
         let last = self.server.consensus.last_index();
         let kept = first.min().map_or(last, |first| last.min(first.prev()));
         let commit = self.server.consensus.commit_index();
-        while self.server.hear_disk() {}
         self.server.run_full(true);
         if self.server.consensus.unavailable().is_none() {
             let now = self.server.consensus.commit_index();
@@ -311,15 +311,24 @@ impl ArbitraryPeers {
     }
 
     /// The disk fails for good, or the process dies.
-    fn fail(&mut self) {
+    fn fail(&mut self) -> Verdict {
         match self.prng.below(12) {
             0 => {
-                while self.server.hear_disk() {}
+                self.hear_all_reports()?;
                 self.server.run_full(false);
             }
             1..=2 => self.restart(),
             _ => {}
         }
+        Ok(())
+    }
+
+    /// What the node says after a report is checked before the next one, which may cut off what it has acknowledged.
+    fn hear_all_reports(&mut self) -> Verdict {
+        while self.server.hear_disk() {
+            self.settle()?;
+        }
+        Ok(())
     }
 
     fn restart(&mut self) {
