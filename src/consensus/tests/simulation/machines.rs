@@ -189,6 +189,8 @@ impl Simulation {
         let working = working.map(|it| (it.consensus.configuration().clone(), it.machine.sum));
         let strays = self.histories.off.clone();
         let term = self.leaders().first().map(|id| self.node(*id).consensus.term());
+        let is_lone = |id: &u64| !self.node(*id).consensus.replica().configurations().had_several_voters();
+        let was_always_alone = self.leaders().first().is_some_and(is_lone);
         self.bring_back(&strays)?;
         let mut outcome = Outcome::OneHistory;
         for id in 1..=self.count() {
@@ -200,9 +202,10 @@ impl Simulation {
         let Some((members, state)) = working else { return Ok(Outcome::NoMajority) };
         let has_got_ahead = |id: &u64| {
             let stray = &self.node(*id).consensus;
+            let looks_elected = is_voter(&members, NodeId(*id)) && Some(stray.term()) > term;
             strays.contains(id)
-                && Some(stray.term()) > term
-                && looks_elected(*id, stray.configuration(), &members)
+                && (looks_elected || was_always_alone)
+                && has_own_majority(*id, stray.configuration(), &members)
         };
         if accident == Accident::OthersRolledBack && self.leaders().iter().any(has_got_ahead) {
             return Ok(Outcome::UndetectableLeader);
@@ -245,11 +248,11 @@ impl Simulation {
     }
 }
 
-/// Whether a stray voter of `members` has a majority of its `own` voters among the machines that hear no leader.
-fn looks_elected(stray: u64, own: &Configuration, members: &Configuration) -> bool {
+/// Whether a stray has a majority of its `own` voters among the machines that hear no leader of `members`.
+fn has_own_majority(stray: u64, own: &Configuration, members: &Configuration) -> bool {
     let is_unreached = |id| members.get(id).is_none_or(|it| it.role == Role::Spare);
-    let backers = own.voters().filter(|it| is_unreached(it.id)).count();
-    is_voter(members, NodeId(stray)) && backers > 0 && 2 * (backers + 1) > own.voters().count()
+    let backers = own.voters().filter(|it| it.id.0 != stray && is_unreached(it.id)).count();
+    backers > 0 && 2 * (backers + 1) > own.voters().count()
 }
 
 fn run(seed: u64, bug: Option<SeededBug>) -> Result<(Accident, Outcome), String> {
