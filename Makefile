@@ -67,7 +67,7 @@ else ifneq ($(SQLITE),system)
 $(error SQLITE: expected system or bundled, found '$(SQLITE)')
 endif
 
-VERSION  := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
+VERSION  := $(shell tools/version c-api)
 SONAME   := $(call soname,dqlite)
 REALNAME := $(call realname,dqlite)
 VFS      := libdqlitevfs.$(SO)

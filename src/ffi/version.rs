@@ -16,19 +16,9 @@ unsafe impl Sync for Text {}
 
 /// The release and the build. A pointer, not an array: programs copy its 8 bytes.
 #[unsafe(no_mangle)]
-pub static dqlite_version_string: Text =
-    Text(concat!(env!("CARGO_PKG_VERSION"), "@rs\0").as_ptr().cast::<c_char>());
+pub static dqlite_version_string: Text = Text(c"1.18.7@rs".as_ptr());
 
-const VERSION_NUMBER: c_int = part(env!("CARGO_PKG_VERSION_MAJOR")) * 10_000
-    + part(env!("CARGO_PKG_VERSION_MINOR")) * 100
-    + part(env!("CARGO_PKG_VERSION_PATCH"));
-
-const fn part(text: &str) -> c_int {
-    match c_int::from_str_radix(text, 10) {
-        Ok(number) => number,
-        Err(_) => panic!("the version is made of numbers"),
-    }
-}
+const VERSION_NUMBER: c_int = 11_807;
 
 /// The version of the library that the program runs with, as major * 10000 + minor * 100 + release.
 ///
@@ -62,6 +52,7 @@ mod tests {
         // SAFETY: a constant that ends with a NUL.
         let text = unsafe { bytes(dqlite_version_string.0) };
         assert_eq!(text, Some(b"1.18.7@rs".as_slice()));
+        assert_eq!(dqlite_protocol::C_API_VERSION, "1.18.7");
     }
 
     #[test]

@@ -80,13 +80,11 @@ fn the_headers_are_what_the_sources_say() {
 }
 
 #[test]
-fn the_version_macros_are_the_version_of_the_package() {
+fn the_version_macros_are_the_version_of_the_c_api() {
     let header = fs::read_to_string(HEADER).unwrap();
-    for (part, value) in [
-        ("MAJOR", env!("CARGO_PKG_VERSION_MAJOR")),
-        ("MINOR", env!("CARGO_PKG_VERSION_MINOR")),
-        ("RELEASE", env!("CARGO_PKG_VERSION_PATCH")),
-    ] {
+    for (part, value) in
+        ["MAJOR", "MINOR", "RELEASE"].into_iter().zip(dqlite::codec::C_API_VERSION.split('.'))
+    {
         let line = format!("#define DQLITE_VERSION_{part} {value}\n");
         assert!(header.contains(&line), "expected {line}");
     }

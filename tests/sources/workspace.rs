@@ -82,6 +82,22 @@ fn the_build_asks_for_the_rust_version_of_the_workspace() {
 #[test]
 fn the_packages_have_the_number_of_the_release() {
     let changelog = fs::read_to_string("debian/changelog").unwrap();
-    let expected = format!("dqlite-rs ({}+rs{}-", env!("CARGO_PKG_VERSION"), dqlite::codec::RELEASE);
+    let expected = format!("dqlite-rs ({}+rs{}-", dqlite::codec::C_API_VERSION, dqlite::codec::RELEASE);
     assert!(changelog.starts_with(&expected), "debian/changelog must begin with '{expected}'");
+}
+
+#[test]
+fn the_minor_version_of_the_crates_rises_with_the_release() {
+    // Release 6 has 1.18.7, and programs that ask for that accept only 1.x.
+    let expected = format!("1.{}.", dqlite::codec::RELEASE + 12);
+    assert!(env!("CARGO_PKG_VERSION").starts_with(&expected), "expected the version {expected}x");
+}
+
+#[test]
+fn members_require_their_own_version_of_each_other() {
+    let expected = concat!("version = \"=", env!("CARGO_PKG_VERSION"), "\"");
+    let mut dependencies = table("Cargo.toml", "workspace.dependencies");
+    dependencies.retain(|line| line.starts_with("dqlite"));
+    assert!(!dependencies.is_empty());
+    assert_eq!(dependencies.iter().find(|line| !line.contains(expected)), None);
 }

@@ -12,7 +12,7 @@ same() { # WHAT EXPECTED FOUND
     checks=$((checks + 1))
     [ "$2" = "$3" ] || fail "$1: expected"$'\n'"$2"$'\n'"found"$'\n'"$3"
 }
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
+version=$(tools/version c-api)
 
 # A package's tree.
 triplet=$(uname -m)-linux-gnu

@@ -40,9 +40,11 @@ pub use response::{Context, File, Format, Response, ServerEntry};
 pub use rows::{Rows, RowsEnd, RowsWriter};
 pub use value::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};
 
-/// The number of this project's release, which the report has. `make release` raises it. The version of the crates is
-/// another thing: that of the C library whose API this one has.
+/// The number of this project's release, which the report has. `make release` raises it, and the version of the crates.
 pub const RELEASE: u32 = 7;
+
+/// The version of the C library whose API this one has. Nodes, programs, pkg-config and Debian's packages report it.
+pub const C_API_VERSION: &str = "1.18.7";
 
 /// The first word of a client of the current protocol.
 pub const VERSION: u64 = 1;

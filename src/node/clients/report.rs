@@ -84,7 +84,7 @@ impl NodeReport<'_> {
         let Self { stats, space, config, consensus, .. } = self;
         let sqlite = config.sqlite_version;
         let mut report: Report = self.archive.iter().cloned().collect();
-        report.add(item::VERSION, env!("CARGO_PKG_VERSION").to_owned());
+        report.add(item::VERSION, crate::codec::C_API_VERSION.to_owned());
         report.add(item::RELEASE, u64::from(crate::codec::RELEASE));
         report
             .add(item::SQLITE, format!("{}.{}.{}", sqlite / 1_000_000, sqlite / 1000 % 1000, sqlite % 1000));

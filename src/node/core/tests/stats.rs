@@ -97,7 +97,7 @@ fn a_client_that_asks_gets_the_nodes_state() {
     world.send(B, &Request::Report);
     let answer = String::from_utf8_lossy(world.core.output(B)).replace('\0', " ");
     for part in
-        ["version", env!("CARGO_PKG_VERSION"), "sqlite", "3.40.1", "voter", "applied_index", "free_bytes"]
+        ["version", crate::codec::C_API_VERSION, "sqlite", "3.40.1", "voter", "applied_index", "free_bytes"]
     {
         assert!(answer.contains(part), "{part}: {answer}");
     }

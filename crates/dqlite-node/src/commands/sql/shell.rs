@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use dqlite_protocol::RELEASE;
+use dqlite_protocol::{C_API_VERSION, RELEASE};
 use rustyline::error::ReadlineError;
 use rustyline::history::{DefaultHistory, History};
 use rustyline::{Config, DefaultEditor};
@@ -12,10 +12,7 @@ use super::split::Splitter;
 use crate::terminal::{print, print_error, warn};
 
 pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
-    print(format_args!(
-        "dqlite-node {} release {RELEASE}; .help lists the commands",
-        env!("CARGO_PKG_VERSION")
-    ))?;
+    print(format_args!("dqlite-node {C_API_VERSION} release {RELEASE}; .help lists the commands"))?;
     let (mut history, mut file) = (DefaultHistory::new(), history_file());
     if let Some(file) = &file {
         // There is none before the first time.

@@ -66,7 +66,7 @@ fn the_release_is_in_the_first_line_the_version_the_status_and_the_metrics() {
         assert_eq!(log.matches(&format!("{source}{release}\n")).count(), 1, "{log}");
     }
     let printed = |arguments: &[&str]| String::from_utf8(run(arguments).stdout).unwrap();
-    let version = env!("CARGO_PKG_VERSION");
+    let version = "1.18.7";
     assert_eq!(printed(&["-V"]), format!("dqlite-node {version}{release}\n"));
     assert_eq!(printed(&["--version"]), format!("dqlite-node {version} (libdqlite {version}){release}\n"));
     let cluster = Cluster::of("v", &[]);
