@@ -399,6 +399,10 @@ impl Consensus {
         &self.application
     }
 
+    pub(super) fn may_vote(&self, now: Time) -> bool {
+        !self.elections.promise().holds(now)
+    }
+
     pub(super) fn forget_promise(&mut self) {
         *self.elections.promise_mut() = Promise::default();
     }

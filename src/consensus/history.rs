@@ -69,6 +69,8 @@ pub(super) fn summarize(
         configuration_index: replica.configurations().committed().index,
         digests: LogSummary::SPANS.map(|span| fingerprints.digest(append.prev_index, span)),
         write_digests: Some(LogSummary::SPANS.map(|span| fingerprints.write_digest(append.prev_index, span))),
+        offers_lease: false,
+        grant: None,
     })
 }
 

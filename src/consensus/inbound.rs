@@ -16,6 +16,7 @@ use super::log_view::handle;
 use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
 use super::partial_appends::{announced_by, withholds_commit};
+use super::read_leases::Holder;
 use super::replica::{RaftReplica, raft_message};
 use super::seeded_bugs::SeededBug;
 use super::staleness::Staleness;
@@ -44,9 +45,18 @@ pub(super) struct Follower {
     /// The last entry that a leader is known to have had.
     announced: Index,
     divergence: Divergence,
+    holder: Holder,
 }
 
 impl Follower {
+    pub(super) fn holder(&self) -> &Holder {
+        &self.holder
+    }
+
+    pub(super) fn holder_mut(&mut self) -> &mut Holder {
+        &mut self.holder
+    }
+
     pub(super) fn divergence(&self) -> &Divergence {
         &self.divergence
     }
@@ -89,6 +99,7 @@ impl Follower {
             replica.fail(&text);
             return false;
         }
+        self.holder.handle_append(replica, from, append, now);
         self.announced = self.announced.max(announced_by(append));
         if !withholds_commit(append) {
             self.staleness.handle_commit(replica, from, append, applied, now);
@@ -149,7 +160,7 @@ impl Follower {
 
     /// The end of the log was dropped, so what earlier leaders said of theirs no longer counts.
     pub(super) fn handle_rewound(&mut self, now: Time) {
-        (self.staleness, self.announced) = Default::default();
+        (self.staleness, self.announced, self.holder) = Default::default();
         self.divergence.handle_rewound(now);
     }
 

@@ -28,6 +28,7 @@ use super::known_peers::KnownPeers;
 use super::lease::Lease;
 use super::membership::is_voter;
 use super::read_index::{ReadIndexId, ReadIndexRounds};
+use super::read_leases::Grants;
 use super::replica::RaftReplica;
 use super::{Effect, Reads};
 use crate::base::{Index, NodeId, Prng, Term, Time};
@@ -59,6 +60,7 @@ pub(super) struct Leadership {
     rounds: ReadIndexRounds,
     /// Absent where reads are confirmed by a quorum alone.
     lease: Option<Lease>,
+    grants: Grants,
     /// The commit index at the last tick.
     committed_at_tick: Index,
     lag: Lag,
@@ -107,6 +109,7 @@ impl Leader {
             known: std::mem::take(&mut self.known),
             rounds: ReadIndexRounds::new(term, self.prng.next_u64()),
             lease: (replica.config().reads == Reads::Lease).then(|| Lease::new(replica.config().heartbeat)),
+            grants: Grants::default(),
             committed_at_tick: Index(0),
             lag: Lag::default(),
             reading: BTreeMap::new(),

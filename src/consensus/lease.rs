@@ -51,9 +51,10 @@ impl Lease {
         }
     }
 
-    /// The tag for an append that leaves for `to` now.
-    pub(super) fn tag(&self, replica: &RaftReplica, to: NodeId, now: Time) -> LeaseTag {
+    /// The tag for an append that leaves for `to` now. A release waits until `may_release`.
+    pub(super) fn tag(&self, replica: &RaftReplica, to: NodeId, may_release: bool, now: Time) -> LeaseTag {
         let request = self.request(is_voter(replica.configuration(), to).then(|| replica.stored_by(to)));
+        let request = if self.asks() || may_release { request } else { LeaseRequest::Keep };
         LeaseTag::new((replica.id(), replica.term()), request, self.length, stamp(now))
     }
 
@@ -106,6 +107,11 @@ impl Lease {
         }
     }
 
+    /// False from a release until the lease resumes.
+    pub(super) fn asks(&self) -> bool {
+        matches!(self.state, State::Asking { .. })
+    }
+
     pub(super) fn release(&mut self, now: Time) {
         self.state = State::Released(now);
     }
@@ -126,8 +132,7 @@ impl Lease {
 
     /// Whether reads may cause a renewal now; if so, not again for a while.
     fn take_renewal(&mut self, now: Time) -> bool {
-        let asks = matches!(self.state, State::Asking { .. });
-        let due = asks && self.renewed.is_none_or(|at| now.since(at) >= self.length / 8);
+        let due = self.asks() && self.renewed.is_none_or(|at| now.since(at) >= self.length / 8);
         if due {
             self.renewed = Some(now);
         }
@@ -148,12 +153,12 @@ pub(super) fn read_echo(
     }
 }
 
-fn stamp(now: Time) -> u32 {
+pub(super) fn stamp(now: Time) -> u32 {
     u32::try_from((now.0 / NANOS_PER_STAMP) & u64::from(u32::MAX)).unwrap_or(0)
 }
 
 /// The last time up to `now` with this stamp, rounded down.
-fn time_of(stamp_sent: u32, now: Time) -> Option<Time> {
+pub(super) fn time_of(stamp_sent: u32, now: Time) -> Option<Time> {
     let age = u64::from(stamp(now).wrapping_sub(stamp_sent));
     (now.0 / NANOS_PER_STAMP).checked_sub(age).map(|stamps| Time(stamps * NANOS_PER_STAMP))
 }

@@ -144,6 +144,10 @@ impl PendingChanges {
     ) {
         let Some(transfer) = &mut self.transfer else { return };
         let Transfer { target, releases_until: Some(until), .. } = *transfer else { return };
+        if leadership.is_some_and(|it| !it.may_release(replica)) {
+            transfer.releases_until = Some(now.after(replica.config().heartbeat));
+            return;
+        }
         // A voter that is down would make a majority that gives no votes.
         let is_free = |id| leadership.is_some_and(|it| it.is_free(id) && it.is_up(replica, id, now));
         if replica.config().reads == Reads::Quorum

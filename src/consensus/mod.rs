@@ -15,8 +15,8 @@
 //! | `RaftReplica` | `replica` | raft-rs or the reason why it stopped, the log, the configurations |
 //! | `Clock` | `timer` | the time and the next tick |
 //! | `VisibleRole` | `role` | the announced role, and the state of a full disk |
-//! | `Leader` | `leader` | a term's peers, snapshots to peers, `lease`, `read_index`, `known_peers` |
-//! | `Follower` | `inbound` | a leader's snapshot, conflicts between leaders, `divergence`, `staleness` |
+//! | `Leader` | `leader` | a term's peers, snapshots to peers, `lease`, `read_index`, `known_peers`, granted `read_leases` |
+//! | `Follower` | `inbound` | a leader's snapshot, conflicts between leaders, `divergence`, `staleness`, its read lease |
 //! | `Elections` | `votes` | the `promise` not to vote, and `failover` |
 //! | `PendingChanges` | `membership_change` | the promotion and the transfer under way |
 //! | `Persistence` | `ready` | work for the disk, and the messages that wait for that work |
@@ -78,6 +78,7 @@ mod outbound;
 mod partial_appends;
 mod promise;
 mod read_index;
+mod read_leases;
 mod ready;
 mod recovery;
 mod replica;
@@ -98,6 +99,7 @@ pub use inbound::Offer;
 pub use leader::snapshot_pause;
 pub use membership_change::{Change, Started};
 pub use read_index::ReadIndexId;
+pub use read_leases::ReadLease;
 pub use seeded_bugs::SeededBug;
 pub use votes::LeaderLoss;
 

@@ -27,6 +27,8 @@ pub(super) struct Promise {
     /// The end of what an earlier process may have promised.
     inherited: Time,
     made: Time,
+    /// The end of the read leases that this node has granted as leader. No other node releases it from those.
+    granted: Time,
     /// Once the node stops: the number of its request to be freed. It promises nothing more.
     withdrawal: Option<u32>,
 }
@@ -37,12 +39,16 @@ impl Promise {
     }
 
     pub(super) fn end(&self) -> Time {
-        self.inherited.max(self.made)
+        self.inherited.max(self.own_end())
     }
 
     /// The end of the promises that this process has made.
     pub(super) fn own_end(&self) -> Time {
-        self.made
+        self.made.max(self.granted)
+    }
+
+    pub(super) fn set_granted(&mut self, until: Time) {
+        self.granted = until;
     }
 
     /// Whether this node must not vote or ask for votes at this time.

@@ -3,6 +3,7 @@
 //! Every call into raft-rs goes through [`RaftReplica::call`], so a broken invariant makes the node unavailable and does not
 //! end the process. The replica knows nothing of leases, disks or clients, and produces no effects.
 
+mod commit_gate;
 mod status;
 
 use std::any::Any;
@@ -13,6 +14,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType, HardState, Message as RaftMessag
 use raft::{RawNode, StateRole};
 use slog::Logger;
 
+use self::commit_gate::CommitGate;
 use super::log_view::{LogView, SnapshotPause, handle};
 use super::membership::{Ownership, Placed, RaftMembers};
 use super::seeded_bugs::{Bugs, SeededBug};
@@ -49,6 +51,7 @@ pub(super) struct RaftReplica {
     lacks: Option<(Term, Index)>,
     /// The last entry that this node applied, as leader, before the entry was durable here.
     applied_ahead: Option<(Index, Term)>,
+    gate: CommitGate,
     bugs: Bugs,
 }
 
@@ -78,6 +81,7 @@ impl RaftReplica {
             commit_is_urgent: false,
             lacks: restored.lacks,
             applied_ahead: None,
+            gate: CommitGate::default(),
             bugs: Bugs::of_this_thread(),
         };
         Ok((replica, start))
@@ -89,9 +93,11 @@ impl RaftReplica {
         // See `Leadership::broadcast_commit`.
         raw.skip_bcast_commit(!self.configurations.is_pending() && !self.commit_is_urgent);
         self.touched = true;
+        let committed = raw.raft.raft_log.committed;
         // After a panic the node is dropped, whatever state it is in.
         match catch_unwind(AssertUnwindSafe(|| call(raw))) {
             Ok(value) => {
+                self.gate.hold_back(raw, committed);
                 self.election_timeout.set(raw);
                 Some(value)
             }

@@ -83,6 +83,26 @@ pub enum SeededBug {
     LocalLeaseWithoutClock,
     /// A reader in a follower's process takes what is applied when the leader answers.
     LocalReadWithoutWait,
+    /// A read lease counts from the arrival of its grant.
+    ReadLeaseFromGrant,
+    /// A read lease outlasts the leader's lease.
+    ReadLeaseBeyondLeaders,
+    /// A leader may vote while its read leases hold.
+    GrantorVotes,
+    /// Commits do not wait for the holders of read leases.
+    CommitWithoutHolders,
+    /// A read lease is usable without the entries from before its grant.
+    GrantWithoutIndex,
+    /// A holder's reads do not wait for the entries that it has acknowledged.
+    LeasedReadWithoutWait,
+    /// A holder can apply an entry before its leader does.
+    HolderAheadOfLeader,
+    /// Promises are released while read leases hold.
+    ReleaseWithReadLeases,
+    /// A change of members revokes no read lease.
+    ReadLeaseDuringChange,
+    /// A holder that delays commits keeps its read lease.
+    SlowHolderKeepsLease,
 }
 
 impl SeededBug {
@@ -101,6 +121,7 @@ std::thread_local! {
             ("LIBDQLITE_TEST_UNCHECKED_READS", SeededBug::UncheckedReads),
             ("LIBDQLITE_TEST_LOCAL_LEASE", SeededBug::LocalLeaseWithoutClock),
             ("LIBDQLITE_TEST_LOCAL_WAIT", SeededBug::LocalReadWithoutWait),
+            ("LIBDQLITE_TEST_LEASED_WAIT", SeededBug::LeasedReadWithoutWait),
         ]
         .into_iter()
         .find_map(|(name, bug)| std::env::var_os(name).map(|_| bug)),

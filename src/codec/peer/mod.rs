@@ -13,6 +13,7 @@ mod frame;
 mod lease_tag;
 mod message;
 mod offer;
+mod read_lease;
 mod reader;
 mod receiver;
 mod summary;
@@ -25,6 +26,7 @@ pub use message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
 pub use offer::{OFFER_ACCEPTED, has_offer, with_offer};
+pub use read_lease::{ReadLeaseGrant, ReadLeaseRequest};
 pub use reader::{Incoming, PeerReader};
 pub use receiver::{receiver_of, with_receiver};
 pub use summary::LogSummary;

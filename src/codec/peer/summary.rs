@@ -4,19 +4,23 @@
 //! | Bytes | Content |
 //! |---|---|
 //! | 7 | `history` |
-//! | 1 | flags: 1 a majority answers, 2 the leader is the only voter |
+//! | 1 | flags: 1 a majority answers, 2 the leader is the only voter, 4 read leases are offered, 8 a grant follows |
 //! | 8 | the index of the leader's last entry |
 //! | 8 | the index of its newest applied configuration |
 //! | 4 times 4 | digests of the last 1, 4, 32 and 1,024 entries before the append; 0 where they are unknown |
 //! | 4 times 4 | the same for the writes among those entries; release 6 neither sends nor reads them |
+//! | 4, 4, 8, 4, 4 | with flag 8: the ID, stamp, index and length of a [`ReadLeaseGrant`], and 0 |
 
 use std::num::NonZeroU32;
 
+use super::read_lease::ReadLeaseGrant;
 use crate::base::{Index, Reader, Writer};
 
 const MAGIC: &[u8] = b"history";
 const HAS_MAJORITY: u8 = 1;
 const IS_ONLY_VOTER: u8 = 2;
+const OFFERS_LEASE: u8 = 4;
+const HAS_GRANT: u8 = 8;
 
 type Digests = [Option<NonZeroU32>; 4];
 
@@ -32,6 +36,10 @@ pub struct LogSummary {
     pub digests: Digests,
     /// The same, with barriers and configurations all counting as equal.
     pub write_digests: Option<Digests>,
+    /// The receiver may ask for a read lease. Otherwise it has to return the one that it holds.
+    pub offers_lease: bool,
+    /// Only with `write_digests`.
+    pub grant: Option<ReadLeaseGrant>,
 }
 
 impl LogSummary {
@@ -39,16 +47,19 @@ impl LogSummary {
     pub const SPANS: [u64; 4] = [1, 4, 32, 1024];
 
     pub(super) fn encoded_bytes(&self) -> u64 {
-        if self.write_digests.is_some() { 56 } else { 40 }
+        self.grant.map_or(0, |_| ReadLeaseGrant::BYTES) + if self.write_digests.is_some() { 56 } else { 40 }
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        out.bytes(MAGIC).u8(flag(self.has_majority, HAS_MAJORITY) | flag(self.is_only_voter, IS_ONLY_VOTER));
+        let of_leader = flag(self.has_majority, HAS_MAJORITY) | flag(self.is_only_voter, IS_ONLY_VOTER);
+        let of_lease = flag(self.offers_lease, OFFERS_LEASE) | flag(self.grant.is_some(), HAS_GRANT);
+        out.bytes(MAGIC).u8(of_leader | of_lease);
         out.u64(self.last_index.0).u64(self.configuration_index.0);
         for digest in self.digests.iter().chain(self.write_digests.iter().flatten()) {
             out.u32(digest.map_or(0, NonZeroU32::get));
         }
+        self.grant.iter().for_each(|grant| grant.encode(out));
     }
 
     /// The summary in the rest of a header. Any other bytes there are allowed, and mean nothing.
@@ -59,7 +70,7 @@ impl LogSummary {
         let configuration_index = Index(reader.u64("configuration index").ok()?);
         let (digests, write_digests) = (decode_digests(&mut reader)?, decode_digests(&mut reader));
         let (has_majority, is_only_voter) = (flags & HAS_MAJORITY != 0, flags & IS_ONLY_VOTER != 0);
-        Some(Self { has_majority, is_only_voter, last_index, configuration_index, digests, write_digests })
+        Some(Self { has_majority, is_only_voter, last_index, configuration_index, digests, write_digests, offers_lease: flags & OFFERS_LEASE != 0, grant: write_digests.filter(|_| flags & HAS_GRANT != 0).and_then(|_| ReadLeaseGrant::decode(&mut reader)) })
     }
 }
 
@@ -84,6 +95,8 @@ mod tests {
         configuration_index: Index(3),
         digests: [NonZeroU32::new(7), NonZeroU32::new(8), None, None],
         write_digests: Some([NonZeroU32::new(5), None, None, None]),
+        offers_lease: false,
+        grant: None,
     };
 
     #[test]
@@ -102,7 +115,8 @@ mod tests {
     fn a_summary_arrives_with_and_without_page_deltas() {
         let (term, index, payload) = (Term(2), Index(5), Payload::from_bytes(&[1; 4096]));
         let entries = vec![Entry { index: index.next(), term, kind: EntryKind::Command, payload }];
-        let summary = Some(SUMMARY);
+        let grant = Some(ReadLeaseGrant { id: 1, stamp: 2, index, millis: 800 });
+        let summary = Some(LogSummary { offers_lease: true, grant, ..SUMMARY });
         let append = AppendEntries {
             term,
             prev_index: index,

@@ -1,7 +1,7 @@
 //! Work for the caller, and the events with which disk and databases answer.
 
 use super::Consensus;
-use crate::base::{Entry, Index, Unread};
+use crate::base::{Entry, Index, NodeId, Unread};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::Message;
 use crate::consensus::history::summarize;
@@ -17,11 +17,8 @@ impl Consensus {
         loop {
             self.report_failure();
             if let Some(mut effect) = self.effects.pop_front() {
-                if let Effect::Send { to, message: Message::AppendEntries(append), .. } = &mut effect
-                    && let Some(leadership) = self.leader.current()
-                {
-                    leadership.add_tag(&self.replica, *to, append, self.clock.now());
-                    append.summary = summarize(&self.replica, leadership, append, self.clock.now());
+                if let Effect::Send { to, message, .. } = &mut effect {
+                    self.handle_leaving(*to, message);
                 }
                 return Some(effect);
             }
@@ -34,6 +31,7 @@ impl Consensus {
                 continue;
             }
             self.announce();
+            self.advance_read_leases();
             if !self.effects.is_empty() {
                 continue;
             }
@@ -49,6 +47,20 @@ impl Consensus {
                 self.replica.set_touched(self.role.is_disk_full());
                 return None;
             }
+        }
+    }
+
+    /// Adds to a message what holds only at the moment when it leaves.
+    fn handle_leaving(&mut self, to: NodeId, message: &mut Message) {
+        let (replica, now) = (&self.replica, self.clock.now());
+        match (message, self.leader.current_mut()) {
+            (Message::AppendEntries(append), Some(leadership)) => {
+                leadership.add_tag(replica, to, append, now);
+                let summary = summarize(replica, leadership, append, now);
+                append.summary = summary.map(|summary| leadership.with_offer(replica, to, summary, now));
+            }
+            (Message::AppendResult(answer), _) => self.follower.holder_mut().handle_answer(answer),
+            _ => {}
         }
     }
 

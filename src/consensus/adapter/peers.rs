@@ -4,7 +4,7 @@ use raft::eraftpb::MessageType;
 
 use super::Consensus;
 use crate::base::{Index, NodeId, Term, Time};
-use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message};
+use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message, ReadLeaseRequest};
 use crate::consensus::divergence::Decision;
 use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
 use crate::consensus::outbound::OutboundMessage;
@@ -166,6 +166,8 @@ impl Consensus {
                 result.term,
             ));
             None
+        } else if let Some(request) = ReadLeaseRequest::of(&result) {
+            return self.handle_lease_request(from, request, now);
         } else {
             let applied = self.application.applied();
             leadership.handle_append_result(&mut self.replica, &self.addresses, (from, result), applied, now)

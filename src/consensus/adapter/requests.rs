@@ -4,11 +4,12 @@ use super::Consensus;
 use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, Time, limits};
 use crate::codec::membership::{Configuration, Server};
 use crate::codec::moves::Moves;
+use crate::codec::peer::ReadLeaseRequest;
 use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::log_view::barrier;
 use crate::consensus::membership::{self, ChangeError, Placed, voters_changed};
 use crate::consensus::membership_change::choose_successor;
-use crate::consensus::{Change, ConsensusError, Effect, ReadIndexId, SeededBug, Started};
+use crate::consensus::{Change, ConsensusError, Effect, ReadIndexId, ReadLease, SeededBug, Started};
 
 impl Consensus {
     /// Appends an entry to this node's log. The entry is committed when an [`Effect::Apply`] holds one with
@@ -175,6 +176,8 @@ impl Consensus {
         let changed = voters_changed(self.configuration(), next);
         assert!(changed <= 1, "configuration change: one voter at most expected to change, found {changed}");
         self.may_change()?;
+        // Now, while each holder still has an address.
+        self.notify_holders();
         let payload = Payload::from_bytes(&next.encode());
         let (index, term) = self.replica.append(EntryKind::Change, payload).map_err(ChangeError::from)?;
         if !self.has_bug(SeededBug::LateConfiguration) {
@@ -304,6 +307,7 @@ impl Consensus {
     /// The node is about to stop. A leader frees its followers, and a follower asks to be freed.
     pub fn handle_stop(&mut self, now: Time) {
         let now = self.clock.advance(now);
+        self.set_readers_until(Time(0), now);
         self.release_lease();
         let (leader, term, random) = (self.leader(), self.term(), self.leader.random());
         let tag = self.elections.promise_mut().withdraw(leader.map(|id| (id, term)), random, now);
@@ -317,8 +321,67 @@ impl Consensus {
     }
 
     fn release_lease(&mut self) {
+        self.notify_holders();
         if let Some(leadership) = self.leader.current_mut() {
             leadership.release_lease(&mut self.replica, self.clock.now());
+        }
+    }
+}
+
+/// Read leases.
+impl Consensus {
+    /// Until then this node asks for a read lease whenever it follows. Afterwards it returns the lease.
+    pub fn set_readers_until(&mut self, until: Time, now: Time) {
+        self.clock.advance(now);
+        self.follower.holder_mut().set_readers_until(until);
+        self.advance_read_leases();
+    }
+
+    /// What a read needs to be linearizable without a message, as leader or as follower. Readers must learn of a change
+    /// before any further message leaves.
+    #[must_use]
+    pub fn read_lease(&self) -> Option<ReadLease> {
+        let own = self.lease_end().map(|end| ReadLease { end, index: self.applied_index() });
+        own.or_else(|| self.follower.holder().lease(&self.replica).filter(|_| !self.is_installing()))
+    }
+
+    /// The members for which this leader's commits wait.
+    #[must_use]
+    pub fn lease_holders(&self) -> usize {
+        self.leader.current().map_or(0, |leadership| leadership.grants().holders().len())
+    }
+
+    pub(super) fn handle_lease_request(&mut self, from: NodeId, request: ReadLeaseRequest, now: Time) {
+        // The holder may have applied all that is committed.
+        let own_end = self.lease_end().filter(|_| self.applied_index() >= self.commit_index());
+        let Some(leadership) = self.leader.current_mut() else { return };
+        let grant = leadership.handle_lease_request(&mut self.replica, (from, request), own_end, now);
+        self.effects.extend(leadership.renew_lease(&self.replica, now));
+        self.advance_read_leases();
+        self.send(grant);
+    }
+
+    /// Follows each event that may begin, renew or end a read lease.
+    pub(super) fn advance_read_leases(&mut self) {
+        let now = self.clock.now();
+        if let Some(leadership) = self.leader.current_mut().filter(|it| it.grants().end().is_some()) {
+            let revocations = leadership.advance_grants(&mut self.replica, now);
+            let end = leadership.grants().end().filter(|_| !self.replica.has_bug(SeededBug::GrantorVotes));
+            self.elections.promise_mut().set_granted(end.unwrap_or_default());
+            self.send(revocations);
+        }
+        let is_able = self.persistence.durable_term() == Some(self.replica.term())
+            && !self.is_installing()
+            && !self.role.is_disk_full();
+        while let Some(request) = self.follower.holder_mut().poll_request(&self.replica, is_able, || self.leader.random(), now) {
+            self.send([request]);
+        }
+    }
+
+    /// The offer of read leases is about to end.
+    fn notify_holders(&mut self) {
+        if let Some(leadership) = self.leader.current() {
+            self.send(leadership.notices(&self.replica, leadership.grants().holders()));
         }
     }
 }

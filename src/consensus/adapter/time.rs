@@ -16,6 +16,7 @@ impl Consensus {
     /// Time has passed. Early or repeated calls are harmless.
     pub fn handle_time(&mut self, now: Time) {
         let latest = self.clock.advance(now);
+        self.advance_read_leases();
         if self.elections.poll_timeout().is_some_and(|at| at <= latest) {
             let (leader, settled) = (self.leader(), self.is_settled());
             let effects =
@@ -54,7 +55,9 @@ impl Consensus {
     pub fn poll_timeout(&self) -> Option<Time> {
         let tick = self.needs_ticks().then_some(self.clock.next_tick());
         let round = self.leader.current().and_then(|leadership| leadership.rounds().poll_timeout());
-        Time::earliest([tick, tick.and(round), self.elections.poll_timeout()])
+        let grants = self.leader.current().and_then(|leadership| leadership.grants().poll_timeout());
+        let request = self.follower.holder().poll_timeout();
+        Time::earliest([tick, tick.and(round), self.elections.poll_timeout(), grants, request])
     }
 
     /// Progress of SQLite while statements wait for it: the mark changes whenever one enters.

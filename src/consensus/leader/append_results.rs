@@ -28,7 +28,8 @@ impl Leadership {
         self.watch_installation(replica, from, &result, now);
         let is_member = replica.raw()?.raft.prs().get(from.0).is_some();
         if let Some(tag) = result.echo().filter(|tag| tag.request() == LeaseRequest::Withdraw) {
-            let address = addresses.of_caller(from)?.clone();
+            // Without a confirmation the peer waits until its promise has ended.
+            let address = addresses.of_caller(from).filter(|_| self.may_release(replica))?.clone();
             return Some(Effect::Send {
                 to: from,
                 address,

@@ -1,8 +1,12 @@
-//! A leadership's lease and read-index rounds, connected to its peers. The rules are in `lease` and `read_index`.
+//! A leadership's leases and read-index rounds, connected to its peers. The rules are in `lease`, `read_leases` and
+//! `read_index`.
 
 use super::Leadership;
 use crate::base::{Index, NodeId, Time};
-use crate::codec::peer::{AppendEntries, LeaseTag, Message};
+use crate::codec::peer::{AppendEntries, LeaseTag, LogSummary, Message, ReadLeaseRequest};
+use crate::consensus::lease::Lease;
+use crate::consensus::outbound::OutboundMessage;
+use crate::consensus::read_leases::Grants;
 use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
 
@@ -33,7 +37,7 @@ impl Leadership {
         if let Some(lease) =
             self.lease.as_ref().filter(|_| append.term == replica.term() && append.tag.is_none())
         {
-            append.tag = Some(lease.tag(replica, to, now));
+            append.tag = Some(lease.tag(replica, to, self.may_release(replica), now));
         }
     }
 
@@ -53,6 +57,15 @@ impl Leadership {
             lease.release(now);
         }
         self.known.handle_release_sent();
+        self.send_releases(replica);
+    }
+
+    /// Promises stay in force for as long as a read lease relies on them.
+    pub(in crate::consensus) fn may_release(&self, replica: &RaftReplica) -> bool {
+        self.grants.end().is_none() || replica.has_bug(SeededBug::ReleaseWithReadLeases)
+    }
+
+    fn send_releases(&self, replica: &mut RaftReplica) {
         let voters = replica.configuration().voters().map(|voter| voter.id);
         let promised: Vec<NodeId> = voters.filter(|id| self.known.echoes(*id)).collect();
         replica.call("release", |raw| promised.into_iter().for_each(|id| raw.raft.send_append(id.0)));
@@ -74,5 +87,57 @@ impl Leadership {
             lease.void_promises(now);
         }
         Message::AppendEntries(AppendEntries { tag: Some(tag), ..self.rounds.newest_probe(replica) })
+    }
+}
+
+/// Read leases.
+impl Leadership {
+    pub(in crate::consensus) fn grants(&self) -> &Grants {
+        &self.grants
+    }
+
+    /// `own_end`: the end of this leader's lease, if it may grant others now. Returns the message that carries the grant.
+    pub(in crate::consensus) fn handle_lease_request(
+        &mut self,
+        replica: &mut RaftReplica,
+        (from, request): (NodeId, ReadLeaseRequest),
+        own_end: Option<Time>,
+        now: Time,
+    ) -> Vec<OutboundMessage> {
+        // Commits would wait for a member that is catching up.
+        let is_level = replica.stored_by(from) >= self.committed_at_tick.max(self.first);
+        match (request, own_end) {
+            (ReadLeaseRequest::Ask { id, stamp }, Some(end)) if is_level && self.offers_lease(replica, from, now) => {
+                self.grants.grant(replica, from, (id, stamp), end, now);
+                return self.notices(replica, [from]);
+            }
+            (ReadLeaseRequest::Ask { .. }, _) => {}
+            (ReadLeaseRequest::Return { id }, _) => self.grants.handle_return(from, id),
+        }
+        Vec::new()
+    }
+
+    /// See [`Grants::advance`]. After the last lease, a release that has waited goes out.
+    pub(in crate::consensus) fn advance_grants(&mut self, replica: &mut RaftReplica, now: Time) -> Vec<OutboundMessage> {
+        let revoked = self.grants.advance(replica, now);
+        if self.grants.end().is_none() && !self.lease.as_ref().is_some_and(Lease::asks) {
+            self.send_releases(replica);
+        }
+        self.notices(replica, revoked)
+    }
+
+    /// Messages whose only use is the offer, or its absence, and the grant that they get when they leave.
+    pub(in crate::consensus) fn notices(&self, replica: &RaftReplica, to: impl IntoIterator<Item = NodeId>) -> Vec<OutboundMessage> {
+        let probe = |to| OutboundMessage { to, message: Message::AppendEntries(self.rounds.newest_probe(replica)) };
+        to.into_iter().map(probe).collect()
+    }
+
+    /// Completes the summary of an append that leaves now.
+    pub(in crate::consensus) fn with_offer(&mut self, replica: &RaftReplica, to: NodeId, summary: LogSummary, now: Time) -> LogSummary {
+        LogSummary { offers_lease: self.offers_lease(replica, to, now), grant: self.grants.take_unsent(to), ..summary }
+    }
+
+    fn offers_lease(&self, replica: &RaftReplica, to: NodeId, now: Time) -> bool {
+        self.lease.as_ref().is_some_and(Lease::asks) && self.grants.admits(replica, to, now)
     }
 }

@@ -31,6 +31,8 @@ fn from_log(stored: &Stored, prev: usize) -> AppendEntries {
     let view = LogView::restore(&mut restored, 0).unwrap();
     let (before, last_index) = (&stored.entries[prev - 1], Index(stored.last()));
     let summary = LogSummary {
+        offers_lease: false,
+        grant: None,
         has_majority: true,
         is_only_voter: restored.configuration.voters().count() == 1,
         last_index,

@@ -12,6 +12,7 @@ mod leases;
 mod machines;
 mod net;
 pub(super) mod ours;
+mod read_leases;
 mod scenario;
 pub(in crate::consensus::tests::simulation) mod seeded_bugs;
 mod steps;
@@ -91,6 +92,8 @@ struct Done {
     steps: u64,
     reads: u64,
     lease_reads: u64,
+    /// Checks at which a follower could read by its lease.
+    holder_reads: u64,
     /// The largest difference between the real and the reported age of a follower's data.
     follower_late: u64,
     writes: u64,

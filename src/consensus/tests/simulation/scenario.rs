@@ -42,6 +42,8 @@ pub(super) struct Scenario {
     pub(super) restless: bool,
     /// Most faults slow down the disk of a leader, or hit one that is ahead of its disk.
     pub(super) hits_ahead: bool,
+    /// Programs read at followers, which ask for read leases.
+    pub(super) local_reads: bool,
     /// Reads and writes only.
     pub(super) quiet: bool,
     pub(super) over: bool,
@@ -78,6 +80,7 @@ impl Scenario {
             transfers: prng.below(3),
             restless: seed.is_multiple_of(3),
             hits_ahead: false,
+            local_reads: false,
             quiet: false,
             over: false,
         }
@@ -108,6 +111,9 @@ impl Simulation {
         self.at(next, Event::Client);
         if self.scenario.over {
             return Ok(());
+        }
+        if self.scenario.local_reads {
+            self.read_locally()?;
         }
         let leaders = self.leaders();
         let lucky = self.prng.below(20) > 0 && !leaders.is_empty();

@@ -368,6 +368,7 @@ impl Simulation {
         place.term = term;
         self.check_follower(id)?;
         self.check_leases()?;
+        self.check_read_leases(id)?;
         self.check_reads(id)
     }
 

@@ -1,0 +1,30 @@
+//! Read leases: a follower that holds one serves linearizable reads without a message, since commits wait for it.
+//!
+//! | Rule | Where |
+//! |---|---|
+//! | 1. A follower asks only while it has readers. It counts the lease from its request, and a tenth less. | `holder` |
+//! | 2. A lease ends with the leader's own at the latest. Until then the leader helps elect nobody. | `grants`, `promise` |
+//! | 3. Meanwhile the leader commits only what the holder has acknowledged. A grant names the leader's last entry. | `commit_gate` |
+//! | 4. A read includes that entry, and all that the holder has acknowledged. | `holder` |
+//! | 5. The leader also commits only what is on its own disk, so it applies each entry before a holder can. | `commit_gate` |
+//! | 6. An append without an offer revokes the lease. No promise is released while a lease may hold. | `grants` |
+//! | 7. A holder that delays commits gets no offer for a while. | `grants` |
+//!
+//! There is no offer during a change of members, so a holder gives its lease up before it acknowledges the change. A
+//! lease therefore overlaps one change at most, whose majorities still meet the one that has promised. Leases need three
+//! voters: with two, that change could leave an only voter, which leads right after a restart.
+
+mod grants;
+mod holder;
+
+pub(super) use grants::Grants;
+pub(super) use holder::Holder;
+
+use crate::base::{Index, Time};
+
+/// A read that begins before `end` is linearizable if it includes the entries up to `index`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadLease {
+    pub end: Time,
+    pub index: Index,
+}
