@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::base::histogram::{Latencies, Latency};
 use crate::base::{Index, NodeId, Role, Term, Time};
 use crate::codec::client::Failure;
+use crate::consensus::ReadLease;
 use crate::engine::activity::ActivityMonitor;
 use crate::format::verdict::StoredVerdict;
 use crate::pages::{Database, Version};
@@ -14,7 +15,7 @@ use crate::pages::{Database, Version};
 /// Limit for counted failure codes; further ones count as code 0. There are far fewer.
 const CODES_MAX: usize = 128;
 
-/// What readers in the node's process may rely on.
+/// What readers on the node's machine may rely on.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaStatus {
     /// The node serves pages, receives entries, and is not installing a snapshot.
@@ -22,7 +23,8 @@ pub struct ReplicaStatus {
     /// Even pinned versions may be wrong.
     pub is_damaged: bool,
     pub applied: Index,
-    pub lease_end: Option<Time>,
+    pub term: Term,
+    pub lease: Option<ReadLease>,
     /// A follower has applied all that was committed by then.
     pub up_to_date_at: Option<Time>,
 }
@@ -164,6 +166,8 @@ pub struct NodeStats {
     pub rolled_back: u64,
     /// Reads that the lease confirmed, or that needed no confirmation since no other node votes.
     pub reads_at_once: u64,
+    /// The members that hold a read lease of this leader.
+    pub lease_holders: u64,
     /// Reads that waited for a read index.
     pub reads_by_quorum: u64,
     /// Transactions for which the write lock was reserved before their first read.

@@ -62,6 +62,8 @@ pub struct Settings {
     pub memory: MemorySetting,
     /// How a leader confirms reads.
     pub reads: Reads,
+    /// Whether this node asks for a read lease while it follows, and programs read from it.
+    pub holds_read_leases: bool,
     /// Whether SQL is refused that could damage its database.
     pub defensive: bool,
     /// Whether the program's threshold counts exactly for large snapshots too.
@@ -130,6 +132,7 @@ impl Settings {
             sql_workers: workers.min(limits::SQL_THREADS_MAX),
             memory,
             reads: if set.text(&table::READS) == Some("quorum") { Reads::Quorum } else { Reads::Lease },
+            holds_read_leases: set.text(&table::READS) == Some("local"),
             defensive: set.is_on(&table::DEFENSIVE),
             exact_snapshots: set.is_on(&table::EXACT_SNAPSHOTS),
             network_latency_ms: u32::try_from(set.number(&table::NETWORK_LATENCY_MS))

@@ -43,6 +43,11 @@ impl AccessFile {
         Ok((Self::decode(&text).ok_or(io::ErrorKind::InvalidData)?, owner))
     }
 
+    /// The file itself. A node deletes it when it stops, and the next node before it starts.
+    pub fn open(directory: &Path) -> io::Result<File> {
+        open_regular(&directory.join(ACCESS))
+    }
+
     pub fn decode(text: &str) -> Option<Self> {
         let mut lines = text.strip_suffix('\n')?.splitn(5, '\n');
         lines.next().filter(|version| *version == VERSION)?;

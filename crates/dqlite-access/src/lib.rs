@@ -8,4 +8,5 @@ pub mod file;
 pub mod folder;
 pub mod message;
 pub mod platform;
+pub mod replica;
 pub mod stored_members;

@@ -1,7 +1,8 @@
 //! The one request and the one answer on the access socket.
 //!
 //! The request is the token, the length of an address in two bytes (little-endian), and that address; an empty one
-//! means the node itself. The answer is one byte.
+//! means the node itself. The answer is one byte. The length 65,534 without an address asks for [`REPLICA`], which
+//! releases before 7 refuse at once.
 
 use std::hint::black_box;
 use std::io;
@@ -11,6 +12,10 @@ use crate::platform;
 
 /// The longest address that nodes accept from each other.
 const ADDRESS_BYTES_MAX: usize = 4096;
+
+/// In place of an address: the caller reads the node's databases, as [`crate::replica`] describes.
+pub const REPLICA: &str = "\0replica";
+const REPLICA_LENGTH: [u8; 2] = 65_534_u16.to_le_bytes();
 
 const TOKEN_BYTES: usize = 32;
 const HEADER_BYTES: usize = TOKEN_BYTES + 2;
@@ -43,6 +48,9 @@ impl AccessToken {
 
     /// The request for a connection to `address`; `None` if that is too long.
     pub fn request(&self, address: &str) -> Option<Vec<u8>> {
+        if address == REPLICA {
+            return Some([self.0.as_bytes(), &REPLICA_LENGTH].concat());
+        }
         let len = u16::try_from(address.len()).ok().filter(|_| address.len() <= ADDRESS_BYTES_MAX)?;
         Some([self.0.as_bytes(), &len.to_le_bytes(), address.as_bytes()].concat())
     }
@@ -55,6 +63,9 @@ impl AccessToken {
             return Some(Err(AccessAnswer::WrongToken));
         }
         let (len, rest) = rest.split_first_chunk()?;
+        if *len == REPLICA_LENGTH {
+            return Some(Ok((REPLICA, HEADER_BYTES)));
+        }
         let len = usize::from(u16::from_le_bytes(*len));
         let address = if len > ADDRESS_BYTES_MAX { None } else { str::from_utf8(rest.get(..len)?).ok() };
         Some(address.map(|address| (address, HEADER_BYTES + len)).ok_or(AccessAnswer::NotAMember))

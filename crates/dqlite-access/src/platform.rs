@@ -1,13 +1,17 @@
-//! The calls on Unix sockets that differ between operating systems.
+//! The calls on Unix sockets and shared memory that differ between operating systems.
 #![expect(unsafe_code, reason = "rustix cannot tell the user of every peer")]
 
-use std::io::{self, IoSliceMut};
+use std::fs::File;
+use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::SocketAddr;
 
 use rustix::io::{FdFlags, Result, fcntl_setfd};
-use rustix::net::{self, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags};
+use rustix::net::{
+    self, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags,
+};
 
 /// The address for the name in an access file: a path, or an abstract name.
 pub(crate) fn address_of(name: &str) -> io::Result<SocketAddr> {
@@ -18,13 +22,43 @@ pub(crate) fn address_of(name: &str) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(name)
 }
 
-/// Writes once, without raising SIGPIPE. On macOS an option of the socket does that.
+/// No write raises SIGPIPE. On macOS an option of the socket ensures that.
+#[cfg(target_vendor = "apple")]
+const SEND_FLAGS: SendFlags = SendFlags::empty();
+#[cfg(not(target_vendor = "apple"))]
+const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
+
+/// Writes once.
 pub(crate) fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
-    #[cfg(target_vendor = "apple")]
-    let flags = SendFlags::empty();
-    #[cfg(not(target_vendor = "apple"))]
-    let flags = SendFlags::NOSIGNAL;
-    net::send(socket, bytes, flags)
+    net::send(socket, bytes, SEND_FLAGS)
+}
+
+/// Sends a byte with a file, for [`receive_descriptor`].
+pub(crate) fn send_file(socket: BorrowedFd<'_>, file: BorrowedFd<'_>) -> Result<usize> {
+    let (files, mut space) = ([file], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&files));
+    net::sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SEND_FLAGS)
+}
+
+/// An empty file without a name, which cannot shrink.
+#[cfg(target_os = "linux")]
+pub(crate) fn memory_file() -> io::Result<File> {
+    use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+
+    let file = memfd_create(c"dqlite-reads", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
+    fcntl_add_seals(&file, SealFlags::SHRINK)?;
+    Ok(file.into())
+}
+
+/// An empty file without a name.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn memory_file() -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt;
+
+    let path = std::env::temp_dir().join(format!("dqlite-reads-{}", crate::message::random_hex()?));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    std::fs::remove_file(path).map(|()| file)
 }
 
 /// The effective user at the other end of a Unix socket.

@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn quorum_reads_are_kept_until_a_start_asks_for_the_lease() {
         let place = tempfile::tempdir().unwrap();
-        for (given, kept) in [("quorum", Some("quorum")), ("lease", None)] {
+        for (given, kept) in [("quorum", Some("quorum")), ("local", Some("local")), ("lease", None)] {
             Settings::parse(&format!("reads = '{given}'")).unwrap().keep(place.path()).unwrap();
             let stored = Settings::read(&place.path().join(KEPT), false).unwrap();
             assert_eq!(stored.options.text(&dqlite_settings::READS), kept);

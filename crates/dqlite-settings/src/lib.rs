@@ -69,9 +69,10 @@ table! {
         "Let databases be larger than memory: keep this much in memory (MiB, or as in 1G; at least 16M) and read \
          the rest from disk. 0 keeps all pages in memory again. Under a cgroup's memory limit the default is \
          nearly half of that");
-    READS = words(&["lease", "quorum"]).variable("LIBDQLITE_READS").option("reads", "MODE", Key,
-        "How a leader confirms reads; lease by default. A lease needs no round trip, but relies on clocks that \
-         keep running. Choose quorum on all nodes where a virtual machine may be frozen together with its clocks");
+    READS = words(&["lease", "quorum", "local"]).variable("LIBDQLITE_READS").option("reads", "MODE", Key,
+        "How reads are confirmed; lease by default. A lease needs no round trip, but relies on clocks that \
+         keep running. Choose quorum on all nodes where a virtual machine may be frozen together with its clocks. \
+         With local this node also holds a lease as a follower, for programs on its directory, and commits wait for it");
     DEFENSIVE = switch().variable("LIBDQLITE_DEFENSIVE").option("defensive", "BOOL", Key,
         "Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of \
          virtual tables. Set it on all nodes: the leader runs the SQL");

@@ -1,7 +1,8 @@
-//! The node that this process runs, as a source of versions and pages.
+//! The node on this machine, as a source of versions and pages.
 
 mod attached_commits;
 pub mod node;
 pub mod pages;
 pub mod reads;
 pub mod replica;
+mod shared;

@@ -70,7 +70,18 @@ impl LogSummary {
         let configuration_index = Index(reader.u64("configuration index").ok()?);
         let (digests, write_digests) = (decode_digests(&mut reader)?, decode_digests(&mut reader));
         let (has_majority, is_only_voter) = (flags & HAS_MAJORITY != 0, flags & IS_ONLY_VOTER != 0);
-        Some(Self { has_majority, is_only_voter, last_index, configuration_index, digests, write_digests, offers_lease: flags & OFFERS_LEASE != 0, grant: write_digests.filter(|_| flags & HAS_GRANT != 0).and_then(|_| ReadLeaseGrant::decode(&mut reader)) })
+        Some(Self {
+            has_majority,
+            is_only_voter,
+            last_index,
+            configuration_index,
+            digests,
+            write_digests,
+            offers_lease: flags & OFFERS_LEASE != 0,
+            grant: write_digests
+                .filter(|_| flags & HAS_GRANT != 0)
+                .and_then(|_| ReadLeaseGrant::decode(&mut reader)),
+        })
     }
 }
 

@@ -373,7 +373,9 @@ impl Consensus {
         let is_able = self.persistence.durable_term() == Some(self.replica.term())
             && !self.is_installing()
             && !self.role.is_disk_full();
-        while let Some(request) = self.follower.holder_mut().poll_request(&self.replica, is_able, || self.leader.random(), now) {
+        while let Some(request) =
+            self.follower.holder_mut().poll_request(&self.replica, is_able, || self.leader.random(), now)
+        {
             self.send([request]);
         }
     }

@@ -107,7 +107,9 @@ impl Leadership {
         // Commits would wait for a member that is catching up.
         let is_level = replica.stored_by(from) >= self.committed_at_tick.max(self.first);
         match (request, own_end) {
-            (ReadLeaseRequest::Ask { id, stamp }, Some(end)) if is_level && self.offers_lease(replica, from, now) => {
+            (ReadLeaseRequest::Ask { id, stamp }, Some(end))
+                if is_level && self.offers_lease(replica, from, now) =>
+            {
                 self.grants.grant(replica, from, (id, stamp), end, now);
                 return self.notices(replica, [from]);
             }
@@ -118,7 +120,11 @@ impl Leadership {
     }
 
     /// See [`Grants::advance`]. After the last lease, a release that has waited goes out.
-    pub(in crate::consensus) fn advance_grants(&mut self, replica: &mut RaftReplica, now: Time) -> Vec<OutboundMessage> {
+    pub(in crate::consensus) fn advance_grants(
+        &mut self,
+        replica: &mut RaftReplica,
+        now: Time,
+    ) -> Vec<OutboundMessage> {
         let revoked = self.grants.advance(replica, now);
         if self.grants.end().is_none() && !self.lease.as_ref().is_some_and(Lease::asks) {
             self.send_releases(replica);
@@ -127,14 +133,29 @@ impl Leadership {
     }
 
     /// Messages whose only use is the offer, or its absence, and the grant that they get when they leave.
-    pub(in crate::consensus) fn notices(&self, replica: &RaftReplica, to: impl IntoIterator<Item = NodeId>) -> Vec<OutboundMessage> {
-        let probe = |to| OutboundMessage { to, message: Message::AppendEntries(self.rounds.newest_probe(replica)) };
+    pub(in crate::consensus) fn notices(
+        &self,
+        replica: &RaftReplica,
+        to: impl IntoIterator<Item = NodeId>,
+    ) -> Vec<OutboundMessage> {
+        let probe =
+            |to| OutboundMessage { to, message: Message::AppendEntries(self.rounds.newest_probe(replica)) };
         to.into_iter().map(probe).collect()
     }
 
     /// Completes the summary of an append that leaves now.
-    pub(in crate::consensus) fn with_offer(&mut self, replica: &RaftReplica, to: NodeId, summary: LogSummary, now: Time) -> LogSummary {
-        LogSummary { offers_lease: self.offers_lease(replica, to, now), grant: self.grants.take_unsent(to), ..summary }
+    pub(in crate::consensus) fn with_offer(
+        &mut self,
+        replica: &RaftReplica,
+        to: NodeId,
+        summary: LogSummary,
+        now: Time,
+    ) -> LogSummary {
+        LogSummary {
+            offers_lease: self.offers_lease(replica, to, now),
+            grant: self.grants.take_unsent(to),
+            ..summary
+        }
     }
 
     fn offers_lease(&self, replica: &RaftReplica, to: NodeId, now: Time) -> bool {

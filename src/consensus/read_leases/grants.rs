@@ -48,14 +48,26 @@ impl Grants {
     }
 
     /// Grants a lease until `end`, when the leader's own ends. The request was made before `now`.
-    pub(in crate::consensus) fn grant(&mut self, replica: &mut RaftReplica, holder: NodeId, (id, stamp): (u32, u32), end: Time, now: Time) {
+    pub(in crate::consensus) fn grant(
+        &mut self,
+        replica: &mut RaftReplica,
+        holder: NodeId,
+        (id, stamp): (u32, u32),
+        end: Time,
+        now: Time,
+    ) {
         if self.ends.keys().filter(|key| key.0 == holder && key.1 != id).count() >= LEASES_MAX {
             return;
         }
-        let end = if replica.has_bug(SeededBug::ReadLeaseBeyondLeaders) { now.after(limits::PROMISE_MAX) } else { end };
+        let end = if replica.has_bug(SeededBug::ReadLeaseBeyondLeaders) {
+            now.after(limits::PROMISE_MAX)
+        } else {
+            end
+        };
         let known = self.ends.entry((holder, id)).or_default();
         *known = end.max(*known);
-        let index = if replica.has_bug(SeededBug::GrantWithoutIndex) { Index(0) } else { replica.last_index() };
+        let index =
+            if replica.has_bug(SeededBug::GrantWithoutIndex) { Index(0) } else { replica.last_index() };
         let millis = u32::try_from(end.since(now).as_millis()).unwrap_or(0);
         self.unsent.insert(holder, ReadLeaseGrant { id, stamp, index, millis });
         if replica.set_lease_holders(self.holders()) {

@@ -39,7 +39,13 @@ impl Holder {
     }
 
     /// An append of the accepted leader has arrived, and is not acknowledged yet.
-    pub(in crate::consensus) fn handle_append(&mut self, replica: &RaftReplica, from: NodeId, append: &AppendEntries, now: Time) {
+    pub(in crate::consensus) fn handle_append(
+        &mut self,
+        replica: &RaftReplica,
+        from: NodeId,
+        append: &AppendEntries,
+        now: Time,
+    ) {
         self.offered_by = append.summary.filter(|it| it.offers_lease).map(|_| (from, append.term));
         let Some(lease) = &mut self.lease else { return };
         lease.grants.take_if(|_| self.offered_by != Some(lease.leader));
@@ -72,10 +78,12 @@ impl Holder {
         let send = |(to, term), request: ReadLeaseRequest| {
             Some(OutboundMessage { to, message: Message::AppendResult(request.in_term(term)) })
         };
-        let is_followed = |&(id, term): &(NodeId, Term)| replica.term() == term && replica.active_leader() == Some(id);
+        let is_followed =
+            |&(id, term): &(NodeId, Term)| replica.term() == term && replica.active_leader() == Some(id);
         let leader = self.offered_by.filter(|_| is_able && now < self.readers_until).filter(is_followed);
         if let Some(ended) = self.lease.take_if(|it| leader != Some(it.leader) || it.grants.is_none()) {
-            return send(ended.leader, ReadLeaseRequest::Return { id: ended.id }).filter(|_| ended.leader.1 == replica.term());
+            return send(ended.leader, ReadLeaseRequest::Return { id: ended.id })
+                .filter(|_| ended.leader.1 == replica.term());
         }
         let leader = leader?;
         let lease = self.lease.get_or_insert_with(|| {
@@ -85,7 +93,8 @@ impl Holder {
         if now < lease.ask_at {
             return None;
         }
-        lease.ask_at = now.after(replica.config().heartbeat.min(limits::PROMISE_MAX) / REQUESTS_PER_HEARTBEAT);
+        lease.ask_at =
+            now.after(replica.config().heartbeat.min(limits::PROMISE_MAX) / REQUESTS_PER_HEARTBEAT);
         send(leader, ReadLeaseRequest::Ask { id: lease.id, stamp: stamp(now) })
     }
 
@@ -97,9 +106,13 @@ impl Holder {
     pub(in crate::consensus) fn lease(&self, replica: &RaftReplica) -> Option<ReadLease> {
         let term = replica.term();
         let grants = self.lease.as_ref().filter(|it| it.leader.1 == term)?.grants?;
-        let is_here = |it: &ReadLease| it.index <= replica.commit_index() || replica.term_at(it.index) == Some(term);
+        let is_here =
+            |it: &ReadLease| it.index <= replica.commit_index() || replica.term_at(it.index) == Some(term);
         let grant = grants.into_iter().flatten().filter(is_here).max_by_key(|it| it.end)?;
         let counts = self.acknowledged.0 == term && !replica.has_bug(SeededBug::LeasedReadWithoutWait);
-        Some(ReadLease { index: if counts { grant.index.max(self.acknowledged.1) } else { grant.index }, ..grant })
+        Some(ReadLease {
+            index: if counts { grant.index.max(self.acknowledged.1) } else { grant.index },
+            ..grant
+        })
     }
 }

@@ -27,7 +27,8 @@ impl CommitGate {
         let raft = &mut raw.raft;
         if raft.raft_log.committed > before
             && (raft.state, raft.term) == (StateRole::Leader, self.term)
-            && let Some(stored) = self.awaited.iter().map(|id| raft.prs().get(id.0).map_or(0, |it| it.matched)).min()
+            && let Some(stored) =
+                self.awaited.iter().map(|id| raft.prs().get(id.0).map_or(0, |it| it.matched)).min()
         {
             self.withheld = Index(raft.raft_log.committed);
             raft.raft_log.committed = stored.clamp(before, self.withheld.0);

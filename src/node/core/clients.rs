@@ -34,6 +34,12 @@ impl Core {
         self.clients.expect_readers(now);
     }
 
+    /// See [`crate::consensus::Consensus::set_readers_until`].
+    pub fn want_read_lease(&mut self, until: Time, now: Time) {
+        self.consensus.set_readers_until(until, now);
+        self.run_until_idle(now);
+    }
+
     /// The leader at this address has told a client in this process that it has applied this entry. Returns whether to
     /// repeat the call later, since the entry has not arrived yet.
     pub fn handle_commit_hint(&mut self, leader: &str, (index, term): (Index, Term), now: Time) -> bool {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::Core;
 use crate::base::health::{Health, Problem, ProblemKind};
-use crate::base::{FlightRecorder, Index, NodeId, Role, Term, Time};
+use crate::base::{EntryKind, FlightRecorder, Index, NodeId, Role, Term, Time};
 use crate::codec::client::verify::{TaskState, VerifyResponse};
+use crate::codec::command::frames_filename;
 use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::Server;
 use crate::consensus::SeededBug;
@@ -83,8 +84,23 @@ impl Core {
                 && !self.intake.is_installing(),
             is_damaged: self.unavailable().is_some() || self.replica.quarantine().hides(|_| true),
             applied: self.replica.applied_index(),
-            lease_end: self.consensus.lease_end().filter(|_| self.replica.is_ready()),
+            term: self.consensus.term(),
+            lease: self
+                .consensus
+                .read_lease()
+                .filter(|_| self.replica.is_ready() || !self.consensus.is_leader()),
             up_to_date_at: self.consensus.up_to_date_at(),
+        }
+    }
+
+    /// Calls `note` if this log entry may change a database, with the name if that is known.
+    pub fn find_change(&self, index: Index, note: impl FnOnce(Option<&[u8]>)) {
+        match self.consensus.cached_entry(index) {
+            Some(entry) if entry.kind == EntryKind::Command => {
+                note(entry.payload.parts().next().and_then(frames_filename))
+            }
+            Some(_) => {}
+            None => note(None),
         }
     }
 
@@ -230,6 +246,7 @@ impl Core {
             failures: counters.failures.clone(),
             rolled_back: counters.rolled_back,
             reads_at_once,
+            lease_holders: self.consensus.lease_holders() as u64,
             reads_by_quorum,
             refreshed: counters.refreshed,
             reservations: counters.reservations,

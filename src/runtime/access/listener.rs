@@ -16,7 +16,7 @@ use rustix::net::{RecvFlags, recv};
 
 use super::dialer::{AccessDialer, KnownMembers};
 use super::file::AccessFile;
-use super::message::{AccessAnswer, AccessToken, REQUEST_BYTES_MAX};
+use super::message::{AccessAnswer, AccessToken, REPLICA, REQUEST_BYTES_MAX};
 use crate::base::Time;
 use crate::platform;
 use crate::runtime::net::listener::Listener;
@@ -29,6 +29,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// After so many callers the loop does its other work, and accepts the rest a moment later.
 const ACCEPTS_PER_TURN: usize = 32;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
+
+/// A caller that this node serves from now on.
+pub enum AdmittedCaller {
+    Client(Stream),
+    /// A process that reads the node's databases.
+    Reader(Stream),
+}
 
 /// The listening socket, and the callers that have not shown the token yet.
 pub struct AccessListener {
@@ -75,13 +82,13 @@ impl AccessListener {
         Time::earliest([self.accept_again, self.waiting.front().map(|(_, deadline)| *deadline)])
     }
 
-    /// Accepts and answers callers. Returns those that are clients of this node from now on.
+    /// Accepts and answers callers.
     pub fn serve(
         &mut self,
         registry: &Registry,
         members: impl Fn() -> KnownMembers,
         now: Time,
-    ) -> Vec<Stream> {
+    ) -> Vec<AdmittedCaller> {
         let mut admitted = Vec::new();
         for _ in 0..self.waiting.len() {
             let Some((caller, deadline)) = self.waiting.pop_front() else { break };
@@ -158,12 +165,16 @@ impl AccessListener {
         caller: Stream,
         request: Result<String, AccessAnswer>,
         members: impl Fn() -> KnownMembers,
-    ) -> Option<Stream> {
+    ) -> Option<AdmittedCaller> {
         let address = request.inspect_err(|refusal| refusal.send(caller.fd())).ok()?;
+        if address == REPLICA {
+            AccessAnswer::Served.send(caller.fd());
+            return Some(AdmittedCaller::Reader(caller));
+        }
         let members = members();
         if address.is_empty() || members.own.as_ref() == Some(&address) {
             AccessAnswer::Served.send(caller.fd());
-            return Some(caller);
+            return Some(AdmittedCaller::Client(caller));
         }
         self.dialer.start(caller, address, members);
         None

@@ -31,7 +31,7 @@ pub use client::{LocalNode, unlocked_writer};
 use dialer::AccessDialer;
 pub use dialer::KnownMembers;
 use file::AccessFile;
-pub use listener::AccessListener;
+pub use listener::{AccessListener, AdmittedCaller};
 
 /// The part of local access that blocks, and so belongs to the threads that start and stop the node.
 pub struct LocalAccess {

@@ -4,20 +4,44 @@ use std::os::fd::OwnedFd;
 
 use super::{EventLoop, Message, Phase, ReplicaPublisher, ReplicaRequest};
 use crate::base::Time;
-use crate::runtime::access::{AccessListener, KnownMembers};
+use crate::runtime::access::{AccessListener, AdmittedCaller, KnownMembers};
+use crate::runtime::net::Stream;
+use crate::runtime::net::admission::Overflow;
 
 impl EventLoop {
     pub(super) fn serve_replica(&mut self, request: ReplicaRequest, now: Time) {
-        if !matches!(self.phase, Phase::Serving) {
-            return;
+        self.start_publisher();
+        if let Some(publisher) = &mut self.publisher {
+            publisher.handle_request(request, &mut self.core, now);
         }
-        let publisher = self.publisher.get_or_insert_with(|| {
+    }
+
+    fn serve_reader(&mut self, caller: Stream, now: Time) {
+        self.start_publisher();
+        self.publish_replica(now);
+        let Some(publisher) = &mut self.publisher else { return };
+        let served = match Overflow::of(&caller, 0) {
+            Some(overflow) => Err(std::io::Error::other(overflow.reason)),
+            None => caller.into_unix().and_then(|socket| publisher.serve_process(socket)),
+        };
+        if let Err(error) = served {
+            self.sockets.logged.warn(&format!("a local process has to read from the leader: {error}"), now);
+        }
+    }
+
+    fn start_publisher(&mut self) {
+        if self.publisher.is_none() && matches!(self.phase, Phase::Serving) {
             let mailbox = self.handle.mailbox.clone();
-            ReplicaPublisher::new(&self.core, self.clock, move |request| {
-                mailbox.post(Message::Replica(request))
-            })
-        });
-        publisher.handle_request(request, &mut self.core, now);
+            let post = move |request| mailbox.post(Message::Replica(request));
+            self.publisher =
+                Some(ReplicaPublisher::new(&self.core, self.clock, self.settings.holds_read_leases, post));
+        }
+    }
+
+    /// Programs begin no further transactions. Returns whether the stop should wait for open ones.
+    pub(super) fn drain_programs(&mut self, now: Time) -> bool {
+        let has_readers = self.publisher.as_mut().is_some_and(ReplicaPublisher::drain);
+        self.core.defers_stop(now) || has_readers
     }
 
     pub(super) fn publish_replica(&mut self, now: Time) {
@@ -32,8 +56,11 @@ impl EventLoop {
             let (own, others) = self.core.member_addresses();
             KnownMembers { own, others, is_current: self.core.is_leading() }
         };
-        for client in listener.serve(&self.registry, members, now) {
-            self.admit(client, now);
+        for caller in listener.serve(&self.registry, members, now) {
+            match caller {
+                AdmittedCaller::Client(client) => self.admit(client, now),
+                AdmittedCaller::Reader(reader) => self.serve_reader(reader, now),
+            }
         }
     }
 

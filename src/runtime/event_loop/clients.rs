@@ -72,7 +72,7 @@ pub struct Sockets {
     /// While another thread steps the loop: the sockets whose replies it sends afterwards.
     pub(super) deferred: Option<Vec<Arc<SharedSocket>>>,
     /// Warnings about clients that were not accepted.
-    logged: Logged,
+    pub(super) logged: Logged,
     next: u64,
 }
 

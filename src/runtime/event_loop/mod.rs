@@ -6,7 +6,7 @@
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
 //! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
-//! - `access`: `serve_access`, for local commands; `publish_replica`, for readers in this process
+//! - `access`: `serve_access`, for local commands; `publish_replica`, for local readers
 //! - `persist`: `handle_disk`, the results of the log writer
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`, `probe_leader`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
@@ -392,7 +392,7 @@ impl EventLoop {
             Message::Scrub(query) => self.answer_scrub(query, now),
             // The requester's timeout may have passed.
             Message::Stats(reply) => _ = reply.try_send(self.report()),
-            Message::Drain(reply) => _ = reply.try_send(self.core.defers_stop(now)),
+            Message::Drain(reply) => _ = reply.try_send(self.drain_programs(now)),
             Message::EndWrites(reply) => self.end_writes(&reply),
             Message::AccessSocket(socket) => self.add_access_socket(socket),
             Message::Replica(request) => self.serve_replica(request, now),

@@ -1,24 +1,27 @@
-//! Local reads: threads of the program read committed versions without the event loop.
+//! Local reads: threads of the program, and other processes, read committed versions without the event loop.
 //!
-//! The loop publishes its state in a [`LocalReplica`], and each connection of the program has a [`LocalReader`].
+//! The loop publishes the core's state in a [`LocalReplica`], and each connection of the program has a [`LocalReader`].
+//! For each connection of another process, a thread of `processes` has one.
 //!
-//! Invariants: the end of a lease is published before any message leaves that frees a follower. The published applied
-//! index is never ahead of the databases. The epoch changes before databases are replaced or repaired.
+//! Invariant: the state is published before any message leaves that frees a follower, acknowledges an entry or reports a
+//! commit.
 
+mod processes;
 mod publisher;
 mod reader;
 mod slot;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
+use dqlite_access::replica::{Field, ReadState};
 
 use super::os::clock::Clock;
-use crate::base::{Index, Term, Time, lock};
+use crate::base::{Index, Term, lock};
 use crate::pages::{Database, View};
 pub use publisher::ReplicaPublisher;
 pub use reader::{LocalReader, LocalVersion};
@@ -27,8 +30,8 @@ use slot::Slots;
 /// How long the event loop may take to answer. Then the program asks the leader.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The epoch of a node that has stopped.
-const CLOSED: u64 = u64::MAX - 1;
+/// How long a reader waits for an entry. Then it asks the leader.
+const APPLY_WAIT: Duration = Duration::from_millis(250);
 
 /// An entry that a node knows to be committed, for its next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +50,10 @@ pub enum ReplicaRequest {
     Mark(Sender<Option<CommitMark>>),
     Replay(CommitMark, Sender<Option<Index>>),
     Hint(String, (Index, Term)),
+    /// The log is applied up to the mark of the last run.
+    Replayed,
+    /// A read could use a lease.
+    WantLease,
 }
 
 /// A database that was looked up, after the epoch of that time.
@@ -57,13 +64,9 @@ type Post = Box<dyn Fn(ReplicaRequest) + Send>;
 /// The databases of one run of a node, for other threads of its process. A forked child must not use or drop it.
 pub struct LocalReplica {
     clock: Clock,
-    /// Odd while the databases may be read.
-    epoch: AtomicU64,
-    /// In nanoseconds of `clock`; 0 without a lease.
-    lease_end: AtomicU64,
-    /// Likewise, when all commits were last known to be applied here; 0 if never.
-    up_to_date_at: AtomicU64,
-    applied: AtomicU64,
+    state: ReadState,
+    /// A [`ReplicaRequest::WantLease`] is on its way.
+    has_reported_read: AtomicBool,
     /// The number of threads that wait for `progress`.
     waiting: Mutex<usize>,
     progress: Condvar,
@@ -78,7 +81,7 @@ pub struct LocalReplica {
 impl LocalReplica {
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.epoch.load(SeqCst) == CLOSED
+        self.state.is_closed()
     }
 
     #[must_use]
@@ -89,14 +92,13 @@ impl LocalReplica {
     /// The last log entry that is applied.
     #[must_use]
     pub fn applied(&self) -> u64 {
-        self.applied.load(SeqCst)
+        self.state.get(Field::Applied)
     }
 
     /// For how long commits may have been missed. `None` if the node has not caught up since it started.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
-        let known = self.lease_end.load(SeqCst).max(self.up_to_date_at.load(SeqCst));
-        (known > 0).then(|| self.clock.now().since(Time(known)))
+        self.state.age(self.clock.now().0)
     }
 
     /// The address of the leader. Blocks for a moment.
@@ -139,10 +141,17 @@ impl LocalReplica {
             && applied < last
             && self.wait_for(applied + 1, ANSWER_TIMEOUT)
         {}
+        self.post(ReplicaRequest::Replayed);
+    }
+
+    fn report_read(&self, now: u64) {
+        if now >= self.state.get(Field::ReportReadsAt) && !self.has_reported_read.swap(true, SeqCst) {
+            self.post(ReplicaRequest::WantLease);
+        }
     }
 
     fn readable_epoch(&self) -> Option<u64> {
-        Some(self.epoch.load(SeqCst)).filter(|epoch| epoch & 1 == 1)
+        self.state.readable_epoch()
     }
 
     fn find(&self, name: &[u8], epoch: u64) -> Option<Arc<Database>> {

@@ -1,37 +1,69 @@
 //! The event loop's side of local reads.
 
-use std::sync::atomic::AtomicU64;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use dqlite_access::replica::{Bucket, Field, ReadState};
+
+use super::processes::Processes;
 use super::slot::Slots;
-use super::{CLOSED, CommitMark, LocalReplica, ReplicaRequest};
+use super::{CommitMark, LocalReplica, ReplicaRequest};
 use crate::base::{Index, Term, Time, lock};
 use crate::consensus::SeededBug;
 use crate::node::Core;
+use crate::node::stats::ReplicaStatus;
 use crate::runtime::os::clock::Clock;
 
 /// How often a busy node takes back the versions that readers keep between transactions.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Readers report a read once per interval, and a follower holds a lease for so long after each report.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const LEASE_WANTED: Duration = Duration::from_secs(3);
+
+/// More new entries at once count as a change of all databases.
+const SCANNED_MAX: u64 = 1024;
+
+/// Whether other processes may begin transactions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Admission {
+    /// The databases may be far behind those of the last run.
+    Replaying,
+    Open,
+    Draining,
+}
+
 /// Keeps a [`LocalReplica`] up to date, and closes it when dropped.
 pub struct ReplicaPublisher {
     replica: Arc<LocalReplica>,
+    /// From the first connection of another process on.
+    processes: Option<Processes>,
+    admission: Admission,
     /// The newest commit that a leader has told the program, until the entry is here.
     hint: Option<(String, (Index, Term))>,
+    /// The last entry whose change is published, after the node's term at that time.
+    scanned: (Term, Index),
     swept: Time,
 }
 
 impl ReplicaPublisher {
-    /// `post` passes a request to the event loop.
-    pub fn new(core: &Core, clock: Clock, post: impl Fn(ReplicaRequest) + Send + 'static) -> Self {
+    /// `holds_leases`: also as a follower. `post` passes a request to the event loop.
+    pub fn new(
+        core: &Core,
+        clock: Clock,
+        holds_leases: bool,
+        post: impl Fn(ReplicaRequest) + Send + 'static,
+    ) -> Self {
+        let state = ReadState::default();
+        state.set(Field::ReportReadsAt, if holds_leases { 0 } else { u64::MAX });
         let replica = LocalReplica {
             clock,
-            epoch: AtomicU64::new(0),
-            lease_end: AtomicU64::new(0),
-            up_to_date_at: AtomicU64::new(0),
-            applied: AtomicU64::new(0),
+            state,
+            has_reported_read: AtomicBool::new(false),
             waiting: Mutex::new(0),
             progress: Condvar::new(),
             found: Mutex::default(),
@@ -39,7 +71,14 @@ impl ReplicaPublisher {
             post: Mutex::new(Some(Box::new(post))),
             skips_wait: core.has_bug(SeededBug::LocalReadWithoutWait),
         };
-        Self { replica: Arc::new(replica), hint: None, swept: Time(0) }
+        Self {
+            replica: Arc::new(replica),
+            processes: None,
+            admission: Admission::Replaying,
+            hint: None,
+            scanned: Default::default(),
+            swept: Time(0),
+        }
     }
 
     /// A reply fails only if the requester's timeout has passed.
@@ -62,6 +101,14 @@ impl ReplicaPublisher {
                 let entry = (cluster == Some(mark.cluster)).then_some((Index(mark.index), Term(mark.term)));
                 let _ = reply.try_send(entry.map(|entry| core.handle_known_commit(entry, now).min(entry.0)));
             }
+            ReplicaRequest::Replayed => self.admission = self.admission.max(Admission::Open),
+            ReplicaRequest::WantLease => {
+                self.set(Field::ReportReadsAt, now.after(REPORT_INTERVAL).0);
+                self.replica.has_reported_read.store(false, SeqCst);
+                if self.replica.is_readable() {
+                    core.want_read_lease(now.after(LEASE_WANTED), now);
+                }
+            }
             ReplicaRequest::Hint(leader, entry) => {
                 if self.hint.as_ref().is_none_or(|(_, known)| *known < entry) {
                     self.hint = Some((leader, entry));
@@ -70,32 +117,91 @@ impl ReplicaPublisher {
         }
     }
 
+    /// Serves a connection of another process from now on.
+    pub fn serve_process(&mut self, socket: UnixStream) -> io::Result<()> {
+        let processes = match &mut self.processes {
+            Some(processes) => processes,
+            none => none.insert(Processes::new(&self.replica.state)?),
+        };
+        processes.serve(socket, &self.replica)
+    }
+
+    /// Other processes begin no further transactions here. Returns whether any is still open.
+    pub fn drain(&mut self) -> bool {
+        self.admission = Admission::Draining;
+        self.set(Field::AdmitsProcesses, 0);
+        self.processes.as_ref().is_some_and(Processes::has_transactions)
+    }
+
     /// Call this after each step of the core, before its effects are carried out.
     pub fn publish(&mut self, core: &mut Core, now: Time) {
         self.hint.take_if(|(leader, entry)| !core.handle_commit_hint(leader, *entry, now));
-        let (replica, status) = (&*self.replica, core.replica_status());
-        let has_applied = update(&replica.applied, status.applied.0);
-        let is_timeless = core.has_bug(SeededBug::LocalLeaseWithoutClock);
-        let lease_end = status.lease_end.map_or(0, |end| if is_timeless { u64::MAX } else { end.0 });
-        let led_until = if lease_end == 0 { replica.lease_end.load(SeqCst).min(now.0) } else { 0 };
-        let known = replica.up_to_date_at.load(SeqCst).max(led_until);
-        update(&replica.up_to_date_at, known.max(status.up_to_date_at.unwrap_or_default().0));
-        update(&replica.lease_end, lease_end);
-        let has_switched = replica.is_readable() != (status.is_readable && !status.is_damaged);
-        if has_switched {
-            replica.epoch.fetch_add(1, SeqCst);
-        }
-        if has_applied || has_switched {
+        let (mut status, applied) = (core.replica_status(), Index(self.replica.applied()));
+        let is_readable = status.is_readable && !status.is_damaged;
+        status.lease.take_if(|_| !is_readable);
+        let has_switched = self.replica.is_readable() != is_readable;
+        self.publish_changes(core, &status, applied);
+        self.set(Field::Applied, status.applied.0);
+        // After a rewind, readers' indexes may come to stand for other entries.
+        let epochs = u64::from(has_switched) + 2 * u64::from(status.applied < applied);
+        self.set(Field::Epoch, self.replica.state.get(Field::Epoch) + epochs);
+        self.publish_lease(core, &status, now);
+        if status.applied != applied || has_switched {
             self.wake();
         }
         if status.is_damaged {
-            replica.slots.revoke_all();
+            self.replica.slots.revoke_all();
+        }
+        if has_switched && !is_readable {
+            core.want_read_lease(now, now);
         }
         core.expect_local_readers(now);
         if now.since(self.swept) >= SWEEP_INTERVAL {
             self.swept = now;
-            replica.slots.release_idle();
+            self.replica.slots.release_idle();
         }
+    }
+
+    /// Notes which databases the new entries change. Those after `applied` stay the same only while a lease lasts.
+    fn publish_changes(&mut self, core: &Core, status: &ReplicaStatus, applied: Index) {
+        let (term, scanned) = self.scanned;
+        let scanned =
+            if status.lease.is_some() && term == status.term { scanned } else { scanned.min(applied) };
+        let last = status.lease.map_or(status.applied, |lease| lease.index.max(status.applied));
+        let note = |bucket, index| self.states().for_each(|state| state.note_change(bucket, index));
+        if last.0.saturating_sub(scanned.0) > SCANNED_MAX {
+            note(None, last.0);
+        } else {
+            for index in scanned.0 + 1..=last.0 {
+                core.find_change(Index(index), |name| note(name.map(Bucket::of), index));
+            }
+        }
+        self.scanned = (status.term, last);
+    }
+
+    fn publish_lease(&mut self, core: &Core, status: &ReplicaStatus, now: Time) {
+        let mut known = self.replica.state.get(Field::UpToDateAt).min(now.0);
+        if let Some(lease) = status.lease {
+            self.set(Field::LeaseIndex, lease.index.0);
+            known = known.max(if lease.index <= status.applied { lease.end.0 } else { 0 });
+        }
+        let is_timeless = core.has_bug(SeededBug::LocalLeaseWithoutClock);
+        self.set(Field::LeaseEnd, status.lease.map_or(0, |it| if is_timeless { u64::MAX } else { it.end.0 }));
+        known = known.max(status.up_to_date_at.unwrap_or_default().0);
+        self.set(Field::UpToDateAt, known);
+        if known > 0 {
+            self.admission = self.admission.max(Admission::Open);
+        }
+        self.set(Field::AdmitsProcesses, u64::from(self.admission == Admission::Open));
+    }
+
+    fn set(&self, field: Field, value: u64) {
+        self.states().for_each(|state| state.set(field, value));
+    }
+
+    /// The shared one comes first: what a reader here has seen, other processes see too.
+    fn states(&self) -> impl Iterator<Item = &ReadState> {
+        self.processes.iter().map(Processes::state).chain([&self.replica.state])
     }
 
     fn wake(&self) {
@@ -107,16 +213,10 @@ impl ReplicaPublisher {
 
 impl Drop for ReplicaPublisher {
     fn drop(&mut self) {
-        self.replica.lease_end.store(0, SeqCst);
-        self.replica.epoch.store(CLOSED, SeqCst);
+        self.states().for_each(ReadState::close);
         lock(&self.replica.post).take();
         self.wake();
         // The next node in the directory reuses the page file.
         self.replica.slots.revoke_all();
     }
-}
-
-/// Returns whether the value is new. An equal one is not stored, so that readers keep the cache line.
-fn update(place: &AtomicU64, value: u64) -> bool {
-    place.load(SeqCst) != value && place.swap(value, SeqCst) != value
 }

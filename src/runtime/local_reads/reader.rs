@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use dqlite_access::replica::{Bucket, PinState, PinnedVersion, VersionKey};
+
 use super::slot::{OpenDatabase, Slot};
-use super::{LocalReplica, has_tables};
+use super::{APPLY_WAIT, LocalReplica, has_tables};
 use crate::base::{PageNo, lock};
 use crate::pages::{CommittedVersion, Database, ReplacedVersions, Version, View};
 
@@ -29,11 +30,15 @@ pub struct LocalVersion {
 pub struct LocalReader {
     replica: Arc<LocalReplica>,
     name: Vec<u8>,
+    bucket: Bucket,
     slot: Arc<Slot>,
+    process: Option<Arc<PinState>>,
     /// The epoch in which the slot was filled.
     epoch: u64,
     /// Describes the version in the slot.
     kept: Option<LocalVersion>,
+    /// That version has all changes up to this log entry.
+    includes: u64,
     watch: Option<Arc<ReplacedVersions>>,
 }
 
@@ -41,25 +46,43 @@ impl LocalReader {
     #[must_use]
     pub fn new(replica: &Arc<LocalReplica>, name: &[u8]) -> Self {
         let (replica, slot) = (Arc::clone(replica), replica.slots.add());
-        Self { replica, name: name.to_vec(), slot, epoch: 0, kept: None, watch: None }
+        Self {
+            replica,
+            name: name.to_vec(),
+            bucket: Bucket::of(name),
+            slot,
+            process: None,
+            epoch: 0,
+            kept: None,
+            includes: 0,
+            watch: None,
+        }
     }
 
     /// Pins the newest committed version here, however old it is.
     pub fn pin(&mut self) -> Option<LocalVersion> {
-        let applied = self.replica.applied();
+        let (epoch, applied) = (self.replica.readable_epoch()?, self.replica.applied());
         let found = self.pin_again().or_else(|| {
             let database = self.open()?;
             self.keep(&database, &database.pin_committed())
         })?;
-        Some(LocalVersion { applied: applied.max(found.entry), ..found })
+        self.includes = applied;
+        (epoch == self.epoch).then_some(LocalVersion { applied: applied.max(found.entry), ..found })
     }
 
     /// Pins the newest committed version of the cluster, if this node has a lease before and after.
     pub fn pin_leased(&mut self) -> Option<LocalVersion> {
-        let before = Some(self.replica.lease_end.load(SeqCst)).filter(|end| *end > 0)?;
-        let found = self.pin()?;
-        let end = before.min(self.replica.lease_end.load(SeqCst));
-        (self.replica.clock.now().0 < end).then_some(found)
+        let now = self.replica.clock.now().0;
+        self.replica.report_read(now);
+        let needed = self.replica.state.leased_entry(self.bucket, now)?;
+        let found = self.replica.wait_for(needed, APPLY_WAIT).then(|| self.pin())??;
+        // Until the version's entry is published, other processes may still read the version before it.
+        let is_published = self.replica.wait_for(found.entry, APPLY_WAIT);
+        self.replica
+            .state
+            .leased_entry(self.bucket, self.replica.clock.now().0)
+            .filter(|_| is_published)
+            .map(|_| found)
     }
 
     /// Call this before asking the leader for its version. Returns whether [`Self::pin_matching`] can succeed.
@@ -82,6 +105,7 @@ impl LocalReader {
         }
         let database = self.replica.wait_for(*entries.start(), limit).then(|| self.database())??;
         let found = self.keep(&database, &database.pin_up_to(*entries.end(), &replaced)?)?;
+        self.includes = self.replica.applied().min(*entries.end());
         (found.digest == digest).then_some(LocalVersion { applied: *entries.end(), ..found })
     }
 
@@ -123,7 +147,10 @@ impl LocalReader {
             let database = self.replica.find(&self.name, self.epoch)?;
             // Checked under the mutex, so that a stop either finds the database or prevents this.
             let mut slot = lock(&self.slot);
-            *slot = Some(OpenDatabase::new(self.is_in_epoch().then(|| Arc::clone(&database))?));
+            *slot = Some(OpenDatabase::new(
+                self.is_in_epoch().then(|| Arc::clone(&database))?,
+                self.process.clone(),
+            ));
             Some(database)
         })
     }
@@ -154,6 +181,39 @@ impl LocalReader {
         pin.set(&version);
         pin.keep(Some(version));
         self.kept
+    }
+}
+
+/// For a reader in another process.
+impl LocalReader {
+    pub(super) fn for_process(replica: &Arc<LocalReplica>, name: &str, state: &Arc<PinState>) -> Self {
+        Self { process: Some(Arc::clone(state)), ..Self::new(replica, name.as_bytes()) }
+    }
+
+    pub(super) fn is_watching(&self) -> bool {
+        self.watch.is_some()
+    }
+
+    pub(super) fn end_watch(&mut self) {
+        self.watch = None;
+    }
+
+    /// The version of the last pin.
+    pub(super) fn pinned(&self) -> Option<PinnedVersion> {
+        let LocalVersion { id, entry, digest, n_pages, page_size, schema_epoch, .. } = self.kept?;
+        let (key, epoch, includes) = (VersionKey { id, schema_epoch }, self.epoch, self.includes);
+        Some(PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size })
+    }
+
+    /// The pages in which that version differs from `cached`; `None` if any may.
+    pub(super) fn changed_since(&self, cached: VersionKey) -> Option<Vec<u32>> {
+        let key = self.pinned()?.key;
+        let is_related = (cached.id.0, cached.schema_epoch) == (key.id.0, key.schema_epoch);
+        // The first query makes the database record its changes.
+        let changed =
+            self.database()?.changed_between(if is_related { cached.id.1 } else { key.id.1 }, key.id.1)?;
+        let others = changed.into_iter().map(|page| page.0).filter(|page| *page != 1);
+        is_related.then(|| (cached != key).then_some(1).into_iter().chain(others).collect())
     }
 }
 

@@ -5,8 +5,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+use dqlite_access::replica::PinState;
+
 use crate::base::lock;
-use crate::pages::{Database, Pin, Pinned, View, WriterId};
+use crate::pages::{Database, Garbage, Pin, Pinned, View, WriterId};
 use crate::runtime::os::threads;
 
 pub(super) type Slot = Mutex<Option<OpenDatabase>>;
@@ -15,16 +17,44 @@ pub(super) type Slot = Mutex<Option<OpenDatabase>>;
 pub(super) struct OpenDatabase {
     pub(super) database: Arc<Database>,
     pinned: Pinned,
+    /// For a reader in another process, whose pin always has a number. With its transaction at the last sweep.
+    process: Option<(Arc<PinState>, Option<u64>)>,
 }
 
 impl OpenDatabase {
-    pub(super) fn new(database: Arc<Database>) -> Self {
+    pub(super) fn new(database: Arc<Database>, process: Option<Arc<PinState>>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(WriterId::FIRST_LOCAL.0);
-        Self { pinned: database.note_pins_of(WriterId(NEXT.fetch_add(1, Ordering::Relaxed))), database }
+        Self {
+            pinned: database.note_pins_of(WriterId(NEXT.fetch_add(1, Ordering::Relaxed))),
+            database,
+            process: process.map(|state| (state, None)),
+        }
     }
 
     pub(super) fn pin(&self) -> &Pin {
         self.pinned.pin()
+    }
+
+    /// Another process keeps its version until that is replaced, so that it needs no message to begin.
+    fn release_if_idle(&mut self) -> Option<Garbage> {
+        let (pin, committed) = (self.pinned.pin(), || self.database.pin(View::Committed));
+        let Some((state, last)) = &mut self.process else {
+            return (pin.seq().is_none() && pin.kept().is_some()).then(|| pin.release(&committed()));
+        };
+        let Some(kept) = pin.kept() else {
+            state.try_take();
+            return None;
+        };
+        // The limits for old readers count from the start of a transaction.
+        if std::mem::replace(last, state.transaction()).is_none_or(|before| Some(before) != *last) {
+            pin.set(&kept);
+        }
+        let committed = committed();
+        Some(if kept.seq() != committed.seq() && state.try_take() {
+            pin.release(&committed)
+        } else {
+            pin.refresh(&committed)
+        })
     }
 }
 
@@ -48,12 +78,8 @@ impl Slots {
     pub(super) fn release_idle(&self) {
         let mut large = Vec::new();
         for slot in self.list() {
-            if let Ok(Some(open)) = slot.try_lock().as_deref()
-                && open.pin().seq().is_none()
-                && open.pin().kept().is_some()
-            {
-                let garbage = open.pin().release(&open.database.pin(View::Committed));
-                large.extend(garbage.is_large().then_some(garbage));
+            if let Ok(Some(open)) = slot.try_lock().as_deref_mut() {
+                large.extend(open.release_if_idle().filter(Garbage::is_large));
             }
         }
         if !large.is_empty() {

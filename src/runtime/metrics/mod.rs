@@ -241,6 +241,7 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
         ("dqlite_uncommitted_transactions", stats.uncommitted),
         ("dqlite_commits_total", stats.commits),
         ("dqlite_idle_transactions_aborted_total", stats.rolled_back),
+        ("dqlite_read_lease_holders", stats.lease_holders),
         ("dqlite_local_reads_total", stats.reads_at_once),
         ("dqlite_quorum_reads_total", stats.reads_by_quorum),
         ("dqlite_lock_reservations_total", stats.reservations),

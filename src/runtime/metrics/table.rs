@@ -99,6 +99,7 @@ pub const METRICS: &[Metric] = &[
         Counter,
         "Reads confirmed without a round trip: by the lease, or by a sole voter.",
     ),
+    metric("dqlite_read_lease_holders", Gauge, "Members with a read lease, for which commits wait."),
     metric("dqlite_quorum_reads_total", Counter, "Reads that waited for a round trip to a majority."),
     metric(
         "dqlite_lock_reservations_total",

@@ -152,6 +152,14 @@ impl Stream {
         platform::peer_pid(stream.as_fd()) == Ok(std::process::id())
     }
 
+    /// The connection, which goes on without this value.
+    pub(super) fn into_unix(mut self) -> io::Result<std::os::unix::net::UnixStream> {
+        let Self::Unix(socket) = &mut self else { return Err(io::ErrorKind::InvalidInput.into()) };
+        // Dropping `self` shuts its socket down, so it gets an unconnected one.
+        Ok(OwnedFd::from(std::mem::replace(socket, platform::stream_socket(AddressFamily::UNIX)?.into()))
+            .into())
+    }
+
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         match self {
             Self::Tcp(stream) => stream.as_fd(),

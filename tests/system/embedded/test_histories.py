@@ -53,7 +53,7 @@ class Writers:
             n, self.runs[process] = self.processes.index(process) % 3, next(self.next_run)
             arguments = [self.folder / f"data{n}", self.peers[n], ",".join(self.peers), self.file, str(self.runs[process])]
             wrapper = ["setpriv", "--keep-groups", f"--regid={FIRST_GROUP + n}"] if self.has_groups else []
-            process.launch([*wrapper, self.program, *arguments, str(self.threads), json.dumps(self.is_provisional)], self.environment(n))
+            process.launch([*wrapper, self.program, *arguments, str(self.threads), json.dumps(self.is_provisional), "lease", "false"], self.environment(n))
         self.wait_for_commits(without)
 
     def environment(self, _n):

@@ -11,6 +11,9 @@ use toml::Table;
 /// The comments that this release reads.
 const PREFIXES: [&str; 3] = [Stored::Release3.prefix(), Stored::Release4.prefix(), Stored::Release5.prefix()];
 
+/// Releases before 7 would refuse this value of a key that they know. They keep the comment, and may add the key.
+const LOCAL_READS: (&str, &str) = ("reads = \"local\"", "#++++ reads = \"local\"");
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LaterOptions {
     keys: Vec<String>,
@@ -21,7 +24,7 @@ impl LaterOptions {
     /// Finds them in the text of a stored file.
     pub fn find(text: &str, known: &[String]) -> Self {
         let mut blocks = BTreeMap::<&str, String>::new();
-        for (prefix, line) in text.lines().filter_map(split_prefix) {
+        for (prefix, line) in text.lines().filter(|line| *line != LOCAL_READS.1).filter_map(split_prefix) {
             blocks.entry(prefix).or_default().extend([line, "\n"]);
         }
         let mut later = Self::default();
@@ -50,8 +53,15 @@ impl LaterOptions {
 
 /// The text of a stored file, with the comments that this release reads as keys.
 pub fn uncomment(text: &str) -> String {
+    let has_key = text.lines().any(|line| line.split('=').next().map(str::trim) == Some("reads"));
+    let text = text.replace(LOCAL_READS.1, if has_key { "" } else { LOCAL_READS.0 });
     let lines = text.split_inclusive('\n');
     lines.map(|line| PREFIXES.iter().find_map(|prefix| line.strip_prefix(prefix)).unwrap_or(line)).collect()
+}
+
+/// The stored form of an option's line.
+pub fn hide_new_value(line: &str) -> &str {
+    if line == LOCAL_READS.0 { LOCAL_READS.1 } else { line }
 }
 
 fn split_prefix(line: &str) -> Option<(&str, &str)> {

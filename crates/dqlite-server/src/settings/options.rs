@@ -92,7 +92,11 @@ impl Options {
             let is_stored = flag.stored == Stored::Always || self.given(setting) != Some(setting.default);
             let Some(value) = self.0.get(flag.name).filter(|_| is_stored) else { continue };
             let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
-            lines.extend(entry.lines().flat_map(|line| [flag.stored.prefix(), line, "\n"]));
+            lines.extend(
+                entry
+                    .lines()
+                    .flat_map(|line| [flag.stored.prefix(), super::later::hide_new_value(line), "\n"]),
+            );
         }
         Ok(lines)
     }

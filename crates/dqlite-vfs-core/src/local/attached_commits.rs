@@ -1,4 +1,4 @@
-//! Commits that this process has made while it did not run the node. After a takeover, its stale reads must include them.
+//! Commits that this process has made without a local node, or with an earlier one. Its stale reads must include them.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;

@@ -1,4 +1,4 @@
-//! Local node: the node that this process runs, and what its connections share to read from it.
+//! Local node: the node on this machine, and what the connections of this process share to read from it.
 //!
 //! Invariant: a forked child neither calls nor drops anything of its parent's node, whose mutexes may be locked for ever.
 
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dqlite_wire::{Access, Connection};
 
-use super::attached_commits;
 use super::replica::{Replica, ReplicaReader};
+use super::shared;
 use crate::base::platform::Uptime;
 use crate::base::process;
 use crate::pages::version::{ReplicaVersion, Version};
@@ -32,7 +32,7 @@ const SEARCH: Duration = Duration::from_secs(1);
 /// Limit for idle connections to the leader; the oldest is closed.
 const IDLE_MAX: usize = 64;
 
-/// One run of a node in this process.
+/// One run of a node, in this process or in another.
 pub struct LocalNode {
     replica: Box<dyn Replica>,
     fork_generation: u64,
@@ -98,6 +98,11 @@ impl LocalNode {
         };
     }
 
+    /// The entry that covers all commits of this process, if it is known.
+    pub(crate) fn last_commit(&self) -> Option<u64> {
+        (self.placed.load(SeqCst) == self.unplaced.load(SeqCst)).then(|| self.last_commit.load(SeqCst))
+    }
+
     pub(crate) fn note_wait(&self, target: &Target) {
         match self.ask_position(target) {
             Some(version) => _ = self.awaited.fetch_max(version.position().0, SeqCst),
@@ -111,10 +116,7 @@ impl LocalNode {
 
     /// Whether the node has applied all commits of this process, and entry `seen`. Waits briefly for that.
     pub(crate) fn has_own_commits(&self, seen: u64) -> bool {
-        if self.placed.load(SeqCst) != self.unplaced.load(SeqCst) {
-            return false;
-        }
-        let index = self.last_commit.load(SeqCst).max(seen);
+        let Some(index) = self.last_commit().map(|own| own.max(seen)) else { return false };
         self.replica.applied() >= index
             || (!self.lags() && (self.replica.wait_for(index, APPLY_WAIT) || self.check_applied(index)))
     }
@@ -148,7 +150,7 @@ impl LocalNode {
         Some((pinned?, theirs))
     }
 
-    /// Pins the newest version, if the node leads with a lease.
+    /// Pins the newest version, if the node has a lease.
     pub(crate) fn pin_leased(&self, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
         let unplaced = self.unplaced.load(SeqCst);
         reader.pin_leased().inspect(|pinned| self.place(unplaced, pinned.entries.1))
@@ -204,7 +206,7 @@ impl LocalNode {
         process::fork_generation() != Some(self.fork_generation)
     }
 
-    fn runs_here(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.is_inherited() && !self.replica.is_closed()
     }
 }
@@ -219,13 +221,12 @@ fn connect(target: &Target) -> Option<Connection> {
 pub struct Attachment(Option<(Arc<LocalNode>, Box<dyn ReplicaReader>)>);
 
 impl Attachment {
-    /// The node that runs here now.
+    /// The node that runs now. Each transaction has to begin with this, since a killed node's lease may look valid.
     pub fn attach(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
         let directory = target.directory.as_deref()?;
-        if !self.0.as_ref().is_some_and(|(node, _)| node.runs_here()) {
-            let node = FIND.get()?(directory).filter(|node| node.runs_here());
-            node.iter()
-                .for_each(|node| attached_commits::hand_over(directory, |index| node.note_commit(index)));
+        if !self.0.as_ref().is_some_and(|(node, _)| node.is_running()) {
+            let own = FIND.get().and_then(|find| find(directory)).filter(|node| node.is_running());
+            let node = shared::find(directory, own);
             *self = Self(node.map(|node| (Arc::clone(&node), node.replica.reader(&target.database))));
         }
         self.get()

@@ -45,9 +45,12 @@ impl LocalPages {
         if let Some(local) = reader.pin() {
             self.history.move_anchor(&local.into());
         }
+        let image = self.history.source_of(page).and_then(|id| {
+            let mut image = vec![0; page_size as usize];
+            reader.read_unchanged(id, page, &mut image).then(|| image.into())
+        });
         reader.release();
-        let (id, mut image) = (self.history.source_of(page)?, vec![0; page_size as usize]);
-        reader.read_unchanged(id, page, &mut image).then(|| image.into())
+        image
     }
 
     /// Stale reads of this process must include the commit that has just succeeded. Returns whether the node supplies pages.
@@ -64,6 +67,12 @@ impl LocalPages {
             || reader.pin().zip(version).is_some_and(|(local, version)| version.matches(&local.into()));
         reader.release();
         node.note_commit(index.filter(|_| is_placed));
+        // Another thread may have passed the node's record on to its successor.
+        if let Some(directory) = target.directory.as_ref().filter(|_| node.replica().is_closed()) {
+            attached_commits::note(directory, index);
+            self.node.attach(target);
+            return false;
+        }
         node.replica().is_readable() && !node.lags()
     }
 

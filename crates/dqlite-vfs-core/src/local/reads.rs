@@ -2,8 +2,8 @@
 //!
 //! | The local node | A read begins with |
 //! |---|---|
-//! | leads, with a lease | a pin |
 //! | is fresh enough for `stale`, and has this process's commits and what the connection has seen | a pin |
+//! | has a lease, as leader or as follower | a pin, once the entries that the lease names are applied |
 //! | otherwise | a request for the leader's position, and a pin of exactly that version |
 //! | cannot supply that | nothing here: the session reads |
 
@@ -155,7 +155,7 @@ impl LocalReads {
         if page == 1 { &self.first.0 } else { &self.buffer }
     }
 
-    /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` unless the node runs here.
+    /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` without a local node.
     pub fn status(&mut self, target: &Target) -> Option<(Option<String>, String)> {
         let (node, _) = self.node.attach(target)?;
         let (replica, confirmed) = (node.replica(), self.freshness.confirmed.filter(|at| node.ran_at(*at)));
@@ -179,20 +179,16 @@ impl Freshness {
         let seen = self.seen.max(node.awaited());
         // Later no statement is being repeated, and the node may be cut off.
         let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
-        let pinned = node.pin_leased(reader).or_else(|| {
-            if !must_ask
-                && self.allows_age(target, node)
-                && node.has_own_commits(seen)
-                && let Some(pinned) = self.pin_newest(reader)
-            {
-                return Some(pinned);
-            }
-            self.pin_as_leader(target, node, reader).or_else(|| {
+        // A stale read waits for no commit, and makes no follower ask for a lease.
+        let may_be_stale = !must_ask && self.allows_age(target, node) && node.has_own_commits(seen);
+        let pinned = (may_be_stale.then(|| self.pin_newest(reader)).flatten())
+            .or_else(|| (!must_ask).then(|| node.pin_leased(reader))?)
+            .or_else(|| self.pin_as_leader(target, node, reader))
+            .or_else(|| {
                 reader.release();
                 (target.allows_any_age && !self.has_leader() && node.has_own_commits(0))
                     .then(|| self.pin_newest(reader))?
-            })
-        })?;
+            })?;
         self.seen = 0;
         Some(pinned)
     }

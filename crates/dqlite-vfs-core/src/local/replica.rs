@@ -1,5 +1,5 @@
 //! Replica: what a host offers of a node in this process. This crate does not link the library, whose `LocalReplica`
-//! and `LocalReader` these traits stand for.
+//! and `LocalReader` these traits stand for. `shared` implements them for the node of another process.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub trait Replica: Send + Sync {
 pub trait ReplicaReader: Send {
     /// Pins the node's newest committed version.
     fn pin(&mut self) -> Option<ReplicaVersion>;
-    /// The same, if the node leads with a lease.
+    /// The same, if the node has a lease, and once it includes all that the cluster has committed.
     fn pin_leased(&mut self) -> Option<ReplicaVersion>;
     /// Keeps versions from now on for [`Self::pin_matching`]. Returns whether that can succeed.
     fn watch(&mut self) -> bool;
@@ -45,6 +45,6 @@ pub trait ReplicaReader: Send {
     fn release(&mut self);
     /// Copies a page of the pinned version, unless the node has taken that back.
     fn read(&self, page: u32, out: &mut [u8]) -> Result<(), String>;
-    /// Copies a page of any version of the node. Returns false if a later one may have changed the page.
+    /// Copies a page of any version, while one is pinned. Returns false if a later one may have changed the page.
     fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool;
 }

@@ -12,6 +12,16 @@ use super::pool::{Image, Pool};
 /// The default of `DQLITE_CACHE_KIB`, in bytes.
 const CACHE_BYTES: usize = 64 << 20;
 
+const LOCAL_BYTES: usize = 16 << 20;
+
+/// The environment's limits in bytes, for each cache and for all.
+fn limits() -> [Option<usize>; 2] {
+    ["DQLITE_CACHE_KIB", "DQLITE_PROCESS_CACHE_KIB"].map(|name| {
+        let kib = Unit::Kib.parse_within(&std::env::var(name).ok()?, 0..=usize::MAX).ok()?;
+        Some(kib.saturating_mul(1 << 10))
+    })
+}
+
 #[derive(Debug)]
 struct Entry {
     number: u64,
@@ -37,13 +47,19 @@ impl Cache {
     /// A cache in the pool of the process, with the limits of the environment.
     pub fn of_process() -> Self {
         static POOL: OnceLock<Arc<Pool>> = OnceLock::new();
-        let bytes = |name| {
-            let kib = Unit::Kib.parse_within(&std::env::var(name).ok()?, 0..=usize::MAX).ok()?;
-            Some(kib.saturating_mul(1 << 10))
-        };
-        let each = bytes("DQLITE_CACHE_KIB").unwrap_or(CACHE_BYTES);
-        let all = bytes("DQLITE_PROCESS_CACHE_KIB").unwrap_or(each.max(CACHE_BYTES));
+        let [each, all] = limits();
+        let each = each.unwrap_or(CACHE_BYTES);
+        let all = all.unwrap_or(each.max(CACHE_BYTES));
         Self::in_pool(POOL.get_or_init(|| Arc::new(Pool::new(all))), each.min(all))
+    }
+
+    /// A cache for pages of a node on this machine. Unless the environment has limits, all of them share a smaller pool.
+    pub fn of_local_node() -> Self {
+        static POOL: OnceLock<Arc<Pool>> = OnceLock::new();
+        if limits() != [None; 2] {
+            return Self::of_process();
+        }
+        Self::in_pool(POOL.get_or_init(|| Arc::new(Pool::new(LOCAL_BYTES))), LOCAL_BYTES)
     }
 
     #[cfg(test)]
@@ -109,7 +125,7 @@ impl Cache {
         }
     }
 
-    fn remove(&mut self, page: u32) {
+    pub fn remove(&mut self, page: u32) {
         if let Some(entry) = self.pages.remove(&page) {
             self.bytes -= entry.bytes;
             self.pool.release(entry.image);

@@ -89,7 +89,9 @@ impl LeaderSession {
     /// Keeps the session for a later connection of this process.
     pub fn close(self) {
         let mut idle = sessions();
-        if self.is_connected() && self.is_own() {
+        // One that has read only from the local node saves the next connection a look at the directory.
+        let is_unused = self.target.directory.is_some() && self.counts.connects == 0;
+        if (self.is_connected() || is_unused) && self.is_own() {
             Self { last_error: String::new(), ..self }.keep_in(&mut idle);
         }
     }

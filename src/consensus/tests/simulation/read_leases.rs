@@ -17,7 +17,9 @@ impl Simulation {
         let seconds = if !self.calm && self.prng.below(40) == 0 { 0 } else { 3 };
         let now = self.clock(id, moment);
         let place = self.place(id);
-        let (Server::Ours(it), false) = (&mut place.server, place.stops || place.stalled > moment) else { return Ok(()) };
+        let (Server::Ours(it), false) = (&mut place.server, place.stops || place.stalled > moment) else {
+            return Ok(());
+        };
         it.consensus.allow_running_ahead(id.is_multiple_of(2));
         it.consensus.set_readers_until(now.after(Duration::from_secs(seconds)), now);
         self.settle(id)
@@ -51,11 +53,18 @@ impl Simulation {
         for id in 1..=self.count() {
             let Some((node, lease)) = self.lease_of(id) else { continue };
             let read = lease.index.max(node.applied_index()).0;
-            must!(read >= self.acknowledged, "a stale read at {id}: {read}, {} seen elsewhere", self.acknowledged);
+            must!(
+                read >= self.acknowledged,
+                "a stale read at {id}: {read}, {} seen elsewhere",
+                self.acknowledged
+            );
             if node.is_leader() {
                 continue;
             }
-            must!(node.term().0 == self.checker.last_led_term(), "{id} has the read lease of a replaced leader");
+            must!(
+                node.term().0 == self.checker.last_led_term(),
+                "{id} has the read lease of a replaced leader"
+            );
             let change = node.replica().configurations().in_force().index.0;
             must!(change <= self.checker.last(), "{id} has a read lease during the change {change}");
             let (_, members) = self.checker.configuration_at(self.checker.last());
@@ -67,7 +76,16 @@ impl Simulation {
 
     /// Five voters without faults, all with readers. Returns the leader and a holder.
     fn with_holders(bug: Option<SeededBug>) -> (Self, u64, u64) {
-        let scenario = Scenario { voters: 5, extra: 0, client_every: 20 * MS, reads: 0, quiet: true, away: u64::MAX / 4, slow_disk: 300, ..scenario(0) };
+        let scenario = Scenario {
+            voters: 5,
+            extra: 0,
+            client_every: 20 * MS,
+            reads: 0,
+            quiet: true,
+            away: u64::MAX / 4,
+            slow_disk: 300,
+            ..scenario(0)
+        };
         let mut simulation = Self::new(0, bug, scenario);
         simulation.calm = true;
         simulation.run(u64::MAX / 2, 15_000 * MS).unwrap();
@@ -80,7 +98,8 @@ impl Simulation {
     fn pauses(&mut self, seconds: u64) -> Vec<u64> {
         let first = self.acknowledgements.len() - 1;
         self.run(u64::MAX / 2, self.now + seconds * 1000 * MS).unwrap();
-        let times: Vec<u64> = self.acknowledgements[first..].iter().map(|it| it.0).chain([self.now]).collect();
+        let times: Vec<u64> =
+            self.acknowledgements[first..].iter().map(|it| it.0).chain([self.now]).collect();
         times.windows(2).map(|pair| (pair[1] - pair[0]) / MS).filter(|pause| *pause > 150).collect()
     }
 }
@@ -88,7 +107,8 @@ impl Simulation {
 /// Every other seed has C nodes too.
 fn scenario(seed: u64) -> Scenario {
     let usual = Scenario::of(seed);
-    let kinds = if seed.is_multiple_of(2) { vec![Kind::Ours] } else { [&usual.kinds[..], &[Kind::Ours; 2]].concat() };
+    let kinds =
+        if seed.is_multiple_of(2) { vec![Kind::Ours] } else { [&usual.kinds[..], &[Kind::Ours; 2]].concat() };
     let away = if seed.is_multiple_of(3) { 300 * MS } else { usual.away };
     Scenario { local_reads: true, kinds, away, ..usual }
 }
@@ -98,8 +118,12 @@ fn no_read_by_a_lease_is_stale_whatever_happens() {
     let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 16));
     let mut counts = [0; 3];
     for seed in from..from + seeds {
-        let done = run(seed, None, scenario(seed), 10_000).unwrap_or_else(|text| panic!("seed {seed}: {text}"));
-        counts.iter_mut().zip([done.holder_reads, done.installs, done.changes]).for_each(|(all, more)| *all += more);
+        let done =
+            run(seed, None, scenario(seed), 10_000).unwrap_or_else(|text| panic!("seed {seed}: {text}"));
+        counts
+            .iter_mut()
+            .zip([done.holder_reads, done.installs, done.changes])
+            .for_each(|(all, more)| *all += more);
     }
     assert!(seeds < 16 || !counts.contains(&0), "the runs do too little: {counts:?}");
 }
@@ -117,7 +141,8 @@ fn a_bug_in_each_safety_rule_is_found() {
         SeededBug::ReleaseWithReadLeases,
         SeededBug::ReadLeaseDuringChange,
     ];
-    missed.retain(|bug| (0..200).step_by(2).all(|seed| run(seed, Some(*bug), scenario(seed), 10_000).is_ok()));
+    missed
+        .retain(|bug| (0..200).step_by(2).all(|seed| run(seed, Some(*bug), scenario(seed), 10_000).is_ok()));
     assert_eq!(missed, []);
 }
 

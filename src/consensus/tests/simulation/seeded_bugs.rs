@@ -31,7 +31,12 @@ pub(super) fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-pub(super) fn run(seed: u64, seeded_bugs: Option<SeededBug>, scenario: Scenario, steps: u64) -> Result<Done, String> {
+pub(super) fn run(
+    seed: u64,
+    seeded_bugs: Option<SeededBug>,
+    scenario: Scenario,
+    steps: u64,
+) -> Result<Done, String> {
     let all = || {
         let mut simulation = Simulation::new(seed, seeded_bugs, scenario);
         simulation.traced = number("DQLITE_TEST_CLUSTERS_TRACE", 0);

@@ -1,8 +1,9 @@
 //! A node whose threads read and append to lists, and record what they were told. It stops when stdin ends.
 //!
-//! usage: `history_writer DIRECTORY ADDRESS PEERS HISTORY RUN THREADS IS_PROVISIONAL`
+//! usage: `history_writer DIRECTORY ADDRESS PEERS HISTORY RUN THREADS IS_PROVISIONAL READS IS_FORKED`
 //!
 //! All processes append JSON lines to HISTORY, so their order is that of real time. RUN is a number unique to this process.
+//! With IS_FORKED the threads run in a forked worker, which goes on while its parent is frozen or dead.
 #![expect(clippy::unwrap_used, reason = "a failure ends the test")]
 
 use std::fs::File;
@@ -71,12 +72,13 @@ impl log::Log for Printer {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [directory, address, peers, history, run, threads, is_provisional] = arguments.try_into().unwrap();
+    let [directory, address, peers, history, run, threads, is_provisional, reads, is_forked] = arguments.try_into().unwrap();
     let run: i64 = run.parse().unwrap();
     log::set_logger(&Printer).unwrap();
     log::set_max_level(log::LevelFilter::Info);
-    let node = Node::builder(directory).address(address).peers(peers.split(',')).start().unwrap();
-    for thread in 0..THREADS.min(threads.parse().unwrap()) {
+    let node = Node::builder(directory).address(address).peers(peers.split(',')).option("reads", reads).start().unwrap();
+    let works = is_forked == "false" || is_child_after_fork();
+    for thread in (0..THREADS.min(threads.parse().unwrap())).filter(|_| works) {
         // A commit is in doubt after one second without a leader, not fifteen.
         let options = if thread == THREADS - 1 { "connect=1s&stale=2s" } else { "connect=1s" };
         let (path, history) = (
@@ -87,6 +89,16 @@ fn main() {
     }
     io::copy(&mut io::stdin(), &mut io::sink()).unwrap();
     node.stop().unwrap();
+}
+
+#[expect(unsafe_code, reason = "the standard library cannot fork")]
+fn is_child_after_fork() -> bool {
+    // The child prints too, so no other thread may have the lock.
+    let _output = io::stdout().lock();
+    // SAFETY: the only other threads are the node's, which has fork handlers.
+    let child = unsafe { libc::fork() };
+    assert!(child >= 0);
+    child == 0
 }
 
 fn work(path: &Path, history: &File, run: i64, thread: i64) {

@@ -1,0 +1,15 @@
+//! Reads of a node's databases by other processes on its machine.
+//!
+//! A process asks for [`crate::message::REPLICA`], and then receives two files to map: the node's [`ReadState`], and a
+//! [`PinState`] for this connection. [`ReplicaCall`]s follow. A connection has one version of one database at a time.
+
+mod channel;
+mod memory;
+mod message;
+mod pin_state;
+mod read_state;
+
+pub use channel::ReplicaChannel;
+pub use message::{Newness, PinnedVersion, ReplicaAnswer, ReplicaCall, VersionKey};
+pub use pin_state::PinState;
+pub use read_state::{Bucket, Field, ReadState};

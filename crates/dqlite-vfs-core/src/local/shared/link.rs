@@ -1,0 +1,171 @@
+//! One connection to the node, with the version that it pinned last. The process's transactions take turns on it.
+//!
+//! Invariant: all pages in the cache are of that version.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use dqlite_access::replica::{Newness, PinState, PinnedVersion, ReplicaAnswer, ReplicaCall, ReplicaChannel};
+use dqlite_access::{caller, message};
+
+use super::replica::SharedReplica;
+use crate::base::memory;
+use crate::pages::cache::Cache;
+use crate::pages::read_ahead::{Limits, ReadAhead};
+
+/// After so long without an answer, the process reads from the leader.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub struct Link {
+    channel: ReplicaChannel,
+    pin: PinState,
+    database: Option<String>,
+    version: Option<PinnedVersion>,
+    /// The node still has that version pinned.
+    is_kept: bool,
+    /// The last transaction found another version than the one before it.
+    has_changed: bool,
+    cache: Cache,
+    read_ahead: ReadAhead,
+}
+
+impl Link {
+    /// Also returns the name of the node's run, and the file of its state.
+    pub fn connect(directory: &Path) -> io::Result<(Self, String, File)> {
+        let (socket, file) = caller::open(directory)?.ok_or(io::ErrorKind::NotFound)?;
+        let socket = caller::request(socket, &file, message::REPLICA, TIMEOUT)?;
+        let (channel, [state, pin]) = ReplicaChannel::connect(socket.into())?;
+        channel.socket().set_write_timeout(Some(TIMEOUT))?;
+        let (pin, cache, read_ahead) = (PinState::open(&pin)?, Cache::of_local_node(), ReadAhead::default());
+        let link = Self {
+            channel,
+            pin,
+            database: None,
+            version: None,
+            is_kept: false,
+            has_changed: false,
+            cache,
+            read_ahead,
+        };
+        Ok((link, file.socket, state))
+    }
+
+    pub fn channel(&mut self) -> &mut ReplicaChannel {
+        &mut self.channel
+    }
+
+    pub fn database(&self) -> Option<&str> {
+        self.database.as_deref()
+    }
+
+    /// Until [`Self::end`], the node drops no version for being unused.
+    pub fn begin(&mut self, database: &str) {
+        self.is_kept &= self.pin.begin();
+        if self.database() != Some(database) {
+            self.channel.queue(&ReplicaCall::Open(database.to_owned()));
+            (self.database, self.version) = (Some(database.to_owned()), None);
+        }
+    }
+
+    pub fn end(&self) {
+        self.pin.end();
+    }
+
+    /// The version, if it can be used for another transaction.
+    pub fn kept(&self, node: &SharedReplica) -> Option<PinnedVersion> {
+        self.version.filter(|it| self.is_kept && node.state().readable_epoch() == Some(it.epoch))
+    }
+
+    /// Only a database that is being written is worth the message. Its failure shows at the next call.
+    pub fn watch(&mut self) {
+        if self.has_changed {
+            self.channel.queue(&ReplicaCall::Watch);
+            let _ = self.channel.flush();
+        }
+    }
+
+    /// Pins a version. That takes no message if the last one `suffices`, and the node is still running.
+    pub fn pin(
+        &mut self,
+        node: &SharedReplica,
+        newness: Newness,
+        suffices: impl FnOnce(&PinnedVersion) -> bool,
+    ) -> Option<PinnedVersion> {
+        if let Some(kept) = self.kept(node).filter(|kept| suffices(kept) && self.channel.is_idle()) {
+            self.has_changed = false;
+            return Some(kept);
+        }
+        let cached = self.version.map(|it| it.key).unwrap_or_default();
+        (self.is_kept, self.has_changed) = (false, true);
+        let ReplicaAnswer::Pinned { version, changed, images } =
+            node.call(&mut self.channel, &ReplicaCall::Pin { newness, cached })
+        else {
+            return None;
+        };
+        match changed.zip(self.version) {
+            Some((changed, last)) => {
+                if version.n_pages < last.n_pages {
+                    self.cache.truncate(version.n_pages);
+                }
+                changed.iter().for_each(|page| self.cache.remove(*page));
+                self.keep(&changed, &images, version.page_size as usize);
+            }
+            None => {
+                self.cache.clear();
+                self.read_ahead = ReadAhead::default();
+            }
+        }
+        (self.version, self.is_kept) = (Some(version), true);
+        self.version
+    }
+
+    /// Copies a page of the pinned version. After a change of epoch only the node knows whether that is still sound.
+    pub fn read(&mut self, node: &SharedReplica, page: u32, out: &mut [u8]) -> Result<(), String> {
+        let version =
+            self.version.filter(|it| it.page_size as usize == out.len()).ok_or("no version is pinned")?;
+        if self.kept(node).is_some()
+            && let Some(image) = self.cache.get(page)
+        {
+            out.copy_from_slice(image);
+            return Ok(());
+        }
+        let pages = self.pages_to_fetch(page, &version);
+        match node.call(&mut self.channel, &ReplicaCall::Read { id: version.key.id, pages: pages.clone() }) {
+            ReplicaAnswer::Bytes(images) => {
+                out.copy_from_slice(images.get(..out.len()).ok_or("the local node has sent no page")?);
+                self.keep(&pages, &images, out.len());
+                Ok(())
+            }
+            ReplicaAnswer::Failed(reason) => {
+                self.is_kept = false;
+                Err(reason)
+            }
+            ReplicaAnswer::Pinned { .. } => {
+                Err("pages expected from the local node, found a version".to_owned())
+            }
+        }
+    }
+
+    /// A missing page, then those that are likely to be read next.
+    fn pages_to_fetch(&mut self, page: u32, version: &PinnedVersion) -> Vec<u32> {
+        let page_size = version.page_size as usize;
+        let capacity = self.cache.bytes_max() / page_size;
+        let room = capacity.saturating_sub(self.cache.bytes() / page_size);
+        let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
+        if memory::check(2 * page_size * ahead.len()).is_err() {
+            self.cache.clear_pool();
+            return vec![page];
+        }
+        let is_wanted = |it: &u32| *it != page && *it <= version.n_pages && !self.cache.contains(*it);
+        [page].into_iter().chain(ahead.filter(is_wanted)).collect()
+    }
+
+    fn keep(&mut self, pages: &[u32], images: &[u8], page_size: usize) {
+        pages
+            .iter()
+            .zip(images.chunks_exact(page_size))
+            .for_each(|(page, image)| self.cache.insert(*page, image.into()));
+    }
+}

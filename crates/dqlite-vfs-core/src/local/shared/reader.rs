@@ -1,0 +1,125 @@
+//! One SQLite connection's reads from the node of another process. It borrows a link for each transaction.
+
+use std::cell::RefCell;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dqlite_access::replica::{Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall};
+
+use super::link::Link;
+use super::replica::SharedReplica;
+use crate::local::replica::{Replica, ReplicaReader};
+use crate::pages::version::ReplicaVersion;
+
+pub struct SharedReader {
+    node: Arc<SharedReplica>,
+    database: String,
+    bucket: Bucket,
+    link: RefCell<Option<Link>>,
+}
+
+impl SharedReader {
+    pub fn new(node: &Arc<SharedReplica>, database: &str) -> Self {
+        let (node, bucket) = (Arc::clone(node), Bucket::of(database.as_bytes()));
+        Self { node, database: database.to_owned(), bucket, link: RefCell::default() }
+    }
+
+    /// The link shows its transaction before the node's state is checked, so a node that stops waits for it or refuses it.
+    fn with_link<T>(&self, work: impl FnOnce(&mut Link) -> Option<T>) -> Option<T> {
+        let mut link = self.link.borrow_mut();
+        if link.is_none() && self.node.is_readable() {
+            link.insert(self.node.take_link(Some(&self.database))?).begin(&self.database);
+        }
+        link.as_mut().filter(|_| self.node.is_readable()).and_then(work)
+    }
+
+    fn pin_as(
+        &self,
+        newness: Newness,
+        suffices: impl FnOnce(&PinnedVersion) -> bool,
+    ) -> Option<ReplicaVersion> {
+        let PinnedVersion { key, entry, includes, digest, n_pages, page_size, .. } =
+            self.with_link(|link| link.pin(&self.node, newness, suffices))?;
+        // The node may have applied entries for other databases since the version was pinned.
+        let applied = self.node.applied();
+        let is_newest = includes >= self.node.state().newest_entry(self.bucket);
+        let entries = (entry, entry.max(if is_newest { applied } else { includes }));
+        Some(ReplicaVersion {
+            id: key.id,
+            entries,
+            digest,
+            n_pages,
+            page_size,
+            schema_epoch: key.schema_epoch,
+        })
+    }
+}
+
+impl ReplicaReader for SharedReader {
+    fn pin(&mut self) -> Option<ReplicaVersion> {
+        self.pin_as(Newness::Local, |kept| kept.includes >= self.node.state().newest_entry(self.bucket))
+    }
+
+    fn pin_leased(&mut self) -> Option<ReplicaVersion> {
+        let (state, now) = (self.node.state(), self.node.now());
+        if now >= state.get(Field::ReportReadsAt) {
+            return self.pin_as(Newness::Leased, |_| false);
+        }
+        let needed = state.leased_entry(self.bucket, now)?;
+        // The version may be from a stale read, and ahead of what is published.
+        self.pin_as(Newness::Leased, |kept| {
+            kept.includes >= needed && kept.entry <= state.get(Field::LeaseIndex)
+        })
+    }
+
+    fn watch(&mut self) -> bool {
+        let watch = |link: &mut Link| {
+            // The node may lack the database.
+            link.kept(&self.node).or_else(|| link.pin(&self.node, Newness::Local, |_| false))?;
+            link.watch();
+            Some(())
+        };
+        self.with_link(watch).is_some()
+    }
+
+    /// The node has its own limit.
+    fn pin_matching(
+        &mut self,
+        entries: RangeInclusive<u64>,
+        digest: u64,
+        _limit: Duration,
+    ) -> Option<ReplicaVersion> {
+        let (first, last) = entries.into_inner();
+        let suffices =
+            |kept: &PinnedVersion| kept.digest == digest && kept.includes >= first && kept.entry <= last;
+        let found = self.pin_as(Newness::Matching { entries: (first, last), digest }, suffices)?;
+        Some(ReplicaVersion { entries: (found.entries.0, last), ..found })
+    }
+
+    fn release(&mut self) {
+        if let Some(link) = self.link.take() {
+            link.end();
+            self.node.put_back(link);
+        }
+    }
+
+    fn read(&self, page: u32, out: &mut [u8]) -> Result<(), String> {
+        self.link.borrow_mut().as_mut().ok_or("no transaction is open")?.read(&self.node, page, out)
+    }
+
+    fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
+        let read = |link: &mut Link| {
+            if link.kept(&self.node)?.key.id == id {
+                return link.read(&self.node, page, out).ok();
+            }
+            let ReplicaAnswer::Bytes(image) =
+                self.node.call(link.channel(), &ReplicaCall::ReadUnchanged { id, page })
+            else {
+                return None;
+            };
+            (image.len() == out.len()).then(|| out.copy_from_slice(&image))
+        };
+        self.link.borrow_mut().as_mut().and_then(read).is_some()
+    }
+}

@@ -1,0 +1,203 @@
+//! One run of a node in another process, and this process's connections to it.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dqlite_access::file::AccessFile;
+use dqlite_access::replica::{Field, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
+
+use super::link::Link;
+use super::lock;
+use super::reader::SharedReader;
+use crate::base::platform::Uptime;
+use crate::local::replica::{Replica, ReplicaReader};
+
+/// Limit for idle connections; the oldest is closed.
+const IDLE_MAX: usize = 32;
+
+/// With so many idle connections, a further database takes over the oldest.
+const DATABASES_MAX: usize = 8;
+
+/// Pauses before the next attempt to connect. Each attempt at a frozen node delays a read.
+const AFTER_REFUSAL: Duration = Duration::from_secs(1);
+const AFTER_SILENCE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Default)]
+pub struct Backoff(Option<(Uptime, Duration)>);
+
+impl Backoff {
+    pub fn attempt<T>(&mut self, connect: impl FnOnce() -> io::Result<T>) -> Option<T> {
+        if self.0.is_some_and(|(since, pause)| since.elapsed() < pause) {
+            return None;
+        }
+        connect().inspect_err(|error| *self = Self::after(error, AFTER_REFUSAL)).ok()
+    }
+
+    fn after(error: &io::Error, otherwise: Duration) -> Self {
+        let pause = match error.kind() {
+            ErrorKind::NotFound => Duration::ZERO,
+            ErrorKind::TimedOut | ErrorKind::WouldBlock => AFTER_SILENCE,
+            _ => otherwise,
+        };
+        Self(Some((Uptime::now(), pause)))
+    }
+}
+
+pub struct SharedReplica {
+    directory: PathBuf,
+    /// The random name of the run's socket.
+    run: String,
+    /// A killed node cannot close its shared memory, but each successor deletes this file before it serves.
+    access_file: File,
+    state: ReadState,
+    /// The node's clock showed at most `offset` at `origin`. It may be in a container with another time.
+    origin: Uptime,
+    offset: AtomicU64,
+    is_lost: AtomicBool,
+    backoff: Mutex<Backoff>,
+    /// The one that was used last comes last.
+    idle: Mutex<Vec<Link>>,
+    /// Leaves with the next call that may wait for its entry.
+    hint: Mutex<Option<(u64, u64, String)>>,
+}
+
+impl SharedReplica {
+    pub fn connect(directory: &Path) -> io::Result<Arc<Self>> {
+        // First, so that it is not the file of a later run.
+        let access_file = AccessFile::open(directory)?;
+        let (mut link, run, state) = Link::connect(directory)?;
+        let origin = Uptime::now();
+        let (offset, _) = link.channel().call(&ReplicaCall::Wait { index: 0 })?;
+        Ok(Arc::new(Self {
+            directory: directory.to_owned(),
+            run,
+            access_file,
+            state: ReadState::open(&state)?,
+            origin,
+            offset: offset.into(),
+            is_lost: false.into(),
+            backoff: Mutex::default(),
+            idle: Mutex::new(vec![link]),
+            hint: Mutex::default(),
+        }))
+    }
+
+    /// Returns when to look for a node again.
+    pub fn close(&self) -> Backoff {
+        self.is_lost.store(true, SeqCst);
+        lock(&self.idle).clear();
+        *lock(&self.backoff)
+    }
+
+    pub fn state(&self) -> &ReadState {
+        &self.state
+    }
+
+    /// The node's time, or a little more.
+    pub fn now(&self) -> u64 {
+        self.elapsed().saturating_add(self.offset.load(SeqCst))
+    }
+
+    /// A connection, if possible one that has the database open.
+    pub fn take_link(&self, database: Option<&str>) -> Option<Link> {
+        let mut idle = lock(&self.idle);
+        let fits = |link: &Link| database.zip(link.database()).is_none_or(|(wanted, open)| wanted == open);
+        if let Some(at) = idle.iter().rposition(fits).or((idle.len() >= DATABASES_MAX).then_some(0)) {
+            return Some(idle.remove(at));
+        }
+        drop(idle);
+        let (link, run, _) = lock(&self.backoff).attempt(|| Link::connect(&self.directory))?;
+        self.is_lost.fetch_or(run != self.run, SeqCst);
+        (!self.is_lost.load(SeqCst)).then_some(link)
+    }
+
+    pub fn put_back(&self, link: Link) {
+        let mut idle = lock(&self.idle);
+        if idle.len() == IDLE_MAX {
+            idle.remove(0);
+        }
+        idle.extend((!self.is_lost.load(SeqCst)).then_some(link));
+    }
+
+    /// A failure ends this process's use of the run, and the connection.
+    pub fn call(&self, channel: &mut ReplicaChannel, call: &ReplicaCall) -> ReplicaAnswer {
+        if matches!(call, ReplicaCall::Pin { .. } | ReplicaCall::Wait { .. })
+            && let Some((index, term, leader)) = lock(&self.hint).clone()
+            && index > self.state.get(Field::Applied)
+        {
+            channel.queue(&ReplicaCall::Hint { leader, index, term });
+        }
+        let asked = self.elapsed();
+        match channel.call(call) {
+            Ok((answered, answer)) => {
+                self.offset.fetch_min(answered.saturating_sub(asked), SeqCst);
+                answer
+            }
+            Err(error) => {
+                // A late answer must not be taken for that of the next call.
+                let _it_may_have_ended = channel.socket().shutdown(std::net::Shutdown::Both);
+                if !self.is_lost.swap(true, SeqCst) {
+                    *lock(&self.backoff) = Backoff::after(&error, Duration::ZERO);
+                }
+                ReplicaAnswer::Failed(format!("the local node has stopped, or does not answer: {error}"))
+            }
+        }
+    }
+
+    fn ask(&self, call: &ReplicaCall) -> Option<Vec<u8>> {
+        let mut link = self.take_link(None)?;
+        let answer = self.call(link.channel(), call);
+        self.put_back(link);
+        if let ReplicaAnswer::Bytes(bytes) = answer { Some(bytes) } else { None }
+    }
+
+    fn elapsed(&self) -> u64 {
+        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    }
+}
+
+impl Replica for Arc<SharedReplica> {
+    fn reader(&self, database: &str) -> Box<dyn ReplicaReader> {
+        Box::new(SharedReader::new(self, database))
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_lost.load(SeqCst)
+            || self.state.is_closed()
+            || !self.access_file.metadata().is_ok_and(|it| it.nlink() > 0)
+    }
+
+    fn is_readable(&self) -> bool {
+        self.state.readable_epoch().is_some() && self.state.get(Field::AdmitsProcesses) == 1
+    }
+
+    fn applied(&self) -> u64 {
+        self.state.get(Field::Applied)
+    }
+
+    fn age(&self) -> Option<Duration> {
+        self.state.age(self.now())
+    }
+
+    fn leader(&self) -> Option<String> {
+        String::from_utf8(self.ask(&ReplicaCall::Leader)?).ok()
+    }
+
+    fn hint_commit(&self, leader: &str, index: u64, term: u64) {
+        let mut hint = lock(&self.hint);
+        if hint.as_ref().is_none_or(|known| (known.0, known.1) < (index, term)) {
+            *hint = Some((index, term, leader.to_owned()));
+        }
+    }
+
+    /// The node has its own limit.
+    fn wait_for(&self, index: u64, _limit: Duration) -> bool {
+        self.applied() >= index || self.ask(&ReplicaCall::Wait { index }).is_some()
+    }
+}
