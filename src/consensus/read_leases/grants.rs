@@ -15,7 +15,7 @@ const LEASES_MAX: usize = 4;
 
 /// A holder for which a commit has waited this long gets no offer for [`EXCLUSION`].
 const DELAY_MAX: Duration = Duration::from_millis(200);
-const EXCLUSION: Duration = Duration::from_secs(10);
+const EXCLUSION: Duration = Duration::from_secs(5);
 
 /// The read leases of one leadership.
 #[derive(Debug, Default)]

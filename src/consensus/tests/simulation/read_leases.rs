@@ -84,6 +84,7 @@ impl Simulation {
             quiet: true,
             away: u64::MAX / 4,
             slow_disk: 300,
+            threshold: u64::MAX / 4,
             ..scenario(0)
         };
         let mut simulation = Self::new(0, bug, scenario);

@@ -72,11 +72,17 @@ impl log::Log for Printer {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [directory, address, peers, history, run, threads, is_provisional, reads, is_forked] = arguments.try_into().unwrap();
+    let [directory, address, peers, history, run, threads, is_provisional, reads, is_forked] =
+        arguments.try_into().unwrap();
     let run: i64 = run.parse().unwrap();
     log::set_logger(&Printer).unwrap();
     log::set_max_level(log::LevelFilter::Info);
-    let node = Node::builder(directory).address(address).peers(peers.split(',')).option("reads", reads).start().unwrap();
+    let node = Node::builder(directory)
+        .address(address)
+        .peers(peers.split(','))
+        .option("reads", reads)
+        .start()
+        .unwrap();
     let works = is_forked == "false" || is_child_after_fork();
     for thread in (0..THREADS.min(threads.parse().unwrap())).filter(|_| works) {
         // A commit is in doubt after one second without a leader, not fifteen.
