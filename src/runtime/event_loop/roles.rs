@@ -56,13 +56,18 @@ impl EventLoop {
     }
 
     pub(super) fn report_handover(&mut self, step: &HandoverStep) {
-        for sender in &self.handovers {
-            // The receiver may have timed out.
-            let _ = sender.try_send(step.clone());
-        }
+        self.handovers.iter().for_each(|sender| send_step(sender, step));
         match step {
             HandoverStep::Begun(_) => {}
             HandoverStep::Ended { .. } | HandoverStep::Impossible => self.handovers.clear(),
         }
     }
+}
+
+/// Inlined into a loop, the clone's test of one variant's field is hoisted above the test of the variant. That is
+/// harmless, but valgrind reports it in the host's program.
+#[inline(never)]
+fn send_step(sender: &Sender<HandoverStep>, step: &HandoverStep) {
+    // The receiver may have timed out.
+    let _ = sender.try_send(step.clone());
 }
