@@ -20,10 +20,10 @@ Chart = tuple[str, list[tuple[str, Rates]]]
 
 
 def colour(label: str) -> str:
-    """The same in every plot: blue for this library, yellow for the C library or hiqlite, and grey for plain SQLite."""
-    if re.search(r"\bC\b|hiqlite", label):
+    """The same in every plot: blue for this library, yellow for other databases, and grey for plain SQLite."""
+    if re.search(r"\bC\b|hiqlite|PostgreSQL", label):
         return YELLOW
-    return {"program on a file": GREY, "plain file": GREY, "program on the cluster": LIGHT_BLUE}.get(label, BLUE)
+    return {"program on a file": GREY, "plain file": GREY, "program on the cluster": LIGHT_BLUE, "defaults": LIGHT_BLUE}.get(label, BLUE)
 
 
 def bars(charts: list[Chart], labels: list[str]) -> str:

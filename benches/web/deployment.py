@@ -68,12 +68,12 @@ class Deployment:
         for machine in self._machines:
             machine.read_line()
         self._restore_leader()
-        self._ask(["fill"])
+        self.ask(["fill"])
 
     def measure(self, load: Load, seconds: float) -> Sample:
         self._restore_leader()
         began = time.monotonic()
-        answers = self._ask(*([load.place, load.request, count, seconds] for count in load.clients))
+        answers = self.ask(*([load.place, load.request, count, seconds] for count in load.clients))
         took = time.monotonic() - began
         results = [result for answer in answers for result in answer]
         self._orders += sum(added for _, added in results)
@@ -82,7 +82,7 @@ class Deployment:
 
     def check_orders(self) -> None:
         self._restore_leader()
-        if (found := self._ask(["orders"])[0]) != self._orders:
+        if (found := self.ask(["orders"])[0]) != self._orders:
             raise SystemExit(f"{self._kind}: {self._orders} orders expected, found {found}")
 
     def _start_machine(self, number: int) -> Process:
@@ -101,14 +101,14 @@ class Deployment:
         if self._kind not in OPTIONS:
             return
         deadline, first = time.monotonic() + TIMEOUT, f"{HOSTS[0]}:{PORT}"
-        while self._ask(["voters"]) != [len(HOSTS)]:
+        while self.ask(["voters"]) != [len(HOSTS)]:
             if time.monotonic() > deadline:
                 raise SystemExit(f"{self._kind}: {len(HOSTS)} voters expected within {TIMEOUT} s")
             time.sleep(0.1)
-        if self._ask(["leader"]) != [first]:
+        if self.ask(["leader"]) != [first]:
             self._call(1, self._prefix / "bin/dqlite-node", "transfer", "--data", "data1", first)
 
-    def _ask(self, *commands: list[object]) -> list[Any]:
+    def ask(self, *commands: list[object]) -> list[Any]:
         """Runs the first command on the first machine, and so on, all at once."""
         for machine, command in zip(self._machines, commands):
             machine.write_line(json.dumps(command))

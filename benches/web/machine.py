@@ -11,6 +11,7 @@ import json
 import multiprocessing
 import os
 import random
+import signal
 import sqlite3
 import sys
 import time
@@ -20,10 +21,13 @@ from contextlib import closing
 from functools import cached_property, partial
 from importlib import import_module
 from multiprocessing.connection import Connection
+from pathlib import Path
 from typing import Any
 
 ROWS, OTHER_TABLES, WORKERS, THREADS_MAX, PORT, TIMEOUT = 20_000, 30, 4, 16, 9001, 60
-OPTIONS: dict[str, dict[str, object]] = {"ours": {}, "provisional": {"provisional": True}, "stale": {"stale": 1}}
+OPTIONS: dict[str, dict[str, object]] = {"ours": {}, "provisional": {"provisional": True}, "stale": {"stale": 1}, "local": {}, "tuned": {"provisional": True}}
+WITH_LEASES = ("local", "tuned")
+LARGE_ROWS = 30_000
 
 # The seconds of each request, and the number of added orders.
 Result = tuple[list[float], int]
@@ -73,6 +77,28 @@ class Client:
         client = Client(self._kind, self._connect)
         with closing(client.db):
             client.page()
+
+    def paced_page(self) -> None:
+        """Keeps a read lease, and leaves the processors to others."""
+        self._read()
+        time.sleep(0.02)
+
+    def fill_large(self) -> None:
+        self.db.execute("CREATE TABLE large(id INTEGER PRIMARY KEY, content)")
+        for _ in range(LARGE_ROWS // 1000):
+            self.db.execute("WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 1000) INSERT INTO large SELECT NULL, randomblob(3000) FROM s")
+
+    def large_page(self) -> None:
+        for _ in range(10):
+            self.db.execute("SELECT length(content) FROM large WHERE id = ?", (random.randint(1, LARGE_ROWS),)).fetchall()
+
+    def scan_large(self) -> None:
+        self.db.execute("SELECT sum(length(content)) FROM large").fetchall()
+
+    def scan_on_eight(self) -> None:
+        clients = [Client(self._kind, self._connect) for _ in range(8)]
+        with ThreadPoolExecutor(len(clients)) as threads:
+            list(threads.map(Client.scan_large, clients))
 
     def insert(self) -> None:
         self._added += self._insert("").rowcount
@@ -124,6 +150,19 @@ class Machine:
     def voters(self) -> int:
         return sum(member.role == "voter" for member in self._node.members())
 
+    def worker_peak_mib(self) -> float:
+        statuses = [Path(f"/proc/{child.pid}/status").read_text() for child in multiprocessing.active_children()]
+        return max(int(text.split("VmHWM:")[1].split()[0]) for text in statuses) / 1024
+
+    def read_and_end(self, seconds: float, is_clean: bool) -> None:
+        """A frozen process is as silent as a machine that is switched off."""
+        self.in_workers("paced_page", 1, seconds)
+        if is_clean:
+            self._node.stop()
+        else:
+            print("null", flush=True)
+            os.killpg(0, signal.SIGSTOP)
+
     def in_workers(self, request: str, count: int, seconds: float) -> list[Result]:
         for worker in self._workers[:count]:
             worker.send((request, seconds))
@@ -139,7 +178,8 @@ class Machine:
 
     def _start_node(self, kind: str, number: int, hosts: list[str]) -> str:
         peers, files = [f"{host}:{PORT}" for host in hosts], {"cert": f"certs/{number}.crt", "key": f"certs/{number}.key"}
-        self._node = import_module("dqlite_embed").Node(f"data{number}", address=peers[number - 1], peers=peers, **files)
+        reads = {"reads": "local"} if kind in WITH_LEASES else {}
+        self._node = import_module("dqlite_embed").Node(f"data{number}", address=peers[number - 1], peers=peers, **files, **reads)
         self._node.wait_until_ready(TIMEOUT)
         return self._node.database("app", **OPTIONS[kind])
 

@@ -38,7 +38,7 @@ pub struct LogSummary {
     pub write_digests: Option<Digests>,
     /// The receiver may ask for a read lease. Otherwise it has to return the one that it holds.
     pub offers_lease: bool,
-    /// Only with `write_digests`.
+    /// Its place on the wire is after the write digests, so it cannot be sent without them.
     pub grant: Option<ReadLeaseGrant>,
 }
 
