@@ -132,6 +132,8 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
             }
             Kind::Append => db.execute(APPEND, (written, id)).map(drop),
             Kind::AppendReturning => append_returning(&db, (written, id)),
+            // While writers contend, their explicit transactions all begin at the leader. A single query never does.
+            Kind::Read if draw(id, "single", 2) == 0 => list(&db, read).map(|found| fact = found),
             Kind::Read => db.transaction().and_then(|tx| {
                 fact = list(&tx, read)?;
                 tx.commit()
