@@ -39,6 +39,11 @@ impl LocalPages {
         self.history = VersionHistory::default();
     }
 
+    /// A worker keeps its cache: among several writers it misses pages that only the leader has, while it holds the lock.
+    pub fn replaces_cache(&mut self) -> bool {
+        self.node.get().is_some_and(|(node, _)| node.replica().is_in_process())
+    }
+
     /// A page of the session's version, if the node has it.
     pub fn read(&mut self, page: u32, page_size: u32) -> Option<Box<[u8]>> {
         let (_, reader) = self.node.get()?;
@@ -53,7 +58,7 @@ impl LocalPages {
         image
     }
 
-    /// Stale reads of this process must include the commit that has just succeeded. Returns whether the node supplies pages.
+    /// Stale reads of this process must include the commit that has just succeeded. Returns whether the node replaces the cache.
     pub fn note_commit(&mut self, target: &Target, version: Option<Version>) -> bool {
         let index = version.map(|version| version.position().0);
         if let Some(directory) = &target.directory
@@ -73,7 +78,7 @@ impl LocalPages {
             self.node.attach(target);
             return false;
         }
-        node.replica().is_readable() && !node.lags()
+        node.replica().is_in_process() && node.replica().is_readable() && !node.lags()
     }
 
     pub fn note_wait(&mut self, target: &Target) {

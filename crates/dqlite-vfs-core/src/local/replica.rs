@@ -10,6 +10,10 @@ use crate::pages::version::ReplicaVersion;
 pub trait Replica: Send + Sync {
     /// A reader for one connection.
     fn reader(&self, database: &str) -> Box<dyn ReplicaReader>;
+    /// Whether it runs in this process, so that a page costs no call.
+    fn is_in_process(&self) -> bool {
+        true
+    }
     /// Whether the run has ended.
     fn is_closed(&self) -> bool;
     /// False also for a spare, and for a node that is damaged or installs a snapshot.

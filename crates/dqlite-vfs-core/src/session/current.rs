@@ -134,9 +134,11 @@ impl CurrentVersion {
             return false;
         };
         self.cache.insert(page, image);
-        self.cache.shrink_to(LOCAL_CACHE_BYTES);
-        // The few misses that remain would add up to requests for whole regions.
-        self.read_ahead = ReadAhead::default();
+        if self.local.replaces_cache() {
+            self.cache.shrink_to(LOCAL_CACHE_BYTES);
+            // The few misses that remain would add up to requests for whole regions.
+            self.read_ahead = ReadAhead::default();
+        }
         true
     }
 

@@ -1,6 +1,6 @@
 //! One connection to the node, with the version that it pinned last. The process's transactions take turns on it.
 //!
-//! Invariant: all pages in the cache are of that version.
+//! Invariant: all pages in the cache and in the window are of that version.
 
 use std::fs::File;
 use std::io;
@@ -18,6 +18,10 @@ use crate::pages::read_ahead::{Limits, ReadAhead};
 /// After so long without an answer, the process reads from the leader.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
+/// In a database that is larger than the cache, a scan fetches up to so much at once, and from so many pages on caches none.
+const WINDOW_BYTES_MAX: usize = 256 << 10;
+const WINDOW_PAGES_MIN: usize = 4;
+
 pub struct Link {
     channel: ReplicaChannel,
     pin: PinState,
@@ -28,6 +32,8 @@ pub struct Link {
     /// The last transaction found another version than the one before it.
     has_changed: bool,
     cache: Cache,
+    /// The pages that such a scan has fetched last, and their images.
+    window: (Vec<u32>, Vec<u8>),
     read_ahead: ReadAhead,
 }
 
@@ -46,6 +52,7 @@ impl Link {
             version: None,
             is_kept: false,
             has_changed: false,
+            window: Default::default(),
             cache,
             read_ahead,
         };
@@ -98,7 +105,7 @@ impl Link {
             return Some(kept);
         }
         let cached = self.version.map(|it| it.key).unwrap_or_default();
-        (self.is_kept, self.has_changed) = (false, true);
+        (self.is_kept, self.has_changed, self.window) = (false, true, Default::default());
         let ReplicaAnswer::Pinned { version, changed, images } =
             node.call(&mut self.channel, &ReplicaCall::Pin { newness, cached })
         else {
@@ -125,8 +132,10 @@ impl Link {
     pub fn read(&mut self, node: &SharedReplica, page: u32, out: &mut [u8]) -> Result<(), String> {
         let version =
             self.version.filter(|it| it.page_size as usize == out.len()).ok_or("no version is pinned")?;
+        let (pages, images) = &self.window;
+        let in_window = || images.chunks_exact(out.len()).nth(pages.iter().position(|it| *it == page)?);
         if self.kept(node).is_some()
-            && let Some(image) = self.cache.get(page)
+            && let Some(image) = self.cache.get(page).or_else(in_window)
         {
             out.copy_from_slice(image);
             return Ok(());
@@ -135,7 +144,11 @@ impl Link {
         match node.call(&mut self.channel, &ReplicaCall::Read { id: version.key.id, pages: pages.clone() }) {
             ReplicaAnswer::Bytes(images) => {
                 out.copy_from_slice(images.get(..out.len()).ok_or("the local node has sent no page")?);
-                self.keep(&pages, &images, out.len());
+                if pages.len() < WINDOW_PAGES_MIN || self.can_cache(&version) {
+                    self.keep(&pages, &images, out.len());
+                } else {
+                    self.window = (pages, images);
+                }
                 Ok(())
             }
             ReplicaAnswer::Failed(reason) => {
@@ -151,8 +164,12 @@ impl Link {
     /// A missing page, then those that are likely to be read next.
     fn pages_to_fetch(&mut self, page: u32, version: &PinnedVersion) -> Vec<u32> {
         let page_size = version.page_size as usize;
-        let capacity = self.cache.bytes_max() / page_size;
-        let room = capacity.saturating_sub(self.cache.bytes() / page_size);
+        let (bytes, free) = match self.cache.bytes_max() {
+            all if self.can_cache(version) => (all, all.saturating_sub(self.cache.bytes())),
+            // A request takes up to a quarter.
+            _ => (4 * WINDOW_BYTES_MAX, 0),
+        };
+        let (capacity, room) = (bytes / page_size, free / page_size);
         let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
         if memory::check(2 * page_size * ahead.len()).is_err() {
             self.cache.clear_pool();
@@ -160,6 +177,10 @@ impl Link {
         }
         let is_wanted = |it: &u32| *it != page && *it <= version.n_pages && !self.cache.contains(*it);
         [page].into_iter().chain(ahead.filter(is_wanted)).collect()
+    }
+
+    fn can_cache(&self, version: &PinnedVersion) -> bool {
+        version.n_pages as usize <= self.cache.bytes_max() / version.page_size as usize
     }
 
     fn keep(&mut self, pages: &[u32], images: &[u8], page_size: usize) {

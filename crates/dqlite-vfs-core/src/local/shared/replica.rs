@@ -167,6 +167,10 @@ impl Replica for Arc<SharedReplica> {
         Box::new(SharedReader::new(self, database))
     }
 
+    fn is_in_process(&self) -> bool {
+        false
+    }
+
     fn is_closed(&self) -> bool {
         self.is_lost.load(SeqCst)
             || self.state.is_closed()
