@@ -111,7 +111,7 @@ use dqlite_server::error;
 pub use dqlite_vfs_core::Outcome;
 #[doc(inline)]
 pub use error::{Error, ErrorKind};
-pub use node::{Builder, Cancellation, Health, Member, Node, Role};
+pub use node::{Builder, Cancellation, DatabaseOptions, Health, Member, Node, Role};
 
 // Paths that release 6 has. What is in these modules changes in any release.
 #[doc(hidden)]

@@ -6,6 +6,7 @@
 mod builder;
 mod commit_mark;
 mod containers;
+mod database_options;
 mod databases;
 mod folder;
 mod fork;
@@ -22,6 +23,7 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, ErrorKind};
 use crate::server::Options;
 pub use builder::{Builder, Cancellation};
+pub use database_options::DatabaseOptions;
 pub use status::{Health, Member, Role};
 use supervisor::{Patience, Supervisor};
 
@@ -49,7 +51,22 @@ impl Node {
         self.database_with(name, "")
     }
 
-    /// As [`database`](Self::database), with options for the connections that open this path, joined by `&`.
+    /// As [`database`](Self::database), with options for the connections that open this path.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # let folder = tempfile::tempdir()?;
+    /// # let node = dqlite_embed::Node::builder(folder.path()).start()?;
+    /// let options = dqlite_embed::DatabaseOptions::new().stale(Duration::from_secs(5)).read_only(true);
+    /// let reports = rusqlite::Connection::open(node.database_with_options("app", &options)?)?;
+    /// # reports.execute_batch("CREATE TABLE notes (text)").unwrap_err();
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn database_with_options(&self, name: &str, options: &DatabaseOptions) -> Result<PathBuf, Error> {
+        self.database_with(name, &options.text())
+    }
+
+    /// As [`database_with_options`](Self::database_with_options), with the options as text, joined by `&`.
     ///
     /// | Option | Meaning |
     /// |---|---|
@@ -161,7 +178,7 @@ impl Node {
     ) -> Result<T, Error> {
         self.supervisor.check()?;
         question(&route::Route::to(&self.directory)).map_err(|error| {
-            self.supervisor.failure().unwrap_or_else(|| Error::new(ErrorKind::Unavailable, error))
+            self.supervisor.failure().unwrap_or_else(|| Error::of(&error.into(), ErrorKind::Unavailable))
         })
     }
 }

@@ -5,6 +5,7 @@
 mod alone;
 mod cluster;
 mod directories;
+mod options;
 mod outcomes;
 mod processes;
 mod reads;
