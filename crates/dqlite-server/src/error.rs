@@ -1,6 +1,9 @@
 //! The errors of the API of `dqlite-embed`. The server gives them their kinds.
 
 use std::fmt::{self, Display, Formatter};
+use std::io;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 
 use crate::directory::Removed;
 
@@ -28,12 +31,22 @@ pub enum ErrorKind {
     Failed,
 }
 
-/// A failure of a node. Its message is for people.
+/// A failure of a node. Its message is for people, and includes the cause.
+///
+/// [`source`](std::error::Error::source) gives that cause alone, where it is known. If the operating system has
+/// reported it, it is an [`io::Error`].
 #[derive(Clone, Debug)]
 pub struct Error {
     kind: ErrorKind,
     message: String,
+    source: Option<Source>,
 }
+
+type Source = Arc<dyn std::error::Error + Send + Sync>;
+
+// Programs may rely on these, and a source never changes.
+impl UnwindSafe for Error {}
+impl RefUnwindSafe for Error {}
 
 impl Error {
     /// What has failed.
@@ -44,13 +57,20 @@ impl Error {
 
     #[doc(hidden)]
     pub fn new(kind: ErrorKind, message: impl Display) -> Self {
-        Self { kind, message: format!("{message:#}") }
+        Self { kind, message: format!("{message:#}"), source: None }
     }
 
     /// An error of the server. `kind` applies unless it has one already.
     #[doc(hidden)]
     pub fn of(error: &anyhow::Error, kind: ErrorKind) -> Self {
-        Self::new(kind_of(error).unwrap_or(kind), error)
+        Self { source: source_of(error), ..Self::new(kind_of(error).unwrap_or(kind), error) }
+    }
+
+    /// The same failure in other words.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reworded(self, reword: impl FnOnce(&str) -> String) -> Self {
+        Self { message: reword(&self.message), ..self }
     }
 }
 
@@ -60,7 +80,11 @@ impl Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.source.as_deref()?)
+    }
+}
 
 pub trait Classify {
     /// Gives an error a kind unless it has one, and keeps its text.
@@ -69,10 +93,66 @@ pub trait Classify {
 
 impl<T> Classify for anyhow::Result<T> {
     fn classify(self, kind: ErrorKind) -> Self {
-        self.map_err(|error| if kind_of(&error).is_some() { error } else { Error::new(kind, error).into() })
+        self.map_err(|error| match kind_of(&error) {
+            Some(_) => error,
+            // As a message it has no source, which `{:#}` would print a second time.
+            None => anyhow::Error::msg(Error::of(&error, kind)),
+        })
     }
 }
 
 fn kind_of(error: &anyhow::Error) -> Option<ErrorKind> {
     error.downcast_ref().map(Error::kind).or(error.is::<Removed>().then_some(ErrorKind::Removed))
+}
+
+/// A copy of the innermost cause, since the server may keep the error.
+fn source_of(error: &anyhow::Error) -> Option<Source> {
+    if let Some(classified) = error.downcast_ref::<Error>() {
+        return classified.source.clone();
+    }
+    let of_system = error.chain().rev().find_map(|cause| match cause.downcast_ref() {
+        Some(dqlite_wire::Error::Io { error, .. }) => Some(error),
+        _ => cause.downcast_ref::<io::Error>(),
+    });
+    let Some(cause) = of_system else {
+        let text = error.chain().skip(1).last()?.to_string();
+        return Some(Box::<dyn std::error::Error + Send + Sync>::from(text).into());
+    };
+    let without_code = || io::Error::new(cause.kind(), cause.to_string());
+    Some(Arc::new(cause.raw_os_error().map_or_else(without_code, io::Error::from_raw_os_error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error as _;
+
+    use anyhow::{Context, anyhow};
+
+    use super::*;
+
+    #[test]
+    fn a_classified_error_keeps_its_source_and_prints_it_once() {
+        let cause = || io::Error::from_raw_os_error(libc::EADDRINUSE);
+        let failed = Err::<(), _>(cause()).context("bind").classify(ErrorKind::Listen).context("start");
+        let failed = failed.classify(ErrorKind::Directory).unwrap_err();
+        assert_eq!(format!("{failed:#}"), format!("start: bind: {}", cause()));
+
+        let error = Error::of(&failed, ErrorKind::Failed).reworded(|text| text.replace("bind", "listen"));
+        assert_eq!(
+            (error.kind(), error.to_string()),
+            (ErrorKind::Listen, format!("start: listen: {}", cause()))
+        );
+        let code = std::panic::catch_unwind(|| error.source()?.downcast_ref::<io::Error>()?.raw_os_error());
+        assert_eq!(code.unwrap(), Some(libc::EADDRINUSE));
+    }
+
+    #[test]
+    fn the_source_is_the_innermost_cause_if_there_is_one() {
+        let source = |error| Error::of(&error, ErrorKind::Failed).source().map(ToString::to_string);
+        assert_eq!(source(anyhow!("alone")), None);
+        assert_eq!(source(anyhow!("inner").context("middle").context("outer")).as_deref(), Some("inner"));
+        let of_client =
+            dqlite_wire::Error::Io { address: "a:1".to_owned(), error: io::Error::other("reset") };
+        assert_eq!(source(of_client.into()).as_deref(), Some("reset"));
+    }
 }
