@@ -1,0 +1,39 @@
+# Runs the stages of .ci/run side by side. Checks belong there, not here.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  stage:
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [check, check-all, portability, optimised, faults]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # The tests use Debian's packages, and as root make namespaces and mount file systems.
+    container:
+      image: rust:1-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Earlier releases are built from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      # It installs Node.js and other releases of SQLite.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
+      - run: .ci/run ${{ matrix.stage }}
