@@ -3,6 +3,7 @@
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system != "macos") {
-        println!("cargo::rustc-link-arg-bins=-Wl,--wrap=sqlite3_changes64,--wrap=sqlite3_error_offset");
+        // Zig knows only this spelling.
+        println!("cargo::rustc-link-arg-bins=-Wl,-wrap,sqlite3_changes64,-wrap,sqlite3_error_offset");
     }
 }
