@@ -93,6 +93,7 @@ Build, into dist/. DEBUG=1 builds quickly, without optimisation.
   make wheel              the Python package
   make deb                Debian packages
   make npm                the Node.js package
+  make dist               the files of a release: portable Python and Node.js packages, and the static server
   make tarballs           the source and vendor tarballs, and Debian's source package
   make static-musl        libdqlite.a for musl, and a static dqlite-node
   make book               the manual as a web site, with mdBook
@@ -282,3 +283,4 @@ include mk/check.mk
 include mk/oracle.mk
 include mk/platforms.mk
 include mk/npm.mk
+include mk/dist.mk

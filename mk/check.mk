@@ -302,7 +302,7 @@ arm64-test:
 
 # Each part has a rule soak-NAME.
 SOAK_PARTS := programs incus hosts go race cluster histories sessions packages package-source package-upgrade arm64 vfs large \
-	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts machines embedded bindings
+	operator identity applications portable file-systems sqlite archive containers manual oracle earlier-tls alerts machines embedded bindings dist
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
 UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))

@@ -12,12 +12,16 @@ $(error CARGO_BUILD_TARGET: unset it, and choose a target with ARCH=, SYSTEM= or
 endif
 
 # Checked here and in mk/arch.mk, before any cross tool is installed.
-MUSL_GOALS := $(filter static-musl musl-%,$(MAKECMDGOALS))
+MUSL_GOALS := $(filter dist static-musl musl-%,$(MAKECMDGOALS))
 ifneq ($(and $(MUSL_GOALS),$(filter-out linux,$(SYSTEM))),)
 $(error SYSTEM: expected linux for a static build with musl, found '$(SYSTEM)')
 endif
 
-ifeq ($(SYSTEM) $(HOST_SYSTEM),linux linux)
+# Only `make dist` sets it, on the command line.
+OLD_GLIBC :=
+ifneq ($(OLD_GLIBC),)
+include mk/old-glibc.mk
+else ifeq ($(SYSTEM) $(HOST_SYSTEM),linux linux)
 include mk/arch.mk
 else ifeq ($(SYSTEM),$(HOST_SYSTEM))
 ifeq ($(origin ARCH),command line)

@@ -13,6 +13,7 @@ def pytest_addoption(parser):
     group = parser.getgroup("dqlite")
     group.addoption("--packages", default=None, metavar="DIR", help="the folder that `make deb` filled; without it, the build under test is packaged")
     group.addoption("--earlier-packages", default=None, metavar="DIR", help="the packages of an earlier release")
+    group.addoption("--release-files", default=None, metavar="DIR", help="the folder that `make dist` filled")
 
 
 def provide(tool, argument):
