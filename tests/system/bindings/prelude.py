@@ -3,6 +3,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import sqlite3
@@ -54,3 +55,22 @@ def loading_connection():
     db = dqlite_embed._library._connect()
     db.isolation_level = None
     return db, lambda expression, *values: db.execute(f"SELECT {expression}", values).fetchall()[0][0]
+
+
+def requests(db):
+    """How many requests the connection has sent to the leader."""
+    return sum(map(int, re.findall(r"(\d+) (?:begins|reads|position)", db.execute("PRAGMA dqlite_status").fetchone()[0])))
+
+
+def read_locally(db, query):
+    """The rows of the first read that needs no leader. A slow machine may ask the leader at first, with the same result."""
+    results = []
+
+    def is_local():
+        before = requests(db)
+        results.append(db.execute(query).fetchall())
+        return requests(db) == before
+
+    until(is_local)
+    assert results == results[:1] * len(results), results
+    return results[0]

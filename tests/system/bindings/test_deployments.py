@@ -1,14 +1,17 @@
 """The packages as they are deployed: Django under gunicorn, and Drizzle, on one machine and on three."""
 
+import itertools
 import re
 import signal
 from contextlib import ExitStack, closing
 from functools import partial
+from http.client import HTTPConnection
 from types import SimpleNamespace
+from urllib.request import urlopen
 
 import pytest
 from bindings.applications import Django, Drizzle
-from bindings.sites import Load, Site, anomalies
+from bindings.sites import Load, Site, anomalies, request
 from harness import free_address, retry, until
 from harness.disk import Disk
 from harness.lan import SUBNET, Lan
@@ -63,6 +66,32 @@ def test_no_request_fails_on_one_machine(application, server, folder, size):
         require_intact([site], [load])
         require_migrated(server, site)
         assert load.failed == {}
+
+
+@pytest.mark.soak
+def test_a_post_is_seen_by_the_next_get_on_another_node(site, online, server, folder, size):
+    with online():
+        application = Django(site, ["--preload"])
+    metrics = {free_address(): free_address() for _ in range(3)}
+
+    def holders():
+        pages = "".join(urlopen(f"http://{address}/metrics", timeout=60).read().decode() for address in metrics.values())
+        return sum(map(int, re.findall(r"^dqlite_read_lease_holders\S* (\d+)", pages, re.MULTILINE)))
+
+    with ExitStack() as stack:
+        sites = []
+        for n, address in enumerate(metrics):
+            options = {"address": address, "peers": list(metrics), "metrics": metrics[address], "reads": "local"}
+            sites.append(stack.enter_context(Site(application, free_address(), folder / f"data{n}", folder / f"site{n}.log", options)))
+            sites[-1].start()
+        server.wait_until_healthy(list(metrics))
+        application.create_table(sites[0])
+        pairs = itertools.cycle(itertools.permutations(sites, 2))
+        for n, (writer, reader) in zip(range(size("writes", 300)), pairs):
+            if n % 30 == 0:
+                until("two read leases", lambda: [it.notes() for it in sites] and holders() == 2)
+            request(HTTPConnection(writer.address, timeout=60), "POST", f"/plain/{n}")
+            assert reader.notes()[-1]["text"] == str(n)
 
 
 class Hosts(ExitStack):

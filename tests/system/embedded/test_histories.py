@@ -34,6 +34,9 @@ class Writer(Process):
 class Writers:
     """Four processes on three directories: the first and the last share one."""
 
+    # The last arguments of the program.
+    MODE = ("lease", "false")
+
     def __init__(self, program, server, folder, seed, threads=2, has_groups=False, is_provisional=False):
         """`has_groups`: each directory's processes get a group ID, by which the packet filter knows their sockets."""
         self.threads, self.has_groups, self.is_provisional = threads, has_groups, is_provisional
@@ -53,7 +56,7 @@ class Writers:
             n, self.runs[process] = self.processes.index(process) % 3, next(self.next_run)
             arguments = [self.folder / f"data{n}", self.peers[n], ",".join(self.peers), self.file, str(self.runs[process])]
             wrapper = ["setpriv", "--keep-groups", f"--regid={FIRST_GROUP + n}"] if self.has_groups else []
-            process.launch([*wrapper, self.program, *arguments, str(self.threads), json.dumps(self.is_provisional), "lease", "false"], self.environment(n))
+            process.launch([*wrapper, self.program, *arguments, str(self.threads), json.dumps(self.is_provisional), *self.MODE], self.environment(n))
         self.wait_for_commits(without)
 
     def environment(self, _n):

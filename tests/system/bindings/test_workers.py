@@ -1,0 +1,105 @@
+"""Processes that read from the node of another process."""
+
+import pytest
+from harness import free_address
+
+FILL = "CREATE TABLE t AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 500) SELECT 1 AS n, zeroblob(3000) AS padding FROM s"
+
+
+@pytest.mark.parametrize("cache", [{}, {"DQLITE_CACHE_KIB": "64"}], ids=["cached", "beyond_the_cache"])
+def test_a_worker_reads_what_plain_sqlite_has(python, seed, cache):
+    program = """
+        import random
+        chance, host = random.Random(sys.argv[1]), Agent()
+        host("(node := Node('d')).wait_until_ready(120)")
+        node = Node("d", attach_only=True)
+        # More databases than the process keeps connections for.
+        models = {f"db{n}": sqlite3.connect(":memory:", isolation_level=None) for n in range(10)}
+        readers = {name: [node.connect(name), sqlite3.connect(node.database(name, stale="forever"))] for name in models}
+        for step in range(100):
+            name = chance.choice([*models, *10 * ["db0"]])
+            if step % 25 == 24:
+                node.delete_database(name)
+                models[name].execute("DROP TABLE IF EXISTS t")
+            statement = chance.choice([
+                f"WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 90) INSERT INTO t SELECT n, printf('%2000d', {step}) FROM s",
+                f"INSERT INTO t VALUES ({step}, 'one')",
+                f"UPDATE t SET text = text || 'x' WHERE n % 30 = {step % 30}",
+                f"DELETE FROM t WHERE n > {chance.randrange(90)}",
+                "VACUUM",
+            ])
+            statements = ["CREATE TABLE IF NOT EXISTS t (n, text)", statement]
+            chance.choice([host, lambda code: eval(code)])(f"run(node.database({name!r}), *{statements!r})")
+            models[name].executescript(";".join(statements))
+            query = "SELECT * FROM t ORDER BY n, text"
+            for db in readers[name]:
+                assert read_locally(db, query) == models[name].execute(query).fetchall(), (step, statement)
+    """
+    python(program, str(seed), **cache)
+
+
+def test_the_endless_lease_of_a_killed_node_does_not_hide_its_successors_commits(python):
+    python("""
+        first, second = Agent(), Agent()
+        first("run(Node('d').database('app'), 'CREATE TABLE t AS SELECT 1 AS n')")
+        db = Node("d", attach_only=True).connect("app")
+        assert read_locally(db, "SELECT n FROM t") == [(1,)]
+        first.kill()
+        second("run(Node('d').database('app'), 'UPDATE t SET n = 2')")
+        assert read_locally(db, "SELECT n FROM t") == [(2,)]
+    """)
+
+
+def test_a_frozen_worker_keeps_its_version_and_holds_up_neither_writes_nor_a_stop(python):
+    program = """
+        host = Agent()
+        path = host("(node := Node('d')).database('app')")
+        host(f"run({path!r}, {sys.argv[1]!r})")
+        worker = Agent(parent=host)
+        worker("read_locally(db := node.connect('app'), 'SELECT n FROM t LIMIT 1')")
+        worker("[db.execute(it).fetchall() for it in ('BEGIN', 'SELECT n FROM t LIMIT 1')]")
+        for action in f"[(run({path!r}, 'UPDATE t SET n = n + 1'), time.sleep(0.1)) for _ in range(3)]", "node.stop()":
+            os.kill(worker.pid, signal.SIGSTOP)
+            try:
+                host(action)
+            finally:
+                os.kill(worker.pid, signal.SIGCONT)
+            assert action == "node.stop()" or worker("db.execute('SELECT sum(n) FROM t').fetchall()") == [(500,)]
+        host("Node('d').wait_until_ready(120)")
+        worker("db.rollback()")
+        assert worker("read_locally(db, 'SELECT sum(n) FROM t')") == [(2000,)]
+    """
+    python(program, FILL)
+
+
+@pytest.mark.parametrize("offset", [0, pytest.param(1000, marks=pytest.mark.soak)], ids=["one_clock", "nodes_with_later_clocks"])
+def test_workers_read_by_leases_and_without_a_majority_only_with_stale_forever(python, offset):
+    program = """
+        offset, *peers = sys.argv[1:]
+        hosts = [Agent(*["unshare", "--time", "--fork", f"--boottime={offset}"] * (offset != "0")) for _ in peers]
+        starts = [f"(node := Node('d{n}', address={peers[n]!r}, peers={peers!r}, reads='local')).wait_until_ready(120)" for n in range(3)]
+        threads = [threading.Thread(target=host, args=[start]) for host, start in zip(hosts, starts)]
+        [it.start() for it in threads], [it.join() for it in threads]
+        hosts[0]("until(lambda: [it.role for it in node.members()] == 3 * ['voter'])")
+        hosts[0]("run(node.database('app'), 'CREATE TABLE t AS SELECT 0 AS n')")
+        nodes = [Node(f"d{n}", attach_only=True) for n in range(3)]
+        readers = [node.connect("app") for node in nodes]
+        for n in range(1, 10):
+            hosts[n % 3](f"run(node.database('app'), 'UPDATE t SET n = {n}')")
+            assert [read_locally(db, "SELECT n FROM t") for db in readers] == 3 * [[(n,)]]
+
+        last = (peers.index(nodes[0].leader().address) + 1) % 3
+        exact = sqlite3.connect(nodes[last].database("app", connect=1))
+        [host.kill() for host in hosts if host is not hosts[last]]
+
+        def is_refused():
+            try:
+                assert exact.execute("SELECT n FROM t").fetchall() == [(9,)]
+            except sqlite3.OperationalError:
+                return True
+
+        until(is_refused)
+        assert run(nodes[last].database("app", stale="forever"), "SELECT n FROM t") == [9]
+        hosts[last].kill()
+    """
+    python(program, str(offset), *(free_address() for _ in range(3)))
