@@ -24,12 +24,13 @@ dist:
 ifneq ($(OLD_GLIBC),)
 # dqlite-node gets the SQLite of the loadable library, as the only one that the linker finds.
 export SQLITE3_NO_PKG_CONFIG := 1
+export SQLITE3_STATIC := 1
 export SQLITE3_LIB_DIR := $(abspath $(LOADABLE_SQLITE))
-server: $(LOADABLE_SQLITE)/libsqlite3.a
+server $(LOADABLE_ARCHIVE): | $(LOADABLE_SQLITE)/libsqlite3.a
 
-# Cargo does not watch the archive, but links again if the program is missing.
+# Cargo does not watch the archive, but builds a crate again if it is missing.
 $(LOADABLE_SQLITE)/libsqlite3.a: $(LOADABLE_SQLITE)/sqlite3.o
-	rm -f $@ $(PROGRAMS_BUILT)/deps/dqlite_node-*
+	rm -f $@ $(PROGRAMS_BUILT)/deps/liblibsqlite3_sys-*
 	$(AR) rcs $@ $<
 
 # The static server needs musl's licence, which Rust's copy of musl lacks.
