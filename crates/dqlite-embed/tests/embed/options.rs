@@ -35,7 +35,7 @@ fn connections_obey_typed_options_with_the_longest_times() {
     let open = |options| Connection::open(node.database_with_options("app", &options).unwrap()).unwrap();
     let longest = DatabaseOptions::new().stale(Duration::MAX).wait(Duration::MAX).connect(Duration::MAX);
     let writer = open(longest.clone());
-    writer.busy_timeout(Duration::ZERO).unwrap();
+    writer.pragma_update(None, "busy_timeout", 0).unwrap();
     insert(&writer, 1);
 
     let reader = open(longest.read_only(true));
