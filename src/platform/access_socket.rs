@@ -1,14 +1,12 @@
 //! The Unix socket of local access: its name, and descriptors that the node sends over it.
 
-use std::io::IoSlice;
-use std::mem::MaybeUninit;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use rustix::io::Result;
-use rustix::net::{self, SendAncillaryBuffer, SendAncillaryMessage, sockopt};
+use rustix::net::sockopt;
 
-use super::implementation::sockets::{SEND_FLAGS, bind_local};
+use super::implementation::sockets::bind_local;
 
 const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));
 
@@ -43,10 +41,7 @@ pub fn remove_stale_access_socket(name: &str) {
 /// # Errors
 /// The system's error.
 pub fn send_descriptor(socket: BorrowedFd<'_>, byte: u8, descriptor: BorrowedFd<'_>) -> Result<()> {
-    let (descriptors, mut space) = ([descriptor], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&descriptors));
-    net::sendmsg(socket, &[IoSlice::new(&[byte])], &mut control, SEND_FLAGS)?;
+    dqlite_access::platform::send_descriptor(socket, byte, descriptor)?;
     if IS_PORTABLE
         && sockopt::set_socket_timeout(socket, sockopt::Timeout::Recv, Some(RECEIPT_TIMEOUT)).is_ok()
     {

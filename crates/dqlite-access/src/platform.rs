@@ -33,12 +33,15 @@ pub(crate) fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
     net::send(socket, bytes, SEND_FLAGS)
 }
 
-/// Sends a byte with a file, for [`receive_descriptor`].
-pub(crate) fn send_file(socket: BorrowedFd<'_>, file: BorrowedFd<'_>) -> Result<usize> {
-    let (files, mut space) = ([file], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+/// Sends a byte with a descriptor, for [`receive_descriptor`].
+///
+/// # Errors
+/// The system's error.
+pub fn send_descriptor(socket: BorrowedFd<'_>, byte: u8, descriptor: BorrowedFd<'_>) -> Result<()> {
+    let (descriptors, mut space) = ([descriptor], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
     let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&files));
-    net::sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SEND_FLAGS)
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    net::sendmsg(socket, &[IoSlice::new(&[byte])], &mut control, SEND_FLAGS).map(drop)
 }
 
 /// An empty file without a name, which cannot shrink.

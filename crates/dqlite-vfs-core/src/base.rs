@@ -9,3 +9,10 @@ pub mod outcome;
 pub mod platform;
 pub mod process;
 pub mod program;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Also after a panic of the last holder.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -16,6 +16,7 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 from harness import Process, free_address, require, until
 from harness.disk import Disk
+from harness.waiting import TIMEOUT
 from histories import checker
 
 # `Retry` promises that nothing was committed. `Failed` is missing: none of these transactions would fail on a file.
@@ -83,18 +84,23 @@ class Writers:
 
         until("commits of each process", all_have_written)
 
-    def wait_for_local_reads(self):
-        """Waits until a process of each directory has read from its own node, so that faults hit that path."""
+    def wait_for_read_counts(self, what, are_enough, seconds=TIMEOUT):
+        """`are_enough` gets, by run, the numbers of local transactions and of position requests in each status from now on."""
         offset = self.file.stat().st_size
 
-        def all_have_read():
+        def check():
             time.sleep(0.1)
-            counts = defaultdict(set)
+            counts = defaultdict(list)
             for event in self.events(offset):
-                counts[event["run"]].update(re.findall(r"(\d+) local", event.get("status", "")))
-            return sum(bool(seen - {"0"}) for seen in counts.values()) >= 3
+                if found := re.search(r"(\d+) local transactions, (\d+) position", event.get("status", "")):
+                    counts[event["run"]].append((int(found[1]), int(found[2])))
+            return are_enough(counts)
 
-        until("local reads on each node", all_have_read)
+        until(what, check, seconds)
+
+    def wait_for_local_reads(self):
+        """Waits until a process of each directory has read from its own node, so that faults hit that path."""
+        self.wait_for_read_counts("local reads on each node", lambda counts: sum(any(local for local, _ in it) for it in counts.values()) >= 3)
 
     def at_follower(self):
         leading = self.at_leader()

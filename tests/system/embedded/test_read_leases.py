@@ -1,10 +1,7 @@
 """Histories of forked workers whose nodes hold read leases. A worker goes on while its node is frozen, cut off or dead."""
 
 import os
-import re
 import signal
-import time
-from collections import defaultdict
 from contextlib import closing
 from pathlib import Path
 
@@ -21,17 +18,12 @@ class Workers(Writers):
 
     def wait_for_local_reads(self):
         """Waits until each worker has read without asking the leader."""
-        offset = self.file.stat().st_size
 
-        def all_have_read():
-            time.sleep(0.1)
-            unasked = defaultdict(list)
-            for event in self.events(offset):
-                if found := re.search(r"(\d+) local transactions, (\d+) position", event.get("status", "")):
-                    unasked[event["run"]].append(int(found[1]) - int(found[2]))
-            return all(unasked[run] and max(unasked[run]) > unasked[run][0] for run in self.runs.values())
+        def all_have_read(counts):
+            unasked = [[local - asked for local, asked in counts[run]] for run in self.runs.values()]
+            return all(it and max(it) > it[0] for it in unasked)
 
-        until("reads by a lease in each worker", all_have_read, 180)
+        self.wait_for_read_counts("reads by a lease in each worker", all_have_read, 180)
 
     def sharing_with(self, process):
         return self.processes[self.processes.index(process) % 3 :: 3]

@@ -27,7 +27,7 @@ impl ReplicaChannel {
     pub fn accept(socket: Arc<UnixStream>, files: [&File; 2]) -> io::Result<Self> {
         socket.set_nonblocking(false)?;
         for file in files {
-            retry_on_intr(|| platform::send_file(socket.as_fd(), file.as_fd()))?;
+            retry_on_intr(|| platform::send_descriptor(socket.as_fd(), 0, file.as_fd()))?;
         }
         Ok(Self { socket: BufReader::new(SharedStream(socket)), queued: Vec::new() })
     }

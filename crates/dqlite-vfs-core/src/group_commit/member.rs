@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use dqlite_btree::header::{COOKIE, field};
 
-use super::writers::{CHECK, Group, Writers, lock};
+use super::writers::{CHECK, Group, Writers};
 use super::{Order, Receipt, Transaction};
 use crate::base::error::{VfsError, code};
+use crate::base::lock;
 use crate::base::program::Probe;
 use crate::pages::Pages;
 use crate::pages::version::Version;

@@ -3,11 +3,12 @@
 //! Invariant: a forked process takes no mutex that a thread of its parent may have held.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::{Batch, Order, Queue};
 use crate::base::error::{VfsError, code};
+use crate::base::lock;
 use crate::pages::version::Version;
 use crate::session::{LeaderSession, Leadership, PROVISIONAL};
 use crate::stubs::target::Target;
@@ -38,10 +39,6 @@ pub(super) struct Writers {
     spare: Mutex<Vec<LeaderSession>>,
     /// Each statement that writes outside a group has a clone.
     alone: Arc<()>,
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Writers {

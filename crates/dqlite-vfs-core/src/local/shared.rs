@@ -7,11 +7,11 @@ mod reader;
 mod replica;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::attached_commits;
 use super::node::LocalNode;
-use crate::base::process;
+use crate::base::{lock, process};
 use replica::{Backoff, SharedReplica};
 
 struct Entry {
@@ -57,8 +57,4 @@ fn entry(directory: &Path, fork_generation: u64) -> &'static Entry {
         entry = entry.next.get_or_init(new);
     }
     entry
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

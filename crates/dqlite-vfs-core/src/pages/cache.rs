@@ -3,6 +3,7 @@
 //! The images are in the process's [`Pool`], which may drop any but those of page 1 and of the page that was used last.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
 use dqlite_settings::Unit;
@@ -74,6 +75,12 @@ impl Cache {
 
     pub fn contains(&self, page: u32) -> bool {
         self.pages.get(&page).is_some_and(|entry| entry.image.strong_count() > 0)
+    }
+
+    /// `page`, then those of `ahead` that a database of `n_pages` has and this cache lacks.
+    pub fn missing(&self, page: u32, ahead: Range<u32>, n_pages: u32) -> Vec<u32> {
+        let is_wanted = |other: &u32| *other != page && *other <= n_pages && !self.contains(*other);
+        std::iter::once(page).chain(ahead.filter(is_wanted)).collect()
     }
 
     pub fn get(&mut self, page: u32) -> Option<&[u8]> {

@@ -149,9 +149,7 @@ impl CurrentVersion {
         let capacity = self.cache.bytes_max() / page_size;
         let room = capacity.saturating_sub(self.cache.bytes() / page_size);
         let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
-        let is_wanted =
-            |other: &u32| *other != page && *other <= version.n_pages && !self.cache.contains(*other);
-        Some(std::iter::once(page).chain(ahead.filter(is_wanted)).collect())
+        Some(self.cache.missing(page, ahead, version.n_pages))
     }
 
     /// A commit has succeeded. If another connection of this process has committed meanwhile, its version may be newer.

@@ -175,8 +175,7 @@ impl Link {
             self.cache.clear_pool();
             return vec![page];
         }
-        let is_wanted = |it: &u32| *it != page && *it <= version.n_pages && !self.cache.contains(*it);
-        [page].into_iter().chain(ahead.filter(is_wanted)).collect()
+        self.cache.missing(page, ahead, version.n_pages)
     }
 
     fn can_cache(&self, version: &PinnedVersion) -> bool {

@@ -13,8 +13,8 @@ use dqlite_access::file::AccessFile;
 use dqlite_access::replica::{Field, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
 
 use super::link::Link;
-use super::lock;
 use super::reader::SharedReader;
+use crate::base::lock;
 use crate::base::platform::Uptime;
 use crate::local::replica::{Replica, ReplicaReader};
 
