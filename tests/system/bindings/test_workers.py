@@ -103,3 +103,44 @@ def test_workers_read_by_leases_and_without_a_majority_only_with_stale_forever(p
         hosts[last].kill()
     """
     python(program, str(offset), *(free_address() for _ in range(3)))
+
+
+# This process is attached to a stand-by, whose role no election changes.
+AT_A_FOLLOWER = """
+        leader, follower = Agent(), Agent()
+        leader(f"run((node := Node('a', address={sys.argv[1]!r}, voters=1, standbys=1)).database('app'), 'CREATE TABLE t AS SELECT 0 AS n')")
+        follower(f"Node('b', address={sys.argv[2]!r}, join={sys.argv[1]!r}, voters=1, standbys=1).wait_until_ready(120)")
+        path = Node("b", attach_only=True).database("app", stale="forever")
+        db = sqlite3.connect(path, 120, isolation_level=None)
+        read_locally(db, "SELECT n FROM t")
+"""
+
+
+def test_a_forked_child_sees_its_parents_commits_with_stale_forever(python):
+    program = """
+        for n in range(1, 6):
+            db.execute(f"UPDATE t SET n = {n}")
+            if not (child := os.fork()):
+                os._exit(run(path, "SELECT n FROM t")[0])
+            assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == n
+        follower.kill(), leader.kill()
+    """
+    python(AT_A_FOLLOWER + program, free_address(), free_address())
+
+
+def test_a_writer_does_not_connect_to_its_node_while_it_holds_the_lock(python):
+    program = """
+        def is_connected():
+            return subprocess.run(f"grep -qs dqlite-reader /proc/{follower.pid}/task/*/comm", shell=True).returncode == 0
+
+        db.execute("UPDATE t SET n = n + 1")
+        assert is_connected()
+        follower.kill()
+        follower = Agent()
+        follower("Node('b').wait_until_ready(120)")
+        db.execute("UPDATE t SET n = n + 1")
+        assert not is_connected()
+        assert read_locally(db, "SELECT n FROM t") == [(2,)] and is_connected()
+        follower.kill(), leader.kill()
+    """
+    python(AT_A_FOLLOWER + program, free_address(), free_address())

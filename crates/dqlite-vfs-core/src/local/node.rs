@@ -99,8 +99,13 @@ impl LocalNode {
     }
 
     /// The entry that covers all commits of this process, if it is known.
-    pub(crate) fn last_commit(&self) -> Option<u64> {
+    fn last_commit(&self) -> Option<u64> {
         (self.placed.load(SeqCst) == self.unplaced.load(SeqCst)).then(|| self.last_commit.load(SeqCst))
+    }
+
+    /// The same with what `PRAGMA dqlite_wait` has reported. It reads only atomics, so a forked child may call it.
+    pub(crate) fn last_seen(&self) -> Option<u64> {
+        self.last_commit().map(|index| index.max(self.awaited()))
     }
 
     pub(crate) fn note_wait(&self, target: &Target) {
@@ -202,11 +207,11 @@ impl LocalNode {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_inherited(&self) -> bool {
+    pub(crate) fn is_inherited(&self) -> bool {
         process::fork_generation() != Some(self.fork_generation)
     }
 
-    fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         !self.is_inherited() && !self.replica.is_closed()
     }
 }
@@ -223,10 +228,18 @@ pub struct Attachment(Option<(Arc<LocalNode>, Box<dyn ReplicaReader>)>);
 impl Attachment {
     /// The node that runs now. Each transaction has to begin with this, since a killed node's lease may look valid.
     pub fn attach(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
+        self.find(target, true)
+    }
+
+    /// The same without a new connection, for a caller that may hold the write lock: the node may be frozen.
+    pub fn attach_at_once(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
+        self.find(target, false)
+    }
+
+    fn find(&mut self, target: &Target, may_connect: bool) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
         let directory = target.directory.as_deref()?;
         if !self.0.as_ref().is_some_and(|(node, _)| node.is_running()) {
-            let own = FIND.get().and_then(|find| find(directory)).filter(|node| node.is_running());
-            let node = shared::find(directory, own);
+            let node = shared::find(directory, || FIND.get()?(directory), may_connect);
             *self = Self(node.map(|node| (Arc::clone(&node), node.replica.reader(&target.database))));
         }
         self.get()

@@ -19,7 +19,7 @@ pub struct LocalPages {
 impl LocalPages {
     /// The session has the version of this response from `leader` now.
     pub fn note_version(&mut self, target: &Target, leader: &str, set: &PageSet) {
-        let Some((node, _)) = self.node.attach(target) else {
+        let Some((node, _)) = self.node.attach_at_once(target) else {
             *self = Self::default();
             return;
         };
@@ -62,11 +62,11 @@ impl LocalPages {
     pub fn note_commit(&mut self, target: &Target, version: Option<Version>) -> bool {
         let index = version.map(|version| version.position().0);
         if let Some(directory) = &target.directory
-            && self.node.attach(target).is_none()
+            && self.node.attach_at_once(target).is_none()
         {
             attached_commits::note(directory, index);
         }
-        let Some((node, reader)) = self.node.attach(target) else { return false };
+        let Some((node, reader)) = self.node.attach_at_once(target) else { return false };
         // If the node had this entry before the commit, either no page has changed, or its log has another history.
         let is_placed = index > Some(self.applied[1])
             || reader.pin().zip(version).is_some_and(|(local, version)| version.matches(&local.into()));
@@ -75,7 +75,7 @@ impl LocalPages {
         // Another thread may have passed the node's record on to its successor.
         if let Some(directory) = target.directory.as_ref().filter(|_| node.replica().is_closed()) {
             attached_commits::note(directory, index);
-            self.node.attach(target);
+            self.node.attach_at_once(target);
             return false;
         }
         node.replica().is_in_process() && node.replica().is_readable() && !node.lags()

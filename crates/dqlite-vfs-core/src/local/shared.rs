@@ -1,6 +1,6 @@
 //! The node that another process runs in a data directory, through its socket and its shared memory.
 //!
-//! This file finds that node. Invariant: a forked child uses none of its parent's entries, whose mutexes may be locked.
+//! This file finds that node. Invariant: a forked child waits for none of its parent's entries, whose mutexes may be locked.
 
 mod link;
 mod reader;
@@ -25,26 +25,60 @@ struct Entry {
 struct State {
     node: Option<(Arc<SharedReplica>, Arc<LocalNode>)>,
     backoff: Backoff,
+    /// The commits of this process's ancestors count as its own.
+    has_inherited: bool,
 }
 
 static FIRST: OnceLock<Box<Entry>> = OnceLock::new();
 
-/// The directory's node: `own` if this process runs it, or else that of another process.
-pub fn find(directory: &Path, own: Option<Arc<LocalNode>>) -> Option<Arc<LocalNode>> {
-    let mut state = lock(&entry(directory, process::fork_generation()?).state);
+/// The directory's node: `hosted` if this process runs it, or else that of another process. `hosted` may be inherited.
+pub fn find(
+    directory: &Path,
+    hosted: impl Fn() -> Option<Arc<LocalNode>>,
+    may_connect: bool,
+) -> Option<Arc<LocalNode>> {
+    let entry = entry(directory, process::fork_generation()?);
+    let mut state = lock(&entry.state);
+    if !std::mem::replace(&mut state.has_inherited, true) {
+        inherit_commits(entry, hosted().as_deref().filter(|node| node.is_inherited()));
+    }
+    let find_own = || hosted().filter(|node| node.is_running());
+    let mut own = find_own();
     if let Some((replica, node)) = state.node.take_if(|(_, node)| own.is_some() || node.replica().is_closed())
     {
         state.backoff = replica.close();
         node.close();
-        attached_commits::note(directory, node.last_commit());
+        attached_commits::note(directory, node.last_seen());
     }
-    if own.is_none() && state.node.is_none() {
-        let replica = state.backoff.attempt(|| SharedReplica::connect(directory))?;
-        state.node = LocalNode::new(Arc::clone(&replica)).map(|node| (replica, node));
+    if own.is_none() && state.node.is_none() && may_connect {
+        // Without the mutex, which a thread with the write lock may need.
+        let mut backoff = state.backoff;
+        drop(state);
+        let replica = backoff.attempt(|| SharedReplica::connect(directory));
+        state = lock(&entry.state);
+        (state.backoff, own) = (backoff, find_own());
+        if let (Some(replica), None, None) = (replica, &state.node, &own) {
+            state.node = LocalNode::new(Arc::clone(&replica)).map(|node| (replica, node));
+        }
     }
     let node = own.or_else(|| state.node.as_ref().map(|(_, node)| Arc::clone(node)))?;
     attached_commits::hand_over(directory, |index| node.note_commit(index));
     Some(node)
+}
+
+/// A program may write, and then fork workers that read with `stale`.
+fn inherit_commits(own: &Entry, parents_node: Option<&LocalNode>) {
+    let note = |index| attached_commits::note(&own.directory, index);
+    parents_node.into_iter().for_each(|node| note(node.last_seen()));
+    let entries = std::iter::successors(FIRST.get(), |entry| entry.next.get());
+    for entry in
+        entries.filter(|it| it.directory == own.directory && it.fork_generation != own.fork_generation)
+    {
+        match entry.state.try_lock() {
+            Ok(state) => state.node.iter().for_each(|(_, node)| note(node.last_seen())),
+            Err(_) => note(None),
+        }
+    }
 }
 
 fn entry(directory: &Path, fork_generation: u64) -> &'static Entry {

@@ -10,6 +10,9 @@ use rustix::time::{ClockId, clock_gettime};
 pub struct Uptime(Duration);
 
 impl Uptime {
+    /// Whether this clock and that of a node on this machine differ only by a constant.
+    pub const RUNS_WITH_NODES: bool = true;
+
     pub fn now() -> Self {
         Self(Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default())
     }

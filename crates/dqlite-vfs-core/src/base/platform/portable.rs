@@ -8,6 +8,9 @@ use std::time::{Duration, Instant, SystemTime};
 pub struct Uptime(Instant, SystemTime);
 
 impl Uptime {
+    /// A step of the time of day moves this clock and a node's by different amounts.
+    pub const RUNS_WITH_NODES: bool = false;
+
     pub fn now() -> Self {
         Self(Instant::now(), SystemTime::now())
     }

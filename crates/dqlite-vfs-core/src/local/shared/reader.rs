@@ -62,14 +62,16 @@ impl ReplicaReader for SharedReader {
     }
 
     fn pin_leased(&mut self) -> Option<ReplicaVersion> {
-        let (state, now) = (self.node.state(), self.node.now());
-        if now >= state.get(Field::ReportReadsAt) {
+        let state = self.node.state();
+        let Some(now) = self.node.now().filter(|now| *now < state.get(Field::ReportReadsAt)) else {
             return self.pin_as(Newness::Leased, |_| false);
-        }
+        };
         let needed = state.leased_entry(self.bucket, now)?;
-        // The version may be from a stale read, and ahead of what is published.
+        // The version may be from a stale read: ahead of what is published, or pinned after the lease's end.
         self.pin_as(Newness::Leased, |kept| {
-            kept.includes >= needed && kept.entry <= state.get(Field::LeaseIndex)
+            kept.includes >= needed
+                && kept.entry <= state.get(Field::LeaseIndex)
+                && self.node.now().and_then(|now| state.leased_entry(self.bucket, now)).is_some()
         })
     }
 

@@ -99,9 +99,9 @@ impl SharedReplica {
         &self.state
     }
 
-    /// The node's time, or a little more.
-    pub fn now(&self) -> u64 {
-        self.elapsed().saturating_add(self.offset.load(SeqCst))
+    /// The node's time, or a little more. `None` where only the node can tell.
+    pub fn now(&self) -> Option<u64> {
+        Uptime::RUNS_WITH_NODES.then(|| self.elapsed().saturating_add(self.offset.load(SeqCst)))
     }
 
     /// A connection, if possible one that has the database open.
@@ -186,7 +186,7 @@ impl Replica for Arc<SharedReplica> {
     }
 
     fn age(&self) -> Option<Duration> {
-        self.state.age(self.now())
+        self.state.age(self.now()?)
     }
 
     fn leader(&self) -> Option<String> {
