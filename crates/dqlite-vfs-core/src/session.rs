@@ -20,6 +20,7 @@ use dqlite_wire::{Access, Connection, Error, PageSet};
 
 use crate::base::error::{VfsError, code};
 use crate::base::program::Probe;
+use crate::local::position::LeaderRead;
 use crate::pages::Pages;
 use crate::pages::cache::Cache;
 use crate::pages::version::Version;
@@ -195,10 +196,32 @@ impl LeaderSession {
     pub fn connect(&mut self, deadline: Instant) -> Result<(), VfsError> {
         self.current.forget();
         let connection = self.dialer.connect(deadline).map_err(|error| self.failed(error.into()))?;
+        self.set_connection(connection);
+        Ok(())
+    }
+
+    fn set_connection(&mut self, connection: Connection) {
         self.leader = Leader { offers_flush: connection.offers_flush(), ..Leader::default() };
         self.connection.set(Some(connection));
         self.counts.connects += 1;
-        Ok(())
+    }
+
+    /// Continues a read on the connection that began it, in place of this session's own.
+    pub fn adopt(&mut self, read: LeaderRead) {
+        let (connection, set) = read.into_parts();
+        self.leave_parents_connection();
+        self.current.forget();
+        self.set_connection(connection);
+        (self.access, self.leader.is_pinned) = (Access::Read, true);
+        self.advance(&set, Pages::new());
+    }
+
+    fn leave_parents_connection(&mut self) {
+        if !self.is_own() {
+            (self.connection, self.forecast) =
+                (SharedConnection::new(std::process::id()), Forecast::default());
+            self.drop_connection();
+        }
     }
 
     /// Exchanges connections, transactions, versions and pages.
@@ -245,10 +268,8 @@ impl LeaderSession {
 
     /// `may_follow`: the transaction may use a lock that came with the last commit.
     fn begin_as(&mut self, access: Access, may_follow: bool, wait: Duration) -> Result<(), VfsError> {
-        if access != Access::Upgrade && !self.is_own() {
-            (self.connection, self.forecast) =
-                (SharedConnection::new(std::process::id()), Forecast::default());
-            self.drop_connection();
+        if access != Access::Upgrade {
+            self.leave_parents_connection();
         }
         if self.begin_early(access, may_follow) {
             return Ok(());

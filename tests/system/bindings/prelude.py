@@ -57,9 +57,14 @@ def loading_connection():
     return db, lambda expression, *values: db.execute(f"SELECT {expression}", values).fetchall()[0][0]
 
 
+def counter(db, names):
+    """The sum of these counters in the connection's status."""
+    return sum(map(int, re.findall(rf"(\d+) (?:{names})", db.execute("PRAGMA dqlite_status").fetchone()[0])))
+
+
 def requests(db):
     """How many requests the connection has sent to the leader."""
-    return sum(map(int, re.findall(r"(\d+) (?:begins|reads|position)", db.execute("PRAGMA dqlite_status").fetchone()[0])))
+    return counter(db, "begins|reads|position")
 
 
 def read_locally(db, query):

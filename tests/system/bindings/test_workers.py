@@ -1,7 +1,10 @@
 """Processes that read from the node of another process."""
 
+import shutil
+import subprocess
+
 import pytest
-from harness import free_address
+from harness import ROOT, free_address
 
 FILL = "CREATE TABLE t AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 500) SELECT 1 AS n, zeroblob(3000) AS padding FROM s"
 
@@ -144,3 +147,77 @@ def test_a_writer_does_not_connect_to_its_node_while_it_holds_the_lock(python):
         follower.kill(), leader.kill()
     """
     python(AT_A_FOLLOWER + program, free_address(), free_address())
+
+
+def test_an_open_read_outlives_its_node_although_the_database_has_changed(python):
+    program = """
+        leader(f"run(node.database('app'), 'DROP TABLE t', {sys.argv[3]!r})")
+        db = sqlite3.connect(Node("b", attach_only=True).database("app"), 120, isolation_level=None)
+
+        def begins_locally():
+            db.rollback()
+            before = counter(db, "begins")
+            db.execute("BEGIN")
+            db.execute("SELECT n FROM t LIMIT 1").fetchall()
+            return counter(db, "begins") == before
+
+        until(begins_locally)
+        leader("run(node.database('app'), 'UPDATE t SET n = 2')")
+        follower.kill()
+        assert db.execute("SELECT sum(n) FROM t").fetchall() == [(500,)]
+        db.commit()
+        db.execute("UPDATE t SET n = n + 1")
+        assert db.execute("SELECT sum(n) FROM t").fetchall() == [(1500,)]
+        leader.kill()
+    """
+    python(AT_A_FOLLOWER + program, free_address(), free_address(), FILL)
+
+
+def test_a_writer_goes_on_beside_its_frozen_node(python):
+    program = """
+        db.execute("UPDATE t SET n = 1")
+        leader(f"run(node.database('app'), 'DROP TABLE t', {sys.argv[3]!r})")
+        os.kill(follower.pid, signal.SIGSTOP)
+        try:
+            db.execute("UPDATE t SET n = n + 1")
+        finally:
+            os.kill(follower.pid, signal.SIGCONT)
+        assert read_locally(db, "SELECT sum(n) FROM t") == [(1000,)]
+        follower.kill(), leader.kill()
+    """
+    python(AT_A_FOLLOWER + program, free_address(), free_address(), FILL)
+
+
+@pytest.fixture
+def site_of_release_6(earlier_release, folder):
+    library = earlier_release(6) / "libdqliteembed.so"
+    site = folder / "release-6"
+    (site / "dqlite_embed").mkdir(parents=True)
+    sources = subprocess.check_output(["git", "archive", "c2a455fc:bindings/python"], cwd=ROOT)
+    subprocess.run(["tar", "--extract"], input=sources, cwd=site, check=True)
+    shutil.copy(library, site / "dqlite_embed")
+    return site
+
+
+@pytest.mark.soak
+def test_processes_of_releases_6_and_7_share_a_directory_and_take_it_over_in_turn(python, site_of_release_6):
+    program = """
+        def start(release):
+            agent = Agent(*["env", f"PYTHONPATH={sys.argv[1]}"] * (release == 6))
+            assert agent("dqlite_embed.__file__").startswith(sys.argv[1]) == (release == 6)
+            agent("(node := Node('d')).wait_until_ready(120), db := sqlite3.connect(node.database('app'), 120, isolation_level=None)")
+            return agent
+
+        processes, rows = [start(6)], 0
+        processes[0]("db.execute('CREATE TABLE t (n)')")
+        for release, end in (7, Agent.exit), (6, Agent.kill), (7, Agent.kill), (6, Agent.exit), (7, Agent.exit):
+            processes.append(start(release))
+            for writer in 3 * processes:
+                writer("db.execute('INSERT INTO t VALUES (1)')")
+                rows += 1
+                assert [reader("db.execute('SELECT count(*) FROM t').fetchall()") for reader in processes] == 2 * [[(rows,)]]
+            end(processes.pop(0))
+            assert processes[0]("db.execute('SELECT count(*) FROM t').fetchall()") == [(rows,)]
+        assert processes[0]("run(node.database('app'), 'PRAGMA integrity_check')") == ["ok"]
+    """
+    python(program, str(site_of_release_6))

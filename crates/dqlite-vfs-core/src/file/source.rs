@@ -91,13 +91,22 @@ impl Source {
         Ok(())
     }
 
+    /// The local node cannot supply a page. If the leader has kept the version, later commits do not matter.
+    fn fall_back_to_leader(&mut self) -> Result<(), VfsError> {
+        let Some(read) = self.local.take_fallback() else { return self.move_to_leader() };
+        self.leader.session_mut()?.adopt(read);
+        self.local.leave();
+        self.check_lineage();
+        Ok(())
+    }
+
     /// A page of the current version.
     pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
         if self.local.version().is_some() {
             match self.local.load(page) {
                 Ok(()) => return Ok(self.local.loaded(page)),
                 Err(reason) => self
-                    .move_to_leader()
+                    .fall_back_to_leader()
                     .map_err(|it| VfsError::new(code::IOERR, format!("{reason}; {}", it.text)))?,
             }
         }

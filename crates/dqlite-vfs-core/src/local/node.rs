@@ -5,17 +5,15 @@
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dqlite_wire::{Access, Connection};
-
+use super::position::{LeaderRead, Positions};
 use super::replica::{Replica, ReplicaReader};
 use super::shared;
 use crate::base::platform::Uptime;
 use crate::base::process;
 use crate::pages::version::{ReplicaVersion, Version};
-use crate::stubs::route;
 use crate::stubs::target::Target;
 
 type Find = fn(&Path) -> Option<Arc<LocalNode>>;
@@ -25,12 +23,6 @@ pub static FIND: OnceLock<Find> = OnceLock::new();
 
 /// How long a reader waits for the node to apply an entry. Then it reads from the leader.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
-
-/// How long a position request looks for a leader. The session has the patient search, and the error.
-const SEARCH: Duration = Duration::from_secs(1);
-
-/// Limit for idle connections to the leader; the oldest is closed.
-const IDLE_MAX: usize = 64;
 
 /// One run of a node, in this process or in another.
 pub struct LocalNode {
@@ -47,15 +39,14 @@ pub struct LocalNode {
     awaited: AtomicU64,
     /// An entry that was not applied in time. Nobody waits for the node again until it is.
     overdue: AtomicU64,
-    /// Connections for position requests, each after its database.
-    idle: Mutex<Vec<(String, Connection)>>,
+    positions: Positions,
 }
 
 impl LocalNode {
     /// `None` if the system cannot report forks.
     pub fn new(replica: impl Replica + 'static) -> Option<Arc<Self>> {
         let [last_commit, unplaced, placed, awaited, overdue] = Default::default();
-        let (replica, since, idle) = (Box::new(replica), Uptime::now(), Mutex::default());
+        let (replica, since, positions) = (Box::new(replica), Uptime::now(), Positions::default());
         let fork_generation = process::fork_generation()?;
         Some(Arc::new(Self {
             replica,
@@ -66,13 +57,13 @@ impl LocalNode {
             placed,
             awaited,
             overdue,
-            idle,
+            positions,
         }))
     }
 
     /// The node has stopped. Connections of the program may keep this object for long.
     pub fn close(&self) {
-        self.idle().clear();
+        self.positions.close();
     }
 
     pub(crate) fn replica(&self) -> &dyn Replica {
@@ -110,7 +101,10 @@ impl LocalNode {
 
     pub(crate) fn note_wait(&self, target: &Target) {
         match self.ask_position(target) {
-            Some(version) => _ = self.awaited.fetch_max(version.position().0, SeqCst),
+            Some(read) => {
+                self.awaited.fetch_max(read.version().position().0, SeqCst);
+                self.release(read);
+            }
             None => self.note_commit(None),
         }
     }
@@ -142,17 +136,24 @@ impl LocalNode {
         &self,
         target: &Target,
         reader: &mut dyn ReplicaReader,
-    ) -> Option<(ReplicaVersion, Version)> {
+    ) -> Option<(ReplicaVersion, LeaderRead)> {
         let unplaced = self.unplaced.load(SeqCst);
-        let theirs = self.ask_position(target).filter(Version::is_committed)?;
-        let (applied, identity) = theirs.position();
-        let pinned = reader.pin_matching(theirs.entries(), identity?.digest, APPLY_WAIT);
+        let read = self.ask_position(target)?;
+        let Some(pinned) = self.pin_matching(&read.version(), reader) else {
+            self.release(read);
+            return None;
+        };
+        self.place(unplaced, read.version().position().0);
+        Some((pinned, read))
+    }
+
+    fn pin_matching(&self, theirs: &Version, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
+        let identity = theirs.position().1.filter(|_| theirs.is_committed())?;
+        let pinned = reader.pin_matching(theirs.entries(), identity.digest, APPLY_WAIT);
         if pinned.is_none() {
             self.check_applied(*theirs.entries().start());
-        } else {
-            self.place(unplaced, applied);
         }
-        Some((pinned?, theirs))
+        pinned
     }
 
     /// Pins the newest version, if the node has a lease.
@@ -175,36 +176,12 @@ impl LocalNode {
         self.replica.applied() >= index
     }
 
-    /// Begins and releases a read without pages. Readers share connections but no requests, so none waits for another.
-    fn ask_position(&self, target: &Target) -> Option<Version> {
-        let mut idle = self.idle();
-        let known = idle.iter().rposition(|it| it.0 == target.database).map(|at| idle.remove(at));
-        drop(idle);
-        // The session may have the same lost leader, and would wait for it once more.
-        known
-            .and_then(|it| self.ask_on(it))
-            .or_else(|| self.ask_on((target.database.clone(), connect(target)?)))
+    fn ask_position(&self, target: &Target) -> Option<LeaderRead> {
+        self.positions.ask(target).inspect(|read| self.hint(read.leader(), &read.version()))
     }
 
-    fn ask_on(&self, (database, mut leader): (String, Connection)) -> Option<Version> {
-        let Ok(set) = leader.begin_pages(Access::Read, None, Duration::ZERO, 0, true) else {
-            self.idle().retain(|(_, other)| other.address() != leader.address());
-            return None;
-        };
-        let version = Version::from(&set);
-        self.hint(leader.address(), &version);
-        if set.identity.is_none() || leader.release_pages().is_ok() {
-            let mut idle = self.idle();
-            if idle.len() == IDLE_MAX {
-                idle.remove(0);
-            }
-            idle.push((database, leader));
-        }
-        Some(version)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(String, Connection)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn release(&self, read: LeaderRead) {
+        self.positions.release(read);
     }
 
     pub(crate) fn is_inherited(&self) -> bool {
@@ -214,11 +191,6 @@ impl LocalNode {
     pub(crate) fn is_running(&self) -> bool {
         !self.is_inherited() && !self.replica.is_closed()
     }
-}
-
-fn connect(target: &Target) -> Option<Connection> {
-    let mut leader = route::cluster(target).ok()?.0.leader(SEARCH).ok()?;
-    (leader.has_extensions().ok()? && leader.open(&target.database).is_ok()).then_some(leader)
 }
 
 /// A reader on the local node, which follows restarts and takeovers.

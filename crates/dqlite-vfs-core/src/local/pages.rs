@@ -47,7 +47,7 @@ impl LocalPages {
     /// A page of the session's version, if the node has it.
     pub fn read(&mut self, page: u32, page_size: u32) -> Option<Box<[u8]>> {
         let (_, reader) = self.node.get()?;
-        if let Some(local) = reader.pin() {
+        if let Some(local) = reader.pin_at_once() {
             self.history.move_anchor(&local.into());
         }
         let image = self.history.source_of(page).and_then(|id| {
@@ -69,7 +69,10 @@ impl LocalPages {
         let Some((node, reader)) = self.node.attach_at_once(target) else { return false };
         // If the node had this entry before the commit, either no page has changed, or its log has another history.
         let is_placed = index > Some(self.applied[1])
-            || reader.pin().zip(version).is_some_and(|(local, version)| version.matches(&local.into()));
+            || reader
+                .pin_at_once()
+                .zip(version)
+                .is_some_and(|(local, version)| version.matches(&local.into()));
         reader.release();
         node.note_commit(index.filter(|_| is_placed));
         // Another thread may have passed the node's record on to its successor.

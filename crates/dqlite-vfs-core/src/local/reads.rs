@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::base::platform::Uptime;
 use crate::local::node::{Attachment, LocalNode};
+use crate::local::position::LeaderRead;
 use crate::local::replica::ReplicaReader;
 use crate::pages::version::{ReplicaVersion, Version};
 use crate::stubs::target::Target;
@@ -69,6 +70,8 @@ struct Freshness {
     must_ask: bool,
     /// The response for the transaction that has just begun.
     matched: Option<Version>,
+    /// Keeps that version at the leader too, since a node in another process can end within the transaction.
+    fallback: Option<LeaderRead>,
     requests: u64,
 }
 
@@ -97,7 +100,16 @@ impl LocalReads {
     }
 
     pub fn release(&mut self) {
-        self.node.get().into_iter().for_each(|(_, reader)| reader.release());
+        let fallback = self.freshness.fallback.take();
+        if let Some((node, reader)) = self.node.get() {
+            reader.release();
+            fallback.into_iter().for_each(|read| node.release(read));
+        }
+    }
+
+    /// The open transaction's version at the leader, unless that connection belongs to a parent process.
+    pub fn take_fallback(&mut self) -> Option<LeaderRead> {
+        self.freshness.fallback.take().filter(|_| self.node.get().is_some())
     }
 
     /// The session's version is the file's from now on.
@@ -222,8 +234,13 @@ impl Freshness {
         }
         let asked = Uptime::now();
         self.requests += 1;
-        let (pinned, theirs) = node.pin_as_leader(target, reader)?;
-        (self.confirmed, self.matched) = (Some(asked), Some(theirs));
+        let (pinned, read) = node.pin_as_leader(target, reader)?;
+        (self.confirmed, self.matched) = (Some(asked), Some(read.version()));
+        if node.replica().is_in_process() {
+            node.release(read);
+        } else {
+            self.fallback = Some(read);
+        }
         Some(pinned)
     }
 }

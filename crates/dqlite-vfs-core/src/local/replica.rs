@@ -34,6 +34,10 @@ pub trait Replica: Send + Sync {
 pub trait ReplicaReader: Send {
     /// Pins the node's newest committed version.
     fn pin(&mut self) -> Option<ReplicaVersion>;
+    /// The same for a caller that may hold the write lock. Until the release, nothing waits long for a frozen node.
+    fn pin_at_once(&mut self) -> Option<ReplicaVersion> {
+        self.pin()
+    }
     /// The same, if the node has a lease, and once it includes all that the cluster has committed.
     fn pin_leased(&mut self) -> Option<ReplicaVersion>;
     /// Keeps versions from now on for [`Self::pin_matching`]. Returns whether that can succeed.

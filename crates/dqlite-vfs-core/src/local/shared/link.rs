@@ -16,7 +16,10 @@ use crate::pages::cache::Cache;
 use crate::pages::read_ahead::{Limits, ReadAhead};
 
 /// After so long without an answer, the process reads from the leader.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The same under the write lock, for which the writers of all machines wait.
+pub const WRITER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// In a database that is larger than the cache, a scan fetches up to so much at once, and from so many pages on caches none.
 const WINDOW_BYTES_MAX: usize = 256 << 10;
@@ -24,6 +27,7 @@ const WINDOW_PAGES_MIN: usize = 4;
 
 pub struct Link {
     channel: ReplicaChannel,
+    timeout: Duration,
     pin: PinState,
     database: Option<String>,
     version: Option<PinnedVersion>,
@@ -47,6 +51,7 @@ impl Link {
         let (pin, cache, read_ahead) = (PinState::open(&pin)?, Cache::of_local_node(), ReadAhead::default());
         let link = Self {
             channel,
+            timeout: TIMEOUT,
             pin,
             database: None,
             version: None,
@@ -61,6 +66,14 @@ impl Link {
 
     pub fn channel(&mut self) -> &mut ReplicaChannel {
         &mut self.channel
+    }
+
+    /// Sets how long calls wait for their answers. A socket that refuses this has ended, which the next call shows.
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        if timeout != self.timeout && self.channel.socket().set_read_timeout(Some(timeout)).is_ok() {
+            self.timeout = timeout;
+        }
+        self
     }
 
     pub fn database(&self) -> Option<&str> {

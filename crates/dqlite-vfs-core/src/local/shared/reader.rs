@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dqlite_access::replica::{Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall};
 
-use super::link::Link;
+use super::link::{Link, WRITER_TIMEOUT};
 use super::replica::SharedReplica;
 use crate::local::replica::{Replica, ReplicaReader};
 use crate::pages::version::ReplicaVersion;
@@ -59,6 +59,15 @@ impl SharedReader {
 impl ReplicaReader for SharedReader {
     fn pin(&mut self) -> Option<ReplicaVersion> {
         self.pin_as(Newness::Local, |kept| kept.includes >= self.node.state().newest_entry(self.bucket))
+    }
+
+    fn pin_at_once(&mut self) -> Option<ReplicaVersion> {
+        let link = self.link.get_mut();
+        if link.is_none() {
+            let idle = self.node.take_idle_link(Some(&self.database))?;
+            link.insert(idle.with_timeout(WRITER_TIMEOUT)).begin(&self.database);
+        }
+        self.pin()
     }
 
     fn pin_leased(&mut self) -> Option<ReplicaVersion> {

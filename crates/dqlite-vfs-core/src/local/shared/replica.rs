@@ -12,7 +12,7 @@ use std::time::Duration;
 use dqlite_access::file::AccessFile;
 use dqlite_access::replica::{Field, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
 
-use super::link::Link;
+use super::link::{Link, TIMEOUT};
 use super::reader::SharedReader;
 use crate::base::lock;
 use crate::base::platform::Uptime;
@@ -104,14 +104,19 @@ impl SharedReplica {
         Uptime::RUNS_WITH_NODES.then(|| self.elapsed().saturating_add(self.offset.load(SeqCst)))
     }
 
-    /// A connection, if possible one that has the database open.
-    pub fn take_link(&self, database: Option<&str>) -> Option<Link> {
+    /// An idle connection, if possible one that has the database open.
+    pub fn take_idle_link(&self, database: Option<&str>) -> Option<Link> {
         let mut idle = lock(&self.idle);
         let fits = |link: &Link| database.zip(link.database()).is_none_or(|(wanted, open)| wanted == open);
-        if let Some(at) = idle.iter().rposition(fits).or((idle.len() >= DATABASES_MAX).then_some(0)) {
-            return Some(idle.remove(at));
+        let at = idle.iter().rposition(fits).or((idle.len() >= DATABASES_MAX).then_some(0))?;
+        Some(idle.remove(at))
+    }
+
+    /// The same, or else a new connection.
+    pub fn take_link(&self, database: Option<&str>) -> Option<Link> {
+        if let Some(link) = self.take_idle_link(database) {
+            return Some(link.with_timeout(TIMEOUT));
         }
-        drop(idle);
         let (link, run, _) = lock(&self.backoff).attempt(|| Link::connect(&self.directory))?;
         self.is_lost.fetch_or(run != self.run, SeqCst);
         (!self.is_lost.load(SeqCst)).then_some(link)
