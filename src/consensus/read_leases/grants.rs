@@ -123,7 +123,10 @@ impl Grants {
                 && !replica.has_bug(SeededBug::SlowHolderKeepsLease)
         });
         for id in &slow {
-            log::warn!("the read lease of node {id} has delayed a commit: it gets none for {EXCLUSION:?}");
+            let awaited = if replica.stored_by(*id) < index { "that node" } else { "the leader's disk" };
+            log::warn!(
+                "the read lease of node {id} has delayed a commit, which waited for {awaited}: it gets none for {EXCLUSION:?}"
+            );
             self.excluded_until.insert(*id, now.after(EXCLUSION));
         }
         slow
