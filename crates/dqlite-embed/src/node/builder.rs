@@ -144,7 +144,7 @@ impl Builder {
             }
             Ok(())
         });
-        started.map_err(|error| Error::new(error.kind(), self.options.respell(&error.to_string())))
+        started.map_err(|error| error.reworded(|text| self.options.respell(text)))
     }
 
     fn set(mut self, name: &str, value: impl Into<OsString>) -> Self {
@@ -153,7 +153,7 @@ impl Builder {
     }
 
     fn start_with(&self, patience: Patience<'_>) -> Result<Node, Error> {
-        let mut options = self.parse().map_err(|error| Error::new(ErrorKind::InvalidOption, error))?;
+        let mut options = self.parse().map_err(|error| Error::of(&error, ErrorKind::InvalidOption))?;
         patience(Some("it had not begun"))?;
         dqlite::admin::leave_log_to_program();
         if self.only_attaches {

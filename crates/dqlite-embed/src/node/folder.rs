@@ -56,7 +56,7 @@ pub fn stub(data: &Path, name: &str, options: &str) -> Result<PathBuf, Error> {
     check_name(name)?;
     let stub = EmbeddedStub::new(name, options);
     check_embedded_stub(&stub.text()).map_err(|text| Error::new(ErrorKind::InvalidOption, text))?;
-    stub.write(data).map_err(|error| Error::new(ErrorKind::Directory, error))
+    stub.write(data).map_err(|error| Error::of(&error.into(), ErrorKind::Directory))
 }
 
 /// Held while a node starts or stops, and to look whether one runs. The library's lock comes too late in a start to keep

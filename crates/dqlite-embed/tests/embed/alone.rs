@@ -148,6 +148,20 @@ fn only_different_options_of_an_attached_handle_cause_a_warning() {
 }
 
 #[test]
+fn the_source_of_a_failed_start_is_the_systems_error() {
+    let (place, own) = (tempdir().unwrap(), address());
+    let _taken = TcpListener::bind(&own).unwrap();
+    let cause = |builder: dqlite_embed::Builder| {
+        let error = builder.start().unwrap_err();
+        std::error::Error::source(&error)?.downcast_ref().map(std::io::Error::kind)
+    };
+    let builder = || Node::builder(place.path().join("data")).address(&own);
+    assert_eq!(cause(builder()), Some(std::io::ErrorKind::AddrInUse));
+    let missing = place.path().join("missing");
+    assert_eq!(cause(builder().tls(&missing, &missing)), Some(std::io::ErrorKind::NotFound));
+}
+
+#[test]
 fn a_takeover_that_fails_shows_its_cause_and_is_tried_again() {
     let (place, own) = (tempdir().unwrap(), address());
     let taken = TcpListener::bind(&own).unwrap();

@@ -49,10 +49,8 @@ impl Worker {
             })
         });
         if let Err(error) = spawned {
-            shared.close(&Error::new(
-                ErrorKind::Failed,
-                format_args!("cannot start the node's thread: {error}"),
-            ));
+            let error = anyhow::Error::new(error).context("cannot start the node's thread");
+            shared.close(&Error::of(&error, ErrorKind::Failed));
             shared.change(|it| it.enter(Phase::Ended));
         }
     }
@@ -200,7 +198,7 @@ impl Host for Run<'_> {
 
     fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, _report_timeout: &dyn Fn()) {
         if let Err(error) = ended.recv().context("the stop was not completed").flatten() {
-            self.shared.change(|it| it.handle_failed_stop(self.id, Error::new(ErrorKind::Failed, error)));
+            self.shared.change(|it| it.handle_failed_stop(self.id, Error::of(&error, ErrorKind::Failed)));
         }
     }
 }
