@@ -96,7 +96,7 @@ def require_tools(make: str) -> None:
 
 def source_files() -> list[str]:
     if (ROOT / ".git").exists():
-        listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", *SOURCE_PATHS], cwd=ROOT, text=True)
+        listed = subprocess.check_output(["git", "ls-files", "-z", *SOURCE_PATHS], cwd=ROOT, text=True)
         paths = [ROOT / name for name in listed.split("\0")]
     else:
         paths = [path for name in SOURCE_PATHS for path in (ROOT / name, *(ROOT / name).rglob("*"))]
