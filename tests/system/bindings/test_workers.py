@@ -175,8 +175,10 @@ def test_an_open_read_outlives_its_node_although_the_database_has_changed(python
 
 def test_a_writer_goes_on_beside_its_frozen_node(python):
     program = """
-        db.execute("UPDATE t SET n = 1")
         leader(f"run(node.database('app'), 'DROP TABLE t', {sys.argv[3]!r})")
+        db.execute("UPDATE t SET n = 1 WHERE rowid = 1")
+        read_locally(db, "SELECT n FROM t LIMIT 1")
+        leader("run(node.database('app'), 'UPDATE t SET n = 0 WHERE rowid = 1', 'UPDATE t SET n = 1 WHERE rowid = 1')")
         os.kill(follower.pid, signal.SIGSTOP)
         try:
             db.execute("UPDATE t SET n = n + 1")
