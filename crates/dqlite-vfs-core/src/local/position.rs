@@ -16,7 +16,7 @@ const SEARCH: Duration = Duration::from_secs(1);
 /// Limit for idle connections to the leader; the oldest is closed.
 const IDLE_MAX: usize = 64;
 
-/// An answered position request. The leader keeps its version until it is released or dropped.
+/// An answered position request. Within its limits, the leader keeps the version until this is released or dropped.
 pub struct LeaderRead {
     database: String,
     connection: Connection,
@@ -57,7 +57,8 @@ impl Positions {
     }
 
     fn ask_on(&self, (database, mut connection): (String, Connection)) -> Option<LeaderRead> {
-        let Ok(set) = connection.begin_pages(Access::Read, None, Duration::ZERO, 0, true) else {
+        // No release is promised, or a leader that hands over would hold its writers for a read that does not need it.
+        let Ok(set) = connection.begin_pages(Access::Read, None, Duration::ZERO, 0, false) else {
             lock(&self.idle).retain(|(_, other)| other.address() != connection.address());
             return None;
         };

@@ -140,9 +140,9 @@ impl LocalReads {
         self.freshness.matched.take()
     }
 
-    /// The node's newest version. No local transaction may be open.
+    /// The node's newest version. No local transaction may be open, but the caller may hold the write lock.
     pub fn peek(&mut self) -> Option<ReplicaVersion> {
-        let newest = self.node.get()?.1.pin();
+        let newest = self.node.get()?.1.pin_at_once();
         self.release();
         newest
     }
@@ -169,7 +169,9 @@ impl LocalReads {
 
     /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` without a local node.
     pub fn status(&mut self, target: &Target) -> Option<(Option<String>, String)> {
-        let (node, _) = self.node.attach(target)?;
+        // The attachment tells whether the fallback belongs to this process, so it has to stay.
+        let (node, _) =
+            if self.freshness.fallback.is_some() { self.node.get() } else { self.node.attach(target) }?;
         let (replica, confirmed) = (node.replica(), self.freshness.confirmed.filter(|at| node.ran_at(*at)));
         let age = replica.age().into_iter().chain(confirmed.map(Uptime::elapsed)).min();
         let age = age.map_or("unknown".to_owned(), |age| format!("{} ms", age.as_millis()));
