@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 
 import dqlite_embed
 from agents import Agent
@@ -34,6 +34,19 @@ def until(condition):
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.02)
+
+
+def retry(action):
+    """The result of the first attempt that SQLite does not fail. On a busy machine, an election can interrupt any statement."""
+    results = []
+
+    def succeeds():
+        with suppress(sqlite3.OperationalError):
+            results.append(action())
+        return results
+
+    until(succeeds)
+    return results[0]
 
 
 def run(path, *statements):

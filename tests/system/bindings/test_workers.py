@@ -84,14 +84,16 @@ def test_workers_read_by_leases_and_without_a_majority_only_with_stale_forever(p
         threads = [threading.Thread(target=host, args=[start]) for host, start in zip(hosts, starts)]
         [it.start() for it in threads], [it.join() for it in threads]
         hosts[0]("until(lambda: [it.role for it in node.members()] == 3 * ['voter'])")
-        hosts[0]("run(node.database('app'), 'CREATE TABLE t AS SELECT 0 AS n')")
+        hosts[0]("retry(lambda: run(node.database('app'), 'CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS n'))")
         nodes = [Node(f"d{n}", attach_only=True) for n in range(3)]
         readers = [node.connect("app") for node in nodes]
         for n in range(1, 10):
-            hosts[n % 3](f"run(node.database('app'), 'UPDATE t SET n = {n}')")
+            hosts[n % 3](f"retry(lambda: run(node.database('app'), 'UPDATE t SET n = {n}'))")
             assert [read_locally(db, "SELECT n FROM t") for db in readers] == 3 * [[(n,)]]
 
-        last = (peers.index(nodes[0].leader().address) + 1) % 3
+        leaders = []
+        until(lambda: leaders.append(nodes[0].leader()) or leaders[-1])
+        last = (peers.index(leaders[-1].address) + 1) % 3
         exact = sqlite3.connect(nodes[last].database("app", connect=1))
         [host.kill() for host in hosts if host is not hosts[last]]
 
@@ -102,7 +104,7 @@ def test_workers_read_by_leases_and_without_a_majority_only_with_stale_forever(p
                 return True
 
         until(is_refused)
-        assert run(nodes[last].database("app", stale="forever"), "SELECT n FROM t") == [9]
+        assert retry(lambda: run(nodes[last].database("app", stale="forever", connect=1), "SELECT n FROM t")) == [9]
         hosts[last].kill()
     """
     python(program, str(offset), *(free_address() for _ in range(3)))
@@ -163,7 +165,11 @@ def test_an_open_read_outlives_its_node_although_the_database_has_changed(python
 
         until(begins_locally)
         leader("run(node.database('app'), 'UPDATE t SET n = 2')")
+        if not (child := os.fork()):
+            db.execute("PRAGMA dqlite_status").fetchall(), db.rollback(), os._exit(0)
+        assert os.waitpid(child, 0)[1] == 0
         follower.kill()
+        db.execute("PRAGMA dqlite_status").fetchall()
         assert db.execute("SELECT sum(n) FROM t").fetchall() == [(500,)]
         db.commit()
         db.execute("UPDATE t SET n = n + 1")

@@ -149,8 +149,8 @@ fn only_different_options_of_an_attached_handle_cause_a_warning() {
 
 #[test]
 fn the_source_of_a_failed_start_is_the_systems_error() {
-    let (place, own) = (tempdir().unwrap(), address());
-    let _taken = TcpListener::bind(&own).unwrap();
+    let (place, taken) = (tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let own = taken.local_addr().unwrap().to_string();
     let cause = |builder: dqlite_embed::Builder| {
         let error = builder.start().unwrap_err();
         std::error::Error::source(&error)?.downcast_ref().map(std::io::Error::kind)
