@@ -349,9 +349,10 @@ fn simulate(seed: u64) -> Result<BTreeSet<&'static str>, &'static str> {
 
 #[test]
 fn statements_in_groups_are_serialisable_and_told_the_truth() {
-    let seeds = std::env::var("DQLITE_TEST_GROUP_SEEDS").map_or(200, |seeds| seeds.parse().unwrap());
+    let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let (first, seeds) = (number("DQLITE_TEST_GROUP_FROM", 0), number("DQLITE_TEST_GROUP_SEEDS", 200));
     let run = |seed| simulate(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-    let seen: BTreeSet<_> = (0..seeds).flat_map(run).collect();
+    let seen: BTreeSet<_> = (first..first + seeds).flat_map(run).collect();
     assert_eq!(seen.len(), 9, "{seen:?}");
 }
 

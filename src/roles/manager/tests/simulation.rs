@@ -249,7 +249,8 @@ impl World {
 #[test]
 fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_good() {
     let (mut moves, mut forgotten) = (0, 0);
-    for seed in 0..16 {
+    let first: u64 = std::env::var("DQLITE_TEST_ROLES_FROM").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + 16 {
         let mut world = World { prng: Prng::new(seed), seed, ..World::new(&[Avoid, Any, Prefer, Any]) };
         for _ in 0..60 {
             let id = world.any(&world.ids(|_| true));
