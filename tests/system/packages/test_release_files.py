@@ -33,6 +33,10 @@ execFileSync("node_modules/.bin/dqlite-node", ["sql", "--data", "data", "app", "
 """
 
 
+def table(count):
+    return f"count(*)\n--------\n{count}"
+
+
 def output(*command, **options):
     return subprocess.check_output(command, text=True, timeout=3600, **options).strip()
 
@@ -82,12 +86,12 @@ def test_every_file_has_its_checksum(files):
 
 def test_the_wheel_runs_on_the_oldest_glibc(old_system, version):
     old_system("python", "pip", "install", "--no-index", "--find-links=/files", f"dqlite-embed=={version}")
-    assert [old_system("python", "python", "-c", PYTHON) for _ in range(2)] == ["1", "2"]
+    assert [old_system("python", "python", "-c", PYTHON) for _ in range(2)] == [table(1), table(2)]
 
 
 def test_the_npm_package_runs_on_the_oldest_glibc(old_system, version):
     old_system("node", "npm", "install", "--offline", "--no-audit", "--no-update-notifier", f"/files/dqlite-embed-{version}-linux-{ARCH}.tgz")
-    assert [old_system("node", "node", "--input-type=module", "--eval", JAVASCRIPT) for _ in range(2)] == ["1", "2"]
+    assert [old_system("node", "node", "--input-type=module", "--eval", JAVASCRIPT) for _ in range(2)] == [table(1), table(2)]
 
 
 def test_the_static_server_starts_in_an_empty_root(files, version, folder):
@@ -108,4 +112,4 @@ def test_pip_builds_the_package_from_source(files, version, folder, online, sour
         shutil.rmtree(fingerprint)
     with online():
         output(programs / "pip", "install", "--no-index", "--no-cache-dir", "--config-settings=profile=dev", place, env=environment)
-    assert output(programs / "python", "-c", PYTHON, cwd=folder, env={"PATH": str(programs)}) == "1"
+    assert output(programs / "python", "-c", PYTHON, cwd=folder, env={"PATH": str(programs)}) == table(1)
