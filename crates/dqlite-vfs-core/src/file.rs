@@ -96,6 +96,10 @@ impl MainFile {
         }
     }
 
+    pub fn is_provisional(&self) -> bool {
+        self.source.target().is_provisional
+    }
+
     pub fn is_read_only(&self) -> bool {
         self.source.target().is_read_only
     }

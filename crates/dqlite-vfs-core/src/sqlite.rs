@@ -154,14 +154,14 @@ pub unsafe fn runs_one_statement(db: *mut ffi::sqlite3) -> bool {
     unsafe { running(db) }.count() == 1
 }
 
-/// The main file to which a journal belongs; null before SQLite 3.32.
+/// The name that SQLite will pass for the journal of a main file; null before SQLite 3.32.
 ///
 /// # Safety
-/// `journal` is the name of a rollback journal, as SQLite passed it to `xOpen`.
-pub unsafe fn main_file_of(journal: ffi::sqlite3_filename) -> *mut ffi::sqlite3_file {
-    let find = table().and_then(|table| table.database_file_object);
+/// `main` is the name of a main file, as SQLite passed it to `xOpen`.
+pub unsafe fn journal_name(main: ffi::sqlite3_filename) -> *const c_char {
+    let find = table().and_then(|table| table.filename_journal);
     // SAFETY: by the contract above.
-    find.map_or(ptr::null_mut(), |find| unsafe { find(journal) })
+    find.map_or(ptr::null(), |find| unsafe { find(main) })
 }
 
 /// The names of a connection's databases.

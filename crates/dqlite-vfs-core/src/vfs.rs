@@ -17,6 +17,7 @@ use crate::stubs::{marker, node_folder, route, stub};
 
 mod below;
 mod journal;
+mod journal_owners;
 mod methods;
 mod names;
 mod pragma;
@@ -109,7 +110,11 @@ unsafe extern "C" fn open(
         Ok(Some(file)) => file,
         Err(_) => Err(ffi::SQLITE_CANTOPEN),
     };
-    if let Ok(File::Main { file, .. }) = &mut file {
+    if let Ok(File::Main { file, journal_owner, .. }) = &mut file {
+        if file.is_provisional() {
+            // SAFETY: the name of a main file, as SQLite passed it.
+            *journal_owner = Some(journal_owners::note(unsafe { sqlite::journal_name(name) }, to));
+        }
         // SAFETY: the name of a main file, as SQLite passed it.
         if [c"immutable", c"nolock"].iter().any(|parameter| unsafe { sqlite::has_parameter(name, parameter) })
         {
@@ -121,8 +126,8 @@ unsafe extern "C" fn open(
         }
     }
     if let Ok(File::Journal(_)) = file {
-        // SAFETY: the name of a journal, as SQLite passed it. No method of its main file is running.
-        unsafe { methods::note_journal(sqlite::main_file_of(name)) };
+        // SAFETY: only open files are found. This one belongs to the calling pager, so none of its methods is running.
+        unsafe { methods::note_journal(journal_owners::find(name)) };
     }
     let (raw, code) = match file {
         Ok(file) => {
@@ -216,6 +221,7 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
                 busy: Busy { function: None, argument: ptr::null_mut() },
                 is_shared: flags & ffi::SQLITE_OPEN_SHAREDCACHE != 0,
                 _name: names::note(name),
+                journal_owner: None,
             }),
             Err(reason) => Err(refuse(name, &reason)),
         });

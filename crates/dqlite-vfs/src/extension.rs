@@ -22,7 +22,7 @@ pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
         let version: Option<unsafe extern "C" fn() -> c_int> =
             std::mem::transmute(vfs::extension_function(table, c"sqlite3_libversion_number"));
         let is_old = version.is_none_or(|version| version() < 3_032_000);
-        Functions::by_name(|name| match is_old && name == c"sqlite3_database_file_object" {
+        Functions::by_name(|name| match is_old && name == c"sqlite3_filename_journal" {
             true => std::ptr::null_mut(),
             false => vfs::extension_function(table, name),
         })

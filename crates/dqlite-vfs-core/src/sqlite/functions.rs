@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 
-use libsqlite3_sys::{sqlite3, sqlite3_file, sqlite3_mutex, sqlite3_stmt, sqlite3_vfs};
+use libsqlite3_sys::{sqlite3, sqlite3_mutex, sqlite3_stmt, sqlite3_vfs};
 
 type RowCallback =
     Option<unsafe extern "C" fn(*mut c_void, c_int, *mut *mut c_char, *mut *mut c_char) -> c_int>;
@@ -55,6 +55,6 @@ functions! {
     stmt_readonly sqlite3_stmt_readonly(*mut sqlite3_stmt) -> c_int;
     sql sqlite3_sql(*mut sqlite3_stmt) -> *const c_char;
     get_autocommit sqlite3_get_autocommit(*mut sqlite3) -> c_int;
-    database_file_object sqlite3_database_file_object(*const c_char) -> *mut sqlite3_file;
+    filename_journal sqlite3_filename_journal(*const c_char) -> *const c_char;
     column_count sqlite3_column_count(*mut sqlite3_stmt) -> c_int;
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use libsqlite3_sys as ffi;
 
 use super::journal::Journal;
+use super::journal_owners::JournalOwner;
 use super::{name_of, names, pragma};
 use crate::base::error::{self, VfsError};
 use crate::base::messages;
@@ -27,6 +28,8 @@ pub enum File {
         is_shared: bool,
         /// Tells its journals from those of other files, as long as it lives.
         _name: Arc<[u8]>,
+        /// Only a provisional transaction has to know whether it has a journal.
+        journal_owner: Option<Arc<JournalOwner>>,
     },
     Journal(Journal),
     /// The list of journals of one transaction, beside a main database that is named by a URL.
@@ -147,7 +150,7 @@ fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), VfsE
     run(file, |file| body(file).map(|()| ffi::SQLITE_OK))
 }
 
-/// SQLite has opened the journal of this file, which may belong to a VFS on top of this one.
+/// SQLite has opened the journal of this file.
 ///
 /// # Safety
 /// `file` is null or open, and not borrowed.

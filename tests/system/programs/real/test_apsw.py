@@ -50,3 +50,21 @@ def test_the_suite_of_apsw(three, programs, spawn, folder):
     for name in sorted(set(failed) - broken):
         print(f"   {name}: {EXPECTED[name][1]}")
     print(f"{results['versions']}: {len(ran) - len(failed)} of {len(ran)} tests pass; {len(broken)} fail on files too")
+
+
+STACKED_VFS = """
+import apsw, sys
+class Passing(apsw.VFS):
+    def xOpen(self, name, flags):
+        return apsw.VFSFile("", name, flags)
+vfs = Passing("passing", "")
+print(*apsw.Connection(sys.argv[1], vfs="passing").execute("CREATE TABLE t (n); INSERT INTO t VALUES (7); SELECT n FROM t"))
+"""
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("options", ["", "?provisional"], ids=["exact", "provisional"])
+def test_a_vfs_on_top_may_copy_the_name_of_a_journal(three, programs, options):
+    prepare(PYTHON, "-c", "import apsw")
+    done = programs.run(PYTHON, "-c", STACKED_VFS, programs.stub("stacked", options), DQLITE_EAGER="1")
+    assert (done.returncode, done.stdout) == (0, "(7,)\n"), done.stderr
