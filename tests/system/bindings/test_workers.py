@@ -213,7 +213,7 @@ def test_processes_of_releases_6_and_7_share_a_directory_and_take_it_over_in_tur
         def start(release):
             agent = Agent(*["env", f"PYTHONPATH={sys.argv[1]}"] * (release == 6))
             assert agent("dqlite_embed.__file__").startswith(sys.argv[1]) == (release == 6)
-            agent("(node := Node('d')).wait_until_ready(120), db := sqlite3.connect(node.database('app'), 120, isolation_level=None)")
+            agent("(node := Node('d')).wait_until_ready(120), (db := sqlite3.connect(node.database('app'), 120, isolation_level=None))")
             return agent
 
         processes, rows = [start(6)], 0
