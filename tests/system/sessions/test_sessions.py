@@ -18,6 +18,7 @@ from sessions import differences, generator
 SILENCE = 3.0
 PATIENCE = 30.0  # with us, where C has answered: a busy machine must not look like a fault
 RENEWED = 400  # sessions until the nodes are started anew, since their databases stay in memory
+READ_SCHEMA = wire_client.encode_request("query_sql", db=0, sql="SELECT count(*) FROM sqlite_master")
 
 
 class Side:
@@ -89,7 +90,7 @@ class Pair:
                     if isinstance(ours, str):
                         closed.add(number)
                     continue
-                reason = differences.reason(what, data, sent, theirs, ours) or self.ask_again(conns[number][0], what, data, theirs, ours)
+                reason = differences.reason(what, data, sent, theirs, ours) or self.ask_again(conns[number], what, data, theirs, ours)
                 if reason is None:
                     return at, theirs, ours
                 self.reasons[reason.name] += 1
@@ -104,12 +105,16 @@ class Pair:
                 if side.hung or not side.node.is_running():
                     side.start()
 
-    def ask_again(self, conn, what, data, theirs, ours):
+    def ask_again(self, conns, what, data, theirs, ours):
         """Right after others' changes C refuses for a moment, or goes by the schema as it was."""
         if isinstance(theirs, str) or not (differences.failure(theirs) or what.startswith("query_sql") and b"SELECT" in data):
             return None
+        if b"EXPLAIN" in data:
+            # EXPLAIN reads nothing, so C notices no change of the schema. Both sides read, to keep their transactions alike.
+            for side, conn in zip((self.theirs, self.ours), conns):
+                side.answer(conn, READ_SCHEMA)
         with suppress(Failure):
-            return until("the same answer", lambda: self.theirs.answer(conn, data) == ours and differences.LATE, 2)
+            return until("the same answer", lambda: self.theirs.answer(conns[0], data) == ours and differences.LATE, 2)
         return None
 
 
