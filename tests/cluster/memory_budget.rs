@@ -169,8 +169,9 @@ fn an_only_node_repairs_the_page_that_a_statement_could_not_read() {
     let failure = Client::with_database(node.address(), "test").query(MARKED, &[]).failure();
     assert_eq!(failure, (266, "disk I/O error".to_owned()));
     let succeeds = |answer| (!matches!(answer, Answer::Failure { code: 266, .. })).then_some(answer);
+    // The failure may overtake the quarantine, so a successful write would not prove the repair.
+    assert_eq!(wait_for("the repair", || succeeds(client.query(MARKED, &[]))).integer(), 1);
     wait_for("a write", || succeeds(client.exec("CREATE TABLE other(a)", &[]))).ok();
-    assert_eq!(client.query(MARKED, &[]).integer(), 1);
 }
 
 #[test]
