@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 
 import dqlite_embed
 from agents import Agent
@@ -37,12 +37,15 @@ def until(condition):
 
 
 def retry(action):
-    """The result of the first attempt that SQLite does not fail. On a busy machine, an election can interrupt any statement."""
+    """The result of the first attempt that no election interrupts. On a busy machine, one can happen at any time."""
     results = []
 
     def succeeds():
-        with suppress(sqlite3.OperationalError):
+        try:
             results.append(action())
+        except sqlite3.OperationalError as error:
+            if str(error) not in ("database is locked", "disk I/O error", "unable to open database file"):
+                raise
         return results
 
     until(succeeds)
