@@ -82,6 +82,5 @@ impl Positions {
 }
 
 fn connect(target: &Target) -> Option<Connection> {
-    let mut leader = route::cluster(target).ok()?.0.leader(SEARCH).ok()?;
-    (leader.has_extensions().ok()? && leader.open(&target.database).is_ok()).then_some(leader)
+    route::open_on_leader(&route::cluster(target).ok()?.0, &target.database, SEARCH).ok()
 }

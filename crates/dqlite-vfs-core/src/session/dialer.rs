@@ -57,16 +57,7 @@ impl Dialer {
 
     /// Opens the database on the first leader that is found within `limit`.
     pub fn connect_once(&self, limit: Duration) -> Result<Connection, Error> {
-        let mut leader = self.cluster.leader(limit)?;
-        if !leader.has_extensions()? {
-            let text = format!(
-                "the leader at {} is a server of the C library, which serves no pages to programs",
-                leader.address()
-            );
-            return Err(Error::Invalid(text));
-        }
-        leader.open(&self.database)?;
-        Ok(leader)
+        route::open_on_leader(&self.cluster, &self.database, limit)
     }
 }
 

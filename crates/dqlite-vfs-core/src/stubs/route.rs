@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use dqlite_access::file::AccessFile;
-use dqlite_wire::Cluster;
+use dqlite_wire::{Cluster, Connection, Error};
 
 use super::local_access;
 use super::target::Target;
@@ -40,6 +41,20 @@ pub fn cluster(target: &Target) -> Result<(Cluster, bool), String> {
     }
     let (connector, only_reads) = target.certificate.clone().or_environment().connector()?;
     Ok((Cluster::new(connector, &target.servers), only_reads))
+}
+
+/// Opens the database on the first leader that is found within `limit`.
+pub fn open_on_leader(cluster: &Cluster, database: &str, limit: Duration) -> Result<Connection, Error> {
+    let mut leader = cluster.leader(limit)?;
+    if !leader.has_extensions()? {
+        let text = format!(
+            "the leader at {} is a server of the C library, which serves no pages to programs",
+            leader.address()
+        );
+        return Err(Error::Invalid(text));
+    }
+    leader.open(database)?;
+    Ok(leader)
 }
 
 /// One run of a target's embedded node. A connection to the leader outlives a follower, and the next node at the same
