@@ -18,7 +18,8 @@ from sessions import differences, generator
 SILENCE = 3.0
 PATIENCE = 30.0  # with us, where C has answered: a busy machine must not look like a fault
 RENEWED = 400  # sessions until the nodes are started anew, since their databases stay in memory
-READ_SCHEMA = wire_client.encode_request("query_sql", db=0, sql="SELECT count(*) FROM sqlite_master")
+# Unlike a query, this begins no read in an open transaction.
+FORGET_SCHEMA = wire_client.encode_request("exec_sql", db=0, sql="PRAGMA writable_schema = RESET")
 
 
 class Side:
@@ -66,9 +67,18 @@ class Pair:
         # The C library's rule for who finds a transaction on the database.
         self.ours, self.theirs = Side(cluster, ours, "busy=0"), Side(cluster, theirs)
         self.count, self.reasons = 0, collections.Counter()
+        # The last step that was compared, and our answer.
+        self.last = None
 
     def run(self, session):
         """The first difference without a reason: (number of the step, their answer, our answer)."""
+        found = self.compare(session)
+        if found and self.compare(session[: found[0] + 1], has_current_schema=True) is None and self.last == (found[0], found[2]):
+            self.reasons["C gives our answer if its connections know the current schema"] += 1
+            return None
+        return found
+
+    def compare(self, session, has_current_schema=False):
         if self.count % RENEWED == 0:
             self.ours.start()
             self.theirs.start()
@@ -80,17 +90,20 @@ class Pair:
                     continue
                 if number not in conns:
                     conns[number] = self.theirs.connect(), self.ours.connect()
+                elif has_current_schema:
+                    self.theirs.answer(conns[number][0], FORGET_SCHEMA)
                 data = data.replace(generator.DATABASE.encode(), name)
                 sent += data
                 theirs = self.theirs.answer(conns[number][0], data)
                 ours = self.ours.answer(conns[number][1], data, SILENCE if theirs == "silent" else PATIENCE)
+                self.last = at, ours
                 if ours == "died":
                     return at, theirs, ours
                 if theirs == ours:
                     if isinstance(ours, str):
                         closed.add(number)
                     continue
-                reason = differences.reason(what, data, sent, theirs, ours) or self.ask_again(conns[number], what, data, theirs, ours)
+                reason = differences.reason(what, data, sent, theirs, ours) or self.ask_again(conns[number][0], what, data, theirs, ours)
                 if reason is None:
                     return at, theirs, ours
                 self.reasons[reason.name] += 1
@@ -105,16 +118,12 @@ class Pair:
                 if side.hung or not side.node.is_running():
                     side.start()
 
-    def ask_again(self, conns, what, data, theirs, ours):
+    def ask_again(self, conn, what, data, theirs, ours):
         """Right after others' changes C refuses for a moment, or goes by the schema as it was."""
         if isinstance(theirs, str) or not (differences.failure(theirs) or what.startswith("query_sql") and b"SELECT" in data):
             return None
-        if b"EXPLAIN" in data:
-            # EXPLAIN reads nothing, so C notices no change of the schema. Both sides read, to keep their transactions alike.
-            for side, conn in zip((self.theirs, self.ours), conns):
-                side.answer(conn, READ_SCHEMA)
         with suppress(Failure):
-            return until("the same answer", lambda: self.theirs.answer(conns[0], data) == ours and differences.LATE, 2)
+            return until("the same answer", lambda: self.theirs.answer(conn, data) == ours and differences.LATE, 2)
         return None
 
 
