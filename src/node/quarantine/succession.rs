@@ -1,8 +1,9 @@
 //! Leadership of a node with a damaged database: it leads only while no other voter does.
 //!
 //! It cannot know whether the others are damaged too. A damaged voter ignores a transfer, so the leader tries each in turn,
-//! and stays if none takes over.
+//! the one with the longest log first, and stays if none takes over.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::base::{NodeId, Time};
@@ -22,11 +23,13 @@ pub(super) struct Succession {
     /// The transfers of this leadership, and the time of the next.
     attempts: u32,
     transfer_at: Time,
+    /// The voters that have had their turn in this round.
+    tried: Vec<NodeId>,
 }
 
 impl Succession {
     pub fn new(now: Time) -> Self {
-        Self { led_at: now, attempts: 0, transfer_at: now }
+        Self { led_at: now, attempts: 0, transfer_at: now, tried: Vec::new() }
     }
 
     /// Needs no timer, since a node with other voters has ticks.
@@ -49,8 +52,13 @@ impl Succession {
             Some(*id) != consensus.leader() && consensus.configuration().voters().any(|it| it.id == *id)
         };
         let voters: Vec<NodeId> = consensus.in_contact().filter(is_other_voter).collect();
-        let next = (self.attempts as usize).checked_rem(voters.len()).and_then(|at| voters.get(at));
-        if let Some(target) = next.and_then(|id| consensus.transfer(*id).ok()) {
+        if voters.iter().all(|id| self.tried.contains(id)) {
+            self.tried.clear();
+        }
+        let untried = voters.into_iter().filter(|id| !self.tried.contains(id));
+        let next = untried.min_by_key(|id| Reverse(consensus.stored_by(*id)));
+        if let Some(target) = next.and_then(|id| consensus.transfer(id).ok()) {
+            self.tried.push(target);
             let why = "a database is damaged";
             log::warn!("{why}: this node hands leadership over to {target}");
             self.attempts = self.attempts.saturating_add(1);

@@ -5,8 +5,10 @@ use std::sync::atomic::Ordering;
 use super::follower_reads::frames;
 use super::*;
 use crate::base::PageAddress;
-use crate::codec::peer::AppendEntries;
-use crate::pages::{FailedRead, MemoryBudget, MemoryFile, PageError, PageEvent, PageStore};
+use crate::codec::peer::{AppendEntries, AppendResult};
+use crate::consensus::membership::ChangeError;
+use crate::node::DamageEvent;
+use crate::pages::{FailedRead, MemoryBudget, MemoryFile, PageDamage, PageError, PageEvent, PageStore};
 
 impl World {
     /// Sets a budget, and a database whose pages exceed it.
@@ -60,8 +62,45 @@ fn failed_reads_start_one_repair_unless_their_page_was_replaced() {
         assert_eq!(effects.filter(|it| matches!(it, Effect::Repair(_))).count(), repairs);
         assert_eq!(world.core.stored_state().damaged.len(), damaged);
     }
-    world.core.handle_damage(crate::node::DamageEvent::Repaired(b"test".to_vec()), world.now);
+    world.core.handle_damage(DamageEvent::Repaired(b"test".to_vec()), world.now);
     assert!(world.core.stored_state().damaged.is_empty());
+}
+
+#[test]
+fn a_damaged_leader_first_hands_over_to_the_voter_with_the_longest_log() {
+    let mut world = World::with_two_voters();
+    let mut configuration = world.core.consensus.configuration().clone();
+    configuration.servers.push(Server { id: NodeId(3), address: "127.0.0.1:9003".into(), role: Role::Voter });
+    let lagging = world.core.consensus.last_index();
+    world.core.consensus.propose_change(&configuration).unwrap();
+    world.core.run_until_idle(world.now);
+    let answer = |world: &mut World| {
+        world.collect();
+        world.sync();
+        for (id, last_index) in [(2, lagging), (3, world.core.consensus.last_index())] {
+            let result = AppendResult { term: Term(1), rejected: 0, last_index, features: Some(0) };
+            let (address, message) = (format!("127.0.0.1:900{id}"), Message::AppendResult(result));
+            world.core.consensus.handle_peer(NodeId(id), &address, message, world.now);
+        }
+        world.core.run_until_idle(world.now);
+    };
+    answer(&mut world);
+    world.core.handle_damage(DamageEvent::Found(b"test".to_vec(), PageDamage::Memory), world.now);
+    // The repair is never run.
+    while world.core.poll_effect().is_some() {}
+
+    // Neither takes over, so each gets its turn.
+    let mut targets = Vec::new();
+    for _ in 0..600 {
+        // No transfer to the leader itself begins, and ID 0 then asks for the target of the running one.
+        if world.core.consensus.transfer(NodeId(1)) == Err(ChangeError::InProgress) {
+            targets.push(world.core.consensus.transfer(NodeId(0)).unwrap());
+        }
+        world.pass(Duration::from_millis(100));
+        answer(&mut world);
+    }
+    targets.dedup();
+    assert!(targets.starts_with(&[3, 2, 3].map(NodeId)), "{targets:?}");
 }
 
 #[test]
