@@ -2,6 +2,7 @@
 //! nodes that makes no difference.
 
 use std::os::unix::fs::FileExt;
+use std::time::Duration;
 
 use dqlite::admin::inspect::{Subject, inspect};
 use dqlite::base::{NodeId, Role};
@@ -128,10 +129,16 @@ fn damage_marked(node: &TestNode) {
 
 #[test]
 fn a_flipped_bit_fails_its_statement_and_the_leader_hands_over() {
-    let mut cluster = Cluster::with(3, |options| set(options, LARGE));
+    let mut cluster = Cluster::with(3, |options| {
+        set(options, LARGE);
+        // Only the handover changes the leader.
+        options.election_timeout = Duration::from_secs(5);
+    });
     let (leader, mut client) = cluster.leader_client("test");
     fill_with_marked(&mut client);
     write_until_snapshot(cluster.node(leader), &mut client);
+    // A snapshot for a lagging follower would find the damage before the statement.
+    cluster.equal_dumps("test");
     damage_marked(cluster.node(leader));
     check(&mut client);
     // The handover may overtake the answer.

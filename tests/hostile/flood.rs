@@ -6,6 +6,7 @@ use std::time::Duration;
 use dqlite::codec::client::Request;
 use rustix::net::{AddressFamily, SocketType, socket};
 
+use crate::host::exclude_hosts;
 use crate::support::client::{Answer, Client};
 use crate::support::node::TestNode;
 use crate::{Alone, await_that, set_descriptors, while_others_are_served};
@@ -54,7 +55,7 @@ fn thousands_of_short_connections_leave_nothing_behind() {
 
 #[test]
 fn a_client_is_accepted_once_there_are_descriptors_again() {
-    let alone = Alone::new();
+    let (alone, _no_hosts) = (Alone::new(), exclude_hosts());
     let node = TestNode::start();
     let mut first = Client::connect(node.address()).unwrap();
     first.leader().ok();
@@ -76,7 +77,7 @@ fn a_client_is_accepted_once_there_are_descriptors_again() {
 
 #[test]
 fn a_node_without_descriptors_refuses_writes_at_worst_and_takes_them_again() {
-    let alone = Alone::new();
+    let (alone, _no_hosts) = (Alone::new(), exclude_hosts());
     let mut node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE t(b)", &[]).ok();

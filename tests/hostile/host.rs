@@ -7,6 +7,7 @@ use std::ffi::{CStr, CString};
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use libsqlite3_sys as ffi;
@@ -20,15 +21,24 @@ use crate::support::node::TestNode;
 /// The variable that makes this program the node's process; its value is the directory for files.
 const PLACE: &str = "HOSTILE_SQL_PLACE";
 
+static RUNNING: RwLock<()> = RwLock::new(());
+
+/// For a test that takes all descriptors from this process: no [`Host`] exists while the result lives.
+pub fn exclude_hosts() -> RwLockWriteGuard<'static, ()> {
+    RUNNING.write().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// A program with a node, which has chosen where its own SQLite puts temporary files.
 pub struct Host {
     process: Child,
     place: TempDir,
     address: String,
+    _running: RwLockReadGuard<'static, ()>,
 }
 
 impl Host {
     pub fn start() -> Self {
+        let running = RUNNING.read().unwrap_or_else(PoisonError::into_inner);
         let place = TempDir::new().unwrap();
         for directory in ["data", "here", "elsewhere"] {
             std::fs::create_dir(place.path().join(directory)).unwrap();
@@ -45,7 +55,7 @@ impl Host {
         let told = place.path().join("address");
         await_that("the node's process starts", || told.exists());
         let address = std::fs::read_to_string(told).unwrap();
-        Self { process, place, address }
+        Self { process, place, address, _running: running }
     }
 
     pub fn client(&self, database: &str) -> Client {
