@@ -82,8 +82,8 @@ lint:
 	@tools/check-links
 	@tools/book --check
 
-# The variables with the first seeds of the simulations and fuzzers. The environment overrides them.
-FIRST_SEEDS := $(addprefix DQLITE_TEST_,NODE_FROM CLUSTERS_FROM PEERS_FROM ARCHIVE_FROM CHANGES_FROM ROLES_FROM GROUP_FROM FUZZ_SEED)
+# The variables with the first seeds of the simulations, fuzzers and property tests. The environment overrides them.
+FIRST_SEEDS := $(addprefix DQLITE_TEST_,NODE_FROM CLUSTERS_FROM PEERS_FROM ARCHIVE_FROM CHANGES_FROM ROLES_FROM GROUP_FROM FUZZ_SEED SEED)
 test: shared
 	$(foreach name,$(FIRST_SEEDS),$(name)=$(or $($(name)),$(SEED))) \
 		DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast

@@ -11,6 +11,13 @@ impl Prng {
         Self(seed)
     }
 
+    /// For property tests: `DQLITE_TEST_SEED` shifts the seed, so each commit tries other inputs.
+    #[cfg(test)]
+    #[must_use]
+    pub fn for_commit(seed: u64) -> Self {
+        Self(seed + std::env::var("DQLITE_TEST_SEED").map_or(0, |text| text.parse::<u64>().unwrap()))
+    }
+
     /// The next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -183,7 +183,7 @@ mod tests {
 
     /// Blocks that compress, blocks that do not, and more than one window of history.
     fn content(len: usize) -> Vec<u8> {
-        let mut prng = Prng::new(7);
+        let mut prng = Prng::for_commit(7);
         let mut bytes = Vec::new();
         while bytes.len() < len {
             let word = prng.next_u64();
@@ -233,7 +233,7 @@ mod tests {
     fn no_flipped_bit_gets_other_content_through() {
         let content = content(70_000);
         let frame = frame(&content);
-        let mut prng = Prng::new(21);
+        let mut prng = Prng::for_commit(21);
         for round in 0..3_000 {
             let mut damaged = frame.clone();
             let at = match round {

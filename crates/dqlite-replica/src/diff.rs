@@ -25,7 +25,8 @@ mod tests {
 
     #[test]
     fn the_ranges_cover_every_difference_and_begin_and_end_with_one() {
-        let mut random = fastrand::Rng::with_seed(1);
+        let seed = std::env::var("DQLITE_TEST_SEED").map_or(1, |text| text.parse().unwrap());
+        let mut random = fastrand::Rng::with_seed(seed);
         for changes in 0..300 {
             let (old, mut new) = ([7; 512], [7; 512]);
             (0..changes).for_each(|_| new[random.usize(..512)] = random.u8(..));

@@ -58,7 +58,7 @@ fn a_double_quoted_word_stays_only_where_it_cannot_be_a_string() {
 #[test]
 fn any_bytes_give_one_short_line() {
     assert_eq!(form(format!("SELECT '{}'", "secret ".repeat(9000))), "SELECT ? ...");
-    let (mut random, bytes) = (Prng::new(1), b"'\"[](),,?1.ex-;/* \n\x1b\xc3\xa9\xff");
+    let (mut random, bytes) = (Prng::for_commit(1), b"'\"[](),,?1.ex-;/* \n\x1b\xc3\xa9\xff");
     for length in (0..2000).map(|round| if round % 100 == 0 { 20_000 } else { round % 40 }) {
         let sql: Vec<u8> = (0..length)
             .map(|_| bytes[usize::from(random.next_u64().to_le_bytes()[0]) % bytes.len()])

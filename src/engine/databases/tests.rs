@@ -104,7 +104,7 @@ fn a_database_that_was_forgotten_leaves_nothing_to_look_at() {
 
 #[test]
 fn the_next_timeout_is_the_earliest_of_all_queues() {
-    let (mut databases, mut prng, mut timeouts) = (databases(), Prng::new(1), 0);
+    let (mut databases, mut prng, mut timeouts) = (databases(), Prng::for_commit(1), 0);
     let dbs = [b"a", b"b", b"c"].map(|name| databases.open(name));
     for step in 0..3000 {
         let now = Time(0).after(Duration::from_millis(100) * step);

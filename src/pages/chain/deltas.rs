@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn the_changed_blocks_turn_an_old_image_into_the_new_one() {
-        let (database, mut prng) = (Database::new(b"test", 512, 3_040_001), Prng::new(5));
+        let (database, mut prng) = (Database::new(b"test", 512, 3_040_001), Prng::for_commit(5));
         let (mut versions, mut checked) = (vec![database.pin(View::Head)], 0);
         let mut below = |end: usize| usize::try_from(prng.below(end as u64)).unwrap();
         for _ in 0..3000 {

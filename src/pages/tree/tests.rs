@@ -64,7 +64,7 @@ fn each_image_is_looked_at_before_it_is_lent() {
 
 #[test]
 fn random_changes_equal_a_map_and_clones_stay_frozen() {
-    let mut prng = Prng::new(7);
+    let mut prng = Prng::for_commit(7);
     let (mut tree, mut model) = (Tree::new(), BTreeMap::new());
     let mut frozen = Vec::new();
     for step in 0..4000u64 {

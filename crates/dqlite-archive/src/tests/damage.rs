@@ -12,6 +12,10 @@ use crate::format::header::RecordHeader;
 use crate::format::{Flaw, decode_any};
 use crate::log::Log;
 
+fn random() -> Rng {
+    Rng::with_seed(std::env::var("DQLITE_TEST_SEED").map_or(1, |text| text.parse().unwrap()))
+}
+
 /// Two bases, with entries before, between and after their records.
 fn sample(seed: u64) -> (Arc<Memory>, Model) {
     let (store, mut model) = (Arc::new(Memory::default()), Model::new(seed, 7, 1000));
@@ -28,7 +32,7 @@ fn sample(seed: u64) -> (Arc<Memory>, Model) {
 
 #[test]
 fn any_damage_to_any_object_is_found_and_named() {
-    let ((store, model), mut random) = (sample(1), Rng::with_seed(1));
+    let ((store, model), mut random) = (sample(1), random());
     let (intact, foreign) =
         (store.objects.lock().unwrap().clone(), sample(2).0.objects.lock().unwrap().clone());
     let log = Log { store: store.clone(), timeline: 7 };
@@ -102,7 +106,7 @@ fn stated_sizes_and_later_versions_are_refused() {
 /// The checksums are made right, as a fuzzer's are.
 #[test]
 fn no_content_makes_the_reader_panic_or_loop() {
-    let ((store, _), mut random) = (sample(4), Rng::with_seed(1));
+    let ((store, _), mut random) = (sample(4), random());
     let intact = store.objects.lock().unwrap().clone();
     let records: Vec<_> = intact.iter().filter(|(name, _)| name.contains("log")).collect();
     for round in 0..300 {

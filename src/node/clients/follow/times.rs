@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn bounds_enclose_each_commit_and_stay_close_in_a_full_table() {
-        let (mut times, mut random, mut now) = (CommitTimes::default(), Prng::new(1), 1_000_000);
+        let (mut times, mut random, mut now) = (CommitTimes::default(), Prng::for_commit(1), 1_000_000);
         let mut commits = Vec::new();
         for index in 1..=50_000 {
             now += random.next_u64() % 3000 + if index % 1000 == 0 { 5_000_000 } else { 0 };

@@ -313,9 +313,13 @@ fn without_a_busy_timeout_each_overtaken_reader_is_refused() {
 /// A transaction may write exactly if a new one would have read the same.
 #[test]
 fn random_reads_hold_exactly_if_their_rows_are_unchanged() {
-    let (mut race, mut prng, mut outcomes) = (Race::new(), Prng::new(7), [0; 2]);
+    let (mut race, mut prng, mut outcomes) = (Race::new(), Prng::for_commit(7), [0; 2]);
     race.overtake("CREATE INDEX by_b ON t(b); ALTER TABLE t ADD pad");
-    for round in 0..400 {
+    let is_enough = |outcomes: [i32; 2]| outcomes.iter().all(|count| *count > 40);
+    for round in 0..1000 {
+        if round >= 400 && is_enough(outcomes) {
+            break;
+        }
         let mut statement = |forms: &[&str]| {
             let form = forms[usize::try_from(prng.below(forms.len() as u64)).unwrap()];
             let pad = format!("zeroblob({})", prng.below(3) * prng.below(3000));
@@ -347,6 +351,6 @@ fn random_reads_hold_exactly_if_their_rows_are_unchanged() {
         race.database.commit_to(race.database.head_seq());
         outcomes[usize::from(holds)] += 1;
     }
-    assert!(outcomes.iter().all(|count| *count > 40), "{outcomes:?}");
+    assert!(is_enough(outcomes), "{outcomes:?}");
     assert_eq!(race.value("PRAGMA integrity_check"), Value::Text(b"ok".to_vec()));
 }

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn no_float_is_rounded() {
-        let mut random = fastrand::Rng::with_seed(1);
+        let seed = std::env::var("DQLITE_TEST_SEED").map_or(1, |text| text.parse().unwrap());
+        let mut random = fastrand::Rng::with_seed(seed);
         for number in (0..10_000).map(|_| f64::from_bits(random.u64(..))).filter(|number| !number.is_nan()) {
             assert_eq!(literal(number).parse(), Ok(number));
         }

@@ -128,7 +128,7 @@ fn damage_that_sqlite_finds_is_found() {
     let place = TempDir::new().unwrap();
     let copy = place.path().join("copy");
     for vacuum in [0, 1] {
-        let (file, mut prng, mut by_sqlite) = (File::filled(1024, vacuum, 150), Prng::new(7), 0);
+        let (file, mut prng, mut by_sqlite) = (File::filled(1024, vacuum, 150), Prng::for_commit(7), 0);
         let sound = file.pages();
         for _ in 0..300 {
             let no = any(&mut prng) % (sound.len() - 1) + 1;
@@ -211,7 +211,7 @@ fn a_schema_of_any_size_is_copied() {
 
 #[test]
 fn a_damaged_database_is_copied_only_if_it_passes_the_check() {
-    let (sound, mut prng) = (File::filled(1024, 0, 60).pages(), Prng::new(3));
+    let (sound, mut prng) = (File::filled(1024, 0, 60).pages(), Prng::for_commit(3));
     let mut refused = 0;
     for _ in 0..300 {
         let (mut damaged, mut next) = (sound.clone(), || any(&mut prng));

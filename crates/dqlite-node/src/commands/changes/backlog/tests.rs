@@ -48,7 +48,8 @@ fn filled(directory: &Path) -> Reader {
 
 #[test]
 fn whole_entries_survive_restarts_and_their_files_go_once_they_are_read() {
-    let (place, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(1));
+    let seed = std::env::var("DQLITE_TEST_SEED").map_or(1, |text| text.parse().unwrap());
+    let (place, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed));
     let (mut read, mut written) = (0, 0);
     for _ in 0..300 {
         let (mut writer, mut reader) = open(place.path(), at(read), LIMITS).unwrap();
