@@ -93,7 +93,7 @@ def reason(what, request, earlier, theirs, ours):
             return Reason("a reader with old data that would write while another connection does is told one or the other", False)
         if here == (10, "leader exec failed") and what.startswith("query"):
             return Reason("values that cannot be bound to a query: C tells the error before, if there was one", False)
-        if c == (10, "leader exec failed") and what.startswith("query") and here[0] == 1 and STALE.search(here[1]):
+        if c == (10, "leader exec failed") and what.split()[0] == "query" and here[0] == 1 and STALE.search(here[1]):
             return Reason("a prepared query that no longer compiles, with values that cannot be bound: C tells of the values", False)
     if what.startswith("prepare") and not c and here and STALE.search(here[1]):
         return Reason("C prepares by the schema as it was", True)

@@ -67,13 +67,13 @@ class Pair:
         # The C library's rule for who finds a transaction on the database.
         self.ours, self.theirs = Side(cluster, ours, "busy=0"), Side(cluster, theirs)
         self.count, self.reasons = 0, collections.Counter()
-        # The last step that was compared, and our answer.
+        # The last step that was compared, their answer, and ours.
         self.last = None
 
     def run(self, session):
         """The first difference without a reason: (number of the step, their answer, our answer)."""
         found = self.compare(session)
-        if found and self.compare(session[: found[0] + 1], has_current_schema=True) is None and self.last == (found[0], found[2]):
+        if found and self.compare(session[: found[0] + 1], has_current_schema=True) is None and self.last == (found[0], found[2], found[2]):
             self.reasons["C gives our answer if its connections know the current schema"] += 1
             return None
         return found
@@ -96,7 +96,7 @@ class Pair:
                 sent += data
                 theirs = self.theirs.answer(conns[number][0], data)
                 ours = self.ours.answer(conns[number][1], data, SILENCE if theirs == "silent" else PATIENCE)
-                self.last = at, ours
+                self.last = at, theirs, ours
                 if ours == "died":
                     return at, theirs, ours
                 if theirs == ours:
