@@ -21,7 +21,7 @@ class Skips(unittest.TestCase):
         self.folder = Path(folder.name)
 
     def start(self, *command, ci="", **variables):
-        environment = {**os.environ, "CI": ci, "DQLITE_TEST_SKIPS": str(self.folder / "skips"), **variables}
+        environment = {**os.environ, "CI": ci, "DQLITE_TEST_NO_SKIPS": "", "DQLITE_TEST_SKIPS": str(self.folder / "skips"), **variables}
         return subprocess.run(command, env=environment, cwd=HERE, capture_output=True, text=True, check=False)
 
     def test_only_an_unlisted_skip_in_ci_fails(self):
@@ -31,6 +31,10 @@ class Skips(unittest.TestCase):
                 done = self.start(*command, *words, ci=ci)
                 self.assertEqual(done.returncode, status, (command, ci, words))
                 self.assertIn(f"SKIPPED {words[0]}: {words[1]}", done.stderr)
+
+    def test_a_release_accepts_no_skip(self):
+        for ci in "", "true":
+            self.assertEqual(self.start(ROOT / "tools/skip", *ALLOWED, ci=ci, DQLITE_TEST_NO_SKIPS="1").returncode, 1)
 
     def test_check_lists_skips_and_fails_even_if_the_part_ignores_the_status(self):
         make = self.folder / "make"

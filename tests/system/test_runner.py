@@ -36,7 +36,7 @@ def run(folder):
     shutil.copy(ROOT / "tests/system/conftest.py", folder)
 
     def run(*options, ci=""):
-        environment = {**os.environ, "CI": ci, "DQLITE_TEST_SKIPS": str(folder / "skips"), "TMPDIR": str(folder)}
+        environment = {**os.environ, "CI": ci, "DQLITE_TEST_NO_SKIPS": "", "DQLITE_TEST_SKIPS": str(folder / "skips"), "TMPDIR": str(folder)}
         command = [sys.executable, "-m", "pytest", f"--config-file={ROOT}/pyproject.toml", "--rootdir=.", "--confcutdir=.", "test_samples.py", *options]
         return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
