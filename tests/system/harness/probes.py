@@ -12,6 +12,11 @@ from .node import Node
 from .waiting import TIMEOUT, Failure, Unavailable
 
 
+def has_seeded_bugs(path: Path) -> bool:
+    """Whether a library or a program was built with the feature `seeded-bugs`."""
+    return b"LIBDQLITE_TEST_UNCHECKED_READS" in path.read_bytes()
+
+
 def status_mib(pid: int, field: str) -> float:
     """A line of /proc/PID/status, such as VmRSS."""
     found = re.search(rf"^{field}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text(), re.MULTILINE)

@@ -10,6 +10,7 @@ from pathlib import Path
 import node_packages
 import pytest
 from harness import ROOT, Missing
+from harness.probes import has_seeded_bugs
 from harness.tools import TARGET
 
 pytestmark = pytest.mark.soak
@@ -82,6 +83,13 @@ def old_system(files, build_folder):
 def test_every_file_has_its_checksum(files):
     checked = output("sha256sum", "--check", "SHA256SUMS", cwd=files)
     assert {line.partition(":")[0] for line in checked.splitlines()} == set(os.listdir(files)) - {"SHA256SUMS"}
+
+
+def test_no_file_has_seeded_bugs(files, folder):
+    for archive in [*files.glob("*.whl"), *files.glob("*.tgz"), *files.glob("dqlite-node-*.tar.gz")]:
+        shutil.unpack_archive(archive, folder / archive.name, "zip" if archive.suffix == ".whl" else "gztar")
+        programs = [path for path in (folder / archive.name).rglob("*") if path.is_file() and path.read_bytes().startswith(b"\x7fELF")]
+        assert programs and not list(filter(has_seeded_bugs, programs)), archive
 
 
 def test_the_wheel_runs_on_the_oldest_glibc(old_system, version):

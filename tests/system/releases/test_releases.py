@@ -4,6 +4,7 @@ import fcntl
 
 import pytest
 from harness import Failure, Installation
+from harness.probes import has_seeded_bugs
 from releases import embedded, interfaces
 from releases.recordings import RECORDED, descriptions, load, offered, record_samples, release_name, without_settings
 
@@ -50,7 +51,7 @@ def test_only_the_build_for_tests_has_seeded_bugs(dist):
     """That build is the control: it shows that the search finds them."""
     files = [dist / name for name in ("libdqlite.so.0", "libdqlite.a", "libdqliteembed.so", "dqlite-node")]
     profile = (dist / ".flavour").read_text().split()[0]
-    assert [path for path in files if b"LIBDQLITE_TEST_UNCHECKED_READS" in path.read_bytes()] == (files if profile == "test" else [])
+    assert [path for path in files if has_seeded_bugs(path)] == (files if profile == "test" else [])
 
 
 def test_the_vfs_needs_no_libsqlite3(installation):

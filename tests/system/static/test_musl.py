@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from harness import ROOT, Failure, Missing, Node, NodeProgram, free_address, require, until
-from harness.probes import status_mib
+from harness.probes import has_seeded_bugs, status_mib
 from harness.waiting import TIMEOUT
 
 SOURCES = Path(__file__).resolve().parent / "musl"
@@ -44,6 +44,11 @@ def test_symbols(musl):
     assert " UND sqlite3_open_v2\n" in listed
     program = output("readelf", "--wide", "--program-headers", "--dynamic", musl.dist / "dqlite-node")
     assert "INTERP" not in program and "NEEDED" not in program, program
+
+
+@pytest.mark.shipped
+def test_no_file_has_seeded_bugs(musl):
+    assert not [name for name in ("libdqlite.a", "dqlite-node") if has_seeded_bugs(musl.dist / name)]
 
 
 @pytest.mark.soak
