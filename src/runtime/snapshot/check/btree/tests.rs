@@ -130,7 +130,10 @@ fn damage_that_sqlite_finds_is_found() {
     for vacuum in [0, 1] {
         let (file, mut prng, mut by_sqlite) = (File::filled(1024, vacuum, 150), Prng::for_commit(7), 0);
         let sound = file.pages();
-        for _ in 0..300 {
+        for round in 0..1000 {
+            if round >= 300 && by_sqlite > 30 {
+                break;
+            }
             let no = any(&mut prng) % (sound.len() - 1) + 1;
             // Half of the changes hit the bytes with the page's structure.
             let most = if prng.next_u64() % 2 == 0 { 24 } else { 1024 };
