@@ -83,7 +83,7 @@ const INDIRECT: &[(&str, &[&str])] = &[
     ("crates/dqlite-server/src/archive/location.rs", FORWARDED),
     ("crates/dqlite-server/src/archive/location.rs", FORWARDED),
     ("crates/dqlite-embed/src/node/route.rs", OF_VFS),
-    ("crates/dqlite-server/src/server.rs", &["... is the loopback address"]),
+    ("crates/dqlite-server/src/server/start.rs", &["... is the loopback address"]),
     ("crates/dqlite-server/src/server/stopping.rs", EXIT),
     ("crates/dqlite-server/src/settings/origins.rs", &["... is no longer in"]),
     ("crates/dqlite-server/src/settings/tls.rs", FORWARDED),

@@ -27,6 +27,7 @@ use rustix::fs::{Access, access};
 
 use crate::files;
 use crate::messages::{remark, warn};
+use crate::refusal::Refusal;
 use crate::settings::{KEPT, Settings};
 
 /// The files of go-dqlite's `app` package: the node itself, and the members.
@@ -124,7 +125,7 @@ impl Content {
         if Settings::are_kept(directory) || names.iter().all(|name| *name == *temporary) {
             return Ok(Self::Nothing);
         }
-        bail!("{} has other files, and no node: use an empty directory", directory.display())
+        bail!(Refusal::OtherFiles { directory: directory.display().to_string() })
     }
 
     /// The id and the address of the node.

@@ -6,6 +6,8 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use crate::directory::Removed;
+use crate::refusal::Refusal;
+use crate::settings::NamedOptions;
 
 /// The cause of an [`Error`], for programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,6 +42,8 @@ pub struct Error {
     kind: ErrorKind,
     message: String,
     source: Option<Source>,
+    /// What the message says, if it is that of a refused start.
+    refusal: Option<Arc<Refusal>>,
 }
 
 type Source = Arc<dyn std::error::Error + Send + Sync>;
@@ -57,20 +61,27 @@ impl Error {
 
     #[doc(hidden)]
     pub fn new(kind: ErrorKind, message: impl Display) -> Self {
-        Self { kind, message: format!("{message:#}"), source: None }
+        Self { kind, message: format!("{message:#}"), source: None, refusal: None }
     }
 
     /// An error of the server. `kind` applies unless it has one already.
     #[doc(hidden)]
     pub fn of(error: &anyhow::Error, kind: ErrorKind) -> Self {
-        Self { source: source_of(error), ..Self::new(kind_of(error).unwrap_or(kind), error) }
+        Self {
+            source: source_of(error),
+            refusal: refusal_of(error),
+            ..Self::new(kind_of(error).unwrap_or(kind), error)
+        }
     }
 
-    /// The same failure in other words.
+    /// The same failure, with the options named as the program has given them.
     #[doc(hidden)]
-    #[must_use]
-    pub fn reworded(self, reword: impl FnOnce(&str) -> String) -> Self {
-        Self { message: reword(&self.message), ..self }
+    pub fn for_program(self, options: &NamedOptions) -> Self {
+        let message = match &self.refusal {
+            Some(refusal) => refusal.for_program(options),
+            None => options.respell(&self.message),
+        };
+        Self { message, ..self }
     }
 }
 
@@ -102,7 +113,21 @@ impl<T> Classify for anyhow::Result<T> {
 }
 
 fn kind_of(error: &anyhow::Error) -> Option<ErrorKind> {
-    error.downcast_ref().map(Error::kind).or(error.is::<Removed>().then_some(ErrorKind::Removed))
+    if error.is::<Removed>() {
+        return Some(ErrorKind::Removed);
+    }
+    error.downcast_ref().map(Error::kind).or_else(|| error.downcast_ref().map(Refusal::kind))
+}
+
+/// `None` also if a context precedes the refusal, since the message has that too.
+fn refusal_of(error: &anyhow::Error) -> Option<Arc<Refusal>> {
+    if error.chain().count() > 1 {
+        return None;
+    }
+    match error.downcast_ref::<Error>() {
+        Some(classified) => classified.refusal.clone(),
+        None => error.downcast_ref().cloned().map(Arc::new),
+    }
 }
 
 /// A copy of the innermost cause, since the server may keep the error.
@@ -133,17 +158,29 @@ mod tests {
     #[test]
     fn a_classified_error_keeps_its_source_and_prints_it_once() {
         let cause = || io::Error::from_raw_os_error(libc::EADDRINUSE);
-        let failed = Err::<(), _>(cause()).context("bind").classify(ErrorKind::Listen).context("start");
+        let failed = Err::<(), _>(cause()).context("--bind").classify(ErrorKind::Listen).context("start");
         let failed = failed.classify(ErrorKind::Directory).unwrap_err();
-        assert_eq!(format!("{failed:#}"), format!("start: bind: {}", cause()));
+        assert_eq!(format!("{failed:#}"), format!("start: --bind: {}", cause()));
 
-        let error = Error::of(&failed, ErrorKind::Failed).reworded(|text| text.replace("bind", "listen"));
+        let error = Error::of(&failed, ErrorKind::Failed).for_program(&NamedOptions::default());
         assert_eq!(
             (error.kind(), error.to_string()),
-            (ErrorKind::Listen, format!("start: listen: {}", cause()))
+            (ErrorKind::Listen, format!("start: bind: {}", cause()))
         );
         let code = std::panic::catch_unwind(|| error.source()?.downcast_ref::<io::Error>()?.raw_os_error());
         assert_eq!(code.unwrap(), Some(libc::EADDRINUSE));
+    }
+
+    #[test]
+    fn a_refusal_names_options_as_the_program_does_and_leaves_paths_alone() {
+        let refusal =
+            Refusal::RestoreWithoutPeers { directory: "a --peers".to_owned(), option: "restore-from" };
+        let mut options = NamedOptions::default();
+        options.set("restoreFrom", "backups".into());
+        let error = Error::of(&refusal.into(), ErrorKind::Failed).for_program(&options);
+        assert_eq!(error.kind(), ErrorKind::InvalidOption);
+        let expected = "a --peers has no node, and its cluster may still run: give restoreFrom with peers (";
+        assert!(error.to_string().starts_with(expected), "{error}");
     }
 
     #[test]

@@ -1,29 +1,28 @@
 //! Runs a node until its [`Host`] stops it.
 //!
-//! `cluster` has the questions to other nodes, `network` the connections, `peers` the wait of an empty node with `--peers`,
-//! `founding` the data of a new cluster, `running` the time from the start to the end.
+//! `start` decides how the node comes to its cluster. `peers` has the wait of an empty node with `--peers`, `founding` the
+//! data of a new cluster, `cluster` the questions to other nodes, `network` the connections, and `running` the time from
+//! the start to the end.
 
 mod archiver;
+mod attach;
 mod cluster;
-mod copies;
 mod embedded;
 mod extensions;
 mod founding;
 mod host;
 mod identity;
-mod inheritance;
 mod join_names;
 mod memory;
 mod names;
 mod network;
 mod peers;
 mod policy;
-mod predecessor;
+mod replacement;
 mod restore_source;
 mod running;
-mod solitary;
+mod start;
 mod stopping;
-mod takeover;
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -35,15 +34,16 @@ use clap::Args;
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
 
-use crate::directory::{self, Content, FirstStart, renumbering};
+use crate::directory::{FirstStart, Member};
 use crate::error::{Classify, ErrorKind};
-use crate::messages::log;
-use crate::settings::addresses::{self, NO_ADDRESS, check_address};
+use crate::refusal::Refusal;
+use crate::settings::addresses::NO_ADDRESS;
 use crate::settings::{KEPT, Settings, Sources, variables};
 use archiver::ArchivePlan;
-use copies::Relocation;
 pub use host::Host;
 use network::{Inside, Network};
+use start::Choice;
+pub use start::run;
 pub use stopping::TIMEOUT as STOP_TIMEOUT;
 
 #[derive(Args)]
@@ -62,25 +62,62 @@ pub struct Options {
     is_embedded: bool,
 }
 
+impl Options {
+    /// Reads the sources of options, and calls `body` with them and the data directory.
+    fn with_sources<T>(
+        &self,
+        body: impl FnOnce(&Sources<'_>, &Path) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let file = self.config.as_deref().map(Settings::read_config).transpose()?;
+        let sources = Sources {
+            command_line: &self.settings.clone().checked()?,
+            file: file.as_ref(),
+            in_environment: &|option: &str| !self.is_embedded && variables::sets(option),
+            defaults: &if self.is_embedded { embedded::defaults() } else { Settings::default() },
+        };
+        let name = |config: &Path| config.display().to_string();
+        let directory = match (sources.given().data, &self.config) {
+            (Some(directory), _) => directory,
+            (None, Some(config)) => bail!(Refusal::NoDirectoryInConfig { config: name(config) }),
+            (None, None) => bail!(Refusal::NoDirectory),
+        };
+        if let Some(config) = &self.config
+            && let Ok(stored) = fs::canonicalize(directory.join(KEPT))
+            && fs::canonicalize(config).is_ok_and(|config| config == stored)
+        {
+            bail!(Refusal::ConfigIsStoredOptions { config: name(config) });
+        }
+        body(&sources, &directory)
+    }
+}
+
 /// How the node comes to its cluster.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 enum Start {
     NewCluster,
     /// With `--peers`, the wait for them may make it `NewCluster`.
     Join,
-    /// The directory has a node that a program with go-dqlite's `app` package ran.
-    TakeOver(directory::Member, Vec<directory::Member>),
+    /// The directory has a node of a program with go-dqlite's `app` package, or one that a restore or a recovery has left.
+    Adopt {
+        id: u64,
+        members: Vec<Member>,
+    },
+    /// The only member of a cluster gets another address.
+    Move {
+        id: u64,
+        from: String,
+    },
     Again,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Start,
-    /// Only the options are checked, while another process may run the node.
-    Rehearsal,
+impl Start {
+    /// Whether the directory has no node yet.
+    fn is_first(&self) -> bool {
+        matches!(self, Self::NewCluster | Self::Join)
+    }
 }
 
-/// All that a start needs, checked as far as that is possible without a change.
+/// A [`Choice`] whose certificate and archive are checked. Making one changes nothing.
 struct Plan {
     directory: PathBuf,
     is_embedded: bool,
@@ -88,7 +125,6 @@ struct Plan {
     /// The address to listen on.
     bind: String,
     start: Start,
-    relocation: Option<Relocation>,
     settings: Settings,
     identity: Option<Arc<Identity>>,
     archive: Option<ArchivePlan>,
@@ -98,55 +134,47 @@ struct Plan {
     notes: Vec<String>,
 }
 
-/// Returns when the node has stopped. An error means that it has not started.
-pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
-    let mut plan = Plan::new(options).classify(ErrorKind::InvalidOption)?;
-    let mut values = plan.settings.options.apply().classify(ErrorKind::InvalidOption)?;
-    if options.is_embedded {
-        // The program's own connections need it.
-        values.set_number(&dqlite_settings::LOCAL_ACCESS, 1);
-    }
-    restore_source::check(&plan).classify(ErrorKind::InvalidOption)?;
-    if options.is_embedded {
-        embedded::check_first_start(&plan).classify(ErrorKind::Directory)?;
-    }
-    host.prepare(&plan.places())?;
-    extensions::install(&plan.settings.options.paths(&dqlite_settings::EXTENSION))
-        .classify(ErrorKind::InvalidOption)?;
-    if solitary::give_way(options, &plan).classify(ErrorKind::Directory)? {
-        return run(options, host);
-    }
-    solitary::check_peers(&plan)?;
-    // Before the node listens: its old address may lead to the same socket.
-    copies::check_move(&plan).classify(ErrorKind::Directory)?;
-    let listener = (plan.address != NO_ADDRESS).then(|| listen(&plan)).transpose()?;
-    let listens = listener.as_ref().map(TcpListener::local_addr).transpose()?;
-    for note in plan.notes.iter().chain(&listens.and_then(|it| names::loopback_warning(&plan.bind, it))) {
-        log::warn(note);
-    }
-    if !plan.settings.peers.is_empty()
-        && let Some(listener) = listener
-    {
-        return peers::run(options, plan, &values, listener, host);
-    }
-    let join = plan.cluster_to_join();
-    identity::check_join(&plan.directory, &join)?;
-    if matches!(plan.start, Start::Join) {
-        cluster::check_join(&plan, host)?;
-    }
-    if matches!(plan.start, Start::NewCluster) {
-        plan.start = founding::found(&plan, &values, host)?;
-    }
-    running::run(plan, &values, listener, host)
-}
-
-fn listen(plan: &Plan) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(with_port(&plan.bind))
-        .with_context(|| format!("cannot listen on {}: give another --address, or --bind", plan.bind))
-        .classify(ErrorKind::Listen)
-}
-
 impl Plan {
+    fn new(
+        choice: Choice,
+        directory: &Path,
+        kept: &Settings,
+        is_embedded: bool,
+        mut notes: Vec<String>,
+    ) -> anyhow::Result<Self> {
+        let Choice { mut settings, address, start } = choice;
+        let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
+        let identity = settings.tls.node_identity()?;
+        if identity.is_none()
+            && !settings.options.is_on(&dqlite_settings::INSECURE)
+            && address != NO_ADDRESS
+            && !is_local(&bind)
+        {
+            bail!(Refusal::Unprotected { place: bind });
+        }
+        let ended_archive = archiver::ended_location(&settings, kept);
+        let archive = ArchivePlan::new(&mut settings, directory, &start, &mut notes)?;
+        let directory = directory.to_owned();
+        Ok(Self {
+            directory,
+            is_embedded,
+            address,
+            bind,
+            start,
+            settings,
+            identity,
+            archive,
+            ended_archive,
+            notes,
+        })
+    }
+
+    fn listen(&self) -> anyhow::Result<TcpListener> {
+        TcpListener::bind(with_port(&self.bind))
+            .with_context(|| format!("cannot listen on {}: give another --address, or --bind", self.bind))
+            .classify(ErrorKind::Listen)
+    }
+
     /// The TCP addresses to listen on.
     fn places(&self) -> Vec<&str> {
         let all =
@@ -157,161 +185,18 @@ impl Plan {
     /// The servers of `--join`, reached with this node's certificate.
     fn cluster_to_join(&self) -> dqlite_wire::Cluster {
         let servers =
-            if matches!(self.start, Start::Join) { &join_names::servers(self) } else { &self.settings.join };
+            if self.start == Start::Join { &join_names::servers(self) } else { &self.settings.join };
         dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), servers)
     }
 
-    fn new(options: &Options) -> anyhow::Result<Self> {
-        Self::for_purpose(options, Purpose::Start)
-    }
-
-    fn for_purpose(options: &Options, purpose: Purpose) -> anyhow::Result<Self> {
-        let file = options.config.as_deref().map(Settings::read_config).transpose()?;
-        let command_line = &options.settings.clone().checked()?;
-        let in_environment = &|option: &str| !options.is_embedded && variables::sets(option);
-        let sources =
-            Sources { command_line, file: file.as_ref(), in_environment, defaults: &options.defaults() };
-        let directory = data_directory(options, &sources)?;
-        let content = content(&directory, &sources, purpose).classify(ErrorKind::Directory)?;
-        let kept = Settings::read(&directory.join(KEPT), true)?;
-        let (mut settings, mut notes) = sources.merge(&kept)?;
-        if options.is_embedded || kept.home.is_some() {
-            inheritance::apply(&mut settings, &sources.given(), &kept, &directory)?;
-        }
-        let ended_archive = archiver::ended_location(&settings, &kept);
-        if !settings.peers.is_empty() {
-            settings.join.clone_from(&settings.peers);
-        }
-        let new_cluster = options.complete(&mut settings, &content);
-        let known = content.identity().map(|(_, address)| address.to_owned());
-        let moved = if purpose == Purpose::Start { renumbering::moved } else { renumbering::would_move };
-        let content = moved(&directory, content, settings.address.as_deref())?;
-        let start = start(new_cluster, &settings, &directory, &content)?;
-        let address = address(&settings, &directory, &content)?;
-        embedded::check_address(&settings, &address)?;
-        let is_told_to_join = !sources.given().join.is_empty() || !sources.given().peers.is_empty();
-        let relocation =
-            known.filter(|known| *known != address).map(|from| Relocation { from, is_told_to_join });
-        if !settings.peers.is_empty() && content == Content::Nothing {
-            peers::check(options, &settings.peers, &address)?;
-            peers::refuse_node_above(&directory, &address)?;
-        }
-        // The same list may stand in the files of all nodes.
-        settings.join.retain(|other| addresses::canonical(other) != addresses::canonical(&address));
-        if settings.join.is_empty() && settings.peers.is_empty() && matches!(start, Start::Join) {
-            bail!("--join: the address of another node expected, found {address}, this one's own");
-        }
-        let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
-        let identity = settings.tls.node_identity()?;
-        if identity.is_none()
-            && !settings.options.is_on(&dqlite_settings::INSECURE)
-            && address != NO_ADDRESS
-            && !is_local(&bind)
-        {
-            bail!(
-                "{bind} can be reached from other machines: give --cert and --key (dqlite-node certificate makes \
-                 them), or --insecure"
-            );
-        }
-        let archive = ArchivePlan::new(&mut settings, &directory, &start, &mut notes)?;
-        let settings = Settings { address: Some(address.clone()), ..settings };
-        Ok(Self {
-            directory,
-            is_embedded: options.is_embedded,
-            address,
-            bind,
-            start,
-            relocation,
-            settings,
-            identity,
-            archive,
-            ended_archive,
-            notes,
-        })
-    }
-}
-
-fn data_directory(options: &Options, sources: &Sources<'_>) -> anyhow::Result<PathBuf> {
-    let directory = sources.given().data;
-    if let (None, Some(config)) = (&directory, &options.config) {
-        bail!("{}: data = \"DIR\" expected, or --data DIR", config.display());
-    }
-    let directory = directory
-        .context("a directory for the node's data expected (--data DIR), or a subcommand: see --help")?;
-    if let Some(config) = &options.config
-        && fs::canonicalize(config)
-            .is_ok_and(|it| fs::canonicalize(directory.join(KEPT)).is_ok_and(|kept| kept == it))
-    {
-        bail!("{}: the node keeps its options in this file: put yours elsewhere", config.display());
-    }
-    Ok(directory)
-}
-
-fn content(directory: &Path, sources: &Sources<'_>, purpose: Purpose) -> anyhow::Result<Content> {
-    if purpose == Purpose::Rehearsal {
-        return Content::of(directory);
-    }
-    directory::unused::finish_discard(directory)?;
-    if restore_source::option(&sources.given().options).is_some() {
-        directory::restoration::discard_unfinished(directory)?;
-    }
-    let content = Content::of(directory)?;
-    if content != Content::Nothing && rustix::process::geteuid().is_root() {
-        directory::check_owner(directory)?;
-    }
-    Ok(content)
-}
-
-fn start(
-    new_cluster: bool,
-    settings: &Settings,
-    directory: &Path,
-    content: &Content,
-) -> anyhow::Result<Start> {
-    let (place, restores) = (directory.display(), restore_source::option(&settings.options));
-    Ok(match content {
-        Content::Nothing if new_cluster => Start::NewCluster,
-        Content::Nothing if settings.join.is_empty() && restores.is_some() => bail!(
-            "{place} has no node, and its cluster may still run: give {} with --peers (all nodes, or \
-             only this one), or with --new-cluster",
-            restores.unwrap_or_default()
-        ),
-        Content::Nothing if settings.join.is_empty() => bail!(
-            "{place} has no node: give --join HOST:PORT to join a cluster, or --new-cluster to create one"
-        ),
-        Content::Nothing => Start::Join,
-        _ if new_cluster => bail!("{place} has a node already: start it without --new-cluster"),
-        Content::Node { .. } => Start::Again,
-        Content::App { own, members } => Start::TakeOver(own.clone(), members.clone()),
-    })
-}
-
-/// The address by which others know the node.
-fn address(settings: &Settings, directory: &Path, content: &Content) -> anyhow::Result<String> {
-    let known = match content {
-        Content::Nothing => None,
-        Content::Node { address, .. } => Some(address),
-        Content::App { own, .. } => Some(&own.address),
-    };
-    match (known, &settings.address) {
-        (Some(known), Some(given)) if known != given && given == NO_ADDRESS => bail!(
-            "{0} has a member of a cluster, which needs its address {known}. If it is a copy, make it independent first: \
-             dqlite-node recover {0}",
-            directory.display()
-        ),
-        (Some(known), Some(given)) if known != given => bail!(
-            "{} has the node {known}, not {given}: to move it, remove it from the cluster (dqlite-node remove {known}) \
-             and join again with an empty directory and --address {given}; to move a stopped cluster, use dqlite-node renumber. \
-             If the directory is a copy, as on a cloned machine, remove no member: move it away and join",
-            directory.display()
-        ),
-        (Some(known), _) => Ok(known.clone()),
-        (None, Some(given)) => {
-            check_address(given)?;
-            Ok(given.clone())
-        }
-        (None, None) => {
-            bail!("the address by which other nodes reach this one expected (--address HOST:PORT)")
+    /// The ID and the members that the library is told, since its own files do not have them.
+    fn adopted(&self) -> Option<(u64, Vec<Member>)> {
+        match &self.start {
+            Start::Adopt { id, members } => Some((*id, members.clone())),
+            Start::Move { id, .. } => {
+                Some((*id, vec![Member { id: *id, address: self.address.clone(), role: 0 }]))
+            }
+            Start::NewCluster | Start::Join | Start::Again => None,
         }
     }
 }

@@ -114,15 +114,23 @@ impl NodeView {
     }
 
     /// Fails if two of the nodes belong to different clusters.
-    pub fn check_one_cluster(mut views: &[Self]) -> Result<(), Error> {
+    pub fn check_one_cluster(views: &[Self]) -> Result<(), Error> {
+        match Self::find_strangers(views) {
+            Some((first, other)) => Err(Error::Invalid(format!(
+                "{other} belongs to another cluster than {first}: name the servers of one cluster only"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Two of the nodes that belong to different clusters.
+    pub fn find_strangers(mut views: &[Self]) -> Option<(&Self, &Self)> {
         while let Some(first) = views.split_off_first() {
             if let Some(other) = views.iter().find(|other| first.is_foreign_to(other)) {
-                return Err(Error::Invalid(format!(
-                    "{other} belongs to another cluster than {first}: name the servers of one cluster only"
-                )));
+                return Some((first, other));
             }
         }
-        Ok(())
+        None
     }
 
     /// Whether this leader knows that the server at `address` is its member.

@@ -144,7 +144,7 @@ impl Builder {
             }
             Ok(())
         });
-        started.map_err(|error| error.reworded(|text| self.options.respell(text)))
+        started.map_err(|error| error.for_program(&self.options))
     }
 
     fn set(mut self, name: &str, value: impl Into<OsString>) -> Self {

@@ -153,7 +153,7 @@ fn attach(directory: &Path, options: Option<&Options>) -> anyhow::Result<Option<
     let place = directory.display();
     if let Some(options) = options {
         if let Some(reason) = options.check_attachment()? {
-            return Ok(Some(reason.to_owned()));
+            return Ok(Some(reason.to_string()));
         }
         let names = options.differences(directory).classify(ErrorKind::Directory)?.join(", ");
         if !names.is_empty() {

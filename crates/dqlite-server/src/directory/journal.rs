@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::directory::{Content, Member};
 use crate::files;
+use crate::refusal::Refusal;
 use crate::settings::{KEPT, Settings};
 
 pub(super) const JOURNAL: &str = "renumbering";
@@ -67,11 +68,10 @@ impl Journal {
             return Ok(());
         }
         let changes: Vec<String> = self.changes.iter().map(|(old, new)| format!("{old}={new}")).collect();
-        bail!(
-            "a change of addresses has not finished: run dqlite-node renumber {} {}",
-            directory.display(),
-            changes.join(" ")
-        )
+        bail!(Refusal::UnfinishedRenumbering {
+            directory: directory.display().to_string(),
+            changes: changes.join(" ")
+        })
     }
 
     /// Writes the journal, then the files that it describes.

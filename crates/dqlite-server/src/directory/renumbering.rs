@@ -5,45 +5,11 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 use dqlite_wire::with_port;
 
-use super::journal::Journal;
 use super::offline::{Subject, inspect};
-use super::{Content, Member};
 use crate::settings::addresses::check_address;
 
 /// The longest address that nodes accept from each other.
 pub const ADDRESS_BYTES_MAX: usize = 4096;
-
-/// The content of the directory for a start at `address`: an only member moves there. Fails after an unfinished
-/// `renumber`.
-pub fn moved(directory: &Path, content: Content, address: Option<&str>) -> anyhow::Result<Content> {
-    Journal::close(directory)?;
-    let Some(((id, known), address)) = content.identity().zip(address) else { return Ok(content) };
-    // Only the log is sure: the list of members beside it may be some seconds old.
-    let is_alone = || {
-        let members = findings(directory, id).map(|found| logged_members(&found));
-        members.is_ok_and(|found| matches!(found[..], [(only, _)] if only == id))
-    };
-    if known == address || !is_alone() {
-        return Ok(content);
-    }
-    alone_at(id, address)
-}
-
-/// As [`moved`] for a node that may be running, by the list of members beside its log.
-pub fn would_move(directory: &Path, content: Content, address: Option<&str>) -> anyhow::Result<Content> {
-    match content.identity().zip(address) {
-        Some(((id, known), address)) if known != address && content.members(directory).len() <= 1 => {
-            alone_at(id, address)
-        }
-        _ => Ok(content),
-    }
-}
-
-fn alone_at(id: u64, address: &str) -> anyhow::Result<Content> {
-    check_new(address)?;
-    let own = Member { id, address: address.to_owned(), role: 0 };
-    Ok(Content::App { own: own.clone(), members: vec![own] })
-}
 
 pub fn check_new(address: &str) -> anyhow::Result<()> {
     ensure!(address.len() <= ADDRESS_BYTES_MAX, "an address of at most {ADDRESS_BYTES_MAX} bytes expected");

@@ -15,6 +15,7 @@ use crate::directory::journal::JOURNAL;
 use crate::directory::{APP, REMOVED, check_owner, make, names, offline};
 use crate::files;
 use crate::messages::remark;
+use crate::refusal::Refusal;
 use crate::settings::KEPT;
 
 /// The subdirectory in which a restore makes its node.
@@ -35,7 +36,7 @@ const NAMED_FILES_MAX: usize = 8;
 /// Fails if a restore may have moved only some of its files into the directory.
 pub fn check_finished(directory: &Path) -> anyhow::Result<()> {
     let is_moving = [MOVING, LAST].iter().all(|name| directory.join(UNFINISHED).join(name).exists());
-    ensure!(!is_moving, "{}: a restore has not finished: run it again", directory.display());
+    ensure!(!is_moving, Refusal::UnfinishedRestore { directory: directory.display().to_string() });
     Ok(())
 }
 

@@ -9,12 +9,13 @@ use anyhow::bail;
 use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Server, Socket, Stream, with_port};
 
 use super::network::{Network, connect_tcp};
-use super::{Host, Plan, predecessor};
+use super::{Host, Plan, replacement};
 use crate::connect::catching_up;
 use crate::messages::log;
+use crate::refusal::Refusal;
 
 /// How long a new node looks for the leader of the cluster that it is to join.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long another node may take to accept a connection before this one counts it as down: time for two addresses.
 const REACH_TIMEOUT: Duration = Duration::from_millis(600);
@@ -31,27 +32,20 @@ pub fn check_join(plan: &Plan, host: &dyn Host) -> anyhow::Result<()> {
         match members(plan) {
             Ok(Some(members)) => {
                 let is_taken = members.iter().any(|member| member.address == plan.address);
-                if is_taken && !predecessor::outlast(plan, host)? {
-                    bail!(
-                        "the cluster has a node at {0} already: if that one is lost, remove it first \
-                         (dqlite-node remove --servers ... {0}); otherwise use another --address",
-                        plan.address
-                    );
+                if is_taken && !replacement::outlast(plan, host)? {
+                    bail!(Refusal::AddressTaken { own: plan.address.clone() });
                 }
                 return Ok(());
             }
-            Ok(None) if is_last => bail!(
-                "--join: the nodes answer, but none knows a leader: start more nodes of the cluster, or name another one"
-            ),
-            Err(errors) if errors.is_empty() && is_last => bail!(
-                "--join: the address of another node expected, but {} leads only to this one",
-                plan.settings.join.join(",")
-            ),
+            Ok(None) if is_last => bail!(Refusal::NoLeader),
+            Err(errors) if errors.is_empty() && is_last => {
+                bail!(Refusal::OnlyItselfAnswers { servers: plan.settings.join.join(",") });
+            }
             Err(errors)
                 if !errors.is_empty() && (Instant::now() > end || !errors.iter().any(may_be_starting)) =>
             {
                 let reasons: Vec<String> = errors.iter().map(Error::to_string).collect();
-                bail!("--join: no node of the cluster can be used: {}", reasons.join("; "));
+                bail!(Refusal::NobodyAnswers { reasons: reasons.join("; ") });
             }
             // Nodes are often started together.
             Ok(None) | Err(_) => dqlite_wire::pause(Duration::from_millis(100)),

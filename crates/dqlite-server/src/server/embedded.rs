@@ -5,12 +5,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use dqlite_settings::{ARCHIVE, PAGES};
 
-use super::{Options, Plan, Start, restore_source};
+use super::{Options, Plan};
 use crate::archive::Location;
-use crate::directory::{Content, EMBED};
+use crate::directory::EMBED;
 use crate::files;
 use crate::messages::log;
 use crate::settings::addresses::{NO_ADDRESS, canonical};
@@ -44,27 +44,6 @@ impl Options {
         self.settings.data = Some(directory);
     }
 
-    pub(super) fn defaults(&self) -> Settings {
-        let mut settings = Settings::default();
-        if self.is_embedded {
-            settings.options.set(&PAGES, "write");
-        }
-        settings
-    }
-
-    /// Adds the defaults of an embedded node to the merged options. Returns whether this start creates a cluster.
-    pub(super) fn complete(&self, settings: &mut Settings, content: &Content) -> bool {
-        if !self.is_embedded {
-            return self.new_cluster;
-        }
-        settings.options = std::mem::take(&mut settings.options).or(self.defaults().options);
-        let is_new = *content == Content::Nothing && settings.join.is_empty();
-        if is_new {
-            settings.address.get_or_insert_with(|| NO_ADDRESS.to_owned());
-        }
-        is_new
-    }
-
     /// The names of the given options for which the node that runs in `directory` has other values.
     pub fn differences(&self, directory: &Path) -> anyhow::Result<Vec<String>> {
         let kept = Settings::read(&directory.join(KEPT), true)?;
@@ -94,34 +73,19 @@ impl Options {
     }
 }
 
-/// Keeps a process without options from creating an empty cluster where another has tried to join or to restore. The
-/// directory has no options before such a start succeeds.
-pub(super) fn check_first_start(plan: &Plan) -> anyhow::Result<()> {
-    if matches!(plan.start, Start::NewCluster | Start::Join) {
-        warn_root(&plan.directory)?;
-    }
-    let marker = plan.directory.join(EMBED).join(EXPECTS_DATA);
-    match plan.start {
-        Start::NewCluster if restore_source::option(&plan.settings.options).is_none() => ensure!(
-            !marker.try_exists()?,
-            "an earlier start was to fill {} from peers or an archive: give the same options, or delete {} to create an \
-             empty cluster",
-            plan.directory.display(),
-            marker.display()
-        ),
-        Start::NewCluster | Start::Join => expect_data(&plan.directory)?,
-        Start::TakeOver(..) | Start::Again => {}
-    }
-    Ok(())
+/// The options that an embedded node has unless it is given others.
+pub(super) fn defaults() -> Settings {
+    let mut settings = Settings::default();
+    settings.options.set(&PAGES, "write");
+    settings
 }
 
-/// Whether a start with peers or an archive has ever found the directory empty.
-pub(super) fn has_expected_data(directory: &Path) -> bool {
-    directory.join(EMBED).join(EXPECTS_DATA).exists()
+pub(super) fn marker(directory: &Path) -> PathBuf {
+    directory.join(EMBED).join(EXPECTS_DATA)
 }
 
 pub(super) fn expect_data(directory: &Path) -> anyhow::Result<()> {
-    files::replace(&directory.join(EMBED).join(EXPECTS_DATA), b"", 0o600)
+    files::replace(&marker(directory), b"", 0o600)
 }
 
 /// Options that are stored ahead of a restart, since other processes write as soon as the library runs. Dropping this
@@ -132,10 +96,10 @@ impl EarlyOptions {
     /// Only the host of an embedded node knows that no other node runs in the directory.
     pub(super) fn store(plan: &Plan) -> Self {
         let path = plan.directory.join(KEPT);
-        let (before, restarts) =
-            (fs::read(&path).ok(), matches!(plan.start, Start::Again | Start::TakeOver(..)));
+        let before = fs::read(&path).ok();
         // A node must start on a full disk. It reports this failure then, and tries again.
-        let is_stored = plan.is_embedded && restarts && plan.settings.keep(&plan.directory).is_ok();
+        let is_stored =
+            plan.is_embedded && !plan.start.is_first() && plan.settings.keep(&plan.directory).is_ok();
         Self(before.filter(|_| is_stored).map(|before| (path, before)))
     }
 
@@ -154,20 +118,11 @@ impl Drop for EarlyOptions {
 }
 
 /// Only a warning: root in a container often gets a mounted directory of another user.
-fn warn_root(directory: &Path) -> anyhow::Result<()> {
+pub(super) fn warn_root(directory: &Path) -> anyhow::Result<()> {
     let (place, owner) = (directory.display(), directory.metadata()?.uid());
     if owner != 0 && rustix::process::geteuid().is_root() {
         log::warn(format_args!("{place} belongs to user {owner}, who cannot open a node that root creates"));
     }
-    Ok(())
-}
-
-/// Refuses options that mean nothing without an address.
-pub fn check_address(settings: &Settings, address: &str) -> anyhow::Result<()> {
-    ensure!(
-        address != NO_ADDRESS || (settings.join.is_empty() && settings.bind.is_none()),
-        "--peers, --join and --bind need the address by which other nodes reach this one (--address HOST:PORT)"
-    );
     Ok(())
 }
 

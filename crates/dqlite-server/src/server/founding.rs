@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use dqlite::admin::{SettingValues, node_id};
 use dqlite_archive::{Target, ownership};
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
@@ -77,7 +77,10 @@ impl Founding {
         ensure!(self.is_ready(), "the archive has not been read");
         let State::Restored(restoration) = self.0 else { return Ok(Start::NewCluster) };
         restoration.finish()?;
-        super::start(false, &plan.settings, &plan.directory, &Content::of(&plan.directory)?)
+        match Content::of(&plan.directory)? {
+            Content::App { own, members } => Ok(Start::Adopt { id: own.id, members }),
+            found => bail!("a restored node expected in {}, found {found:?}", plan.directory.display()),
+        }
     }
 }
 

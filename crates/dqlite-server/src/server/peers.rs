@@ -4,34 +4,30 @@
 //! clusters. Meanwhile `responder` answers the rounds of the others, and the probes of a container. Once the node runs,
 //! `watch` looks for peers of another cluster.
 
-mod decision;
+pub(super) mod decision;
 mod responder;
 mod watch;
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::net::TcpListener;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use dqlite::admin::SettingValues;
-use dqlite_cluster::Origin;
-use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
-use dqlite_protocol::report::item;
 use dqlite_settings::METRICS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};
-use super::{Host, Options, Plan, Start, listen, running};
+use super::replacement::{Leader, Replacement};
+use super::{Host, Plan, Start};
 use crate::messages::log;
-use crate::server::identity;
-use crate::settings::addresses::{self, canonical};
+use crate::refusal::{Refusal, Wait};
+use crate::settings::addresses::canonical;
 use crate::settings::tls;
-use crate::{directory, files};
-use decision::{Answer, Candidate, Leader, Step, Survey};
+use decision::{Answer, Candidate, Step, Survey};
 use responder::Responder;
 pub use watch::PeerWatch;
 
@@ -45,85 +41,11 @@ const PAUSE_PART: u32 = 32;
 /// How often an unchanged reason to wait is logged again.
 const REMINDER: Duration = Duration::from_secs(60);
 
-/// The file with the first entry of a new cluster.
-const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
-
-/// Refuses a list with which a second cluster could be founded: only a list of all nodes shows that none has data.
-pub fn check(options: &Options, peers: &[String], address: &str) -> anyhow::Result<()> {
-    ensure!(
-        !options.new_cluster,
-        "--new-cluster or --peers expected, found both: the peers found the cluster themselves"
-    );
-    ensure!(
-        peers.iter().any(|peer| canonical(peer) == canonical(address)),
-        "--peers: the addresses of all nodes expected, with this one's, {address}; found {}",
-        peers.join(",")
-    );
-    addresses::check("--peers", peers)
-}
-
-/// Refuses an empty directory inside that of a node which was meant to run in its place. The image keeps its node in a
-/// subdirectory of the volume, and a restore into the volume itself must not end in an empty cluster.
-pub fn refuse_node_above(directory: &Path, address: &str) -> anyhow::Result<()> {
-    let absolute = std::path::absolute(directory)?;
-    let above = files::parent(&absolute);
-    let Ok(content) = directory::Content::of(above) else { return Ok(()) };
-    let Some((_, known)) = content.identity() else { return Ok(()) };
-    let identity = identity::read_view(above).and_then(|it| it.view.identity);
-    // Its first start replaces the files of the `app` package.
-    let is_unused_restore = matches!(content, directory::Content::App { .. })
-        && identity.is_some_and(|it| it.origin == Origin::Restored);
-    let (above, directory) = (above.display(), directory.display());
-    ensure!(
-        canonical(known) != canonical(address) && !is_unused_restore,
-        "{directory} is empty, but {above} has the node {known}: move its files into {directory}, or start with --data \
-         {above}"
-    );
-    Ok(())
-}
-
-/// Runs the node. If it is no member yet, it tries for as long as that takes.
-pub fn run(
-    options: &Options,
-    mut plan: Plan,
-    values: &SettingValues,
-    mut listener: TcpListener,
-    host: &dyn Host,
-) -> anyhow::Result<()> {
-    loop {
-        if matches!(plan.start, Start::Join) {
-            plan.start = if is_half_founded(&plan) {
-                Start::NewCluster
-            } else {
-                wait(&plan, values, &listener, host)?
-            };
-        }
-        // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
-        let is_interrupted =
-            matches!(plan.start, Start::Again) && directory::known_addresses(&plan.directory).is_empty();
-        let joins = is_interrupted || matches!(plan.start, Start::Join);
-        match running::run(plan, values, Some(listener), host) {
-            Err(error) if joins && error.is::<running::NotStarted>() => {
-                log::warn(format_args!("not joined yet, trying again: {}", error.root_cause()));
-                host.pause(PAUSES.1, &error.root_cause().to_string())?;
-            }
-            ended => return ended,
-        }
-        plan = Plan::new(options)?;
-        listener = listen(&plan)?;
-    }
-}
-
-/// Whether this node was killed after it had begun the log of a new cluster, and before it wrote down who it is. Others
-/// may have seen it lead, and wait for it. A node that joins has no log until then.
-fn is_half_founded(plan: &Plan) -> bool {
-    let size = |name| fs::metadata(plan.directory.join(name)).ok().map(|found| found.len());
-    let is_first = plan.settings.peers.iter().all(|peer| canonical(peer) >= canonical(&plan.address));
-    is_first && size(FIRST_SEGMENT).is_some() && [size(SERVER_INFO), size(NODE_STORE)] == [Some(0); 2]
-}
+/// How long the member with this node's address must be silent before it is replaced.
+const SILENCE: Duration = Duration::from_secs(2);
 
 /// Returns once this node may found or join the cluster. It has stopped answering as an empty node by then.
-fn wait(
+pub fn wait(
     plan: &Plan,
     values: &SettingValues,
     listener: &TcpListener,
@@ -141,6 +63,7 @@ fn wait(
     let connector = tls::connector(plan.identity.clone());
     let (begun, mut told) = (Instant::now(), (String::new(), Instant::now()));
     let mut founding = Founding::new(plan);
+    let mut replacement = Replacement::new(&plan.address, SILENCE);
     loop {
         let answers = ask_all(&connector, &survey.own().peers);
         let step = survey.handle_answers(&answers);
@@ -156,15 +79,17 @@ fn wait(
                 drop(responder);
                 return founding.finish(plan);
             }
-            Step::AskLeader(nodes) => match follow_leader(&mut survey, &connector, &nodes, begun) {
+            Step::AskLeader(nodes) => match follow_leader(&mut replacement, &connector, &nodes, begun) {
                 Ok(None) => return refuse_stray_log(plan).map(|()| Start::Join),
                 Ok(Some(reason)) => reason,
-                Err(error) => {
-                    format!("a peer has a cluster, which needs a majority to let this node in: {error}")
-                }
+                Err(error) => Wait::NoLeader(error.to_string()),
             },
             Step::Wait(reason) => reason,
         };
+        if matches!(reason, Wait::AddressInUse(_)) {
+            replacement.handle_doubt();
+        }
+        let reason = reason.to_string();
         if reason != told.0 || told.1.elapsed() >= REMINDER {
             log::info(format_args!("waiting: {reason}"));
             told = (reason, Instant::now());
@@ -208,22 +133,14 @@ fn ask(connector: &Arc<dyn Connector>, peer: &str) -> Answer {
 
 /// Frees this node's address in the cluster of these nodes. Returns the reason to wait; `None` once it is free.
 fn follow_leader(
-    survey: &mut Survey,
+    replacement: &mut Replacement,
     connector: &Arc<dyn Connector>,
     nodes: &[String],
     begun: Instant,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<Wait>, Error> {
     // A stray peer must not keep the node out. `PeerWatch` reports it.
     let mut connection = Cluster::new(Arc::clone(connector), nodes).find_leader(ANSWER_TIMEOUT)?.connection;
-    let members = connection.servers()?;
-    let report = connection.node_report()?;
-    let leader = Leader {
-        address: connection.member_address().to_owned(),
-        term: report.get(item::TERM),
-        in_contact: report.get(item::IN_CONTACT),
-        members,
-    };
-    match survey.handle_leader(&leader, begun.elapsed()) {
+    match replacement.handle_leader(&Leader::ask(&mut connection)?, begun.elapsed()) {
         Ok(Some(lost)) => {
             connection.remove(lost)?;
             log::warn(format_args!("this node replaces node {lost}, which had its address"));
@@ -239,10 +156,7 @@ fn refuse_stray_log(plan: &Plan) -> anyhow::Result<()> {
     let names = fs::read_dir(&plan.directory).into_iter().flatten().flatten().map(|it| it.file_name());
     for name in names.filter_map(|name| name.into_string().ok()) {
         if name.starts_with("0000") || name.starts_with("snapshot-") {
-            bail!(
-                "{} has a log ({name}) but no node: empty it to join the cluster",
-                plan.directory.display()
-            );
+            bail!(Refusal::StrayLog { directory: plan.directory.display().to_string(), file: name });
         }
     }
     Ok(())

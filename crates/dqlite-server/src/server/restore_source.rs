@@ -7,15 +7,15 @@ use dqlite_settings::{
     ARCHIVE, ARCHIVE_RECIPIENT, RESTORE_FROM, RESTORE_IDENTITY, RESTORE_IF_EMPTY, Setting,
 };
 
-use super::{Plan, Start};
+use super::Plan;
 use crate::archive::{Location, optional};
 use crate::messages::log;
 use crate::settings::Options;
 
 /// The name of the option that asks for a restore, if one does.
 pub fn option(options: &Options) -> Option<&'static str> {
-    let from = is_foreign(options).then_some("--restore-from");
-    from.or(options.is_on(&RESTORE_IF_EMPTY).then_some("--restore-if-empty"))
+    let from = is_foreign(options).then_some("restore-from");
+    from.or(options.is_on(&RESTORE_IF_EMPTY).then_some("restore-if-empty"))
 }
 
 /// Whether another cluster's archive is named.
@@ -42,7 +42,7 @@ pub fn identity_path(options: &Options) -> Option<String> {
 /// Checks the options at each start, so that a mistake shows before the disks are lost.
 pub fn check(plan: &Plan) -> anyhow::Result<()> {
     let options = &plan.settings.options;
-    let is_empty = matches!(plan.start, Start::NewCluster | Start::Join);
+    let is_empty = plan.start.is_first();
     let identity = options.text(&RESTORE_IDENTITY);
     // It would be saved in the data directory, and logged.
     let is_secret = identity.is_some_and(|it| it.contains("AGE-SECRET-KEY-"));

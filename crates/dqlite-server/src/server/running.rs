@@ -62,11 +62,13 @@ impl ExpiryWatch {
     }
 }
 
+/// `confirm` may still refuse a node that had data, once it answers other nodes.
 pub fn run(
     mut plan: Plan,
     values: &SettingValues,
     listener: Option<TcpListener>,
     host: &dyn Host,
+    confirm: &mut dyn FnMut(&Plan) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     adopt_targets(&mut plan);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -100,8 +102,8 @@ pub fn run(
             started => break started?,
         }
     };
-    if !matches!(plan.start, Start::NewCluster | Start::Join) {
-        super::solitary::check_peers(&plan)?;
+    if !plan.start.is_first() {
+        confirm(&plan)?;
     }
     early_options.confirm();
     // Not before: the directory may be that of a node that runs.
@@ -134,8 +136,9 @@ pub fn run(
 /// Gives a node that is new to this program its cluster's numbers of voters and stand-bys.
 fn adopt_targets(plan: &mut Plan) {
     let cluster = plan.cluster_to_join();
+    let adopted = plan.adopted();
     let options = &mut plan.settings.options;
-    if let Start::TakeOver(_, members) = &plan.start {
+    if let Some((_, members)) = adopted {
         let roles = [Role::Voter, Role::StandBy, Role::Spare];
         let role = |member: &Member| roles.get(usize::try_from(member.role).ok()?).copied();
         options.adopt_roles(&members.iter().filter_map(role).collect::<Vec<_>>());
@@ -164,10 +167,7 @@ fn inside(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result<Inside>
 
 /// Returns the server that runs.
 fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow::Result<ManagedServer> {
-    let first = match plan.start {
-        Start::NewCluster | Start::Join => Some(FirstStart::begin(&plan.directory)?),
-        Start::TakeOver(..) | Start::Again => None,
-    };
+    let first = plan.start.is_first().then(|| FirstStart::begin(&plan.directory)).transpose()?;
     if first.is_some() {
         // Before the node joins: after a crash the directory must say how to start it again.
         plan.settings.keep(&plan.directory)?;
@@ -182,20 +182,18 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     let (voters, standbys) = plan.settings.options.counts();
     server.set_role_targets(RoleTargets { voters: voters.try_into()?, standbys: standbys.try_into()? });
     PeerWatch::prepare(plan, &mut server);
-    match &plan.start {
-        Start::NewCluster => server.set_auto_bootstrap(true),
-        Start::Join | Start::Again => {
-            // The names too: their addresses change while the node runs.
-            let mut servers = super::join_names::servers(plan);
-            servers.retain(|it| !plan.settings.join.contains(it));
-            server.add_auto_join(
-                &plan.settings.join.iter().chain(&servers).map(String::as_bytes).collect::<Vec<_>>(),
-            )
-        }
-        Start::TakeOver(own, members) => {
-            let members = members.iter().map(Member::stored).collect();
-            server.take_over(NodeId(own.id), members).map_err(|text| anyhow!("take over: {text}"))?;
-        }
+    if let Some((id, members)) = plan.adopted() {
+        let members = members.iter().map(Member::stored).collect();
+        server.take_over(NodeId(id), members).map_err(|text| anyhow!("take over: {text}"))?;
+    } else if plan.start == Start::NewCluster {
+        server.set_auto_bootstrap(true);
+    } else {
+        // The names too: their addresses change while the node runs.
+        let mut servers = super::join_names::servers(plan);
+        servers.retain(|it| !plan.settings.join.contains(it));
+        server.add_auto_join(
+            &plan.settings.join.iter().chain(&servers).map(String::as_bytes).collect::<Vec<_>>(),
+        );
     }
     // A dial may outlast its server, and must not keep the network of a start that failed.
     let network = Arc::downgrade(network);

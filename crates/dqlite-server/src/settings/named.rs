@@ -38,6 +38,11 @@ impl NamedOptions {
         self.0.contains_key(key)
     }
 
+    /// The option's name as the caller has written it, or else as a configuration file has it.
+    pub fn spelling<'a>(&'a self, key: &'a str) -> &'a str {
+        self.0.get(key).map_or(key, |(name, _)| name)
+    }
+
     pub fn parse(&self) -> anyhow::Result<Settings> {
         let (known, mut table) = (Settings::keys(), Table::new());
         for (key, (name, value)) in &self.0 {
@@ -58,7 +63,7 @@ impl NamedOptions {
         Ok(table.try_into()?)
     }
 
-    /// A message of the server, with each `--option` as the caller spells it. A clause with a command keeps its flags.
+    /// A message about an invalid option, with each `--option` as the caller spells it. A clause with a command keeps its flags.
     pub fn respell(&self, message: &str) -> String {
         let (known, mut parts) = (Settings::keys(), message.split("--"));
         let mut text = parts.next().unwrap_or_default().to_owned();
@@ -67,7 +72,7 @@ impl NamedOptions {
             let clause = text.rsplit([';', ',', '(', ')']).next().unwrap_or_default();
             let is_word = clause.is_empty() || clause.ends_with([' ', '`']);
             if is_word && !clause.contains("dqlite-node ") && known.iter().any(|it| it == key) {
-                text.push_str(&part.replacen(key, self.0.get(key).map_or(key, |(name, _)| name), 1));
+                text.push_str(&part.replacen(key, self.spelling(key), 1));
             } else {
                 text.extend(["--", part]);
             }

@@ -1,6 +1,7 @@
-//! The command line and the table of settings as JSON, from which `tools/reference` writes the manual's reference.
+//! The command line, the settings and the refusals of a start as JSON, from which `tools/reference` writes the manual's reference.
 
 use clap::{Arg, Command};
+use dqlite_server::refusal;
 use dqlite_settings::{Setting, Unit, Values};
 use serde_json::{Value, json};
 
@@ -11,7 +12,13 @@ pub fn describe(program: Command) -> Value {
     let mut program = program.disable_help_subcommand(true);
     program.build();
     let settings: Value = dqlite_settings::ALL.iter().map(setting).collect();
-    json!({ "program": command(&mut program), "groups": COMMAND_GROUPS, "settings": settings })
+    let refusals: Value = refusal::catalogue().iter().map(refusal).collect();
+    json!({ "program": command(&mut program), "groups": COMMAND_GROUPS, "settings": settings, "refusals": refusals })
+}
+
+fn refusal(entry: &refusal::Entry) -> Value {
+    let kind = entry.kind.map(|kind| format!("{kind:?}"));
+    json!({ "subject": entry.subject, "message": entry.message, "kind": kind, "cause": entry.cause })
 }
 
 fn command(found: &mut Command) -> Value {

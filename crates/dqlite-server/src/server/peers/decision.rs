@@ -1,4 +1,4 @@
-//! Decides whether an empty node founds a cluster, joins one, or waits. No I/O: answers and time come in as arguments.
+//! Decides whether an empty node founds a cluster, joins one, or waits. No I/O: the answers come in as arguments.
 //!
 //! Invariant: a cluster is founded only after a moment at which no peer had data or was about to get any.
 //!
@@ -11,15 +11,8 @@
 //!
 //! Nothing is written down before the start, so a crash at any point only repeats the wait.
 
-use std::time::Duration;
-
-use dqlite_wire::{Role, Server};
-
+use crate::refusal::Wait;
 use crate::settings::addresses::canonical;
-
-/// How long one leader must be seen without contact to a member before that is replaced. A new leader has not heard from
-/// all yet.
-const SILENCE: Duration = Duration::from_secs(2);
 
 /// What an empty node tells about itself. Addresses are canonical.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,33 +66,14 @@ pub enum Answer {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     Found,
-    /// These nodes have a cluster: [`Survey::handle_leader`] goes on.
+    /// These nodes have a cluster: the node joins it once its address is free.
     AskLeader(Vec<String>),
-    Wait(String),
-}
-
-/// What a leader says about its cluster.
-pub struct Leader {
-    pub address: String,
-    pub term: Option<u64>,
-    pub members: Vec<Server>,
-    /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not tell.
-    pub in_contact: Option<Vec<u64>>,
+    Wait(Wait),
 }
 
 /// The state of one wait.
 pub struct Survey {
     own: Candidate,
-    /// The member with this node's address, and since when it has been seen silent.
-    silent: Option<(LostContact, Duration)>,
-}
-
-/// A member that does not answer the leader of a term.
-#[derive(PartialEq, Eq)]
-struct LostContact {
-    member: u64,
-    leader: String,
-    term: Option<u64>,
 }
 
 impl Survey {
@@ -107,7 +81,7 @@ impl Survey {
         let mut peers: Vec<_> = peers.iter().map(|peer| canonical(peer)).collect();
         peers.sort();
         peers.dedup();
-        Self { own: Candidate { address: canonical(address), peers, token, view: Vec::new() }, silent: None }
+        Self { own: Candidate { address: canonical(address), peers, token, view: Vec::new() } }
     }
 
     /// What to tell other nodes.
@@ -126,8 +100,7 @@ impl Survey {
                 if !matches!(answer, Answer::Silent(_))
                     && !matches!(answer, Answer::Empty(it) if it.token == self.own.token)
                 {
-                    self.silent = None;
-                    return Step::Wait(format!("another process answers at {peer}, this node's address"));
+                    return Step::Wait(Wait::AddressInUse(peer.clone()));
                 }
                 view.push(self.own.token.clone());
                 continue;
@@ -151,55 +124,22 @@ impl Survey {
             }
         }
         if leaders.len() > 1 {
-            return Step::Wait(format!("one cluster expected, found the leaders {}", leaders.join(" and ")));
+            return Step::Wait(Wait::SeveralLeaders(leaders.join(" and ")));
         }
         if !nodes.is_empty() {
             return Step::AskLeader(nodes);
         }
         if view.len() < self.own.peers.len() {
-            return Step::Wait(format!(
-                "no peer has a cluster, and founding one needs all: {}",
-                reasons.join("; ")
-            ));
+            return Step::Wait(Wait::MissingPeers(reasons.join("; ")));
         }
         let behind = views.iter().find(|(_, other)| **other != view).map(|(peer, _)| *peer);
         let step = match (self.own.peers.first(), behind) {
-            (Some(founder), _) if *founder != self.own.address => {
-                Step::Wait(format!("{founder} is to found the cluster"))
-            }
-            (_, Some(peer)) => Step::Wait(format!("{peer} has not reached all peers yet")),
+            (Some(founder), _) if *founder != self.own.address => Step::Wait(Wait::Founder(founder.clone())),
+            (_, Some(peer)) => Step::Wait(Wait::PeerIsBehind(peer.clone())),
             (_, None) => Step::Found,
         };
         self.own.view = view;
         step
-    }
-
-    /// Returns the member to remove before this node joins, if one has its address.
-    ///
-    /// # Errors
-    /// The reason to wait.
-    pub fn handle_leader(&mut self, leader: &Leader, now: Duration) -> Result<Option<u64>, String> {
-        let before = self.silent.take();
-        let old = leader.members.iter().find(|member| canonical(&member.address) == self.own.address);
-        let Some(old) = old.map(|member| member.id) else { return Ok(None) };
-        let waits = format!("node {old} has this address, and is replaced");
-        if let Some(in_contact) = &leader.in_contact {
-            if in_contact.contains(&old) {
-                return Err(format!("{waits} only when it no longer answers the leader"));
-            }
-            let voters = || leader.members.iter().filter(|member| member.role == Role::Voter);
-            if voters().filter(|voter| in_contact.contains(&voter.id)).count() <= voters().count() / 2 {
-                return Err(format!("{waits} only when a majority of the voters runs"));
-            }
-        }
-        let seen = LostContact { member: old, leader: leader.address.clone(), term: leader.term };
-        let since = before.filter(|(before, _)| *before == seen).map_or(now, |(_, since)| since);
-        self.silent = Some((seen, since));
-        if now.saturating_sub(since) < SILENCE {
-            Err(format!("{waits} if it stays silent"))
-        } else {
-            Ok(Some(old))
-        }
     }
 }
 

@@ -12,8 +12,8 @@ use dqlite_wire::{Cluster, NodeView};
 
 use crate::directory::Content;
 use crate::messages::log;
-use crate::server::identity::ask_all;
-use crate::server::{Plan, Start, copies};
+use crate::server::Plan;
+use crate::server::identity::{self, ask_all};
 use crate::settings::addresses::canonical;
 use crate::settings::tls;
 
@@ -29,8 +29,7 @@ pub struct PeerWatch {
 impl PeerWatch {
     /// Keeps a node from being ready before its first round, if that round could find it in the minority.
     pub fn prepare(plan: &Plan, server: &mut ManagedServer) {
-        let has_cluster = matches!(plan.start, Start::Again | Start::TakeOver(..));
-        let waits = has_cluster && is_minority(plan, &strangers(plan));
+        let waits = !plan.start.is_first() && is_minority(plan, &strangers(plan));
         server.set_not_ready(waits.then(|| "it has not asked its peers for their cluster yet".to_owned()));
     }
 
@@ -48,13 +47,13 @@ impl PeerWatch {
             .cloned()
             .collect();
         views.retain(|view| {
-            own.as_ref().is_some_and(|own| own.is_foreign_to(view) || copies::is_duplicate(own, view))
+            own.as_ref().is_some_and(|own| own.is_foreign_to(view) || identity::is_duplicate(own, view))
         });
         for (view, own) in
             views.iter().filter(|view| !self.foreign.contains(&view.place)).zip(own.iter().cycle())
         {
-            if copies::is_duplicate(own, view) {
-                copies::warn_of_duplicate(view);
+            if identity::is_duplicate(own, view) {
+                identity::warn_of_duplicate(view);
                 continue;
             }
             log::warn(format_args!(

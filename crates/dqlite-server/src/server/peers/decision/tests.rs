@@ -40,7 +40,7 @@ fn any_doubt_about_a_peer_prevents_the_founding() {
         let ([mut founder, ..], mut answers) = acquainted();
         answers[at] = answer;
         let step = founder.handle_answers(&answers);
-        assert!(matches!(&step, Step::Wait(text) if text.contains(reason)), "{reason}: {step:?}");
+        assert!(matches!(&step, Step::Wait(text) if text.to_string().contains(reason)), "{reason}: {step:?}");
     }
 }
 
@@ -50,23 +50,9 @@ fn a_peer_with_a_directory_is_joined_and_two_clusters_are_not() {
     answers[2] = Answer::Node { leads: true };
     assert_eq!(founder.handle_answers(&answers), Step::AskLeader(vec!["c:1".to_owned()]));
     answers[1] = Answer::Node { leads: true };
-    assert!(matches!(founder.handle_answers(&answers), Step::Wait(text) if text.contains("b:1 and c:1")));
-}
-
-#[test]
-fn a_member_is_replaced_once_one_leader_with_a_majority_has_missed_it_for_a_while() {
-    let members = (1..).zip(NAMES).map(|(id, it)| Server { id, address: it.to_owned(), role: Role::Voter });
-    let members: Vec<_> = members.collect();
-    let mut node = survey("a:1", "new");
-    let mut ask = |seconds, term, in_contact: &[u64]| {
-        let (members, in_contact) = (members.clone(), Some(in_contact.to_vec()));
-        let leader = Leader { address: "b:1".to_owned(), term: Some(term), members, in_contact };
-        node.handle_leader(&leader, Duration::from_secs(seconds)).ok()
-    };
-    assert_eq!([ask(0, 1, &[1, 2, 3]), ask(10, 1, &[1, 2, 3])], [None; 2], "it answers");
-    assert_eq!([ask(20, 1, &[2]), ask(30, 1, &[2])], [None; 2], "no majority");
-    assert_eq!([ask(40, 1, &[2, 3]), ask(50, 2, &[2, 3]), ask(51, 2, &[2, 3])], [None; 3], "a new leader");
-    assert_eq!(ask(52, 2, &[2, 3]), Some(Some(1)));
+    assert!(
+        matches!(founder.handle_answers(&answers), Step::Wait(text) if text.to_string().contains("b:1 and c:1"))
+    );
 }
 
 /// A machine of the simulation.
@@ -101,7 +87,7 @@ fn simulate(mut seed: u64, trusting: bool) -> Option<u32> {
             (Machine::Member { runs }, _) => *runs = !*runs,
             (Machine::Waiting(_, round), _) if round.len() < 3 => round.push(answers[round.len()].clone()),
             (Machine::Waiting(survey, round), _) => match survey.handle_answers(&std::mem::take(round)) {
-                Step::Wait(text) if !(trusting && text.contains("has not reached")) => {}
+                Step::Wait(text) if !(trusting && text.to_string().contains("has not reached")) => {}
                 Step::AskLeader(_) if !has_cluster => {}
                 Step::AskLeader(_) => machines[at] = Machine::Member { runs: true },
                 _ if has_cluster => return None,

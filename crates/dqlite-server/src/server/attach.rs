@@ -6,14 +6,14 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use dqlite_protocol::report::item;
 use dqlite_settings::{EXTENSION, METRICS};
 use dqlite_wire::with_port;
 
-use super::{Options, Plan, Purpose, listen, restore_source, solitary};
-use crate::connect::local;
+use super::start::Attempt;
+use super::{Options, restore_source};
 use crate::error::{Classify, ErrorKind};
 use crate::messages::log;
+use crate::refusal::Wait;
 use crate::settings::Settings;
 use crate::settings::addresses::{self, NO_ADDRESS};
 
@@ -22,29 +22,23 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Options {
     /// Refuses options with which a takeover would fail. Returns the reason to wait, if the node must not be used yet.
-    pub fn check_attachment(&self) -> anyhow::Result<Option<&'static str>> {
-        let plan = match self.rehearse() {
-            Ok(plan) => plan,
+    pub fn check_attachment(&self) -> anyhow::Result<Option<Wait>> {
+        match self.rehearse() {
+            Ok(attempt) => attempt.attach(),
             // The stored options are the cause, as in a script without the credentials for the archive.
             Err(error) if self.with_only_directory().rehearse().is_err() => {
                 log::warn(format_args!("this process cannot take the node over: {error:#}"));
-                return Ok(None);
+                Ok(None)
             }
-            Err(error) => return Err(error).classify(ErrorKind::InvalidOption),
-        };
-        let had_no_address = plan.relocation.as_ref().is_some_and(|it| it.from == NO_ADDRESS);
-        if had_no_address && solitary::own_view(&plan).is_some() && !has_databases(&plan).unwrap_or(false) {
-            return Ok(Some(
-                "another process runs an empty node without peers there: end it, so that this one can join",
-            ));
+            Err(error) => Err(error).classify(ErrorKind::InvalidOption),
         }
-        solitary::check_peers(&plan).map(|()| None)
     }
 
     /// Fails unless connections to the node's address would arrive in this process. Any container can bind `0.0.0.0`.
     pub fn check_listening(&self) -> anyhow::Result<()> {
-        let plan = Plan::for_purpose(self, Purpose::Rehearsal)?;
-        let listener = (plan.address != NO_ADDRESS).then(|| listen(&plan)).transpose()?;
+        let attempt = Attempt::to_attach(self)?;
+        let plan = attempt.plan();
+        let listener = (plan.address != NO_ADDRESS).then(|| plan.listen()).transpose()?;
         let Some(listener) = listener.filter(|_| plan.bind != plan.address) else { return Ok(()) };
         let nonce = getrandom::u64().map_err(std::io::Error::other)?.to_le_bytes();
         let dial = |place| TcpStream::connect_timeout(&place, LOCAL_TIMEOUT)?.write_all(&nonce);
@@ -65,9 +59,10 @@ impl Options {
         Ok(())
     }
 
-    fn rehearse(&self) -> anyhow::Result<Plan> {
-        let plan = Plan::for_purpose(self, Purpose::Rehearsal)?;
-        restore_source::check(&plan)?;
+    fn rehearse(&self) -> anyhow::Result<Attempt> {
+        let attempt = Attempt::to_attach(self)?;
+        let plan = attempt.plan();
+        restore_source::check(plan)?;
         for place in plan.places() {
             let option = if plan.settings.options.text(&METRICS) == Some(place) {
                 "--metrics"
@@ -82,16 +77,11 @@ impl Options {
                 .or_else(with_suffix)
                 .with_context(|| format!("--extension: cannot load {path}"))?;
         }
-        Ok(plan)
+        Ok(attempt)
     }
 
     fn with_only_directory(&self) -> Self {
         let settings = Settings { data: self.settings.data.clone(), ..Settings::default() };
         Self { config: None, settings, ..*self }
     }
-}
-
-fn has_databases(plan: &Plan) -> anyhow::Result<bool> {
-    let report = local::cluster(&plan.directory)?.leader(LOCAL_TIMEOUT)?.node_report()?;
-    Ok(report.get(item::DATABASES).is_some_and(|names| !names.is_empty()))
 }

@@ -1,0 +1,164 @@
+//! An empty node takes the place of the silent member whose address it has got: with `--peers` within seconds, and with
+//! `--join` after `--forget-after`.
+//!
+//! The leader removes nobody while a voter is down, and a dead voter keeps its vote until another node can take it. The new
+//! node cannot join before its address is free. So that node removes the member.
+
+use std::time::{Duration, Instant};
+
+use dqlite_protocol::report::item;
+use dqlite_settings::FORGET_AFTER;
+use dqlite_wire::{Connection, Error, Role, Server};
+
+use super::cluster::LEADER_TIMEOUT;
+use super::{Host, Plan};
+use crate::messages::log;
+use crate::refusal::Wait;
+use crate::settings::addresses::canonical;
+
+const POLL: Duration = Duration::from_secs(1);
+
+/// A member that the leader still hears after so long is alive, although this node cannot reach it.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a leader says about its cluster.
+pub struct Leader {
+    address: String,
+    term: Option<u64>,
+    members: Vec<Server>,
+    /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not tell.
+    in_contact: Option<Vec<u64>>,
+}
+
+impl Leader {
+    pub fn ask(connection: &mut Connection) -> Result<Self, Error> {
+        let members = connection.servers()?;
+        let report = connection.node_report()?;
+        Ok(Self {
+            address: connection.member_address().to_owned(),
+            term: report.get(item::TERM),
+            in_contact: report.get(item::IN_CONTACT),
+            members,
+        })
+    }
+}
+
+/// Decides when the member with this node's address is removed. No I/O: answers and time come in as arguments.
+pub struct Replacement {
+    address: String,
+    /// How long one leader must be seen without contact to the member. A new leader has not heard from all yet.
+    silence: Duration,
+    /// The member, and since when it has been seen silent.
+    silent: Option<(LostContact, Duration)>,
+}
+
+/// A member that does not answer the leader of a term.
+#[derive(PartialEq, Eq)]
+struct LostContact {
+    member: u64,
+    leader: String,
+    term: Option<u64>,
+}
+
+impl Replacement {
+    pub fn new(address: &str, silence: Duration) -> Self {
+        Self { address: canonical(address), silence, silent: None }
+    }
+
+    /// The member may have been alive just now, so its silence counts anew.
+    pub fn handle_doubt(&mut self) {
+        self.silent = None;
+    }
+
+    /// Returns the member to remove before this node joins, if one has its address.
+    pub fn handle_leader(&mut self, leader: &Leader, now: Duration) -> Result<Option<u64>, Wait> {
+        let before = self.silent.take();
+        let old = leader.members.iter().find(|member| canonical(&member.address) == self.address);
+        let Some(old) = old.map(|member| member.id) else { return Ok(None) };
+        if let Some(in_contact) = &leader.in_contact {
+            if in_contact.contains(&old) {
+                return Err(Wait::PredecessorAnswers(old));
+            }
+            let voters = || leader.members.iter().filter(|member| member.role == Role::Voter);
+            if voters().filter(|voter| in_contact.contains(&voter.id)).count() <= voters().count() / 2 {
+                return Err(Wait::PredecessorWithoutMajority(old));
+            }
+        }
+        let seen = LostContact { member: old, leader: leader.address.clone(), term: leader.term };
+        let since = before.filter(|(before, _)| *before == seen).map_or(now, |(_, since)| since);
+        self.silent = Some((seen, since));
+        if now.saturating_sub(since) < self.silence {
+            Err(Wait::PredecessorIsSilent(old))
+        } else {
+            Ok(Some(old))
+        }
+    }
+}
+
+/// Waits until no member has the address of this node, which has `--join`. Returns false if that member is not to be
+/// forgotten.
+pub fn outlast(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
+    let limit = Duration::from_secs(plan.settings.options.number(&FORGET_AFTER));
+    let cluster = plan.cluster_to_join();
+    let address = &plan.address;
+    // The leader has no contact with a spare in any case.
+    let answers = || cluster.connect(address).and_then(|mut node| node.leader()).is_ok();
+    if limit.is_zero() || answers() {
+        return Ok(false);
+    }
+    log::warn(format_args!(
+        "the cluster has a node at {address} that does not answer: this one replaces it in {} s, or after \
+         dqlite-node remove --servers ... {address}",
+        limit.as_secs()
+    ));
+    let begun = Instant::now();
+    let mut replacement = Replacement::new(address, limit);
+    loop {
+        match cluster.leader(LEADER_TIMEOUT).and_then(|mut it| Ok((Leader::ask(&mut it)?, it))) {
+            Err(_) => replacement.handle_doubt(),
+            Ok((leader, mut connection)) => match replacement.handle_leader(&leader, begun.elapsed()) {
+                Ok(None) => return Ok(true),
+                _ if leader.in_contact.is_none() => return Ok(false),
+                Ok(Some(_)) if answers() => return Ok(false),
+                // A leader that is busy with another change is asked again.
+                Ok(Some(id)) if connection.remove(id).is_ok() => {
+                    log::warn(format_args!("removed the silent node {id} to take its address"));
+                    return Ok(true);
+                }
+                Err(Wait::PredecessorAnswers(_)) if begun.elapsed() >= CONTACT_TIMEOUT => return Ok(false),
+                Ok(Some(_)) | Err(_) => {}
+            },
+        }
+        host.pause(POLL, "a silent member still has this node's address")?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_replaced_once_one_leader_with_a_majority_has_missed_it_for_a_while() {
+        let member =
+            |(id, address): (u64, &str)| Server { id, address: address.to_owned(), role: Role::Voter };
+        let members: Vec<_> = (1..).zip(["a:1", "b:1", "c:1"]).map(member).collect();
+        let mut replacement = Replacement::new("A:1", Duration::from_secs(2));
+        let mut ask = |seconds, term, in_contact: &[u64]| {
+            let leader = Leader {
+                address: "b:1".to_owned(),
+                term: Some(term),
+                members: members.clone(),
+                in_contact: Some(in_contact.to_vec()),
+            };
+            replacement.handle_leader(&leader, Duration::from_secs(seconds)).ok()
+        };
+        assert_eq!([ask(0, 1, &[1, 2, 3]), ask(10, 1, &[1, 2, 3])], [None; 2], "it answers");
+        assert_eq!([ask(20, 1, &[2]), ask(30, 1, &[2])], [None; 2], "no majority");
+        assert_eq!(
+            [ask(40, 1, &[2, 3]), ask(50, 2, &[2, 3]), ask(51, 2, &[2, 3])],
+            [None; 3],
+            "a new leader"
+        );
+        assert_eq!(ask(52, 2, &[2, 3]), Some(Some(1)));
+    }
+}
