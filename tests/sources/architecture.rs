@@ -208,6 +208,7 @@ const SERVER: Layout = &[
             "files",
             "messages",
             "settings",
+            "refusal",
             "directory",
             "error",
             "archive",

@@ -97,6 +97,26 @@ impl std::error::Error for Error {
     }
 }
 
+impl Refusal {
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::OtherFiles { .. }
+            | Self::UnfinishedRestore { .. }
+            | Self::ExpectsData { .. }
+            | Self::OriginalRuns { .. }
+            | Self::CannotMerge { .. } => ErrorKind::Directory,
+            Self::StrayLog { .. }
+            | Self::JoinsSeveralClusters { .. }
+            | Self::JoinsOtherCluster { .. }
+            | Self::AddressTaken { .. }
+            | Self::NoLeader
+            | Self::OnlyItselfAnswers { .. }
+            | Self::NobodyAnswers { .. } => ErrorKind::Failed,
+            _ => ErrorKind::InvalidOption,
+        }
+    }
+}
+
 pub trait Classify {
     /// Gives an error a kind unless it has one, and keeps its text.
     fn classify(self, kind: ErrorKind) -> Self;

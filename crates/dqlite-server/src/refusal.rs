@@ -2,7 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::error::ErrorKind;
+use dqlite_archive::ownership::shell_word;
+
 use crate::settings::NamedOptions;
 
 mod catalogue;
@@ -140,27 +141,16 @@ impl Spelling<'_> {
             None => format!("--{key}"),
         }
     }
+
+    fn assignment(&self, key: &str, value: &str) -> String {
+        match self.0 {
+            Some(named) => format!("{}={value:?}", named.spelling(key)),
+            None => format!("--{key} {}", shell_word(value)),
+        }
+    }
 }
 
 impl Refusal {
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            Self::OtherFiles { .. }
-            | Self::UnfinishedRestore { .. }
-            | Self::ExpectsData { .. }
-            | Self::OriginalRuns { .. }
-            | Self::CannotMerge { .. } => ErrorKind::Directory,
-            Self::StrayLog { .. }
-            | Self::JoinsSeveralClusters { .. }
-            | Self::JoinsOtherCluster { .. }
-            | Self::AddressTaken { .. }
-            | Self::NoLeader
-            | Self::OnlyItselfAnswers { .. }
-            | Self::NobodyAnswers { .. } => ErrorKind::Failed,
-            _ => ErrorKind::InvalidOption,
-        }
-    }
-
     /// The message for a program that has given these options.
     pub fn for_program(&self, options: &NamedOptions) -> String {
         self.message(&Spelling(Some(options)))
@@ -195,7 +185,7 @@ impl Refusal {
             Self::Copy { directory, inherited, is_member } => {
                 let list = |other: Option<&str>| {
                     let assign =
-                        |(key, value): &(&str, String)| format!("{key}={:?}", other.unwrap_or(value));
+                        |(key, value): &(&str, String)| spelling.assignment(key, other.unwrap_or(value));
                     inherited.iter().map(assign).collect::<Vec<_>>().join(" and ")
                 };
                 let first = if *is_member {
@@ -313,28 +303,39 @@ impl std::error::Error for Refusal {}
 impl Display for Wait {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::MissingPeers(reasons) => {
-                write!(f, "no peer has a cluster, and founding one needs all: {reasons}")
+            Self::MissingPeers(reasons) => write!(
+                f,
+                "no peer has a cluster, and founding one needs all: {reasons}. Start every peer, with the same list"
+            ),
+            Self::Founder(founder) => {
+                write!(f, "{founder} is to found the cluster; if this lasts, see its log")
             }
-            Self::Founder(founder) => write!(f, "{founder} is to found the cluster"),
-            Self::PeerIsBehind(peer) => write!(f, "{peer} has not reached all peers yet"),
-            Self::AddressInUse(own) => write!(f, "another process answers at {own}, this node's address"),
-            Self::SeveralLeaders(leaders) => write!(f, "one cluster expected, found the leaders {leaders}"),
-            Self::NoLeader(error) => {
-                write!(f, "a peer has a cluster, which needs a majority to let this node in: {error}")
+            Self::PeerIsBehind(peer) => {
+                write!(f, "{peer} has not reached all peers yet; if this lasts, see its log")
             }
-            Self::PredecessorAnswers(id) => {
-                write!(
-                    f,
-                    "node {id} has this address, and is replaced only when it no longer answers the leader"
-                )
-            }
-            Self::PredecessorWithoutMajority(id) => {
-                write!(
-                    f,
-                    "node {id} has this address, and is replaced only when a majority of the voters runs"
-                )
-            }
+            Self::AddressInUse(own) => write!(
+                f,
+                "another process answers at {own}, this node's address: stop it, or give this node its own address"
+            ),
+            Self::SeveralLeaders(leaders) => write!(
+                f,
+                "one cluster expected, found the leaders {leaders}. Keep the cluster with the right data; stop the nodes \
+                 of the other, move their directories away, and start them again to join"
+            ),
+            Self::NoLeader(error) => write!(
+                f,
+                "a peer has a cluster, which needs a majority to let this node in: {error}. Start its other members; if \
+                 their data is lost, use dqlite-node recover on that peer"
+            ),
+            Self::PredecessorAnswers(id) => write!(
+                f,
+                "node {id} has this address, and is replaced only when it no longer answers the leader: stop it, or \
+                 give this node its own address"
+            ),
+            Self::PredecessorWithoutMajority(id) => write!(
+                f,
+                "node {id} has this address, and is replaced only when a majority of the voters runs: start them"
+            ),
             Self::PredecessorIsSilent(id) => {
                 write!(f, "node {id} has this address, and is replaced if it stays silent")
             }

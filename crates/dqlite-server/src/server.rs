@@ -63,12 +63,21 @@ pub struct Options {
 }
 
 impl Options {
+    fn read_config(&self) -> anyhow::Result<Option<Settings>> {
+        let Some(config) = &self.config else { return Ok(None) };
+        let mut file = Settings::read_config(config)?;
+        if let Some(data) = self.settings.data.clone().or_else(|| file.data.clone()) {
+            archiver::keep_in_place(&mut file, config, &data);
+        }
+        Ok(Some(file))
+    }
+
     /// Reads the sources of options, and calls `body` with them and the data directory.
     fn with_sources<T>(
         &self,
         body: impl FnOnce(&Sources<'_>, &Path) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let file = self.config.as_deref().map(Settings::read_config).transpose()?;
+        let file = self.read_config()?;
         let sources = Sources {
             command_line: &self.settings.clone().checked()?,
             file: file.as_ref(),
@@ -142,7 +151,7 @@ impl Plan {
         is_embedded: bool,
         mut notes: Vec<String>,
     ) -> anyhow::Result<Self> {
-        let Choice { mut settings, address, start } = choice;
+        let Choice { mut settings, address, start, archive_owner } = choice;
         let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
         let identity = settings.tls.node_identity()?;
         if identity.is_none()
@@ -153,7 +162,15 @@ impl Plan {
             bail!(Refusal::Unprotected { place: bind });
         }
         let ended_archive = archiver::ended_location(&settings, kept);
-        let archive = ArchivePlan::new(&mut settings, directory, &start, &mut notes)?;
+        let mut archive = ArchivePlan::new(&mut settings, directory, &start, &mut notes)?;
+        if let Some(archive) = &mut archive {
+            if let Some(original) = archive_owner {
+                archive.leave_to(&original, &mut notes);
+            }
+            if let Some(old) = &ended_archive {
+                archive.note_move(old, &mut notes);
+            }
+        }
         let directory = directory.to_owned();
         Ok(Self {
             directory,

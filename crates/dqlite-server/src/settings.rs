@@ -63,6 +63,10 @@ pub struct Settings {
     #[arg(skip)]
     #[serde(skip)]
     pub home: Option<Home>,
+    // The directory that this one is a copy of, for as long as that exists.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub original: Option<Home>,
     /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,7 +112,7 @@ impl Settings {
     }
 
     /// Replaces the option's path if `locate` has another.
-    fn relocate(&mut self, setting: &Setting, locate: impl Fn(&Path) -> Option<PathBuf>) {
+    pub fn relocate(&mut self, setting: &Setting, locate: impl Fn(&Path) -> Option<PathBuf>) {
         // A colon may be that of a mistyped URL, which the start reports.
         let given = self.options.text(setting).filter(|it| !matches!(*it, "" | "off") && !it.contains(':'));
         if let Some(path) = given.and_then(|it| locate(it.as_ref())).as_deref().and_then(Path::to_str) {
@@ -145,7 +149,9 @@ impl Settings {
                 .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
         }
         let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
-        Self { origins: Origins::parse(text), later, home: Home::parse(text), ..settings }.checked()
+        let home = Home::parse(text, &home::OWN);
+        let original = Home::parse(text, &home::ORIGINAL);
+        Self { origins: Origins::parse(text), later, home, original, ..settings }.checked()
     }
 
     /// The keys of a configuration file.
@@ -175,6 +181,7 @@ impl Settings {
             origins: self.origins,
             later: self.later,
             home: self.home,
+            original: self.original,
             address: self.address.or(other.address),
             bind: self.bind.or(other.bind),
             tls: if self.tls.is_empty() { other.tls } else { self.tls },
@@ -193,7 +200,9 @@ impl Settings {
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
         let options = self.options.stored_lines()? + self.later.stored_lines();
-        let home = self.home.map(Home::comment).unwrap_or_default();
+        let homes = [(&self.home, &home::OWN), (&self.original, &home::ORIGINAL)];
+        let home: String =
+            homes.iter().filter_map(|(home, comments)| Some(home.as_ref()?.to_comments(comments))).collect();
         let text = format!("{HEAD}{home}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
         if text_file::read(&path).is_ok_and(|before| before == text) {

@@ -154,6 +154,24 @@ pub unsafe fn runs_one_statement(db: *mut ffi::sqlite3) -> bool {
     unsafe { running(db) }.count() == 1
 }
 
+/// Whether a connection that asks for the write lock is the target of the backup API: nothing else writes without a statement.
+///
+/// # Safety
+/// As for [`intent`].
+pub unsafe fn is_backup_target(db: *mut ffi::sqlite3) -> bool {
+    // SAFETY: by the contract above.
+    !db.is_null() && unsafe { running(db) }.next().is_none()
+}
+
+/// Whether a file that the connection opens now is the target of `VACUUM INTO`.
+///
+/// # Safety
+/// As for [`intent`].
+pub unsafe fn runs_vacuum_into(db: *mut ffi::sqlite3) -> bool {
+    // SAFETY: by the contract above.
+    unsafe { running(db).any(|it| text_of(it).is_some_and(statement::is_vacuum_into)) }
+}
+
 /// The name that SQLite will pass for the journal of a main file; null before SQLite 3.32.
 ///
 /// # Safety

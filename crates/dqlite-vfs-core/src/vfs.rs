@@ -176,7 +176,6 @@ unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
 /// What a main file stands for; `None` if it is an ordinary one.
 fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
     let path = path_of(name);
-    node_folder::prepare(path).map_err(|error| error.text)?;
     if route::has_host() {
         // The program has not asked for other stubs: a file of its users must not make it dial.
         if let Some(content) = stub::read(path)
@@ -210,6 +209,10 @@ fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
 fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     let name = name?;
     if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
+        let is_new_stub = match node_folder::prepare(path_of(name)) {
+            Ok(is_written) => is_written,
+            Err(error) => return Some(Err(refuse(name, &error.text))),
+        };
         let target = target_of(name).transpose()?;
         let is_read_only = flags & ffi::SQLITE_OPEN_READONLY != 0;
         let target = target.map(|it| Target { is_read_only: it.is_read_only || is_read_only, ..it });
@@ -222,6 +225,7 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
                 is_shared: flags & ffi::SQLITE_OPEN_SHAREDCACHE != 0,
                 _name: names::note(name),
                 journal_owner: None,
+                new_stub: is_new_stub.then(|| path_of(name).into()),
             }),
             Err(reason) => Err(refuse(name, &reason)),
         });

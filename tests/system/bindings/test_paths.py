@@ -1,5 +1,7 @@
 """Which database a path opens; listing and deleting databases."""
 
+import re
+
 from harness import free_address
 
 
@@ -23,6 +25,23 @@ def test_the_file_name_decides_which_database_a_path_opens(python, dist):
         assert shell(f"run({writable!r}, 'INSERT INTO t VALUES (3)', 'SELECT * FROM t')") == [1, 2, 3]
     """
     assert "a copy of the stub" in python(program, free_address(), free_address(), dist / "libdqlitevfs.so").stderr
+
+
+def test_a_copy_to_a_new_name_in_the_folder_warns_that_it_is_no_backup(python):
+    done = python("""
+        node = Node("data")
+        path = "data/dqlite-embed/{}.db".format
+        run(path("configured"), "CREATE TABLE t AS SELECT 7", "VACUUM INTO 'file.db'")
+        failure(run, path("configured"), f"VACUUM INTO '{path('vacuumed')}'")
+        os.remove(path("configured"))
+        run(path("configured"), "VACUUM INTO 'second.db'")
+        run(path("attaching"), f"ATTACH '{path('attached')}' AS a", "BEGIN IMMEDIATE", "CREATE TABLE a.t (a)", "COMMIT")
+        for target in path("copied"), node.database("tenant"), "other.db":
+            sqlite3.connect(path("configured")).backup(sqlite3.connect(target))
+        for target in path("copied"), path("tenant"), "file.db", "other.db":
+            assert run(target, "SELECT * FROM t") == [7]
+    """)
+    assert re.findall(r"(\w+)\.db is not a backup", done.stderr) == ["vacuumed", "copied"]
 
 
 def test_provisional_is_an_option_of_a_path(python):

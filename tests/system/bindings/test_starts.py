@@ -237,3 +237,93 @@ def test_a_restart_with_a_configuration_file_warns_only_of_options_that_were_giv
             Node("data", config="node.toml", **given).stop()
     """)
     assert re.findall(r"(\S+) = \S+ is kept from an earlier start", done.stderr) == ["role-grace"]
+
+
+SITE = """
+        def start(project, **more):
+            return Node(f"{project}/data", config=f"{project}/node.toml", **more)
+
+        def archived():
+            shutil.rmtree("restored", ignore_errors=True)
+            with Node("restored", restore_from="backups") as node:
+                return run(node.database("app"), "SELECT * FROM t")
+
+        os.mkdir("site")
+        with open("site/node.toml", "w") as file:
+            file.write(f'archive = "{os.getcwd()}/backups"\\narchive-interval = "50ms"')
+        with start("site") as node:
+            run(node.database("app"), "CREATE TABLE t AS SELECT 'real' AS a")
+"""
+
+
+@pytest.mark.lasts(40)
+def test_a_copy_with_the_same_options_archives_only_once_its_original_is_gone(python):
+    program = """
+        shutil.copytree("site", "staging")
+        start("staging", archive=False).stop()
+        shutil.copytree("staging", "second")
+        copy = start("second")
+        run(copy.database("app"), "UPDATE t SET a = 'copy'")
+        until(lambda: f"is a copy of {os.getcwd()}/site/data" in str(copy.health().problems))
+        assert "is a copy of" in str(failure(copy.stop))
+        assert archived() == ["real"]
+
+        os.rename("site", "old")
+        with start("second") as successor:
+            until(lambda: successor.health().healthy)
+        assert archived() == ["copy"]
+    """
+    assert "this node archives nothing" in python(SITE + program).stderr
+
+
+@pytest.mark.parametrize("change", ["mv site moved", "cp -a site moved && rm -r site/data/*", "mv site moved && RENUMBER"])
+def test_a_moved_directory_and_one_with_another_inode_go_on(python, change):
+    # The file then names the same path with another inode number, as after a restart under gVisor.
+    renumber = r"sed -i -E -e 's/(creation time:) [0-9]+/\1 1/' -e 's,/site/,/moved/,' moved/data/dqlite-node.toml"
+    program = """
+        subprocess.run(sys.argv[1], shell=True, check=True)
+        with start("moved") as node:
+            run(node.database("app"), "INSERT INTO t VALUES ('moved')")
+            until(lambda: node.health().healthy)
+        assert archived() == ["real", "moved"]
+    """
+    assert "archives nothing" not in python(SITE + program, change.replace("RENUMBER", renumber)).stderr
+
+
+@pytest.mark.lasts(30)
+def test_an_idle_original_notices_that_a_copy_on_another_machine_has_continued_its_archive(python):
+    program = """
+        import shlex
+        from contextlib import suppress
+        shutil.copytree("site", "far")
+        subprocess.run(["sed", "-i", "s,/site/,/not-on-this-machine/,", "far/data/dqlite-node.toml"], check=True)
+        original = start("site")
+        until(lambda: original.health().healthy)
+        copy = start("far")
+        run(copy.database("app"), "UPDATE t SET a = 'copy'")
+        remedies = lambda: re.findall(r"run (dqlite-node confirm [^;]+)", ";".join(original.health().problems))
+        until(remedies)
+        with suppress(dqlite_embed.Error):
+            copy.stop()
+        subprocess.run(shlex.split(remedies()[0]), check=True)
+        until(lambda: original.health().healthy)
+        assert archived() == ["real"]
+    """
+    python(SITE + program)
+
+
+def test_a_relative_archive_stays_beside_its_configuration_or_moves_with_a_warning(python):
+    done = python("""
+        here = os.getcwd()
+        with open("node.toml", "w") as file:
+            file.write('archive = "backups"')
+        os.mkdir("home")
+        for folder, value in (here, 1), ("home", 2):
+            os.chdir(folder)
+            with Node(f"{here}/data", config=f"{here}/node.toml") as node:
+                run(node.database("app"), "CREATE TABLE IF NOT EXISTS t (a)", f"INSERT INTO t VALUES ({value})")
+        assert os.listdir() == []
+        assert run(Node("restored", restore_from="../backups").database("app"), "SELECT * FROM t") == [1, 2]
+        Node(f"{here}/data", archive="backups").stop()
+    """)
+    assert len(re.findall(r"the archive moves from \S+/backups to \S+/home/backups", done.stderr)) == 1

@@ -42,6 +42,12 @@ impl<'a> Location<'a> {
         }
     }
 
+    /// Whether both name one location. Paths compare by their components, which suits the prefixes of S3 too.
+    pub fn is_same(first: impl AsRef<Path>, second: impl AsRef<Path>) -> bool {
+        let resolve = |path: &Path| std::fs::canonicalize(path).or_else(|_| std::path::absolute(path)).ok();
+        resolve(first.as_ref()) == resolve(second.as_ref())
+    }
+
     /// Why a directory that does not exist should not be created.
     pub fn mistake(text: &str) -> Option<&'static str> {
         let path = Path::new(text);
@@ -109,6 +115,14 @@ fn doubt(path: &Path) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::Location;
+
+    #[test]
+    fn a_location_is_recognised_in_another_spelling() {
+        assert!(
+            Location::is_same("s3://bucket/app", "s3://bucket/app/") && Location::is_same("src/..", "./")
+        );
+        assert!(!Location::is_same("s3://bucket/app", "s3://bucket/app-staging"));
+    }
 
     #[test]
     fn only_what_is_meant_as_a_directory_becomes_one() {

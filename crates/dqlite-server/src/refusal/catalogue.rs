@@ -1,14 +1,13 @@
 //! An example of each refusal and wait, with its cause, for the manual.
 
 use super::{Refusal, Wait};
-use crate::error::ErrorKind;
 
 /// One row of the manual's page.
 pub struct Entry {
     pub subject: &'static str,
     pub message: String,
     /// `None` for a wait.
-    pub kind: Option<ErrorKind>,
+    pub refusal: Option<Refusal>,
     pub cause: &'static str,
 }
 
@@ -16,11 +15,11 @@ pub fn catalogue() -> Vec<Entry> {
     let mut entries = Vec::new();
     for (subject, refusals) in refusals() {
         for (refusal, cause) in refusals {
-            entries.push(Entry { subject, message: refusal.to_string(), kind: Some(refusal.kind()), cause });
+            entries.push(Entry { subject, message: refusal.to_string(), refusal: Some(refusal), cause });
         }
     }
     for (wait, cause) in waits() {
-        entries.push(Entry { subject: "Waits", message: wait.to_string(), kind: None, cause });
+        entries.push(Entry { subject: "Waits", message: wait.to_string(), refusal: None, cause });
     }
     entries
 }

@@ -15,8 +15,9 @@ use super::Start;
 use crate::archive::{
     self, CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients,
 };
+use crate::files;
 use crate::messages::log;
-use crate::settings::Settings;
+use crate::settings::{KEPT, Settings};
 
 /// The value that takes a kept option back.
 const OFF: &str = "off";
@@ -27,7 +28,7 @@ const JOURNAL: &str = "archive-upkeep";
 /// An archiver whose options are checked.
 #[derive(Clone)]
 pub struct ArchivePlan {
-    /// `None` if it is mistyped.
+    /// `None` if it must not be touched.
     location: Option<String>,
     store: Arc<dyn Store>,
     options: ArchiverOptions,
@@ -69,9 +70,12 @@ impl ArchivePlan {
                 "--archive: this node archives nothing, since '{location}' does not exist and {mistake}: give \
                  s3://BUCKET/PREFIX or an existing directory"
             ));
+            let reason = format!(
+                "'{location}' does not exist and {mistake}: restart the node with another --archive, or with --archive off"
+            );
             return Ok(Some(Self {
                 location: None,
-                store: Arc::new(Mistyped { location, mistake }),
+                store: Arc::new(Forbidden { location, reason }),
                 options,
                 identity,
             }));
@@ -90,6 +94,29 @@ impl ArchivePlan {
             .store()
             .context("--archive, which `--archive off` takes back")?;
         Ok(Some(Self { location: Some(location), store, options, identity }))
+    }
+
+    /// Keeps the node of a copied directory from writing to the archive of its original.
+    pub fn leave_to(&mut self, original: &Path, notes: &mut Vec<String>) {
+        let reason = format!(
+            "its directory is a copy of {}, which has the same archive. Give the copy another archive, or turn it off. \
+             If the copy replaces the original, rename or delete that, and restart the node",
+            original.display()
+        );
+        notes.push(format!("--archive: this node archives nothing, since {reason}"));
+        let reason = format!("this node archives nothing, since {reason}");
+        self.store = Arc::new(Forbidden { location: self.options.location.clone(), reason });
+        self.location = None;
+    }
+
+    /// A relative location changes with the current directory, which the operator may not expect.
+    pub fn note_move(&self, old: &str, notes: &mut Vec<String>) {
+        let new = &self.options.location;
+        if !Location::is_same(old, new) {
+            notes.push(format!(
+                "--archive: the archive moves from {old} to {new}. If that is not intended, give an absolute path"
+            ));
+        }
     }
 
     /// Starts the archiver. `own` is the cluster with this node as its only known server.
@@ -113,22 +140,19 @@ impl ArchivePlan {
     }
 }
 
-/// The store of a location that must not be created. The archiver reports it like any that does not work.
-struct Mistyped {
+/// The store of a location that must not be created or written. The archiver reports it like any that does not work.
+struct Forbidden {
     location: String,
-    mistake: &'static str,
+    reason: String,
 }
 
-impl Mistyped {
+impl Forbidden {
     fn refuse<T>(&self) -> anyhow::Result<T> {
-        let Self { location, mistake } = self;
-        bail!(
-            "'{location}' does not exist and {mistake}: restart the node with another --archive, or with --archive off"
-        )
+        bail!("{}", self.reason)
     }
 }
 
-impl Store for Mistyped {
+impl Store for Forbidden {
     fn create(&self, _: &str, _: &[u8]) -> anyhow::Result<bool> {
         self.refuse()
     }
@@ -148,6 +172,17 @@ impl Store for Mistyped {
     fn describe(&self, _: &str) -> String {
         self.location.clone()
     }
+}
+
+/// Keeps the relative archive of the configuration `file` beside its `path`, if the node in `data` has archived there.
+pub fn keep_in_place(file: &mut Settings, path: &Path, data: &Path) {
+    // The start reports stored options that cannot be read.
+    let kept = Settings::read(&data.join(KEPT), true).unwrap_or_default();
+    let Some(stored) = kept.options.text(&ARCHIVE) else { return };
+    let folder = files::parent(path);
+    file.relocate(&ARCHIVE, |place| {
+        (place.is_relative() && Location::is_same(folder.join(place), stored)).then(|| stored.into())
+    });
 }
 
 /// The kept `--archive`, if this start replaces it or takes it back.

@@ -16,7 +16,8 @@ use crate::messages::log;
 use crate::settings::addresses::{NO_ADDRESS, canonical};
 use crate::settings::{KEPT, Settings};
 
-/// The file in [`EMBED`] that says that the directory is to get its data from peers or an archive.
+/// The file in [`EMBED`] that says that the directory is to get its data from peers or an archive, or has served
+/// its peers.
 const EXPECTS_DATA: &str = "expects-data";
 
 impl Options {
@@ -68,8 +69,7 @@ impl Options {
     }
 
     fn given(&self) -> anyhow::Result<Settings> {
-        let file = self.config.as_deref().map(Settings::read_config).transpose()?;
-        Ok(self.settings.clone().or(file.unwrap_or_default()))
+        Ok(self.settings.clone().or(self.read_config()?.unwrap_or_default()))
     }
 }
 

@@ -28,6 +28,11 @@ pub fn places(options: &Options) -> impl Iterator<Item = &str> {
     own(options).into_iter().chain(unless_off(options, &RESTORE_FROM))
 }
 
+/// The location that the node archives to.
+pub fn archive(options: &Options) -> Option<&str> {
+    unless_off(options, &ARCHIVE)
+}
+
 /// The cluster's own archive, if that is to be restored.
 pub fn own(options: &Options) -> Option<&str> {
     unless_off(options, &ARCHIVE).filter(|_| options.is_on(&RESTORE_IF_EMPTY))
@@ -49,7 +54,7 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
     ensure!(!is_secret, "--restore-identity: the name of a file expected, found a secret key");
     if let Some(from) = unless_off(options, &RESTORE_FROM) {
         ensure!(
-            !unless_off(options, &ARCHIVE).is_some_and(|own| is_same(from, own)),
+            !unless_off(options, &ARCHIVE).is_some_and(|own| Location::is_same(from, own)),
             "--restore-from: another location than --archive expected, found {from}: give this cluster an archive \
              of its own, or use --restore-if-empty to continue that one"
         );
@@ -86,21 +91,4 @@ fn check_identity(options: &Options, file: &Path) -> anyhow::Result<()> {
 
 fn unless_off<'a>(options: &'a Options, setting: &Setting) -> Option<&'a str> {
     options.text(setting).filter(|it| *it != "off")
-}
-
-/// Whether both name one location. Paths compare by their components, which suits the prefixes of S3 too.
-fn is_same(first: &str, second: &str) -> bool {
-    let resolve = |text| std::fs::canonicalize(text).or_else(|_| std::path::absolute(text)).ok();
-    resolve(first) == resolve(second)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_same;
-
-    #[test]
-    fn a_location_is_recognised_in_another_spelling() {
-        assert!(is_same("s3://bucket/app", "s3://bucket/app/") && is_same("src/..", "./"));
-        assert!(!is_same("s3://bucket/app", "s3://bucket/app-staging"));
-    }
 }

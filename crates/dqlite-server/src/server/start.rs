@@ -121,7 +121,11 @@ impl Attempt {
             let directory = &self.plan.directory;
             match next_step(&mut self.facts, &self.plan)? {
                 Step::ExpectData => {
-                    embedded::expect_data(directory).classify(ErrorKind::Directory)?;
+                    let written = embedded::expect_data(directory).classify(ErrorKind::Directory);
+                    // A node with data must start on a full disk.
+                    if self.plan.start.is_first() {
+                        written?;
+                    }
                     self.facts.directory.expects_data = true;
                 }
                 Step::GiveWay => {

@@ -14,6 +14,11 @@ pub fn begins_transaction(text: &[u8]) -> bool {
     Tokens::new(text).accept(&["BEGIN"])
 }
 
+pub fn is_vacuum_into(text: &[u8]) -> bool {
+    let mut tokens = Tokens::new(text);
+    tokens.accept(&["VACUUM"]) && tokens.take(TOKENS_MAX).any(|token| token.is(&["INTO"]))
+}
+
 /// `None` if it writes only the temporary database.
 pub fn intent(text: &[u8], is_autocommit: bool) -> Option<Intent> {
     let mut tokens = Tokens::new(text);
@@ -25,7 +30,7 @@ pub fn intent(text: &[u8], is_autocommit: bool) -> Option<Intent> {
     tokens.accept(&["FROM"]);
     let has = |words| tokens.clone().take(TOKENS_MAX).any(|token| token.is(words));
     let changes_rows = first.is(&["INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"]);
-    Some(if first.is(&["VACUUM"]) && has(&["INTO"]) {
+    Some(if first.is(&["VACUUM"]) && is_vacuum_into(text) {
         Intent::Read
     } else if !is_autocommit || first.is(&["BEGIN"]) {
         // Had it begun as a read, a later write of the transaction could be refused.

@@ -12,6 +12,7 @@ use dqlite_access::folder;
 use twox_hash::XxHash3_64;
 
 use crate::base::error::{VfsError, code};
+use crate::base::messages;
 use crate::stubs::stub;
 use crate::stubs::target::{Target, check_embedded_stub};
 
@@ -77,15 +78,16 @@ impl EmbeddedStub {
     }
 }
 
-/// Before a main file is opened: in a node's folder, writes a missing stub and refuses a copied one.
-pub fn prepare(path: &Path) -> Result<(), VfsError> {
+/// Before a main file is opened: in a node's folder, writes a missing stub and refuses a copied one. Returns whether it
+/// has written the stub.
+pub fn prepare(path: &Path) -> Result<bool, VfsError> {
     let Some(data) = data_directory(path).filter(|data| data.join(folder::LOCK).exists()) else {
-        return Ok(());
+        return Ok(false);
     };
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let refuse = |text: String| Err(VfsError::new(code::CANTOPEN, text));
     if let Some(content) = stub::read(path) {
-        return original_of(&name, &stub::decode(&content)).map_or(Ok(()), |database| {
+        return original_of(&name, &stub::decode(&content)).map_or(Ok(false), |database| {
             refuse(format!(
                 "this is a copy of the stub of {database:?}, and would open that database: delete it, and copy the data \
                  with SQLite's backup API"
@@ -93,15 +95,25 @@ pub fn prepare(path: &Path) -> Result<(), VfsError> {
         });
     }
     match EmbeddedStub::of_name(&name) {
-        _ if has_content(path) => Ok(()),
+        _ if has_content(path) => Ok(false),
         Some(stub) => {
-            stub.write(data).map(drop).or_else(|error| refuse(format!("cannot write the stub: {error}")))
+            stub.write(data).map(|_| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
         }
         None if has_hash(&name) => refuse(
             "this name does not spell out its options: ask the node for the database's path".to_owned(),
         ),
-        None => Ok(()),
+        None => Ok(false),
     }
+}
+
+/// Warns of a copy into a stub that its opening has written. It is not refused: a program makes the same calls to create a
+/// tenant's database from a template, by a path from its configuration.
+pub fn warn_of_copy(path: &Path) {
+    messages::print(format_args!(
+        "{} is not a backup: a new name in this folder is a database of the cluster, and the file is only its stub. Write \
+         backups to another folder. To create a database without this warning, ask the node for its path",
+        path.display()
+    ));
 }
 
 /// The advice for a path in a node's folder that this process may not look at.

@@ -3,6 +3,7 @@
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::ptr;
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::base::messages;
 use crate::base::program::{Intent, Probe, Program};
 use crate::file::{Lock, MainFile};
 use crate::sqlite;
-use crate::stubs::route;
+use crate::stubs::{node_folder, route};
 
 /// The state behind a file of ours.
 pub enum File {
@@ -30,6 +31,8 @@ pub enum File {
         _name: Arc<[u8]>,
         /// Only a provisional transaction has to know whether it has a journal.
         journal_owner: Option<Arc<JournalOwner>>,
+        /// The stub that was missing when this file was opened, until the first write.
+        new_stub: Option<Box<Path>>,
     },
     Journal(Journal),
     /// The list of journals of one transaction, beside a main database that is named by a URL.
@@ -63,6 +66,29 @@ impl File {
         // SAFETY: SQLite told where the connection stands, which outlives its file.
         let db = unsafe { db.as_ref() }.copied().unwrap_or(ptr::null_mut());
         Some((file, Caller { db, busy: *busy, is_shared: *is_shared }))
+    }
+
+    /// SQLite has opened the file for a connection. `VACUUM INTO` is going to refuse a stub, as a file that exists.
+    fn note_connection(&mut self) {
+        let Some((_, Caller { db, .. })) = self.main() else { return };
+        if let Self::Main { new_stub: Some(path), .. } = self
+            // SAFETY: this runs within a method of the connection's main file.
+            && unsafe { sqlite::runs_vacuum_into(db) }
+        {
+            node_folder::warn_of_copy(path);
+        }
+    }
+
+    /// SQLite asks for the write lock. A program that copies a database to a new name may expect a file there.
+    fn note_write(&mut self) {
+        let Some((_, Caller { db, .. })) = self.main() else { return };
+        if let Self::Main { new_stub, .. } = self
+            && let Some(path) = new_stub.take()
+            // SAFETY: this runs within a method of the connection's main file.
+            && unsafe { sqlite::is_backup_target(db) }
+        {
+            node_folder::warn_of_copy(&path);
+        }
     }
 
     /// SQLite is about to commit or to give up a lock. Only another statement would read afterwards.
@@ -293,9 +319,14 @@ fn level(number: c_int) -> Lock {
 }
 
 unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, number: c_int) -> c_int {
-    let body = |file: &mut File| match file.main() {
-        Some((file, mut caller)) => code(file, |file| file.lock(level(number), &mut caller)),
-        None => ffi::SQLITE_OK,
+    let body = |file: &mut File| {
+        if level(number) > Lock::Shared {
+            file.note_write();
+        }
+        match file.main() {
+            Some((file, mut caller)) => code(file, |file| file.lock(level(number), &mut caller)),
+            None => ffi::SQLITE_OK,
+        }
     };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, ffi::SQLITE_IOERR_LOCK, body) }
@@ -345,6 +376,7 @@ unsafe extern "C" fn file_control(
             ffi::SQLITE_FCNTL_OVERWRITE => code(file, MainFile::note_vacuum),
             ffi::SQLITE_FCNTL_PDB => {
                 *db = argument.cast();
+                raw.note_connection();
                 ffi::SQLITE_OK
             }
             ffi::SQLITE_FCNTL_BUSYHANDLER => {

@@ -17,7 +17,7 @@ pub fn describe(program: Command) -> Value {
 }
 
 fn refusal(entry: &refusal::Entry) -> Value {
-    let kind = entry.kind.map(|kind| format!("{kind:?}"));
+    let kind = entry.refusal.as_ref().map(|it| format!("{:?}", it.kind()));
     json!({ "subject": entry.subject, "message": entry.message, "kind": kind, "cause": entry.cause })
 }
 

@@ -6,9 +6,11 @@
 //!
 //! Invariants:
 //! - A node is deleted only if it is proven to be alone and without tables, and no peer can have begun to join it.
+//! - A copy does not write to the archive of an original that is still there. Options are no consent: they are copied too.
 //! - Only an empty directory founds or joins. How empty peers agree on one founder is in `peers::decision`.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use dqlite_cluster::{ClusterIdentity, Origin};
 use dqlite_settings::ARCHIVE;
@@ -30,13 +32,15 @@ pub struct Choice {
     pub settings: Settings,
     pub address: String,
     pub start: Start,
+    /// The original of a copied directory, if the archive is left to that.
+    pub archive_owner: Option<PathBuf>,
 }
 
 /// What a start does next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     Learn(Question),
-    /// Write the marker that keeps a process without options from founding a cluster here.
+    /// Write the marker of a directory that belongs to its peers or its archive.
     ExpectData,
     /// Delete the unused node, and begin again.
     GiveWay,
@@ -86,7 +90,7 @@ pub fn decide(facts: &Facts) -> Result<Step, Refusal> {
     let choice = choose(facts)?;
     let rules: &[Rule] = match facts.stage {
         Stage::Begun if facts.caller == Caller::Attaching => &[await_empty_node, meet_peers],
-        Stage::Begun => &[guard_empty_directory, give_way, meet_peers, find_original, listen],
+        Stage::Begun => &[guard_empty_directory, give_way, meet_peers, find_original, expect_peers, listen],
         Stage::Listening => &[enter],
         // Of two nodes that start together, at least one finds the other now.
         Stage::Running => &[meet_peers],
@@ -140,7 +144,11 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
         return Err(Refusal::JoinsItself { own: address });
     }
     settings.address = Some(address.clone());
-    Ok(Choice { settings, address, start })
+    // An empty directory is a copy of nothing, whatever options are left in it.
+    let original = facts.directory.original.as_ref().filter(|_| !is_empty);
+    settings.original = original.map(|it| it.home.clone());
+    let archive_owner = original.filter(|it| it.has_same_archive).map(|it| it.path.clone());
+    Ok(Choice { settings, address, start, archive_owner })
 }
 
 /// The merged options, without the stored ones that an embedded node does not inherit. A copy of a directory must not act
@@ -151,8 +159,8 @@ fn inherit(facts: &Facts) -> Result<Settings, Refusal> {
     if !facts.caller.is_embedded() && kept.home.is_none() {
         return Ok(settings);
     }
-    settings.home = directory.home;
-    let is_copy = kept.home.zip(directory.home).is_some_and(|(then, now)| then.differs_from(now));
+    settings.home.clone_from(&directory.home);
+    let is_copy = matches!((&kept.home, &directory.home), (Some(then), Some(now)) if then.differs_from(now));
     if is_copy {
         let mut inherited = Vec::new();
         if let (None, Some(archive)) = (given.options.text(&ARCHIVE), settings.options.text(&ARCHIVE))
@@ -352,12 +360,17 @@ fn find_original(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal
     }
 }
 
+/// Peers may begin to join a solitary node once it listens. The marker keeps it from giving way later.
+fn expect_peers(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
+    Ok((solitary(facts, choice).is_some() && !facts.directory.expects_data).then_some(Step::ExpectData))
+}
+
 fn list_option(choice: &Choice) -> &'static str {
     if choice.settings.peers.is_empty() { "join" } else { "peers" }
 }
 
 fn listen(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
-    let Choice { settings, address, start } = choice;
+    let Choice { settings, address, start, .. } = choice;
     let mut warnings = Vec::new();
     // A node without an address becomes a cluster by a move, and its peers join it.
     if let Start::Move { from, .. } = start
@@ -375,7 +388,7 @@ fn listen(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
 }
 
 fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
-    let Choice { settings, address, start } = choice;
+    let Choice { settings, address, start, .. } = choice;
     let has_peers = !settings.peers.is_empty();
     let mut warnings = Vec::new();
     if !has_peers {
@@ -386,11 +399,14 @@ fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
         check_servers(facts, servers, is_known, &mut warnings)?;
     }
     let is_first_peer = settings.peers.iter().all(|peer| canonical(peer) >= canonical(address));
+    // A start stores its options before it begins a log. Without peers there, a script has left that log.
+    let was_founding =
+        facts.directory.has_log_without_identity && facts.kept.join.is_empty() == settings.join.is_empty();
     let way = match start {
         Start::NewCluster => Way::Found,
         Start::Join if !has_peers => Way::Join,
         // Others may have seen it lead, and wait for it. A node that joins has no log before it has an identity.
-        Start::Join if is_first_peer && facts.directory.has_log_without_identity => Way::FinishFounding,
+        Start::Join if is_first_peer && was_founding => Way::FinishFounding,
         Start::Join => Way::AwaitPeers,
         Start::Again | Start::Adopt { .. } | Start::Move { .. } => Way::Restart,
     };

@@ -7,12 +7,13 @@ use dqlite_cluster::Origin;
 use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_wire::NodeView;
 
+use crate::archive::Location;
 use crate::directory::journal::Journal;
 use crate::directory::{self, Content, renumbering};
 use crate::error::{Classify, ErrorKind};
 use crate::files;
-use crate::server::embedded;
 use crate::server::identity::read_view;
+use crate::server::{embedded, restore_source};
 use crate::settings::addresses::NO_ADDRESS;
 use crate::settings::{Home, KEPT, Settings, Sources};
 
@@ -61,6 +62,7 @@ pub enum Stage {
 pub struct Directory {
     pub path: PathBuf,
     pub home: Option<Home>,
+    pub original: Option<Original>,
     pub content: Content,
     /// What the node knows of its cluster.
     pub view: Option<NodeView>,
@@ -75,6 +77,14 @@ pub struct Directory {
     pub has_log_without_identity: bool,
     /// The node in the parent of an empty directory.
     pub above: Option<NodeAbove>,
+}
+
+/// The directory that this one was copied from. It is proven to be still there, with a node's options.
+pub struct Original {
+    pub home: Home,
+    pub path: PathBuf,
+    /// Its archive is the one that this start names.
+    pub has_same_archive: bool,
 }
 
 pub struct NodeAbove {
@@ -106,9 +116,11 @@ impl Facts {
             journal.check_finished(path)?;
         }
         let size = |name| fs::metadata(path.join(name)).ok().map(|found| found.len());
+        let home = Home::of(path);
         let directory = Directory {
             path: path.to_owned(),
-            home: Home::of(path),
+            original: home.as_ref().and_then(|own| find_original(own, &kept, &merged)),
+            home,
             view: read_view(path),
             stored_members: directory::known_addresses(path).len(),
             may_move: may_move(caller, path, &content, merged.address.as_deref()),
@@ -153,6 +165,27 @@ fn may_move(caller: Caller, path: &Path, content: &Content, address: Option<&str
     }
     let members = renumbering::findings(path, id).map(|found| renumbering::logged_members(&found));
     members.is_ok_and(|members| matches!(members[..], [(only, _)] if only == id))
+}
+
+/// The stored options name the directory that they were copied from, and that one's original.
+fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<Original> {
+    let inspect = |home: &Home| {
+        let path = home.find()?;
+        let options = path.join(KEPT);
+        if options.try_exists().is_ok_and(|exists| !exists) {
+            return None;
+        }
+        // Another user's options cannot be read. Those that were copied tell then.
+        let theirs = Settings::read(&options, false).unwrap_or_else(|_| kept.clone());
+        let has_same_archive =
+            match (restore_source::archive(&theirs.options), restore_source::archive(&merged.options)) {
+                (Some(theirs), Some(ours)) => Location::is_same(theirs, ours),
+                _ => false,
+            };
+        Some(Original { home: home.clone(), path: path.to_owned(), has_same_archive })
+    };
+    let others = [&kept.original, &kept.home].into_iter().flatten().filter(|it| it.differs_from(own));
+    others.filter_map(inspect).min_by_key(|it| !it.has_same_archive)
 }
 
 fn node_above(child: &Path) -> Option<NodeAbove> {

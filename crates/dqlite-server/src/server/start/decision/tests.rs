@@ -3,7 +3,10 @@
 use dqlite_cluster::{ClusterId, ClusterView, Member, NodeId, Role};
 
 use super::*;
-use crate::server::start::facts::{Answers, Directory};
+use crate::server::start::facts::{Answers, Directory, Original};
+use crate::settings::Home;
+
+mod simulation;
 
 const SERVER: Caller = Caller::Server { new_cluster: false };
 const FOUNDER: Caller = Caller::Server { new_cluster: true };
@@ -27,6 +30,7 @@ fn empty() -> Directory {
     Directory {
         path: "data".into(),
         home: None,
+        original: None,
         content: Content::Nothing,
         view: None,
         stored_members: 0,
@@ -152,7 +156,8 @@ fn an_empty_directory_founds_or_joins_only_as_its_options_say() {
         ),
         (start(SERVER, "address = 'a:1'\njoin = 'A:1'", "", empty()), "refuse JoinsItself"),
         (start(SERVER, PEERS, "", empty()), "listen, AwaitPeers"),
-        (start(SERVER, PEERS, "", half_founded()), "listen, FinishFounding"),
+        (start(SERVER, PEERS, "join = 'b:1'", half_founded()), "listen, FinishFounding"),
+        (start(Caller::Embedded, PEERS, "", half_founded()), "ExpectData, listen, AwaitPeers"),
         (start(SERVER, "address = 'b:1'\npeers = 'a:1,b:1'", "", half_founded()), "listen, AwaitPeers"),
         (start(SERVER, "address = 'c:1'\npeers = 'a:1,b:1'", "", empty()), "refuse NotAmongPeers"),
         (start(Caller::Embedded, "", "", empty()), "listen, ask Servers, Found"),
@@ -203,7 +208,10 @@ fn an_embedded_node_that_ran_alone_gives_way_or_asks_its_peers_before_and_after_
     let founder = Directory { expects_data: true, ..alone("a:1") };
     check([
         (lone(Caller::Embedded).without_tables(), "ask IsUnused, GiveWay"),
-        (lone(Caller::Embedded), "ask IsUnused, ask Peers, ask Originals, listen, Restart, ask Peers, Serve"),
+        (
+            lone(Caller::Embedded),
+            "ask IsUnused, ask Peers, ask Originals, ExpectData, listen, Restart, ask Peers, Serve",
+        ),
         (lone(Caller::Embedded).beside(foreign()), "ask IsUnused, ask Peers, refuse CannotMerge"),
         (lone(SERVER).without_tables(), "ask Originals, listen, Restart, Serve"),
         (
@@ -214,4 +222,18 @@ fn an_embedded_node_that_ran_alone_gives_way_or_asks_its_peers_before_and_after_
         (lone(Caller::Attaching), "ask HasDatabases, ask Peers, Serve"),
         (start(Caller::Attaching, PEERS, "", member()), "Serve"),
     ]);
+}
+
+#[test]
+fn a_copy_leaves_the_archive_to_an_original_that_has_the_same() {
+    let owner = |directory, has_same_archive| {
+        let original =
+            Some(Original { home: Home::of(".".as_ref()).unwrap(), path: "site".into(), has_same_archive });
+        let case = start(Caller::Embedded, "archive = '/backups'", "", Directory { original, ..directory });
+        let choice = choose(&case.facts).unwrap();
+        (choice.archive_owner, choice.settings.original.is_some())
+    };
+    assert_eq!(owner(alone(NO_ADDRESS), true), (Some("site".into()), true));
+    assert_eq!(owner(alone(NO_ADDRESS), false), (None, true));
+    assert_eq!(owner(empty(), true), (None, false));
 }

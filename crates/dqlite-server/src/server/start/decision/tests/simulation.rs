@@ -1,0 +1,439 @@
+//! Three machines whose processes start in any order and end at any step. Each has the same peers, except for scripts,
+//! which have no options. `decide` and `Survey` are the real ones; disks, the network and Raft are models.
+
+use std::ops::Range;
+
+use super::*;
+use crate::server::peers::decision::{Answer, Step as Round, Survey};
+
+const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
+
+/// Faults that the simulation must find. Each hides a fact from the decision.
+#[derive(Clone, Copy, PartialEq)]
+enum Bug {
+    /// A founder is taken for a node that ran alone, as in release 7.
+    FounderGivesWay,
+    /// Only an empty directory gets the marker.
+    OnlyEmptyNodesAreMarked,
+    /// The unfinished cluster of a script is taken for that of the peers.
+    AnyFoundingIsFinished,
+}
+
+#[derive(Default)]
+struct Disk {
+    node: Option<Node>,
+    options: Option<Settings>,
+    has_marker: bool,
+    has_stray_log: bool,
+}
+
+struct Node {
+    id: u64,
+    address: String,
+    /// The cluster that it is a member of, or has begun to join.
+    cluster: usize,
+}
+
+#[derive(Default)]
+struct Cluster {
+    members: Vec<u64>,
+    has_table: bool,
+    had_table: bool,
+}
+
+enum Phase {
+    Deciding(Box<Facts>),
+    /// It has written the marker.
+    GivingWay,
+    /// With the answers of its current round.
+    Waiting(Survey, Vec<Answer>),
+    /// It has stored its options. Then comes the log, then the identity.
+    Founding,
+    /// It has stored its options, and is to join this cluster.
+    Joining(usize),
+    /// The library runs, and looks for a leader that adds it.
+    Knocking,
+    Serving,
+}
+
+struct Process {
+    given: Settings,
+    phase: Phase,
+}
+
+#[derive(Default)]
+struct Machine {
+    disk: Disk,
+    process: Option<Process>,
+    /// Why its last process was refused, or why this one waits.
+    report: Option<Result<Wait, Refusal>>,
+}
+
+struct World {
+    machines: [Machine; 3],
+    clusters: Vec<Cluster>,
+    bug: Option<Bug>,
+    random: u64,
+    last_id: u64,
+}
+
+impl World {
+    fn random(&mut self, below: usize) -> usize {
+        self.random =
+            self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        usize::try_from(self.random >> 40).unwrap() % below
+    }
+
+    fn new_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    fn view(&self, at: usize) -> Option<NodeView> {
+        let node = self.machines[at].disk.node.as_ref()?;
+        let members = &self.clusters[node.cluster].members;
+        let members: Vec<_> = members.iter().map(|id| (*id, "")).collect();
+        let mut own = view(ADDRESSES[at], node.cluster as u64, node.id, &members);
+        if !self.is_member(at) {
+            own.view.identity = None;
+            own.view.members.clear();
+        }
+        Some(own)
+    }
+
+    fn is_member(&self, at: usize) -> bool {
+        self.machines[at]
+            .disk
+            .node
+            .as_ref()
+            .is_some_and(|it| self.clusters[it.cluster].members.contains(&it.id))
+    }
+
+    /// The node, if it answers at the machine's address.
+    fn reachable(&self, at: usize) -> Option<&Node> {
+        let runs = match &self.machines[at].process.as_ref()?.phase {
+            Phase::Deciding(facts) => facts.stage == Stage::Running,
+            phase => matches!(phase, Phase::Knocking | Phase::Serving),
+        };
+        self.machines[at].disk.node.as_ref().filter(|node| runs && node.address == ADDRESSES[at])
+    }
+
+    /// The first member is the only voter until there are three.
+    fn leader(&self, cluster: usize) -> Option<usize> {
+        let members = &self.clusters[cluster].members;
+        let voters = if members.len() < 3 { &members[..1] } else { members };
+        let running: Vec<_> =
+            (0..3).filter(|at| self.reachable(*at).is_some_and(|it| voters.contains(&it.id))).collect();
+        (running.len() > voters.len() / 2).then(|| running[0])
+    }
+
+    fn cluster_with_leader(&self) -> Option<usize> {
+        (0..3).filter_map(|at| Some(self.reachable(at)?.cluster)).find(|it| self.leader(*it).is_some())
+    }
+
+    fn answer(&self, at: usize) -> Answer {
+        match (self.reachable(at), &self.machines[at].process) {
+            (Some(node), _) => Answer::Node { leads: self.leader(node.cluster) == Some(at) },
+            (None, Some(Process { phase: Phase::Waiting(survey, _), .. })) => {
+                Answer::Empty(survey.own().clone())
+            }
+            (None, _) => Answer::Silent(format!("{} is down", ADDRESSES[at])),
+        }
+    }
+
+    fn gather(&self, at: usize, given: &Settings) -> Phase {
+        let disk = &self.machines[at].disk;
+        let mut directory = match (&disk.node, self.view(at)) {
+            (Some(node), Some(own)) => with_node(own, &node.address),
+            _ => Directory { has_options: disk.options.is_some(), ..empty() },
+        };
+        directory.expects_data = disk.has_marker;
+        directory.has_log_without_identity = disk.has_stray_log;
+        let mut facts =
+            facts(Caller::Embedded, given.clone(), disk.options.clone().unwrap_or_default(), directory);
+        match self.bug {
+            Some(Bug::FounderGivesWay) if disk.node.is_some() => facts.kept.join.clear(),
+            Some(Bug::AnyFoundingIsFinished) if disk.has_stray_log => {
+                facts.kept.join = vec!["b:1".to_owned()]
+            }
+            _ => {}
+        }
+        Phase::Deciding(Box::new(facts))
+    }
+
+    fn launch(&mut self, at: usize, has_options: bool) {
+        let mut given = Settings::default();
+        if has_options {
+            given.address = Some(ADDRESSES[at].to_owned());
+            given.peers = ADDRESSES.map(String::from).to_vec();
+        }
+        let phase = self.gather(at, &given);
+        self.machines[at].process = Some(Process { given, phase });
+    }
+
+    /// One step of the machine's process.
+    fn advance(&mut self, at: usize) -> Result<(), String> {
+        let answers = [0, 1, 2].map(|peer| self.answer(peer));
+        let Some(Process { given, phase }) = self.machines[at].process.take() else { return Ok(()) };
+        self.machines[at].report = None;
+        let next = match phase {
+            Phase::Deciding(facts) => self.decide(at, facts),
+            Phase::GivingWay => {
+                self.delete_node(at)?;
+                Ok(self.gather(at, &given))
+            }
+            Phase::Waiting(survey, mut round) if round.len() < 3 => {
+                round.push(answers[round.len()].clone());
+                Ok(Phase::Waiting(survey, round))
+            }
+            Phase::Waiting(survey, round) => self.end_round(at, &given, survey, &round),
+            Phase::Founding => Ok(self.found(at)),
+            Phase::Joining(cluster) => {
+                let node = Node { id: self.new_id(), address: ADDRESSES[at].to_owned(), cluster };
+                self.machines[at].disk.node = Some(node);
+                Ok(Phase::Knocking)
+            }
+            Phase::Knocking => Ok(self.knock(at)),
+            Phase::Serving => Ok(Phase::Serving),
+        };
+        match next {
+            Ok(phase) => self.machines[at].process = Some(Process { given, phase }),
+            Err(refusal) => self.machines[at].report = Some(Err(refusal)),
+        }
+        Ok(())
+    }
+
+    fn decide(&mut self, at: usize, mut facts: Box<Facts>) -> Result<Phase, Refusal> {
+        let others = (0..3).filter(|peer| *peer != at && self.reachable(*peer).is_some());
+        let others = Some(others.filter_map(|peer| self.view(peer)).collect());
+        let has_table =
+            self.machines[at].disk.node.as_ref().is_some_and(|it| self.clusters[it.cluster].has_table);
+        let disk = &mut self.machines[at].disk;
+        let step = decide(&facts).inspect_err(|_| {
+            if facts.stage == Stage::Running {
+                disk.options = Some(facts.kept.clone());
+            }
+        })?;
+        match step {
+            Step::Learn(Question::IsUnused) => facts.answers.is_unused = Some(!has_table),
+            Step::Learn(Question::Peers) => facts.answers.peers = others,
+            Step::Learn(Question::Originals(_)) => facts.answers.originals = others,
+            Step::Learn(Question::Servers { .. }) => facts.answers.servers = others,
+            Step::ExpectData => {
+                disk.has_marker |= disk.node.is_none() || self.bug != Some(Bug::OnlyEmptyNodesAreMarked);
+                facts.directory.expects_data = true;
+            }
+            Step::GiveWay => {
+                disk.has_marker = true;
+                return Ok(Phase::GivingWay);
+            }
+            Step::Listen { .. } => facts.stage = Stage::Listening,
+            Step::Enter { way, .. } => return self.enter(at, facts, way),
+            Step::Serve => return Ok(Phase::Knocking),
+            step @ (Step::Learn(Question::HasDatabases) | Step::Wait(_)) => {
+                panic!("{step:?} is for attaching")
+            }
+        }
+        Ok(Phase::Deciding(facts))
+    }
+
+    fn enter(&mut self, at: usize, mut facts: Box<Facts>, way: Way) -> Result<Phase, Refusal> {
+        let choice = choose(&facts)?;
+        let options = Some(Settings { peers: Vec::new(), ..choice.settings.clone() });
+        let phase = match way {
+            Way::AwaitPeers => {
+                let survey = Survey::new(&choice.address, &choice.settings.peers, self.new_id().to_string());
+                return Ok(Phase::Waiting(survey, Vec::new()));
+            }
+            Way::Found | Way::FinishFounding => Phase::Founding,
+            Way::Join => Phase::Joining(self.cluster_with_leader().ok_or(Refusal::NoLeader)?),
+            Way::Restart => {
+                self.machines[at].disk.node.as_mut().unwrap().address = choice.address;
+                facts.stage = Stage::Running;
+                facts.answers = Answers::default();
+                Phase::Deciding(facts)
+            }
+        };
+        self.machines[at].disk.options = options;
+        Ok(phase)
+    }
+
+    fn end_round(
+        &mut self,
+        at: usize,
+        given: &Settings,
+        mut survey: Survey,
+        round: &[Answer],
+    ) -> Result<Phase, Refusal> {
+        let phase = match (survey.handle_answers(round), self.cluster_with_leader()) {
+            (Round::Found, _) => Phase::Founding,
+            (Round::AskLeader(_), Some(_)) if self.machines[at].disk.has_stray_log => {
+                return Err(Refusal::StrayLog { directory: "data".to_owned(), file: "0000".to_owned() });
+            }
+            (Round::AskLeader(_), Some(cluster)) => Phase::Joining(cluster),
+            (step, _) => {
+                let wait = if let Round::Wait(wait) = step { wait } else { Wait::NoLeader(String::new()) };
+                self.machines[at].report = Some(Ok(wait));
+                return Ok(Phase::Waiting(survey, Vec::new()));
+            }
+        };
+        let join = ADDRESSES.iter().filter(|it| **it != ADDRESSES[at]).map(|it| (*it).to_owned()).collect();
+        self.machines[at].disk.options = Some(Settings { join, peers: Vec::new(), ..given.clone() });
+        Ok(phase)
+    }
+
+    fn found(&mut self, at: usize) -> Phase {
+        let id = self.new_id();
+        let disk = &mut self.machines[at].disk;
+        disk.has_stray_log = !disk.has_stray_log;
+        if disk.has_stray_log {
+            return Phase::Founding;
+        }
+        let address = disk.options.as_ref().unwrap().address.clone().unwrap();
+        disk.node = Some(Node { id, address, cluster: self.clusters.len() });
+        self.clusters.push(Cluster { members: vec![id], ..Cluster::default() });
+        Phase::Serving
+    }
+
+    fn knock(&mut self, at: usize) -> Phase {
+        if self.is_member(at) {
+            return Phase::Serving;
+        }
+        let Some(cluster) = self.cluster_with_leader() else { return Phase::Knocking };
+        let node = self.machines[at].disk.node.as_mut().unwrap();
+        node.cluster = cluster;
+        self.clusters[cluster].members.push(node.id);
+        Phase::Serving
+    }
+
+    fn delete_node(&mut self, at: usize) -> Result<(), String> {
+        let cluster = self.machines[at].disk.node.take().unwrap().cluster;
+        if self.clusters[cluster].has_table {
+            return Err("a start has deleted a table".to_owned());
+        }
+        if self.machines.iter().any(|it| it.disk.node.as_ref().is_some_and(|it| it.cluster == cluster)) {
+            return Err("a start has deleted a cluster that another machine has begun to join".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Processes start, end, and create or drop tables.
+    fn run_wild(&mut self) -> Result<(), String> {
+        let scripts = [0, 1, 3][self.random(3)];
+        let lifetime = [6, 15, 60][self.random(3)];
+        for _ in 0..self.random(600) {
+            let at = self.random(3);
+            let is_script = self.random(4) < scripts;
+            let chance = self.random(lifetime);
+            let machine = &mut self.machines[at];
+            match (&machine.process, &machine.disk.node) {
+                (None, _) => self.launch(at, !is_script),
+                _ if chance == 0 => machine.process = None,
+                (Some(Process { phase: Phase::Serving, .. }), Some(node)) if chance == 1 => {
+                    let cluster = &mut self.clusters[node.cluster];
+                    cluster.has_table = !cluster.has_table;
+                    cluster.had_table = true;
+                }
+                _ => self.advance(at)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// All machines run their server, and a service manager starts it again. Returns the cluster of each that serves.
+    fn run_steadily(&mut self) -> Result<[Option<usize>; 3], String> {
+        for _ in 0..400 {
+            let at = self.random(3);
+            match &self.machines[at].process {
+                Some(process) if !process.given.peers.is_empty() => self.advance(at)?,
+                _ => self.launch(at, true),
+            }
+        }
+        Ok(self.machines.each_ref().map(|machine| match (&machine.process, &machine.disk.node) {
+            (Some(Process { phase: Phase::Serving, .. }), Some(node)) => Some(node.cluster),
+            _ => None,
+        }))
+    }
+
+    /// What the machine says once its start has come as far as it can.
+    fn read_log(&mut self, at: usize) -> Result<Option<Result<Wait, Refusal>>, String> {
+        for _ in 0..20 {
+            if self.machines[at].report.is_none() {
+                self.advance(at)?;
+            }
+        }
+        Ok(self.machines[at].report.clone())
+    }
+
+    /// An operator follows the first message that asks for something. All processes run, so no wait for one is left.
+    fn follow_remedy(&mut self, serving: [Option<usize>; 3]) -> Result<(), String> {
+        // The log of a node that serves names a peer of another cluster. The operator keeps the larger one.
+        let size = |at: &usize| serving[*at].map(|it| self.clusters[it].members.len());
+        let several = serving.iter().flatten().collect::<BTreeSet<_>>().len() > 1;
+        let mut emptied = (0..3).filter(|at| several && serving[*at].is_some()).min_by_key(size);
+        for at in 0..3 {
+            let (message, remedy) = match self.read_log(at)? {
+                Some(Err(it @ Refusal::CannotMerge { .. })) => (it.to_string(), "move its directory away"),
+                Some(Err(it @ Refusal::StrayLog { .. })) => (it.to_string(), "empty it"),
+                Some(Err(other)) => return Err(format!("a server is refused: {other}")),
+                Some(Ok(_)) | None => continue,
+            };
+            assert!(message.contains(remedy), "{message}");
+            emptied = Some(at);
+        }
+        let Some(at) = emptied else {
+            return Err(format!(
+                "the machines wait for ever: {:?}",
+                self.machines.each_ref().map(|it| &it.report)
+            ));
+        };
+        let had_tables = self.clusters.iter().filter(|it| it.had_table).count();
+        if self.machines[at].disk.node.is_some() && had_tables < 2 {
+            return Err("there are two clusters, although at most one had tables".to_owned());
+        }
+        self.machines[at] = Machine::default();
+        Ok(())
+    }
+}
+
+/// Returns how often the operator had to act.
+fn simulate(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
+    let mut world =
+        World { machines: Default::default(), clusters: Vec::new(), bug, random: seed, last_id: 1 };
+    world.run_wild()?;
+    for remedies in 0..6 {
+        let serving = world.run_steadily()?;
+        if serving[0].is_some() && serving == [serving[0]; 3] {
+            return Ok(remedies);
+        }
+        world.follow_remedy(serving)?;
+    }
+    Err("the remedies do not end in one cluster".to_owned())
+}
+
+fn seeds() -> Range<u64> {
+    let variable = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
+    let first = variable("DQLITE_TEST_SEED", 0).wrapping_mul(1_000_000) / 2;
+    first..first + variable("DQLITE_TEST_START_SEEDS", 1000)
+}
+
+#[test]
+fn machines_with_the_same_peers_end_in_one_cluster_and_delete_nothing_that_counts() {
+    let remedies =
+        seeds().map(|seed| simulate(seed, None).unwrap_or_else(|fault| panic!("seed {seed}: {fault}")));
+    let remedies: Vec<_> = remedies.collect();
+    assert!(remedies.contains(&0) && remedies.contains(&1), "both ordinary lives and remedies expected");
+}
+
+#[test]
+fn the_simulation_finds_each_seeded_bug() {
+    for (bug, expected) in [
+        (Bug::FounderGivesWay, "has begun to join"),
+        (Bug::OnlyEmptyNodesAreMarked, "has begun to join"),
+        (Bug::AnyFoundingIsFinished, "two clusters"),
+    ] {
+        let is_found =
+            (0..20_000).any(|seed| simulate(seed, Some(bug)).is_err_and(|it| it.contains(expected)));
+        assert!(is_found, "{expected}");
+    }
+}
