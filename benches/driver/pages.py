@@ -89,12 +89,12 @@ def picture(parts: list[str], left: int, height: int) -> str:
 
 
 def write_section(name: str, text: str) -> None:
-    """Replaces what stands between the comments `name` and `end of name` in docs/benchmarks.md."""
-    page = DOCS / "benchmarks.md"
+    """Replaces what stands between the comments `name` and `end of name` in docs/reference/benchmarks.md."""
+    page = DOCS / "reference/benchmarks.md"
     marks = f"(<!-- {name} -->\n).*(<!-- end of {name} -->)"
     new, count = re.subn(marks, lambda match: f"{match[1]}{text}\n{match[2]}", page.read_text(), flags=re.S)
     if not count:
-        sys.exit(f"docs/benchmarks.md has no section <!-- {name} -->")
+        sys.exit(f"docs/reference/benchmarks.md has no section <!-- {name} -->")
     page.write_text(new)
 
 

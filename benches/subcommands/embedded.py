@@ -56,7 +56,7 @@ def arguments(parser: Parser) -> None:
     parser.only(is_regexp=True)
     parser.add_argument("--contenders", nargs="+", choices=CONTENDERS, default=CONTENDERS)
     parser.add_argument("--programs", type=Path, metavar="FOLDER", help="the first build, which cargo builds otherwise")
-    parser.flag("--write", "update docs/benchmarks.md, docs/data/embedded.csv and docs/embedded.svg")
+    parser.flag("--write", "update docs/reference/benchmarks.md, docs/data/embedded.csv and docs/embedded.svg")
 
 
 def in_turns(bench: Bench, contenders: dict[str, Contender], load: Load) -> dict[str, list[Sample]]:

@@ -1,4 +1,4 @@
-// Uses a cluster through the stub shop.db, with sqlite-jdbc: see docs/applications.md.
+// Uses a cluster through the stub shop.db, with sqlite-jdbc: see docs/coding/applications.md.
 import java.sql.DriverManager;
 import java.sql.SQLException;
 

@@ -1,4 +1,4 @@
-/* Embeds a node, and queries it through SQLite's own API: see docs/applications.md. */
+/* Embeds a node, and queries it through SQLite's own API: see docs/coding/applications.md. */
 #include <dqlite.h>
 #include <sqlite3.h>
 #include <stdio.h>

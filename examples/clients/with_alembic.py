@@ -1,4 +1,4 @@
-"""Runs one of Alembic's batch migrations with foreign keys on, which deletes rows, and then safely: see docs/applications.md."""
+"""Runs one of Alembic's batch migrations with foreign keys on, which deletes rows, and then safely: see docs/coding/applications.md."""
 
 from typing import Any
 

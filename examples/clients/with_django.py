@@ -1,4 +1,4 @@
-"""A Django project in one file, used like manage.py. Under dqlite-run its database is in a cluster: see docs/applications.md."""
+"""A Django project in one file, used like manage.py. Under dqlite-run its database is in a cluster: see docs/coding/applications.md."""
 
 from django.conf import settings  # type: ignore[import-not-found, import-untyped, unused-ignore]
 from django.core.management import execute_from_command_line  # type: ignore[import-not-found, import-untyped, unused-ignore]

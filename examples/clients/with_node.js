@@ -1,4 +1,4 @@
-// Uses a cluster through the stub shop.db: see docs/applications.md.
+// Uses a cluster through the stub shop.db: see docs/coding/applications.md.
 const Database = require("better-sqlite3");
 
 // better-sqlite3 has its own SQLite, which knows stubs once it has loaded the extension.

@@ -1,4 +1,4 @@
-"""Sends SQL to a cluster over TLS, with sqlalchemy-dqlite: see docs/applications.md."""
+"""Sends SQL to a cluster over TLS, with sqlalchemy-dqlite: see docs/coding/applications.md."""
 
 import asyncio
 import ssl

@@ -1,4 +1,4 @@
-# A patch for statefulset.yaml: the pods keep their volumes and run no node, for the runbook of docs/containers.md.
+# A patch for statefulset.yaml: the pods keep their volumes and run no node, for the runbook of docs/operating/containers.md.
 spec:
   template:
     spec:

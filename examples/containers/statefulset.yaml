@@ -1,4 +1,4 @@
-# Three nodes with TLS. Create the Secret `dqlite` first, as docs/containers.md shows.
+# Three nodes with TLS. Create the Secret `dqlite` first, as docs/operating/containers.md shows.
 apiVersion: v1
 kind: Service
 metadata:

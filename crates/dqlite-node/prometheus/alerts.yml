@@ -1,4 +1,4 @@
-# Prometheus alerts for dqlite-node and for programs that embed libdqlite. The manual's monitoring.md explains them.
+# Prometheus alerts for dqlite-node and for programs that embed libdqlite. The manual's operating/monitoring.md explains them.
 #
 # Targets with the same labels job, namespace and cluster count as one cluster; the last two are optional.
 # Each runbook_url is relative to the external label dqlite_manual, or else to the manual of the package dqlite-doc.

@@ -25,7 +25,7 @@ ALERT_TIMEOUT = 600
 
 class Prometheus(Process):
     def __init__(self, program: list[str], folder: Path, targets: list[str]) -> None:
-        example = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/monitoring.md").read_text(), re.DOTALL)[0]
+        example = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/operating/monitoring.md").read_text(), re.DOTALL)[0]
         config, count = re.subn(r"targets: \[.*\]", f"targets: {json.dumps(targets)}", example)
         assert count == example.count("targets") == 1, "the example's targets must all be replaced"
         (folder / "prometheus.yml").write_text(re.sub(r"/usr/share/\S+", str(RULES), config))

@@ -148,7 +148,7 @@ def test_the_rules_agree_with_the_code_and_the_manual():
     assert not unknown, f"no such problems: {unknown}"
     remedies = {rule.split()[0]: re.findall(r"troubleshooting\.html#([\w-]+)", rule)[0] for rule in RULES.read_text().split("- alert: ")[1:]}
     # tools/check-links follows these links.
-    documented = dict(re.findall(r"\[`(Dqlite\w+)`\]\(troubleshooting\.md#([\w-]+)\)", (ROOT / "docs/monitoring.md").read_text()))
+    documented = dict(re.findall(r"\[`(Dqlite\w+)`\]\(\.\./troubleshooting\.md#([\w-]+)\)", (ROOT / "docs/operating/monitoring.md").read_text()))
     assert remedies == documented, f"the rules and monitoring.md differ: {remedies.items() ^ documented.items()}"
     tested = {f"Dqlite{alert}" for _, firing in {**CASES, **SLOW_CASES}.values() for alerts in firing.values() for alert in alerts.split()}
     assert tested == set(remedies), f"alerts without a case: {tested ^ set(remedies)}"

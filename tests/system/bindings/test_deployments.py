@@ -168,7 +168,7 @@ def test_no_row_is_lost_or_doubled_when_one_of_three_hosts_is_switched_off(appli
 @pytest.mark.soak
 @pytest.mark.parametrize("application", ["django_preloaded", "drizzle"], indirect=True)
 def test_one_machine_grows_to_three_and_their_backup_is_restored(application, server, folder, private_network):
-    """The steps of docs/embedding.md, with the package's own dqlite-node."""
+    """The steps of docs/coding/embedding.md, with the package's own dqlite-node."""
     with Hosts(server) as hosts:
         hosts.prepare(application, folder)
         first, second, third = hosts.sites.values()

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from harness import ROOT, free_address, require
 
-PAGE = ROOT / "docs/loadable.md"
+PAGE = ROOT / "docs/coding/other-languages.md"
 
 
 @pytest.mark.check

@@ -55,7 +55,7 @@ class Reader:
 @pytest.mark.soak
 def test_the_django_tutorial(site, folder, private_network, online):
     require("curl", "pkill")
-    page = sections("docs/django.md")
+    page = sections("docs/start/django.md")
     # The machines have no internet, so they share an installation of the same packages.
     del page["Install"]
     with online():

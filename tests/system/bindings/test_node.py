@@ -10,7 +10,7 @@ from bindings import npm
 from harness import ROOT, Process, free_address
 
 HERE = Path(__file__).parent
-FIRST_EXAMPLE, *OTHER_EXAMPLES = re.findall(r"```js\n(.*?)```", (ROOT / "docs/nodejs.md").read_text(), re.DOTALL)
+FIRST_EXAMPLE, *OTHER_EXAMPLES = re.findall(r"```js\n(.*?)```", (ROOT / "docs/coding/nodejs.md").read_text(), re.DOTALL)
 
 
 def run(environment, folder, *command):
@@ -30,7 +30,7 @@ def check_the_first_example_with_a_restore(environment, folder):
     assert run(environment, folder, "node", "once.mjs") == "1\n"
 
     (folder / "stay.mjs").write_text(f"{FIRST_EXAMPLE}console.log('written'); process.stdin.resume();")
-    section = (ROOT / "docs/embedding.md").read_text().split("## Back up and restore")[1]
+    section = (ROOT / "docs/coding/embedding.md").read_text().split("## Back up and restore")[1]
     with Process(["node", "stay.mjs"], environment, folder / "stay.log", folder) as program:
         program.wait_for("written")
         run(environment, folder, "sh", "-ec", re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[0])

@@ -12,7 +12,7 @@ from harness import ROOT, compile_shim, free_address
 @pytest.mark.shipped
 @pytest.mark.smoke
 def test_the_first_example_and_the_command(python, site):
-    example = re.search(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.S)[1]
+    example = re.search(r"```python\n(.*?)```", (ROOT / "docs/coding/python.md").read_text(), re.S)[1]
     assert [python(example).stdout for _ in range(2)] == ["1\n", "2\n"]
     python("""
         import pathlib

@@ -1,4 +1,4 @@
-"""Reads the files of examples/containers as their engines would, and the commands of docs/containers.md."""
+"""Reads the files of examples/containers as their engines would, and the commands of docs/operating/containers.md."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from containers.engine import Spec
 from harness import ROOT
 
 EXAMPLES = ROOT / "examples/containers"
-PAGE = ROOT / "docs/containers.md"
+PAGE = ROOT / "docs/operating/containers.md"
 NAMESPACE = "shop"
 
 

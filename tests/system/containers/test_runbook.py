@@ -1,4 +1,4 @@
-"""Runs the runbook of docs/containers.md in a shell whose `docker` and `kubectl` drive the stand-in engine."""
+"""Runs the runbook of docs/operating/containers.md in a shell whose `docker` and `kubectl` drive the stand-in engine."""
 
 import http.client
 import json

@@ -1,4 +1,4 @@
-"""What a host sets on its connections holds as in the C library, or docs/compatibility.md lists it."""
+"""What a host sets on its connections holds as in the C library, or docs/reference/compatibility.md lists it."""
 
 from pathlib import Path
 
@@ -80,7 +80,7 @@ def test_a_host_keeps_its_settings_as_in_c(cluster, start, c_host, c_library):
     ours = observe(node)
     cluster.empty(node)
     theirs = observe(cluster.start(node, host=c_library))
-    manual = (ROOT / "docs/compatibility.md").read_text()
+    manual = (ROOT / "docs/reference/compatibility.md").read_text()
     assert {name: (ours[name], theirs[name]) for name in QUERIES if ours[name] != theirs[name] and name not in REPLACED} == {}
     assert [words for words in REPLACED.values() if words not in manual] == []
     assert ours["cache_size"] == [[-500]]

@@ -1,4 +1,4 @@
-"""The steps of docs/hosts.md, on the members of one cluster."""
+"""The steps of docs/operating/hosts.md, on the members of one cluster."""
 
 import json
 import re

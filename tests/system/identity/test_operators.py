@@ -48,7 +48,7 @@ def wait_for_status(cluster, node, holds):
 
 def documented(start, node, **addresses):
     """The arguments of the manual's command that begins with `start`, for this node. `_1_2` stands for 10.0.1.2:9001."""
-    page = (ROOT / "docs/operations.md").read_text().replace("\\\n", "")
+    page = "".join((ROOT / f"docs/operating/{name}.md").read_text() for name in ("members", "restore")).replace("\\\n", "")
     lines = [line for line in map(str.strip, page.splitlines()) if line.startswith(f"dqlite-node {start}")]
     assert len(lines) == 1, f"one command '{start}' expected in the manual, found {lines}"
     line = re.sub(r"10\.0\.(\d)\.(\d):9001", lambda found: addresses[f"_{found[1]}_{found[2]}"], lines[0])

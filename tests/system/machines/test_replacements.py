@@ -250,7 +250,7 @@ def test_the_manuals_steps_carry_over_all_stored_options(cluster):
     old = nodes[2]
     old.kill()
     cluster.remove(old)
-    (command,) = re.findall(r"^(sed .*) /var/lib/dqlite.old/(.*)$", (ROOT / "docs/operations.md").read_text(), re.MULTILINE)
+    (command,) = re.findall(r"^(sed .*) /var/lib/dqlite.old/(.*)$", (ROOT / "docs/operating/members.md").read_text(), re.MULTILINE)
     subprocess.run(f"{command[0]} {old.directory}/{command[1]}", shell=True, cwd=cluster.folder, check=True)
     new = cluster.join(cluster.new(f"--config={cluster.folder / 'options.toml'}"))
     cluster.wait_until_healthy()

@@ -46,6 +46,12 @@ def sections(page):
     return {"": first, **dict(part.split("\n", 1) for part in others)}
 
 
+def section(page, heading):
+    """The text under a heading of the second or third level, up to the next heading."""
+    (text,) = re.findall(rf"^###? {re.escape(heading)}\n(.*?)(?=^###? |\Z)", (ROOT / page).read_text(), re.M | re.S)
+    return text
+
+
 def install_scp(folder):
     (folder / "scp").write_text(SCP)
     (folder / "scp").chmod(0o755)

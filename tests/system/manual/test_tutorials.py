@@ -12,10 +12,11 @@ from contextlib import ExitStack
 
 import pytest
 from harness import ROOT, Installation, require
-from manual.pages import EXAMPLES, MACHINES, Shell, install_scp, sections, steps
+from manual.pages import EXAMPLES, MACHINES, Shell, install_scp, section, sections, steps
 
 NEED_DOWNLOADS = ("Django", "SQLAlchemy", "Alembic", "Rust", "Node.js", "Java")
 JDBC = "3.50.3.0"
+BACKUP, RESTORE = "docs/operating/backup.md", "docs/operating/restore.md"
 
 
 def commands(*lines, on=MACHINES[0]):
@@ -25,22 +26,23 @@ def commands(*lines, on=MACHINES[0]):
 
 def history_examples():
     """The pages on backups and changes."""
-    backups = sections("docs/backups.md")
-    feed = sections("docs/changes.md")["The feed"]
+    restore = sections(RESTORE)
+    feed = sections("docs/coding/changes.md")["The feed"]
     # The update follows the feed's first line. The feed never ends by itself.
     update = """{ read -r line; echo "$line"; dqlite-node sql app "UPDATE users SET name = 'Alan' WHERE id = 1" </dev/null; head -n 2; }"""
     return [
-        backups["Start archiving"],
+        sections(BACKUP)["Start archiving"],
         commands("archiver=$!"),
-        *sections("docs/undo.md").values(),
-        backups["Lose the whole site"].replace("/var/lib/dqlite", "new-site"),
+        # This archive is only seconds old.
+        restore["Undo a mistake"].replace('"yesterday 18:00"', "now"),
+        restore["Lose the whole site"].replace("/var/lib/dqlite", "new-site"),
         commands("kill $archiver; wait $archiver", "dqlite-node archive --forget"),
         re.sub(r"^\$ (.*)", lambda command: f"$ {update} < <(exec {command[1]}); kill $!", feed, flags=re.M),
     ]
 
 
 def s3_examples():
-    s3 = sections("docs/s3.md")
+    s3 = sections("docs/reference/s3.md")
     policy = re.search(r"```json\n(.*?)```", s3["Permissions"], re.S)[1].replace("\n", "")
     return [
         commands(f"echo '{policy}' > policy.json", "export MC_CONFIG_DIR=$PWD/mc MINIO_UPDATE=off HOME=$PWD"),
@@ -64,27 +66,27 @@ def lock_example():
 
 def first_cluster(with_downloads):
     """The tutorial, and then the other pages on its cluster. Those that count the databases come before those that add some."""
-    tutorial = (ROOT / "docs/first-cluster.md").read_text()
-    backups, shell, trouble = (sections(f"docs/{page}.md") for page in ("backup-files", "sql-shell", "troubleshooting"))
+    tutorial = (ROOT / "docs/start/first-cluster.md").read_text()
+    restore, shell, trouble = map(sections, (RESTORE, "docs/reference/sql-shell.md", "docs/troubleshooting.md"))
     settled = commands("until [ $(dqlite-node status | grep -cE ' voter |^healthy') = 4 ]; do sleep 0.2; done")
     return "\n".join([
         tutorial,
         settled,
-        sections("docs/sqlite-programs.md")["Setup"],
-        sections("docs/verify.md")[""],
+        sections("docs/coding/stubs.md")["Setup"],
+        sections("docs/operating/verify.md")[""],
         *history_examples(),
         *(s3_examples() + lock_example() if with_downloads else []),
-        backups["backup"],
+        sections(BACKUP)["Make a backup"],
         *(trouble[name] for name in ("Slow queries", "The data directory grows", "A client cannot connect")),
         commands("kill $!; wait", on=MACHINES[1]),
         trouble["Verification fails or is overdue"],
         commands("dqlite-node --data data &", on=MACHINES[1]),
         settled,
-        sections("docs/upgrading.md")["Upgrade a cluster"],
-        backups["load"],
+        sections("docs/operating/upgrading.md")["Upgrade a cluster"],
+        restore["Load a SQLite file"],
         shell[""],
         shell["Dumps"],
-        backups["restore"].replace("/var/lib/dqlite", "$(mktemp -d -p .)").replace("/srv/other.db", "local.db"),
+        restore["Restore a backup"].replace("/var/lib/dqlite", "$(mktemp -d -p .)").replace("/srv/other.db", "local.db"),
         *(commands("kill -9 $!; wait", on=machine) for machine in MACHINES[1:]),
         trouble["No leader"],
     ])
@@ -99,17 +101,17 @@ def export_tutorial():
         f'for n in $(seq 14); do echo "INSERT INTO t VALUES($n);"; done | {sql}',
         "kill $!; wait $!",
     )
-    return node + sections("docs/backup-files.md")["export"].replace("/var/lib/dqlite", "old")
+    return node + sections(RESTORE)["Get data out of a stopped node"].replace("/var/lib/dqlite", "old")
 
 
 def tutorials(with_downloads):
-    applications = [text for name, text in sections("docs/applications.md").items() if with_downloads or name not in NEED_DOWNLOADS]
+    applications = [text for name, text in sections("docs/coding/applications.md").items() if with_downloads or name not in NEED_DOWNLOADS]
     return {
-        "readme": sections("README.md")["Run a cluster"] + sections("docs/sql-shell.md")[""],
+        "readme": section("README.md", "Run a cluster") + sections("docs/reference/sql-shell.md")[""],
         "first-cluster": first_cluster(with_downloads),
         "applications": "\n".join(applications),
         "export": export_tutorial(),
-        "diskless": sections("docs/diskless.md")["Try it"],
+        "diskless": section("docs/operating/containers.md", "Try it"),
     }
 
 

@@ -87,7 +87,7 @@ class Recovery:
 
 def copy_log_as_documented(source: Path, target: Path) -> None:
     """Runs the commands of the manual, which are also the steps of go-dqlite's shell and of MicroK8s."""
-    (script,) = re.findall(r"```sh\n( *cd \"\$OTHER\".*?)```", (ROOT / "docs/operations.md").read_text(), re.DOTALL)
+    (script,) = re.findall(r"```sh\n( *cd \"\$OTHER\".*?)```", (ROOT / "docs/operating/restore.md").read_text(), re.DOTALL)
     succeed(run(["sh", "-ec", script], {**os.environ, "RECOVERED": str(source), "OTHER": str(target)}))
 
 

@@ -12,7 +12,7 @@ import pytest
 from harness import ROOT
 from packages.systems import NAMES, Demo
 
-# What docs/install.md tells those who want to keep our packages.
+# What docs/start/install.md tells those who want to keep our packages.
 PIN = "Package: libdqlite0 libdqlite-dev\nPin: version /[+]rs/\nPin-Priority: 990\n"
 
 
@@ -148,7 +148,7 @@ def check_upstream_names(system, ours):
 
 
 def check_newer_debian(system):
-    """What apt does when Debian has a higher version than ours: see docs/install.md."""
+    """What apt does when Debian has a higher version than ours: see docs/start/install.md."""
     folder = f"{system.folder}/newer"
     os.mkdir(folder)
     entries = [package(folder, "libdqlite0", "99-1"), package(folder, "libdqlite-dev", "99-1", Depends="libdqlite0 (= 99-1)")]

@@ -1,4 +1,4 @@
-"""Where our answers differ from the packaged C library's, and why that is right. docs/compatibility.md tells users the same."""
+"""Where our answers differ from the packaged C library's, and why that is right. docs/reference/compatibility.md tells users the same."""
 import collections
 import re
 import struct

@@ -1,6 +1,6 @@
 """Random sessions: lists of (connection, name of the request, bytes). What SQL does with them is not modelled: errors are compared like rows.
 
-Left out is what ends a C node or makes it hang (docs/compatibility.md), and what differs from run to run: random(), the time.
+Left out is what ends a C node or makes it hang (docs/reference/compatibility.md), and what differs from run to run: random(), the time.
 """
 import random
 import struct

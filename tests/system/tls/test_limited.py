@@ -111,7 +111,7 @@ def test_the_limits_are_read_at_any_length_and_from_other_tools(tls):
     for count in (1, 2, 5, 255):
         tls.tool("certificate", "--client", "many", "--database", "app", *[f"{number:060}" for number in range(count)])
         tls.sql(node, files("many"), READ)
-    oid = re.search(r"`(1\.2\.840[\d.]+)`", (ROOT / "docs/tls.md").read_text())[1]
+    oid = re.search(r"`(1\.2\.840[\d.]+)`", (ROOT / "docs/reference/certificates.md").read_text())[1]
     value = "DER:3010" + "".join(f"0c{len(text):02x}{text.encode().hex()}" for text in ("read-only", "app"))
     for name, extension in (("right", f"critical,{value}"), ("not-critical", value), ("malformed", "critical,DER:0500")):
         tls.openssl(name, by="ca", extensions=["subjectAltName=DNS:dqlite", f"{oid}={extension}"])

@@ -1,4 +1,4 @@
-"""The commands of docs/tls.md, on a running cluster.
+"""The commands of docs/operating/tls.md, on a running cluster.
 
 Each machine is a folder, and scp copies between them. The nodes listen on loopback, so their addresses replace those of --servers.
 """
@@ -28,7 +28,7 @@ def test_the_commands_of_the_manual_keep_a_cluster_serving(tls, program_path):
         for kind in ("crt", "key"):
             tls.join(f"{machine}.{kind}", f"certs/{number}.{kind}")
         nodes.append(tls.node(f"data{number}", *files(machine), join=nodes[0] if nodes else None))
-    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/tls.md").read_text(), re.M | re.S)
+    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/operating/tls.md").read_text(), re.M | re.S)
     commands = [command for block in blocks for command in block.replace("\\\n", "").splitlines()]
     for command in commands:
         if command.startswith("dqlite-node certificate --dir new 10") and any(tls.admits(node, "certs/reports", "certs/ca") for node in nodes):
