@@ -45,7 +45,7 @@ pub fn compiler_warning(banner: &str, opt_level: &str) -> Option<String> {
     (opt_level != "0" && ((1, 87, 0)..(1, 97, 1)).contains(&release)).then(|| {
         format!(
             "Rust {version} has an optimiser bug that can make safe code crash. For production, build with Rust 1.97.1 \
-             or newer: see docs/install.md#compilers"
+             or newer: see docs/reference/platforms.md#compilers"
         )
     })
 }

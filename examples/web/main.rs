@@ -1,6 +1,6 @@
 //! A web service with replicated counters: `POST /NAME` adds one, `GET /NAME` reads. Any process answers any request.
 //!
-//! docs/rust.md shows how to run three of them.
+//! docs/coding/rust.md shows how to run three of them.
 
 mod http;
 

@@ -1,4 +1,4 @@
-//! Recovery of a cluster that lost its majority for good, as `docs/operations.md` describes it.
+//! Recovery of a cluster that lost its majority for good, as `docs/operating/restore.md` describes it.
 
 use std::os::unix::ffi::OsStrExt;
 

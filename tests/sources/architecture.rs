@@ -961,13 +961,13 @@ fn the_architecture_page_names_files_and_functions_that_exist() {
 
 #[test]
 fn the_examples_of_the_manual_are_those_that_are_tried() {
-    let page = fs::read_to_string("docs/libdqlite.md").unwrap();
+    let page = fs::read_to_string("docs/coding/go-and-c.md").unwrap();
     for (language, path) in [("go", "examples/go/main.go"), ("c", "examples/node.c")] {
         let (_, block) = page.split_once(&format!("```{language}\n")).expect("a block in this language");
         let (shown, _) = block.split_once("```").expect("its end");
         assert!(
             fs::read_to_string(path).unwrap().contains(shown.trim_end()),
-            "{path} differs from docs/libdqlite.md"
+            "{path} differs from docs/coding/go-and-c.md"
         );
     }
 }

@@ -104,7 +104,7 @@ impl ActiveConnection {
 
 macro_rules! totals {
     ($($name:ident: $merge:ident,)*) => {
-        /// The counters of a statement, in their order on the wire. `docs/top.md` defines each.
+        /// The counters of a statement, in their order on the wire. `docs/reference/top.md` defines each.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Totals {
             $(pub $name: u64,)*

@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_kind() {
-        let manual = include_str!("../../../docs/monitoring.md");
+        let manual = include_str!("../../../docs/reference/health.md");
         for kind in ProblemKind::ALL.iter().filter(|kind| **kind != Other) {
             assert!(manual.contains(&format!("`{}`", kind.name())), "{kind:?}");
         }

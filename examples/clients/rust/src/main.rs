@@ -1,4 +1,4 @@
-//! An ordinary SQLite program. Under dqlite-run, the stub shop.db leads it to a cluster: see docs/applications.md.
+//! An ordinary SQLite program. Under dqlite-run, the stub shop.db leads it to a cluster: see docs/coding/applications.md.
 
 use rusqlite::{Connection, Result};
 

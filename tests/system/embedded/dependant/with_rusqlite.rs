@@ -1,4 +1,4 @@
-//! The steps of docs/rust.md in a program with its own allocator. Each run adds a note; `grow` does so on three nodes.
+//! The steps of docs/coding/rust.md in a program with its own allocator. Each run adds a note; `grow` does so on three nodes.
 
 use std::thread;
 use std::time::Duration;
