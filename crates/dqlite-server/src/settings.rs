@@ -23,7 +23,7 @@ use toml::{Spanned, Table, Value};
 
 use crate::files;
 use crate::files::text_file;
-pub use home::Home;
+pub use home::{Home, Original};
 use later::LaterOptions;
 pub use named::NamedOptions;
 pub use options::Options;
@@ -66,7 +66,7 @@ pub struct Settings {
     // The directory that this one is a copy of, for as long as that exists.
     #[arg(skip)]
     #[serde(skip)]
-    pub original: Option<Home>,
+    pub original: Option<Original>,
     /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,8 +149,8 @@ impl Settings {
                 .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
         }
         let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
-        let home = Home::parse(text, &home::OWN);
-        let original = Home::parse(text, &home::ORIGINAL);
+        let home = Home::parse(text);
+        let original = Original::parse(text);
         Self { origins: Origins::parse(text), later, home, original, ..settings }.checked()
     }
 
@@ -200,9 +200,8 @@ impl Settings {
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
         let options = self.options.stored_lines()? + self.later.stored_lines();
-        let homes = [(&self.home, &home::OWN), (&self.original, &home::ORIGINAL)];
-        let home: String =
-            homes.iter().filter_map(|(home, comments)| Some(home.as_ref()?.to_comments(comments))).collect();
+        let mut home = self.home.as_ref().map(Home::comments).unwrap_or_default();
+        home.extend(self.original.as_ref().map(Original::comment));
         let text = format!("{HEAD}{home}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);
         if text_file::read(&path).is_ok_and(|before| before == text) {

@@ -265,7 +265,7 @@ def test_a_copy_with_the_same_options_archives_only_once_its_original_is_gone(py
         copy = start("second")
         run(copy.database("app"), "UPDATE t SET a = 'copy'")
         until(lambda: f"is a copy of {os.getcwd()}/site/data" in str(copy.health().problems))
-        assert "is a copy of" in str(failure(copy.stop))
+        copy.stop()
         assert archived() == ["real"]
 
         os.rename("site", "old")
@@ -274,6 +274,28 @@ def test_a_copy_with_the_same_options_archives_only_once_its_original_is_gone(py
         assert archived() == ["copy"]
     """
     assert "this node archives nothing" in python(SITE + program).stderr
+
+
+def test_a_copy_keeps_an_archive_of_its_own_and_an_original_takes_its_copy_back(python):
+    program = """
+        shutil.copytree("site", "staging")
+        shutil.copytree("site", "next")
+        # The copy cannot read them, as if they were another user's.
+        os.rename("site/data/dqlite-node.toml", "options")
+        os.mkdir("site/data/dqlite-node.toml")
+        for _ in range(2):
+            with start("staging", archive=os.path.abspath("own")) as node:
+                until(lambda: node.health().healthy)
+        os.rmdir("site/data/dqlite-node.toml")
+        os.rename("options", "site/data/dqlite-node.toml")
+
+        with start("next") as node:
+            run(node.database("app"), "INSERT INTO t VALUES ('next')")
+        subprocess.run("rm -r site/data/* && cp -a next/data/. site/data", shell=True, check=True)
+        start("site").stop()
+        assert archived() == ["real", "next"]
+    """
+    assert python(SITE + program).stderr.count("--archive: this node archives nothing") == 1
 
 
 @pytest.mark.parametrize("change", ["mv site moved", "cp -a site moved && rm -r site/data/*", "mv site moved && RENUMBER"])

@@ -34,6 +34,8 @@ pub struct ArchivePlan {
     options: ArchiverOptions,
     /// The file with the secret keys for a restore.
     identity: Option<String>,
+    /// The directory is a copy, and leaves the archive to its original.
+    is_withheld: bool,
 }
 
 impl ArchivePlan {
@@ -78,6 +80,7 @@ impl ArchivePlan {
                 store: Arc::new(Forbidden { location, reason }),
                 options,
                 identity,
+                is_withheld: false,
             }));
         }
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
@@ -93,7 +96,7 @@ impl ArchivePlan {
         let store = Location::parse(location.as_ref())?
             .store()
             .context("--archive, which `--archive off` takes back")?;
-        Ok(Some(Self { location: Some(location), store, options, identity }))
+        Ok(Some(Self { location: Some(location), store, options, identity, is_withheld: false }))
     }
 
     /// Keeps the node of a copied directory from writing to the archive of its original.
@@ -107,6 +110,7 @@ impl ArchivePlan {
         let reason = format!("this node archives nothing, since {reason}");
         self.store = Arc::new(Forbidden { location: self.options.location.clone(), reason });
         self.location = None;
+        self.is_withheld = true;
     }
 
     /// A relative location changes with the current directory, which the operator may not expect.
@@ -114,7 +118,7 @@ impl ArchivePlan {
         let new = &self.options.location;
         if !Location::is_same(old, new) {
             notes.push(format!(
-                "--archive: the archive moves from {old} to {new}. If that is not intended, give an absolute path"
+                "--archive: the archive moves from {old} to {new}. A relative path counts from the current directory"
             ));
         }
     }
@@ -136,7 +140,7 @@ impl ArchivePlan {
         };
         let archiver =
             Archiver::start(Arc::clone(&self.store), own, options, Host::Node(id), archive::write_log)?;
-        Ok(HostedArchiver { archiver })
+        Ok(HostedArchiver { archiver, is_withheld: self.is_withheld })
     }
 }
 
@@ -204,11 +208,17 @@ pub fn forget(own: Cluster, location: String) -> std::io::Result<()> {
 
 pub struct HostedArchiver {
     archiver: Archiver,
+    is_withheld: bool,
 }
 
 impl HostedArchiver {
     /// Succeeds once the archive has all entries up to this index.
     pub fn finish(self, index: u64, limit: Duration) -> anyhow::Result<()> {
+        if self.is_withheld {
+            // It cannot succeed. The start has warned, and programs that run on a copy do not expect their stop to fail.
+            let _ = self.archiver.finish(index, Duration::ZERO);
+            return Ok(());
+        }
         self.archiver.finish(index, limit)
     }
 }

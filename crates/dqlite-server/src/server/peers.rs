@@ -41,9 +41,6 @@ const PAUSE_PART: u32 = 32;
 /// How often an unchanged reason to wait is logged again.
 const REMINDER: Duration = Duration::from_secs(60);
 
-/// How long the member with this node's address must be silent before it is replaced.
-const SILENCE: Duration = Duration::from_secs(2);
-
 /// Returns once this node may found or join the cluster. It has stopped answering as an empty node by then.
 pub fn wait(
     plan: &Plan,
@@ -63,7 +60,7 @@ pub fn wait(
     let connector = tls::connector(plan.identity.clone());
     let (begun, mut told) = (Instant::now(), (String::new(), Instant::now()));
     let mut founding = Founding::new(plan);
-    let mut replacement = Replacement::new(&plan.address, SILENCE);
+    let mut replacement = Replacement::new(&plan.address, Duration::ZERO);
     loop {
         let answers = ask_all(&connector, &survey.own().peers);
         let step = survey.handle_answers(&answers);

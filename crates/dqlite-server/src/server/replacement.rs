@@ -16,6 +16,9 @@ use crate::messages::log;
 use crate::refusal::Wait;
 use crate::settings::addresses::canonical;
 
+/// How long one leader must be seen without contact to a member. A new leader has not heard from all yet.
+const LEADER_SILENCE: Duration = Duration::from_secs(2);
+
 const POLL: Duration = Duration::from_secs(1);
 
 /// A member that the leader still hears after so long is alive, although this node cannot reach it.
@@ -23,11 +26,11 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a leader says about its cluster.
 pub struct Leader {
-    address: String,
-    term: Option<u64>,
-    members: Vec<Server>,
+    pub address: String,
+    pub term: Option<u64>,
+    pub members: Vec<Server>,
     /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not tell.
-    in_contact: Option<Vec<u64>>,
+    pub in_contact: Option<Vec<u64>>,
 }
 
 impl Leader {
@@ -46,33 +49,33 @@ impl Leader {
 /// Decides when the member with this node's address is removed. No I/O: answers and time come in as arguments.
 pub struct Replacement {
     address: String,
-    /// How long one leader must be seen without contact to the member. A new leader has not heard from all yet.
-    silence: Duration,
-    /// The member, and since when it has been seen silent.
-    silent: Option<(LostContact, Duration)>,
+    /// How long the member must be silent, under any leaders.
+    limit: Duration,
+    silence: Option<Silence>,
 }
 
-/// A member that does not answer the leader of a term.
-#[derive(PartialEq, Eq)]
-struct LostContact {
+/// A member that does not answer.
+struct Silence {
     member: u64,
-    leader: String,
-    term: Option<u64>,
+    since: Duration,
+    /// The last leader that has missed it, with its term, and since when.
+    leader: (String, Option<u64>),
+    leader_since: Duration,
 }
 
 impl Replacement {
-    pub fn new(address: &str, silence: Duration) -> Self {
-        Self { address: canonical(address), silence, silent: None }
+    pub fn new(address: &str, limit: Duration) -> Self {
+        Self { address: canonical(address), limit, silence: None }
     }
 
     /// The member may have been alive just now, so its silence counts anew.
     pub fn handle_doubt(&mut self) {
-        self.silent = None;
+        self.silence = None;
     }
 
     /// Returns the member to remove before this node joins, if one has its address.
     pub fn handle_leader(&mut self, leader: &Leader, now: Duration) -> Result<Option<u64>, Wait> {
-        let before = self.silent.take();
+        let before = self.silence.take();
         let old = leader.members.iter().find(|member| canonical(&member.address) == self.address);
         let Some(old) = old.map(|member| member.id) else { return Ok(None) };
         if let Some(in_contact) = &leader.in_contact {
@@ -84,14 +87,17 @@ impl Replacement {
                 return Err(Wait::PredecessorWithoutMajority(old));
             }
         }
-        let seen = LostContact { member: old, leader: leader.address.clone(), term: leader.term };
-        let since = before.filter(|(before, _)| *before == seen).map_or(now, |(_, since)| since);
-        self.silent = Some((seen, since));
-        if now.saturating_sub(since) < self.silence {
-            Err(Wait::PredecessorIsSilent(old))
-        } else {
-            Ok(Some(old))
+        let witness = (leader.address.clone(), leader.term);
+        let (since, leader_since) = match before.filter(|it| it.member == old) {
+            Some(before) if before.leader == witness => (before.since, before.leader_since),
+            Some(before) => (before.since, now),
+            None => (now, now),
+        };
+        self.silence = Some(Silence { member: old, since, leader: witness, leader_since });
+        if now.saturating_sub(since) < self.limit || now.saturating_sub(leader_since) < LEADER_SILENCE {
+            return Err(Wait::PredecessorIsSilent(old));
         }
+        Ok(Some(old))
     }
 }
 
@@ -142,7 +148,7 @@ mod tests {
         let member =
             |(id, address): (u64, &str)| Server { id, address: address.to_owned(), role: Role::Voter };
         let members: Vec<_> = (1..).zip(["a:1", "b:1", "c:1"]).map(member).collect();
-        let mut replacement = Replacement::new("A:1", Duration::from_secs(2));
+        let mut replacement = Replacement::new("A:1", Duration::from_secs(11));
         let mut ask = |seconds, term, in_contact: &[u64]| {
             let leader = Leader {
                 address: "b:1".to_owned(),

@@ -112,24 +112,20 @@ impl Attempt {
         }
         if !is_repeated {
             restore_source::check(&self.plan).classify(ErrorKind::InvalidOption)?;
+            // Also a start that fails from here on keeps scripts from founding a cluster.
+            if decide(&self.facts)? == Step::ExpectData {
+                self.expect_data()?;
+            }
             host.prepare(&self.plan.places())?;
             extensions::install(&self.plan.settings.options.paths(&dqlite_settings::EXTENSION))
                 .classify(ErrorKind::InvalidOption)?;
         }
         let mut listener = None;
         loop {
-            let directory = &self.plan.directory;
             match next_step(&mut self.facts, &self.plan)? {
-                Step::ExpectData => {
-                    let written = embedded::expect_data(directory).classify(ErrorKind::Directory);
-                    // A node with data must start on a full disk.
-                    if self.plan.start.is_first() {
-                        written?;
-                    }
-                    self.facts.directory.expects_data = true;
-                }
+                Step::ExpectData => self.expect_data()?,
                 Step::GiveWay => {
-                    give_way(directory).classify(ErrorKind::Directory)?;
+                    give_way(&self.plan.directory).classify(ErrorKind::Directory)?;
                     return Ok(Outcome::GaveWay);
                 }
                 Step::Listen { warnings } => {
@@ -148,6 +144,13 @@ impl Attempt {
                 }
             }
         }
+    }
+
+    fn expect_data(&mut self) -> anyhow::Result<()> {
+        self.facts.directory.expects_data = true;
+        let written = embedded::expect_data(&self.plan.directory).classify(ErrorKind::Directory);
+        // A node with data must start on a full disk.
+        if self.plan.start.is_first() { written } else { Ok(()) }
     }
 
     fn warn_at_start(&self, mut warnings: Vec<String>, listener: Option<&TcpListener>) -> anyhow::Result<()> {

@@ -4,25 +4,28 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// The comments in the stored options, for a directory's numbers and for its path. Earlier releases skip them, and drop
-/// those that they do not know.
-pub(super) struct Comments(&'static str, &'static str);
+use serde::{Deserialize, Serialize};
 
-/// The directory itself.
-pub(super) const OWN: Comments =
-    Comments("# Stored in the directory with the inode and creation time:", "# Its path:");
+/// The comments in the stored options. Earlier releases skip them, and drop those that they do not know.
+const NUMBERS: &str = "# Stored in the directory with the inode and creation time:";
+const PATH: &str = "# Its path:";
+const ORIGINAL: &str = "# A copy of:";
 
-/// The directory that this one is a copy of.
-pub(super) const ORIGINAL: Comments =
-    Comments("# Copied from the directory with the inode and creation time:", "# The original's path:");
-
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
     inode: u64,
     /// Nanoseconds since 1970, or 0 if the file system does not tell. The roots of all volumes may have one inode number.
     created: u128,
     /// Where to look for it. Release 7 did not store that.
     path: Option<PathBuf>,
+}
+
+/// The directory that another was copied from, with its options as they were last seen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Original {
+    pub home: Home,
+    pub archive: Option<String>,
+    pub address: Option<String>,
 }
 
 impl Home {
@@ -44,26 +47,40 @@ impl Home {
         (!Self::of(path)?.differs_from(self)).then_some(path)
     }
 
-    pub(super) fn parse(text: &str, comments: &Comments) -> Option<Self> {
-        let after = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
-        let (inode, created) = after(comments.0)?.trim().split_once(' ')?;
-        let path = after(comments.1).and_then(|quoted| serde_json::from_str(quoted).ok());
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (inode, created) = after(text, NUMBERS)?.trim().split_once(' ')?;
+        let path = after(text, PATH).and_then(|quoted| serde_json::from_str(quoted).ok());
         Some(Self { inode: inode.parse().ok()?, created: created.parse().ok()?, path })
     }
 
-    pub(super) fn to_comments(&self, comments: &Comments) -> String {
-        let mut text = format!("{} {} {}\n", comments.0, self.inode, self.created);
-        // In quotes, as in JSON, which has no form for a path that is not UTF-8. TOML forbids DEL in a comment.
-        if let Some(quoted) = self.path.as_ref().and_then(|path| serde_json::to_string(path).ok()) {
-            text += &format!("{} {}\n", comments.1, quoted.replace('\x7f', "\\u007f"));
-        }
-        text
+    pub(super) fn comments(&self) -> String {
+        format!("{NUMBERS} {} {}\n{}", self.inode, self.created, json_comment(PATH, &self.path))
     }
+}
+
+impl Original {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        serde_json::from_str(after(text, ORIGINAL)?).ok()
+    }
+
+    pub(super) fn comment(&self) -> String {
+        json_comment(ORIGINAL, self)
+    }
+}
+
+fn after<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(prefix))
+}
+
+/// Empty for a path that is not UTF-8. TOML forbids DEL in a comment.
+fn json_comment(prefix: &str, value: &impl Serialize) -> String {
+    let line = |json: String| format!("{prefix} {}\n", json.replace('\x7f', "\\u007f"));
+    serde_json::to_string(value).map(line).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Home;
+    use super::{Home, Original};
     use crate::settings::{KEPT, Settings};
 
     #[test]
@@ -71,15 +88,14 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("a \"b\"\nvoters = 9\x7f");
         std::fs::create_dir(&path).unwrap();
-        let settings =
-            Settings { home: Home::of(place.path()), original: Home::of(&path), ..Settings::default() };
+        let home = Home::of(&path).unwrap();
+        let original = Original { home: home.clone(), archive: Some("/backups".to_owned()), address: None };
+        let settings = Settings { home: Some(home.clone()), original: Some(original), ..Settings::default() };
         settings.keep(place.path()).unwrap();
-        let stored = Settings::read(&place.path().join(KEPT), false).unwrap();
-        assert_eq!(stored, settings);
-        let original = stored.original.unwrap();
-        assert_eq!(original.find(), Some(&*path));
+        assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap(), settings);
+        assert_eq!(home.find(), Some(&*path));
         std::fs::rename(&path, place.path().join("moved")).unwrap();
         std::fs::create_dir(&path).unwrap();
-        assert_eq!(original.find(), None);
+        assert_eq!(home.find(), None);
     }
 }

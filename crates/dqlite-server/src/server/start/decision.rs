@@ -16,7 +16,7 @@ use dqlite_cluster::{ClusterIdentity, Origin};
 use dqlite_settings::ARCHIVE;
 use dqlite_wire::NodeView;
 
-use super::facts::{Caller, Facts, Stage};
+use super::facts::{Caller, FIRST_SEGMENT, Facts, FoundOriginal, Stage};
 use crate::directory::{Content, renumbering};
 use crate::refusal::{Refusal, Wait};
 use crate::server::{Start, embedded, identity, restore_source};
@@ -146,8 +146,12 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
     settings.address = Some(address.clone());
     // An empty directory is a copy of nothing, whatever options are left in it.
     let original = facts.directory.original.as_ref().filter(|_| !is_empty);
-    settings.original = original.map(|it| it.home.clone());
-    let archive_owner = original.filter(|it| it.has_same_archive).map(|it| it.path.clone());
+    settings.original = original.map(|it| it.record.clone());
+    // With its original's address, a member can only take that one's place in the same cluster.
+    let is_same_member =
+        |it: &FoundOriginal| facts.directory.stored_members > 1 && it.record.address == settings.address;
+    let archive_owner =
+        original.filter(|it| it.has_same_archive && !is_same_member(it)).map(|it| it.path.clone());
     Ok(Choice { settings, address, start, archive_owner })
 }
 
@@ -402,11 +406,19 @@ fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     // A start stores its options before it begins a log. Without peers there, a script has left that log.
     let was_founding =
         facts.directory.has_log_without_identity && facts.kept.join.is_empty() == settings.join.is_empty();
+    let restores = restore_source::option(&settings.options).is_some();
     let way = match start {
         Start::NewCluster => Way::Found,
         Start::Join if !has_peers => Way::Join,
         // Others may have seen it lead, and wait for it. A node that joins has no log before it has an identity.
         Start::Join if is_first_peer && was_founding => Way::FinishFounding,
+        // A restore would wait for ever for an empty directory.
+        Start::Join if is_first_peer && facts.directory.has_log_without_identity && restores => {
+            return Err(Refusal::StrayLog {
+                directory: facts.directory.name(),
+                file: FIRST_SEGMENT.to_owned(),
+            });
+        }
         Start::Join => Way::AwaitPeers,
         Start::Again | Start::Adopt { .. } | Start::Move { .. } => Way::Restart,
     };

@@ -15,10 +15,10 @@ use crate::files;
 use crate::server::identity::read_view;
 use crate::server::{embedded, restore_source};
 use crate::settings::addresses::NO_ADDRESS;
-use crate::settings::{Home, KEPT, Settings, Sources};
+use crate::settings::{Home, KEPT, Original, Settings, Sources};
 
 /// The file with the first entry of a new cluster.
-const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
+pub const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
 
 pub struct Facts {
     pub caller: Caller,
@@ -62,7 +62,7 @@ pub enum Stage {
 pub struct Directory {
     pub path: PathBuf,
     pub home: Option<Home>,
-    pub original: Option<Original>,
+    pub original: Option<FoundOriginal>,
     pub content: Content,
     /// What the node knows of its cluster.
     pub view: Option<NodeView>,
@@ -80,8 +80,8 @@ pub struct Directory {
 }
 
 /// The directory that this one was copied from. It is proven to be still there, with a node's options.
-pub struct Original {
-    pub home: Home,
+pub struct FoundOriginal {
+    pub record: Original,
     pub path: PathBuf,
     /// Its archive is the one that this start names.
     pub has_same_archive: bool,
@@ -168,23 +168,34 @@ fn may_move(caller: Caller, path: &Path, content: &Content, address: Option<&str
 }
 
 /// The stored options name the directory that they were copied from, and that one's original.
-fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<Original> {
-    let inspect = |home: &Home| {
-        let path = home.find()?;
+fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
+    let record = |home: &Home, of: &Settings| Original {
+        home: home.clone(),
+        archive: restore_source::archive(&of.options).map(str::to_owned),
+        address: of.address.clone(),
+    };
+    let has_same_archive = |other: &Original| match (&other.archive, restore_source::archive(&merged.options))
+    {
+        (Some(theirs), Some(ours)) => Location::is_same(theirs, ours),
+        _ => false,
+    };
+    // A copy was copied back into its original.
+    if kept.original.as_ref().is_some_and(|it| !it.home.differs_from(own) && has_same_archive(it)) {
+        return None;
+    }
+    let inspect = |known: Original| {
+        let path = known.home.find()?.to_owned();
         let options = path.join(KEPT);
         if options.try_exists().is_ok_and(|exists| !exists) {
             return None;
         }
-        // Another user's options cannot be read. Those that were copied tell then.
-        let theirs = Settings::read(&options, false).unwrap_or_else(|_| kept.clone());
-        let has_same_archive =
-            match (restore_source::archive(&theirs.options), restore_source::archive(&merged.options)) {
-                (Some(theirs), Some(ours)) => Location::is_same(theirs, ours),
-                _ => false,
-            };
-        Some(Original { home: home.clone(), path: path.to_owned(), has_same_archive })
+        // Another user's options cannot be read.
+        let record =
+            Settings::read(&options, false).map(|theirs| record(&known.home, &theirs)).unwrap_or(known);
+        Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
     };
-    let others = [&kept.original, &kept.home].into_iter().flatten().filter(|it| it.differs_from(own));
+    let candidates = [kept.original.clone(), kept.home.as_ref().map(|home| record(home, kept))];
+    let others = candidates.into_iter().flatten().filter(|it| it.home.differs_from(own));
     others.filter_map(inspect).min_by_key(|it| !it.has_same_archive)
 }
 

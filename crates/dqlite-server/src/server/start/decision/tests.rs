@@ -3,8 +3,8 @@
 use dqlite_cluster::{ClusterId, ClusterView, Member, NodeId, Role};
 
 use super::*;
-use crate::server::start::facts::{Answers, Directory, Original};
-use crate::settings::Home;
+use crate::server::start::facts::{Answers, Directory};
+use crate::settings::{Home, Original};
 
 mod simulation;
 
@@ -158,6 +158,10 @@ fn an_empty_directory_founds_or_joins_only_as_its_options_say() {
         (start(SERVER, PEERS, "", empty()), "listen, AwaitPeers"),
         (start(SERVER, PEERS, "join = 'b:1'", half_founded()), "listen, FinishFounding"),
         (start(Caller::Embedded, PEERS, "", half_founded()), "ExpectData, listen, AwaitPeers"),
+        (
+            start(SERVER, &format!("{PEERS}\nrestore-from = 'x'"), "", half_founded()),
+            "listen, refuse StrayLog",
+        ),
         (start(SERVER, "address = 'b:1'\npeers = 'a:1,b:1'", "", half_founded()), "listen, AwaitPeers"),
         (start(SERVER, "address = 'c:1'\npeers = 'a:1,b:1'", "", empty()), "refuse NotAmongPeers"),
         (start(Caller::Embedded, "", "", empty()), "listen, ask Servers, Found"),
@@ -227,13 +231,18 @@ fn an_embedded_node_that_ran_alone_gives_way_or_asks_its_peers_before_and_after_
 #[test]
 fn a_copy_leaves_the_archive_to_an_original_that_has_the_same() {
     let owner = |directory, has_same_archive| {
-        let original =
-            Some(Original { home: Home::of(".".as_ref()).unwrap(), path: "site".into(), has_same_archive });
+        let address = Some("a:1".to_owned());
+        let record = Original { home: Home::of(".".as_ref()).unwrap(), archive: None, address };
+        let original = Some(FoundOriginal { record, path: "site".into(), has_same_archive });
         let case = start(Caller::Embedded, "archive = '/backups'", "", Directory { original, ..directory });
         let choice = choose(&case.facts).unwrap();
         (choice.archive_owner, choice.settings.original.is_some())
     };
     assert_eq!(owner(alone(NO_ADDRESS), true), (Some("site".into()), true));
     assert_eq!(owner(alone(NO_ADDRESS), false), (None, true));
+    assert_eq!(owner(alone("a:1"), true), (Some("site".into()), true));
+    assert_eq!(owner(member(), true), (None, true));
+    let renumbered = with_node(view("data", 1, 7, &[(7, "a:2"), (8, "b:2")]), "a:2");
+    assert_eq!(owner(renumbered, true), (Some("site".into()), true));
     assert_eq!(owner(empty(), true), (None, false));
 }

@@ -1,10 +1,15 @@
 //! Three machines whose processes start in any order and end at any step. Each has the same peers, except for scripts,
 //! which have no options. `decide` and `Survey` are the real ones; disks, the network and Raft are models.
 
-use std::ops::Range;
+mod lives;
+
+use std::time::Duration;
+
+use dqlite_wire::Server;
 
 use super::*;
 use crate::server::peers::decision::{Answer, Step as Round, Survey};
+use crate::server::replacement::{Leader, Replacement};
 
 const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
 
@@ -13,6 +18,8 @@ const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
 enum Bug {
     /// A founder is taken for a node that ran alone, as in release 7.
     FounderGivesWay,
+    /// The same, but only its consequences are looked for.
+    FounderGivesWayUnseen,
     /// Only an empty directory gets the marker.
     OnlyEmptyNodesAreMarked,
     /// The unfinished cluster of a script is taken for that of the peers.
@@ -36,7 +43,8 @@ struct Node {
 
 #[derive(Default)]
 struct Cluster {
-    members: Vec<u64>,
+    /// The IDs, and the machines with their addresses.
+    members: Vec<(u64, usize)>,
     has_table: bool,
     had_table: bool,
 }
@@ -74,7 +82,11 @@ struct World {
     clusters: Vec<Cluster>,
     bug: Option<Bug>,
     random: u64,
+    /// Also the clock: each new ID takes a second.
     last_id: u64,
+    has_scripts: bool,
+    has_lost_disk: bool,
+    replacements: [Replacement; 3],
 }
 
 impl World {
@@ -92,7 +104,7 @@ impl World {
     fn view(&self, at: usize) -> Option<NodeView> {
         let node = self.machines[at].disk.node.as_ref()?;
         let members = &self.clusters[node.cluster].members;
-        let members: Vec<_> = members.iter().map(|id| (*id, "")).collect();
+        let members: Vec<_> = members.iter().map(|(id, at)| (*id, ADDRESSES[*at])).collect();
         let mut own = view(ADDRESSES[at], node.cluster as u64, node.id, &members);
         if !self.is_member(at) {
             own.view.identity = None;
@@ -106,7 +118,7 @@ impl World {
             .disk
             .node
             .as_ref()
-            .is_some_and(|it| self.clusters[it.cluster].members.contains(&it.id))
+            .is_some_and(|it| self.clusters[it.cluster].members.contains(&(it.id, at)))
     }
 
     /// The node, if it answers at the machine's address.
@@ -122,8 +134,9 @@ impl World {
     fn leader(&self, cluster: usize) -> Option<usize> {
         let members = &self.clusters[cluster].members;
         let voters = if members.len() < 3 { &members[..1] } else { members };
-        let running: Vec<_> =
-            (0..3).filter(|at| self.reachable(*at).is_some_and(|it| voters.contains(&it.id))).collect();
+        let running: Vec<_> = (0..3)
+            .filter(|at| self.reachable(*at).is_some_and(|it| voters.contains(&(it.id, *at))))
+            .collect();
         (running.len() > voters.len() / 2).then(|| running[0])
     }
 
@@ -152,7 +165,9 @@ impl World {
         let mut facts =
             facts(Caller::Embedded, given.clone(), disk.options.clone().unwrap_or_default(), directory);
         match self.bug {
-            Some(Bug::FounderGivesWay) if disk.node.is_some() => facts.kept.join.clear(),
+            Some(Bug::FounderGivesWay | Bug::FounderGivesWayUnseen) if disk.node.is_some() => {
+                facts.kept.join.clear()
+            }
             Some(Bug::AnyFoundingIsFinished) if disk.has_stray_log => {
                 facts.kept.join = vec!["b:1".to_owned()]
             }
@@ -162,6 +177,8 @@ impl World {
     }
 
     fn launch(&mut self, at: usize, has_options: bool) {
+        self.has_scripts |= !has_options;
+        self.replacements[at].handle_doubt();
         let mut given = Settings::default();
         if has_options {
             given.address = Some(ADDRESSES[at].to_owned());
@@ -246,7 +263,13 @@ impl World {
                 return Ok(Phase::Waiting(survey, Vec::new()));
             }
             Way::Found | Way::FinishFounding => Phase::Founding,
-            Way::Join => Phase::Joining(self.cluster_with_leader().ok_or(Refusal::NoLeader)?),
+            Way::Join => {
+                let cluster = self.cluster_with_leader().ok_or(Refusal::NoLeader)?;
+                if self.clusters[cluster].members.iter().any(|it| it.1 == at) {
+                    return Err(Refusal::AddressTaken { own: choice.address });
+                }
+                Phase::Joining(cluster)
+            }
             Way::Restart => {
                 self.machines[at].disk.node.as_mut().unwrap().address = choice.address;
                 facts.stage = Stage::Running;
@@ -265,14 +288,26 @@ impl World {
         mut survey: Survey,
         round: &[Answer],
     ) -> Result<Phase, Refusal> {
-        let phase = match (survey.handle_answers(round), self.cluster_with_leader()) {
-            (Round::Found, _) => Phase::Founding,
-            (Round::AskLeader(_), Some(_)) if self.machines[at].disk.has_stray_log => {
-                return Err(Refusal::StrayLog { directory: "data".to_owned(), file: "0000".to_owned() });
+        let next = match (survey.handle_answers(round), self.cluster_with_leader()) {
+            (Round::Found, _) => Ok(Phase::Founding),
+            (Round::AskLeader(_), Some(cluster)) => {
+                self.free_address(at, cluster).map(|()| Phase::Joining(cluster))
             }
-            (Round::AskLeader(_), Some(cluster)) => Phase::Joining(cluster),
-            (step, _) => {
-                let wait = if let Round::Wait(wait) = step { wait } else { Wait::NoLeader(String::new()) };
+            (Round::AskLeader(_), None) => Err(Wait::NoLeader(String::new())),
+            (Round::Wait(wait), _) => Err(wait),
+        };
+        let phase = match next {
+            Ok(Phase::Joining(_)) if self.machines[at].disk.has_stray_log => {
+                return Err(Refusal::StrayLog {
+                    directory: "data".to_owned(),
+                    file: FIRST_SEGMENT.to_owned(),
+                });
+            }
+            Ok(phase) => phase,
+            Err(wait) => {
+                // The remedy that `run_steadily` follows. The other waits end by themselves, or with a second cluster.
+                let asks_for_start = matches!(wait, Wait::MissingPeers(_) | Wait::NoLeader(_));
+                assert_eq!(wait.to_string().contains(". Start "), asks_for_start, "{wait}");
                 self.machines[at].report = Some(Ok(wait));
                 return Ok(Phase::Waiting(survey, Vec::new()));
             }
@@ -280,6 +315,24 @@ impl World {
         let join = ADDRESSES.iter().filter(|it| **it != ADDRESSES[at]).map(|it| (*it).to_owned()).collect();
         self.machines[at].disk.options = Some(Settings { join, peers: Vec::new(), ..given.clone() });
         Ok(phase)
+    }
+
+    fn free_address(&mut self, at: usize, cluster: usize) -> Result<(), Wait> {
+        let server = |(id, at): &(u64, usize)| Server {
+            id: *id,
+            address: ADDRESSES[*at].to_owned(),
+            role: dqlite_wire::Role::Voter,
+        };
+        let leader = Leader {
+            address: ADDRESSES[self.leader(cluster).unwrap()].to_owned(),
+            term: None,
+            members: self.clusters[cluster].members.iter().map(server).collect(),
+            in_contact: Some((0..3).filter_map(|at| Some(self.reachable(at)?.id)).collect()),
+        };
+        let now = Duration::from_secs(self.new_id());
+        let lost = self.replacements[at].handle_leader(&leader, now)?;
+        self.clusters[cluster].members.retain(|(id, _)| Some(*id) != lost);
+        Ok(())
     }
 
     fn found(&mut self, at: usize) -> Phase {
@@ -291,7 +344,7 @@ impl World {
         }
         let address = disk.options.as_ref().unwrap().address.clone().unwrap();
         disk.node = Some(Node { id, address, cluster: self.clusters.len() });
-        self.clusters.push(Cluster { members: vec![id], ..Cluster::default() });
+        self.clusters.push(Cluster { members: vec![(id, at)], ..Cluster::default() });
         Phase::Serving
     }
 
@@ -302,7 +355,7 @@ impl World {
         let Some(cluster) = self.cluster_with_leader() else { return Phase::Knocking };
         let node = self.machines[at].disk.node.as_mut().unwrap();
         node.cluster = cluster;
-        self.clusters[cluster].members.push(node.id);
+        self.clusters[cluster].members.push((node.id, at));
         Phase::Serving
     }
 
@@ -311,129 +364,13 @@ impl World {
         if self.clusters[cluster].has_table {
             return Err("a start has deleted a table".to_owned());
         }
-        if self.machines.iter().any(|it| it.disk.node.as_ref().is_some_and(|it| it.cluster == cluster)) {
+        let joins = |it: &Machine| {
+            it.disk.node.as_ref().is_some_and(|it| it.cluster == cluster)
+                || matches!(it.process, Some(Process { phase: Phase::Joining(joined), .. }) if joined == cluster)
+        };
+        if self.machines.iter().any(joins) && self.bug != Some(Bug::FounderGivesWayUnseen) {
             return Err("a start has deleted a cluster that another machine has begun to join".to_owned());
         }
         Ok(())
-    }
-
-    /// Processes start, end, and create or drop tables.
-    fn run_wild(&mut self) -> Result<(), String> {
-        let scripts = [0, 1, 3][self.random(3)];
-        let lifetime = [6, 15, 60][self.random(3)];
-        for _ in 0..self.random(600) {
-            let at = self.random(3);
-            let is_script = self.random(4) < scripts;
-            let chance = self.random(lifetime);
-            let machine = &mut self.machines[at];
-            match (&machine.process, &machine.disk.node) {
-                (None, _) => self.launch(at, !is_script),
-                _ if chance == 0 => machine.process = None,
-                (Some(Process { phase: Phase::Serving, .. }), Some(node)) if chance == 1 => {
-                    let cluster = &mut self.clusters[node.cluster];
-                    cluster.has_table = !cluster.has_table;
-                    cluster.had_table = true;
-                }
-                _ => self.advance(at)?,
-            }
-        }
-        Ok(())
-    }
-
-    /// All machines run their server, and a service manager starts it again. Returns the cluster of each that serves.
-    fn run_steadily(&mut self) -> Result<[Option<usize>; 3], String> {
-        for _ in 0..400 {
-            let at = self.random(3);
-            match &self.machines[at].process {
-                Some(process) if !process.given.peers.is_empty() => self.advance(at)?,
-                _ => self.launch(at, true),
-            }
-        }
-        Ok(self.machines.each_ref().map(|machine| match (&machine.process, &machine.disk.node) {
-            (Some(Process { phase: Phase::Serving, .. }), Some(node)) => Some(node.cluster),
-            _ => None,
-        }))
-    }
-
-    /// What the machine says once its start has come as far as it can.
-    fn read_log(&mut self, at: usize) -> Result<Option<Result<Wait, Refusal>>, String> {
-        for _ in 0..20 {
-            if self.machines[at].report.is_none() {
-                self.advance(at)?;
-            }
-        }
-        Ok(self.machines[at].report.clone())
-    }
-
-    /// An operator follows the first message that asks for something. All processes run, so no wait for one is left.
-    fn follow_remedy(&mut self, serving: [Option<usize>; 3]) -> Result<(), String> {
-        // The log of a node that serves names a peer of another cluster. The operator keeps the larger one.
-        let size = |at: &usize| serving[*at].map(|it| self.clusters[it].members.len());
-        let several = serving.iter().flatten().collect::<BTreeSet<_>>().len() > 1;
-        let mut emptied = (0..3).filter(|at| several && serving[*at].is_some()).min_by_key(size);
-        for at in 0..3 {
-            let (message, remedy) = match self.read_log(at)? {
-                Some(Err(it @ Refusal::CannotMerge { .. })) => (it.to_string(), "move its directory away"),
-                Some(Err(it @ Refusal::StrayLog { .. })) => (it.to_string(), "empty it"),
-                Some(Err(other)) => return Err(format!("a server is refused: {other}")),
-                Some(Ok(_)) | None => continue,
-            };
-            assert!(message.contains(remedy), "{message}");
-            emptied = Some(at);
-        }
-        let Some(at) = emptied else {
-            return Err(format!(
-                "the machines wait for ever: {:?}",
-                self.machines.each_ref().map(|it| &it.report)
-            ));
-        };
-        let had_tables = self.clusters.iter().filter(|it| it.had_table).count();
-        if self.machines[at].disk.node.is_some() && had_tables < 2 {
-            return Err("there are two clusters, although at most one had tables".to_owned());
-        }
-        self.machines[at] = Machine::default();
-        Ok(())
-    }
-}
-
-/// Returns how often the operator had to act.
-fn simulate(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
-    let mut world =
-        World { machines: Default::default(), clusters: Vec::new(), bug, random: seed, last_id: 1 };
-    world.run_wild()?;
-    for remedies in 0..6 {
-        let serving = world.run_steadily()?;
-        if serving[0].is_some() && serving == [serving[0]; 3] {
-            return Ok(remedies);
-        }
-        world.follow_remedy(serving)?;
-    }
-    Err("the remedies do not end in one cluster".to_owned())
-}
-
-fn seeds() -> Range<u64> {
-    let variable = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    let first = variable("DQLITE_TEST_SEED", 0).wrapping_mul(1_000_000) / 2;
-    first..first + variable("DQLITE_TEST_START_SEEDS", 1000)
-}
-
-#[test]
-fn machines_with_the_same_peers_end_in_one_cluster_and_delete_nothing_that_counts() {
-    let remedies =
-        seeds().map(|seed| simulate(seed, None).unwrap_or_else(|fault| panic!("seed {seed}: {fault}")));
-    let remedies: Vec<_> = remedies.collect();
-    assert!(remedies.contains(&0) && remedies.contains(&1), "both ordinary lives and remedies expected");
-}
-
-#[test]
-fn the_simulation_finds_each_seeded_bug() {
-    for (bug, expected) in [
-        (Bug::FounderGivesWay, "has begun to join"),
-        (Bug::OnlyEmptyNodesAreMarked, "has begun to join"),
-        (Bug::AnyFoundingIsFinished, "two clusters"),
-    ] {
-        let is_found =
-            (0..20_000).any(|seed| simulate(seed, Some(bug)).is_err_and(|it| it.contains(expected)));
-        assert!(is_found, "{expected}");
     }
 }
